@@ -14,7 +14,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-regexp", &[]),
     // The same holds for durations, in documents and in the HTTP API.
     ("orch-duration", &[]),
-    ("orch-model", &["orch-duration", "orch-regexp"]),
+    // What the tags of services say: for the proxy that follows them, and for the checks of a job.
+    ("orch-routes", &["orch-duration"]),
+    ("orch-model", &["orch-duration", "orch-regexp", "orch-routes"]),
     ("orch-hcl", &["orch-duration", "orch-regexp"]),
     ("orch-wal", &[]),
     ("orch-tls", &[]),
@@ -53,6 +55,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-audit",
         ],
     ),
+    // Speaks with certificate authorities, and knows nothing of services and the state.
+    ("orch-acme", &["orch-api"]),
     // The interface of a node to the router. The client implements it without depending on the router or the state.
     ("orch-client-api", &["orch-model", "orch-api"]),
     // Encrypts a few bytes with a key of somebody else's service, and knows nothing of keyrings.
@@ -61,6 +65,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "orch-server",
         &[
             "orch-kms",
+            "orch-acme",
+            // Which host names services ask for.
+            "orch-routes",
             "orch-model",
             "orch-proto",
             "orch-wal",
@@ -80,7 +87,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // The services that a node follows, for its templates and its DNS server.
     ("orch-catalog", &["orch-model", "orch-api"]),
     ("orch-dns", &["orch-catalog", "orch-model"]),
-    ("orch-ingress", &["orch-catalog", "orch-model"]),
+    // Answers what others would ask Consul.
+    ("orch-consul", &["orch-catalog", "orch-model"]),
+    ("orch-ingress", &["orch-api", "orch-catalog", "orch-model", "orch-routes"]),
     // Knows namespaces, addresses and ports, not allocations.
     ("orch-network", &[]),
     (
@@ -129,6 +138,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-tls",
             // The keys of `keyring` blocks.
             "orch-kms",
+            // Settings of the authority for certificates of services.
+            "orch-acme",
             // The settings of its file.
             "orch-audit",
         ],
@@ -144,6 +155,7 @@ const ALLOWED_DEV_DEPENDENCIES: &[(&str, &str)] = &[
     ("orch-state", "orch-scheduler"),
     // Answers its questions as the servers do.
     ("orch-dns", "orch-api"),
+    ("orch-consul", "orch-api"),
     // Makes the keys of its test provider.
     ("orch-login", "orch-identity"),
 ];
@@ -171,6 +183,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "base/histogram",
     "base/model",
     "base/regexp",
+    "base/routes",
     "base/tls",
     "base/vault",
     "base/wal",
@@ -178,6 +191,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "cli/config",
     "client",
     "client/api",
+    "client/consul",
     "client/artifact",
     "client/devices",
     "client/ingress",
@@ -194,6 +208,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "proto",
     "server",
     "server/acl",
+    "server/acme",
     "server/identity",
     "server/kms",
     "server/login",

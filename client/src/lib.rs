@@ -17,6 +17,7 @@ mod clock;
 pub mod config;
 mod context;
 pub mod error;
+mod ingress_secrets;
 mod local_node;
 mod metrics;
 mod networks;

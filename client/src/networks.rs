@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +42,9 @@ pub(crate) struct Networks {
     name_server: watch::Sender<NameServer>,
     /// Allocations that ended while the agent was away.
     gone: Vec<AllocId>,
+    /// Keep the namespaces open for the supervisor. It may not see their files, if it lives in the mount namespace of an
+    /// earlier agent.
+    open: Mutex<BTreeMap<AllocId, File>>,
 }
 
 /// The DNS server for allocations on the bridge.
@@ -84,7 +88,15 @@ impl Networks {
             warn!(error = chain(&error), "cannot take over the bridge of an earlier agent");
         }
         let name_server = watch::Sender::new(if is_needed { NameServer::Wanted } else { NameServer::NotNeeded });
-        Self { bridge: Arc::new(bridge), dir, state, owners: Mutex::new(owners), name_server, gone }
+        Self {
+            bridge: Arc::new(bridge),
+            dir,
+            state,
+            owners: Mutex::new(owners),
+            name_server,
+            gone,
+            open: Mutex::default(),
+        }
     }
 
     /// Sets the network of an allocation up, unless that is done. Must not run twice at a time for one allocation.
@@ -148,7 +160,20 @@ impl Networks {
     pub(crate) fn of_tasks(&self, alloc: AllocId, hostname: Option<String>) -> TaskNetwork {
         let address = self.address(alloc);
         let gateway = address.map(|_| self.bridge.subnet().gateway().into());
-        TaskNetwork { namespace: self.dir.join(alloc.to_string()), address, gateway, hostname }
+        TaskNetwork { namespace: self.shared_path(alloc), address, gateway, hostname }
+    }
+
+    /// A path of an allocation's network namespace for other processes.
+    fn shared_path(&self, alloc: AllocId) -> PathBuf {
+        let path = self.dir.join(alloc.to_string());
+        match File::open(&path) {
+            Ok(file) => {
+                let opened = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
+                self.open.lock().insert(alloc, file);
+                opened.into()
+            }
+            Err(_) => path,
+        }
     }
 
     /// The file of an allocation's network namespace.
@@ -188,6 +213,7 @@ impl Networks {
         if !path.exists() {
             return;
         }
+        self.open.lock().remove(&alloc);
         if let Some(address) = self.address(alloc) {
             self.owners.lock().remove(&address);
         }
@@ -232,7 +258,7 @@ impl Networks {
                 });
                 match repaired.await {
                     Ok(false) => {}
-                    Ok(true) => info!("restored the rules of the bridge, which another program had flushed"),
+                    Ok(true) => info!("restored the network of allocations, which another program had changed"),
                     Err(error) => warn!(error, "cannot restore the rules of the bridge"),
                 }
             }

@@ -29,15 +29,19 @@ fn every_example_file_is_tested() {
         "redis.hcl",
         "rolling.hcl",
         "secret.hcl",
+        "shop.hcl",
         "variables.hcl",
         "variables.vars.hcl",
         "web.hcl",
     ];
     assert_eq!(files(&directory()), known.map(str::to_owned).into());
-    assert_eq!(files(&directory().join("agent")), ["client.hcl", "dev.json", "server.hcl"].map(str::to_owned).into());
+    assert_eq!(
+        files(&directory().join("agent")),
+        ["client.hcl", "dev.json", "ingress.hcl", "server.hcl"].map(str::to_owned).into()
+    );
 }
 
-// `mixed.hcl` runs in `needs_docker`.
+// `mixed.hcl` runs in `needs_docker`, `shop.hcl` in `ingress`.
 #[test]
 fn every_example_job_runs() {
     let cluster = Cluster::empty();

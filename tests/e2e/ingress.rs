@@ -1,6 +1,8 @@
 //! Requests from outside, through the proxy of a node.
 
+use std::fs;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
@@ -8,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use orch_tests::http::Connection;
-use orch_tests::{Cluster, Role, address, http, wait_for};
+use orch_tests::{Agent, Cluster, Role, address, http, wait_for};
 use parking_lot::Mutex;
 
 use super::SOON;
@@ -90,12 +92,7 @@ impl Load {
 #[test]
 fn no_request_fails_while_a_service_is_updated_and_the_agent_restarts() {
     let cluster = Cluster::empty();
-    let ip = address::claim();
-    let mut agent = cluster.agent("both", ip, Role::Both, "");
-    let proxy = SocketAddr::from((ip, 8081));
-    agent.configure(&format!(
-        "ingress {{\n  entrypoint \"web\" {{\n    address = \"{proxy}\"\n  }}\n}}\nplugin \"raw_exec\" {{\n  config {{\n    enabled = true\n  }}\n}}\n"
-    ));
+    let (mut agent, proxy) = edge(&cluster, "");
     agent.start();
     let api = agent.api().with_timeout(SOON);
     api.wait_nodes(1, SOON);
@@ -124,6 +121,17 @@ fn no_request_fails_while_a_service_is_updated_and_the_agent_restarts() {
     thread::sleep(Duration::from_millis(500));
     agent.start();
     assert_eq!(kept.send("GET", "/version", b"").unwrap().text(), "6", "the proxy outlives the agent");
+
+    // Another configuration needs another proxy, which takes the port over.
+    agent.terminate();
+    agent.configure("ingress {\n  access_log = true\n}\n");
+    agent.start();
+    let log = agent.data_dir().join("client/ingress/proxy.stdout.0");
+    wait_for("the new proxy logs requests", SOON, || {
+        let text = fs::read_to_string(&log)?;
+        ensure!(text.lines().any(|line| line.contains("\"path\":\"/version\"")), "{text}");
+        Ok(())
+    });
     load.finish();
 
     agent.cli().ok(["job", "stop", "-purge", "shop"]);
@@ -133,4 +141,55 @@ fn no_request_fails_while_a_service_is_updated_and_the_agent_restarts() {
         Ok(answer)
     });
     assert!(gone.text().contains("no service"));
+}
+
+/// An agent that is server, client and edge, with this in its `ingress` block.
+fn edge(cluster: &Cluster, ingress: &str) -> (Agent, SocketAddr) {
+    let ip = address::claim();
+    let agent = cluster.agent("both", ip, Role::Both, "");
+    let proxy = SocketAddr::from((ip, 8081));
+    agent.configure(&format!("ingress {{\n  entrypoint \"web\" {{\n    address = \"{proxy}\"\n  }}\n{ingress}\n}}\n"));
+    (agent, proxy)
+}
+
+#[test]
+fn a_canary_gets_its_share_of_requests_until_it_is_promoted() {
+    let cluster = Cluster::empty();
+    let (mut agent, proxy) = edge(&cluster, "");
+    agent.start();
+    agent.api().wait_nodes(1, SOON);
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().join("examples/shop.hcl");
+    let file = file.display().to_string();
+    let ask = |path: &str| {
+        let mut connection = Connection::open(proxy, SOON)?.with_host("shop.localhost");
+        let answer = connection.send("GET", path, b"")?;
+        ensure!(answer.status == 200, "{} {}", answer.status, answer.text());
+        Ok(answer.text())
+    };
+    agent.cli().ok(["job", "run", &file]);
+    let page = |version: u32| format!("version {version}: 3 goods, an empty cart\n");
+    wait_for("the shop answers", SOON, || {
+        let text = ask("/")?;
+        ensure!(text == page(1), "{text}");
+        Ok(())
+    });
+    assert_eq!(ask("/api/goods").unwrap(), "3 goods");
+    agent.cli().ok(["job", "run", "-detach", "-var=version=2", &file]);
+    // A tenth of the requests: of 100, none or more than 40 go there less than once in 30,000 times.
+    let canary = || Ok::<_, anyhow::Error>((0..100).filter(|_| ask("/").is_ok_and(|text| text == page(2))).count());
+    let share = wait_for("the canary answers", SOON, || {
+        let share = canary()?;
+        ensure!(share > 0);
+        Ok(share)
+    });
+    assert!(share <= 40, "{share}");
+    wait_for("the canary can be promoted", SOON, || {
+        let promoted = agent.cli().run(["job", "promote", "-detach", "shop"]);
+        ensure!(promoted.status == Some(0), "{promoted:?}");
+        Ok(())
+    });
+    wait_for("only the new version answers", SOON, || {
+        ensure!(canary()? == 100);
+        Ok(())
+    });
 }

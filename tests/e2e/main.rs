@@ -34,6 +34,7 @@ mod preemption;
 mod released;
 mod rollouts;
 mod secrets;
+mod service_certificates;
 mod services;
 mod tasks;
 mod updates;

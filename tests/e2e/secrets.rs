@@ -1,8 +1,11 @@
 //! Secrets stay where they belong: they are in no log, no answer of the API, no command line and not in the Raft log.
 
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use orch_tests::cli::output;
@@ -94,12 +97,30 @@ fn shown(agent: &Agent, manager: &str, secrets: &[Named], ids: &Value) -> Vec<St
             None => part,
         });
         let uri = named.collect::<Vec<_>>().join("/");
+        if uri == "/v1/event/stream" {
+            let events = streamed(agent, manager, "/v1/event/stream?index=1&namespace=*");
+            assert!(found(&[("a job", "\"keeper\"".to_owned())], &events).len() == 1, "no events");
+            leaks.extend(found(secrets, &events).iter().map(|name| format!("{name} in events")));
+            continue;
+        }
         let answer = connection.send("GET", &uri, b"").unwrap_or_else(|error| panic!("{uri}: {error:#}"));
         answered += usize::from(answer.status == 200);
         leaks.extend(found(secrets, &answer.body).iter().map(|name| format!("{name} in GET {uri}")));
     }
     assert!(answered > 50, "only {answered} routes have answered");
     leaks
+}
+
+/// What comes back for a request whose answer never ends, until there is a pause.
+fn streamed(agent: &Agent, token: &str, uri: &str) -> Vec<u8> {
+    let mut stream = TcpStream::connect(agent.api().address()).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
+    write!(stream, "GET {uri} HTTP/1.1\r\nHost: {}\r\nX-Nomad-Token: {token}\r\n\r\n", agent.ip).unwrap();
+    let (mut all, mut buffer) = (Vec::new(), vec![0; 65_536]);
+    while let Ok(length @ 1..) = stream.read(&mut buffer) {
+        all.extend_from_slice(&buffer[..length]);
+    }
+    all
 }
 
 /// CVE-2025-1296 and others: secrets of OpenID Connect clients in the API and in events.

@@ -15,6 +15,7 @@ pub struct Connection {
     stream: BufReader<TcpStream>,
     /// Sent with each request, unless it is empty.
     token: String,
+    host: String,
 }
 
 #[derive(Debug, Clone)]
@@ -53,7 +54,7 @@ impl Connection {
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;
         stream.set_nodelay(true)?;
-        Ok(Self { address, stream: BufReader::new(stream), token: String::new() })
+        Ok(Self { address, stream: BufReader::new(stream), token: String::new(), host: address.to_string() })
     }
 
     /// Sends `token` with all requests.
@@ -62,13 +63,19 @@ impl Connection {
         Self { token: token.to_owned(), ..self }
     }
 
+    /// Asks for this host instead of the address.
+    #[must_use]
+    pub fn with_host(self, host: &str) -> Self {
+        Self { host: host.to_owned(), ..self }
+    }
+
     /// Sends a request and reads the whole response.
     pub fn send(&mut self, method: &str, path: &str, body: &[u8]) -> Result<Response> {
         let token = &self.token;
         let token = if token.is_empty() { String::new() } else { format!("X-Nomad-Token: {token}\r\n") };
         let mut request = format!(
             "{method} {path} HTTP/1.1\r\nHost: {}\r\n{token}Content-Type: application/json\r\nContent-Length: {}\r\n\r\n",
-            self.address,
+            self.host,
             body.len()
         )
         .into_bytes();

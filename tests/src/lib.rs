@@ -30,6 +30,7 @@ pub mod fleet;
 pub mod jobs;
 
 pub mod load;
+pub mod steady_load;
 pub mod stop;
 pub mod writer;
 

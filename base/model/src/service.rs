@@ -27,6 +27,8 @@ document! {
         /// ID of its job.
         #[serde(rename = "JobID")]
         pub job_id: String,
+        /// Version of its job.
+        pub job_version: u64,
         /// ID of its allocation.
         #[serde(rename = "AllocID")]
         pub alloc_id: String,
@@ -40,6 +42,10 @@ document! {
         pub port: u16,
         /// `starting` until it is ready for the first time, then `passing`, `warning` or `critical`.
         pub status: ServiceStatus,
+        /// Whether it is a canary that was not promoted yet.
+        pub canary: bool,
+        /// Whether its tags are the service's `canary_tags`.
+        pub canary_tags: bool,
         /// Whether its allocation has proven to work: its deployment found it healthy, or it has none.
         pub proven: bool,
         /// Index of the creation of its allocation.
@@ -77,12 +83,15 @@ impl ServiceRegistration {
             node_name: String::new(),
             datacenter: String::new(),
             job_id: alloc.job.id.to_string(),
+            job_version: alloc.job.version,
             alloc_id: alloc.id.to_string(),
             tags: instance.tags(),
             meta: instance.meta(),
             address: instance.report.address.clone(),
             port: instance.report.port,
             status: instance.status(),
+            canary: alloc.canary,
+            canary_tags: instance.has_canary_tags(),
             proven: instance.is_proven(),
             create_index: alloc.create_index.0,
             modify_index: alloc.services_index.0,

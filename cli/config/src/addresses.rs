@@ -18,6 +18,8 @@ pub(crate) struct Addresses {
     pub(crate) rpc: SocketAddr,
     /// Where clients answer DNS questions.
     pub(crate) dns: Vec<SocketAddr>,
+    /// Where clients answer the read requests of Consul's API.
+    pub(crate) consul: Vec<SocketAddr>,
     pub(crate) http_advertise: (String, u16),
     pub(crate) rpc_advertise: (String, u16),
 }
@@ -31,22 +33,29 @@ pub(crate) fn addresses(merged: &mut MergedSettings, host: &Host, dev: bool) -> 
     if http.is_empty() {
         http.push(SocketAddr::new(bind, http_port));
     }
-    let dns = match merged.int("ports.dns", -1, 65_535).unwrap_or(i64::from(DEFAULT_DNS_PORT)) {
-        port @ 1.. => {
-            let port = u16::try_from(port).unwrap_or(DEFAULT_DNS_PORT);
-            let mut dns = ip_settings(merged, "addresses.dns", port);
-            if dns.is_empty() {
-                let ip = if bind.is_loopback() { bind } else { Ipv4Addr::LOCALHOST.into() };
-                dns.push(SocketAddr::new(ip, port));
-            }
-            dns
-        }
-        _ => Vec::new(),
-    };
+    let dns = of_this_machine(merged, ("ports.dns", "addresses.dns"), Some(DEFAULT_DNS_PORT), bind);
+    let consul = of_this_machine(merged, ("ports.consul", "addresses.consul"), None, bind);
     let rpc = SocketAddr::new(ip_setting(merged, "addresses.rpc").unwrap_or(bind), rpc_port);
     let http_advertise = advertise(merged, "advertise.http", http[0], host);
     let rpc_advertise = advertise(merged, "advertise.rpc", rpc, host);
-    Addresses { bind, http, rpc, dns, http_advertise, rpc_advertise }
+    Addresses { bind, http, rpc, dns, consul, http_advertise, rpc_advertise }
+}
+
+/// Addresses of a service for programs on this machine: loopback unless others are configured, and none with port -1.
+fn of_this_machine(
+    merged: &mut MergedSettings,
+    (port, addresses): (&str, &str),
+    default: Option<u16>,
+    bind: IpAddr,
+) -> Vec<SocketAddr> {
+    let port = merged.int(port, -1, 65_535).or_else(|| default.map(i64::from));
+    let Some(port) = port.and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0) else { return Vec::new() };
+    let mut found = ip_settings(merged, addresses, port);
+    if found.is_empty() {
+        let ip = if bind.is_loopback() { bind } else { Ipv4Addr::LOCALHOST.into() };
+        found.push(SocketAddr::new(ip, port));
+    }
+    found
 }
 
 /// The address to advertise for `bound`: the configured one, or `bound` itself unless that is a wildcard, or the

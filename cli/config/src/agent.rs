@@ -51,6 +51,8 @@ pub struct Agent {
     pub audit: Option<AuditConfig>,
     /// The proxy for requests from outside; `None` if this node has none.
     pub ingress: Option<orch_ingress::Config>,
+    /// Where this node answers the read requests of Consul's API.
+    pub consul_addresses: Vec<SocketAddr>,
     /// The Vault clusters that tasks can use.
     pub vault: VaultConfig,
     /// Configuration of drivers, by their name.
@@ -129,8 +131,11 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
             ingress.denied_ports = http.listen.iter().chain([&common.addresses.rpc]).map(SocketAddr::port).collect();
         }
         let entry_points = ingress.iter().flat_map(|ingress| &ingress.entry_points);
-        // No job can have the ports of the proxy.
-        let taken = entry_points.map(|entry_point| entry_point.address.port().to_string());
+        // No job can have the ports of the proxy and of the agent.
+        let own =
+            http.listen.iter().chain([&common.addresses.rpc]).chain(&common.addresses.consul).map(SocketAddr::port);
+        let taken = entry_points.map(|entry_point| entry_point.address.port()).chain(own).filter(|port| *port > 0);
+        let taken = taken.map(|port| port.to_string());
         let taken: Vec<_> = [client.reserved.ports.to_string()].into_iter().chain(taken).collect();
         if let Ok(ports) = taken.join(",").parse() {
             client.reserved.ports = ports;
@@ -168,6 +173,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
         logging,
         audit,
         ingress,
+        consul_addresses: common.addresses.consul,
         vault,
         plugins,
         driver_allowlist,

@@ -261,7 +261,9 @@ fn network(merged: &mut MergedSettings, addresses: &Addresses, host: &Host, conf
         merged.reject("client.network_interface", format_args!("is {name:?}, but this machine has only {known}"));
     }
     config.network_speed_mbits = merged.int("client.network_speed", 0, u32::MAX.into()).filter(|speed| *speed > 0);
-    if config.network_interface.is_none() && addresses.bind.is_loopback() {
+    // Without a default route, nothing else tells which interface others use.
+    let is_only_known = !addresses.bind.is_unspecified() && host.address.is_none_or(|address| address.is_loopback());
+    if config.network_interface.is_none() && (addresses.bind.is_loopback() || is_only_known) {
         config.network_address = Some(addresses.bind);
     }
 }

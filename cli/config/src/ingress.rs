@@ -1,10 +1,11 @@
 //! Builds the configuration of the proxy for requests from outside.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
-use orch_ingress::{CertificateFiles, Config, EntryPoint};
+use ipnet::IpNet;
+use orch_ingress::{CertificateFiles, Config, EntryPoint, MAX_ENTRY_POINTS};
 
 use crate::merged::{MergedSettings, Setting};
 use crate::value::SettingValue;
@@ -14,10 +15,6 @@ pub(crate) fn build(merged: &mut MergedSettings) -> Option<Config> {
     let blocks = std::mem::take(&mut merged.entry_points);
     if !merged.has_block("ingress") && blocks.is_empty() {
         return None;
-    }
-    let default_rule = merged.text("ingress.default_rule").map(str::to_owned);
-    if let Some(Err(error)) = default_rule.as_deref().map(Config::check_default_rule) {
-        merged.reject("ingress.default_rule", format_args!("is not valid: {error}"));
     }
     let mut entry_points = Vec::new();
     for (name, settings) in blocks {
@@ -30,13 +27,48 @@ pub(crate) fn build(merged: &mut MergedSettings) -> Option<Config> {
     if entry_points.is_empty() {
         let of = |name: &str, port, is_tls| EntryPoint {
             name: name.to_owned(),
-            address: (Ipv4Addr::UNSPECIFIED, port).into(),
+            address: (Ipv6Addr::UNSPECIFIED, port).into(),
+            is_udp: false,
             is_tls,
             certificate: None,
         };
         entry_points = vec![of("web", 80, false), of("websecure", 443, true)];
     }
-    Some(Config { entry_points, default_rule, ..Config::default() })
+    if entry_points.len() > MAX_ENTRY_POINTS {
+        merged.problems.push(format!("`ingress` can have {MAX_ENTRY_POINTS} entry points, not {}", entry_points.len()));
+    }
+    let config = Config {
+        entry_points,
+        default_rule: merged.text("ingress.default_rule").map(str::to_owned),
+        middlewares: middlewares(merged),
+        trusted_proxies: trusted_proxies(merged),
+        access_log: merged.bool("ingress.access_log").unwrap_or(false),
+        ..Config::default()
+    };
+    if let Err(error) = config.check() {
+        merged.problems.push(format!("`ingress`: {error}"));
+    }
+    Some(config)
+}
+
+fn middlewares(merged: &mut MergedSettings) -> BTreeMap<String, Vec<String>> {
+    let blocks = std::mem::take(&mut merged.middlewares);
+    let options = |settings: BTreeMap<String, Setting>| match settings.get("options").map(|setting| &setting.value) {
+        Some(SettingValue::List(options)) => options.clone(),
+        _ => Vec::new(),
+    };
+    blocks.into_iter().map(|(name, settings)| (name.to_ascii_lowercase(), options(settings))).collect()
+}
+
+fn trusted_proxies(merged: &mut MergedSettings) -> Vec<IpNet> {
+    let mut networks = Vec::new();
+    for text in merged.list("ingress.trusted_proxies") {
+        match text.parse().or_else(|_| text.parse().map(|address: IpAddr| address.into())) {
+            Ok(network) => networks.push(network),
+            Err(_) => merged.reject("ingress.trusted_proxies", format_args!("has {text:?}, which is not a network")),
+        }
+    }
+    networks
 }
 
 fn entry_point(name: &str, settings: &BTreeMap<String, Setting>) -> Result<EntryPoint, String> {
@@ -59,14 +91,21 @@ fn entry_point(name: &str, settings: &BTreeMap<String, Setting>) -> Result<Entry
         Some(SettingValue::Bool(is_tls)) => *is_tls,
         _ => certificate.is_some() || ["websecure", "https"].contains(&name),
     };
-    Ok(EntryPoint { name: name.to_owned(), address: parse_address(address)?, is_tls, certificate })
+    let (address, is_udp) = match address.strip_suffix("/udp") {
+        Some(address) => (address, true),
+        None => (address.strip_suffix("/tcp").unwrap_or(address), false),
+    };
+    if is_udp && is_tls {
+        return Err("is for UDP, where `tls` is not possible".to_owned());
+    }
+    Ok(EntryPoint { name: name.to_owned(), address: parse_address(address)?, is_udp, is_tls, certificate })
 }
 
 fn parse_address(text: &str) -> Result<SocketAddr, String> {
     let invalid =
         || format!("has the address {text:?}, which must be an IP address and port, or a port such as \":80\"");
     match text.strip_prefix(':') {
-        Some(port) => Ok(SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port.parse().map_err(|_| invalid())?)),
+        Some(port) => Ok(SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), port.parse().map_err(|_| invalid())?)),
         None => text.parse().map_err(|_| invalid()),
     }
 }

@@ -13,6 +13,7 @@
 
 pub mod keys;
 
+mod acme;
 mod addresses;
 mod agent;
 mod artifacts_and_templates;

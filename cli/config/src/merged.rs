@@ -25,6 +25,8 @@ pub(crate) struct MergedSettings {
     pub(crate) devices: BTreeMap<String, BTreeMap<String, Setting>>,
     /// Settings of `ingress.entrypoint` blocks, by name and key.
     pub(crate) entry_points: BTreeMap<String, BTreeMap<String, Setting>>,
+    /// Settings of `ingress.middleware` blocks, by name and key.
+    pub(crate) middlewares: BTreeMap<String, BTreeMap<String, Setting>>,
     /// Settings of `keyring` blocks, by provider and name. Some have none.
     pub(crate) keyrings: BTreeMap<String, BTreeMap<String, Setting>>,
     /// Settings of `vault` blocks, by name and key. Some have none.
@@ -49,6 +51,7 @@ impl MergedSettings {
                 ("client.host_volume.", &mut self.host_volumes),
                 ("client.device.", &mut self.devices),
                 ("ingress.entrypoint.", &mut self.entry_points),
+                ("ingress.middleware.", &mut self.middlewares),
                 ("keyring.", &mut self.keyrings),
                 ("vault.", &mut self.vaults),
                 ("audit.sink.", &mut self.audit_sinks),

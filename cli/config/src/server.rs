@@ -8,6 +8,7 @@ use orch_server::Config;
 use orch_server::config::{AutopilotConfig, DetectionConfig, GcConfig, RaftOptions, RpcLimits};
 use orch_tls::{InvalidJoinToken, JoinToken};
 
+use crate::acme;
 use crate::addresses::{DEFAULT_RPC_PORT, format_host_port, with_port};
 use crate::common::CommonSettings;
 use crate::host::Host;
@@ -78,6 +79,8 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
         requires_introduction: requires_introduction(merged),
         autopilot: autopilot(merged),
         keyring: keyring::build(merged, host),
+        acme: acme::build(merged),
+        ingress_pools: merged.list("server.ingress_pools"),
     }
 }
 

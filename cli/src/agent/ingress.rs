@@ -1,13 +1,17 @@
 //! Runs the proxy for requests from outside as a child of the supervisor, so that it outlives the agent.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
+use orch_api::ingress::IngressSecrets;
 use orch_host::cgroup::Limits;
 use orch_host::signals;
-use orch_ingress::{CHILD, Config, Keeper, Launcher};
+use orch_ingress::{CHILD, Config, Keeper, Launcher, REPLACE};
 use orch_supervisor::{CgroupSpec, Handle, LogSpec, SpawnSpec, TaskKey};
+use tokio::sync::watch;
 use tracing::warn;
 
 /// Begins the key of every proxy.
@@ -25,7 +29,9 @@ pub(super) async fn keep(config: Option<Config>, client: orch_client::Handle, su
         return;
     };
     let launcher = Box::new(SupervisedProxy { supervisor, dir: dir.clone() });
-    Keeper { config, catalog: client.catalog(), socket: dir.join("proxy.sock"), launcher }.run().await;
+    let (sender, secrets) = watch::channel(IngressSecrets::default());
+    let keeper = Keeper { config, catalog: client.catalog(), secrets, launcher };
+    tokio::join!(keeper.run(), client.follow_ingress_secrets(&sender));
 }
 
 struct SupervisedProxy {
@@ -35,51 +41,90 @@ struct SupervisedProxy {
 
 #[async_trait]
 impl Launcher for SupervisedProxy {
-    async fn ensure_running(&self, argument: &str) -> Result<(), String> {
-        let key = key_of(argument);
-        if stop_others(&self.supervisor, Some(&key)).await? {
-            return Ok(());
+    async fn ensure_running(&self, config: &str) -> Result<PathBuf, String> {
+        let key = key_of(config);
+        let socket = self.dir.join(format!("{key}.sock"));
+        let running = running(&self.supervisor).await?;
+        if running.contains(&key) {
+            return Ok(socket);
         }
         std::fs::create_dir_all(&self.dir).map_err(|error| format!("cannot create {}: {error}", self.dir.display()))?;
         let exe = std::env::current_exe().map_err(|error| error.to_string())?;
-        let started = self.supervisor.start(spawn_spec(key, exe, argument, &self.dir)).await;
-        started.map(drop).map_err(|error| crate::terminal::describe(&error.into()))
+        // In a file, because everybody can read the arguments of a process.
+        let file = self.dir.join("proxy.json");
+        write_private(&file, config).map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+        let started =
+            self.supervisor.start(spawn_spec(key, exe, [&file, &socket], !running.is_empty(), &self.dir)).await;
+        started.map(|_| socket).map_err(|error| crate::terminal::describe(&error.into()))
+    }
+
+    async fn stop_others(&self, config: &str) -> Result<(), String> {
+        let key = key_of(config);
+        stop_others(&self.supervisor, Some(&key)).await?;
+        let own = format!("{key}.sock");
+        for file in std::fs::read_dir(&self.dir).into_iter().flatten().flatten() {
+            let name = file.file_name();
+            if name.to_string_lossy().ends_with(".sock") && name.to_string_lossy() != own {
+                // A stale socket file does no harm.
+                drop(std::fs::remove_file(file.path()));
+            }
+        }
+        Ok(())
     }
 }
 
-/// Names one configuration of one version of the program.
-fn key_of(argument: &str) -> TaskKey {
-    let mut hash = DefaultHasher::new();
-    (crate::VERSION, argument).hash(&mut hash);
-    TaskKey::new(&format!("{PREFIX}{:016x}", hash.finish()))
+fn describe(error: orch_supervisor::Error) -> String {
+    crate::terminal::describe(&error.into())
 }
 
-/// Stops every proxy but the `wanted` one, and forgets those that have ended. Returns whether the wanted one runs.
-async fn stop_others(supervisor: &Handle, wanted: Option<&TaskKey>) -> Result<bool, String> {
-    let describe = |error: orch_supervisor::Error| crate::terminal::describe(&error.into());
-    let terminate = signals::number("SIGTERM").unwrap_or(15);
-    let mut is_running = false;
+/// The proxies that run. Forgets those that have ended.
+async fn running(supervisor: &Handle) -> Result<Vec<TaskKey>, String> {
+    let mut running = Vec::new();
     for entry in supervisor.list().await.map_err(describe)? {
         if !entry.key.as_str().starts_with(PREFIX) {
             continue;
         }
         if entry.exit.is_some() {
             supervisor.forget(&entry.key).await.map_err(describe)?;
-        } else if wanted == Some(&entry.key) {
-            is_running = true;
         } else {
-            // It closes its ports at once, and ends after its last request.
-            supervisor.signal(&entry.key, terminate).await.map_err(describe)?;
+            running.push(entry.key);
         }
     }
-    Ok(is_running)
+    Ok(running)
 }
 
-fn spawn_spec(key: TaskKey, exe: PathBuf, argument: &str, dir: &Path) -> SpawnSpec {
+/// Writes a file that only this user can read.
+fn write_private(file: &Path, text: &str) -> std::io::Result<()> {
+    let mut file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(file)?;
+    file.write_all(text.as_bytes())
+}
+
+/// Names one configuration of one version of the program.
+fn key_of(config: &str) -> TaskKey {
+    let mut hash = DefaultHasher::new();
+    (crate::VERSION, config).hash(&mut hash);
+    TaskKey::new(&format!("{PREFIX}{:016x}", hash.finish()))
+}
+
+/// Stops every proxy but the `wanted` one. They close their ports at once, and end after their last request.
+async fn stop_others(supervisor: &Handle, wanted: Option<&TaskKey>) -> Result<(), String> {
+    let terminate = signals::number("SIGTERM").unwrap_or(15);
+    for key in running(supervisor).await?.iter().filter(|key| wanted != Some(key)) {
+        supervisor.signal(key, terminate).await.map_err(describe)?;
+    }
+    Ok(())
+}
+
+fn spawn_spec(key: TaskKey, exe: PathBuf, files: [&Path; 2], replaces: bool, dir: &Path) -> SpawnSpec {
+    let replace = replaces.then(|| REPLACE.to_owned());
     SpawnSpec {
         key,
         command: exe,
-        args: vec![CHILD.to_owned(), argument.to_owned()],
+        args: [CHILD.to_owned()]
+            .into_iter()
+            .chain(files.map(|file| file.display().to_string()))
+            .chain(replace)
+            .collect(),
         env: Vec::new(),
         work_dir: PathBuf::from("/"),
         user: None,

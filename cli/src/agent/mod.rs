@@ -3,6 +3,7 @@
 //! The entry point is [`run`]; `parts` wires the components together.
 
 mod banner;
+mod consul;
 mod drivers;
 mod expiry;
 mod host;

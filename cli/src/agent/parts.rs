@@ -23,10 +23,10 @@ use tracing::{error, info, warn};
 use super::drivers::{Drivers, NAMES, OPTIONS, RunningSupervisor};
 use super::http::{self, HttpServer};
 use super::https::Https;
-use super::ingress;
 use super::openness::warn_if_open;
 use super::ports;
 use super::rpc_certificate::RpcCertificate;
+use super::{consul, ingress};
 use crate::VERSION;
 use crate::terminal::describe;
 
@@ -100,6 +100,9 @@ impl AgentParts {
         {
             let (handle, supervisor) = (client.handle.clone(), supervisor.handle.clone());
             upkeep.spawn(ingress::keep(config.ingress.clone(), handle, supervisor, settings.state_dir.clone()));
+        }
+        if let Some(client) = &client {
+            upkeep.spawn(consul::serve(config.consul_addresses.clone(), client.handle.clone()));
         }
         upkeep.spawn(warn_if_open(config.open_ports.clone(), agent.control.clone(), agent.local.clone()));
         let routers = orch_http::routers(agent);
@@ -243,7 +246,7 @@ async fn start_server(
     let server = started.map_err(|error| {
         let in_use = matches!(&error, orch_server::server::StartError::Bind { source, .. }
             if source.kind() == std::io::ErrorKind::AddrInUse);
-        let process = if in_use { ports::listening_process(rpc) } else { None };
+        let process = if in_use { orch_host::sockets::listening_process(rpc) } else { None };
         let error = anyhow::Error::from(error);
         match process {
             Some(process) => error.context(format!("the RPC port is in use by {process}")),

@@ -24,8 +24,9 @@ pub(crate) enum DnsCommand {
 #[derive(Debug, clap::Args)]
 pub(crate) struct DnsSetupArgs {
     /// Address at which the agent answers DNS questions
+    // Not `address`, which is that of the agent's HTTP API in all commands.
     #[arg(long, value_name = "address", default_value = "127.0.0.1:8600")]
-    address: SocketAddr,
+    dns_address: SocketAddr,
     /// Only print what would be written
     #[arg(long)]
     dry_run: bool,
@@ -38,9 +39,12 @@ pub(crate) fn run(command: &DnsCommand) -> CommandResult {
     let DnsCommand::Setup(args) = command;
     let resolved = Path::new("/run/systemd/resolve");
     if !args.dry_run && !resolved.exists() {
-        bail!("systemd-resolved does not run on this machine. Configure your resolver:\n\n{}", others(args.address));
+        bail!(
+            "systemd-resolved does not run on this machine. Configure your resolver:\n\n{}",
+            others(args.dns_address)
+        );
     }
-    for (path, text) in files(args.address) {
+    for (path, text) in files(args.dns_address) {
         let path = Path::new(&args.etc).join(path);
         if args.dry_run {
             terminal::out(format!("# {}\n{text}\n", path.display()));
@@ -53,7 +57,7 @@ pub(crate) fn run(command: &DnsCommand) -> CommandResult {
             .with_context(|| format!("cannot write {}: run this command as root", path.display()))?;
     }
     if args.dry_run {
-        terminal::out(format!("# For other resolvers than systemd-resolved:\n{}", others(args.address)));
+        terminal::out(format!("# For other resolvers than systemd-resolved:\n{}", others(args.dns_address)));
         return Ok(SUCCESS);
     }
     let restarted = Command::new("systemctl").args(["restart", "systemd-resolved"]).status();

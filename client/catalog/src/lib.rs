@@ -45,6 +45,7 @@ struct Known {
 struct Entry {
     /// `None` until the servers have answered.
     instances: Option<Instances>,
+    is_withdrawn: bool,
     version: u64,
     looked_up: Instant,
     interests: usize,
@@ -83,13 +84,19 @@ impl Catalog {
         Interest { catalog: Arc::clone(self), name: name.to_owned() }
     }
 
+    /// Whether no job has the service any more. `false` if it is not followed.
+    pub fn is_withdrawn(&self, name: &str) -> bool {
+        self.known.lock().names.get(name).is_some_and(|entry| entry.is_withdrawn)
+    }
+
     fn entry<T>(&self, name: &str, read: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         let mut known = self.known.lock();
         if !known.names.contains_key(name) {
             if known.names.len() >= MAX_NAMES {
                 return None;
             }
-            let entry = Entry { instances: None, version: 0, looked_up: Instant::now(), interests: 0 };
+            let entry =
+                Entry { instances: None, is_withdrawn: false, version: 0, looked_up: Instant::now(), interests: 0 };
             known.names.insert(name.to_owned(), entry);
             self.wants_more.notify_one();
         }
@@ -132,10 +139,11 @@ impl Catalog {
         let mut known = self.known.lock();
         known.index = known.index.max(index);
         let is_changed = list.is_some() || !services.is_empty();
-        for (name, ServiceVersion { version, instances }) in services {
+        for (name, ServiceVersion { version, instances, is_withdrawn }) in services {
             // It may be forgotten by now.
             if let Some(entry) = known.names.get_mut(&name) {
                 entry.version = version;
+                entry.is_withdrawn = is_withdrawn;
                 entry.instances = Some(instances.into());
             }
         }
@@ -167,7 +175,11 @@ mod tests {
     }
 
     fn answer(name: &str, version: u64) -> ChangedServices {
-        let services = [(name.to_owned(), ServiceVersion { version, instances: vec![instance("default", 1)] })].into();
+        let services = [(
+            name.to_owned(),
+            ServiceVersion { version, instances: vec![instance("default", 1)], is_withdrawn: false },
+        )]
+        .into();
         ChangedServices { services, list: None, index: version }
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use orch_model::service::ServiceRegistration;
 use parking_lot::Mutex;
 use rand::RngExt as _;
 use tokio::time::Instant;
@@ -12,12 +13,19 @@ use tokio::time::Instant;
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
+/// The key in `canary_meta` that sets the share of requests of canaries, such as `10%`.
+const SPLIT: &str = "orch_split";
+
 /// An instance of a service.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Backend {
     pub(crate) id: String,
     /// `host:port`.
     pub(crate) address: String,
+    /// Version of its job.
+    pub(crate) version: u64,
+    /// Share of requests in percent that it gets together with others of this share.
+    split: Option<u8>,
     open: AtomicUsize,
     refusals: AtomicU32,
     paused_until: Mutex<Option<Instant>>,
@@ -25,7 +33,7 @@ pub(crate) struct Backend {
 
 /// A request that an instance is working on.
 #[derive(Debug)]
-pub(crate) struct OpenRequest(Arc<Backend>);
+pub(crate) struct OpenRequest(pub(crate) Arc<Backend>);
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
@@ -34,8 +42,20 @@ impl Drop for OpenRequest {
 }
 
 impl Backend {
-    pub(crate) fn new(id: String, address: String) -> Self {
-        Self { id, address, open: AtomicUsize::new(0), refusals: AtomicU32::new(0), paused_until: Mutex::new(None) }
+    pub(crate) fn new(instance: &ServiceRegistration, address: String) -> Self {
+        let split = instance.meta.get(SPLIT).and_then(|share| share.trim().trim_end_matches('%').trim().parse().ok());
+        Self {
+            id: instance.id.clone(),
+            address,
+            version: instance.job_version,
+            split: split.filter(|share| *share <= 100),
+            ..Self::default()
+        }
+    }
+
+    /// Whether the state of this instance is worth to be kept for `other`.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        (self.version, self.split) == (other.version, other.split)
     }
 
     pub(crate) fn begin(self: &Arc<Self>) -> OpenRequest {
@@ -52,7 +72,8 @@ impl Backend {
 
     /// The instance has answered.
     pub(crate) fn is_well(&self) {
-        if self.refusals.swap(0, Ordering::Relaxed) > 0 {
+        if self.refusals.load(Ordering::Relaxed) > 0 {
+            self.refusals.store(0, Ordering::Relaxed);
             *self.paused_until.lock() = None;
         }
     }
@@ -65,10 +86,14 @@ impl Backend {
 
 /// Chooses an instance that is not in `tried`: of two random ones that with fewer open requests.
 pub(crate) fn choose(backends: &[Arc<Backend>], tried: &[String]) -> Option<Arc<Backend>> {
-    let is_left = |backend: &&Arc<Backend>| !tried.contains(&backend.id);
-    let usable: Vec<_> = backends.iter().filter(is_left).filter(|backend| !backend.is_paused()).collect();
+    if let [only] = backends {
+        return (!tried.contains(&only.id)).then(|| Arc::clone(only));
+    }
+    let left = backends.iter().filter(|backend| !tried.contains(&backend.id));
+    let usable: Vec<_> = left.clone().filter(|backend| !backend.is_paused()).collect();
     // If all are paused, one of them may be back.
-    let usable = if usable.is_empty() { backends.iter().filter(is_left).collect() } else { usable };
+    let usable = if usable.is_empty() { left.collect() } else { usable };
+    let usable = of_one_share(usable);
     let (first, second) = match usable.len() {
         0 => return None,
         1 => (0, 0),
@@ -82,13 +107,24 @@ pub(crate) fn choose(backends: &[Arc<Backend>], tried: &[String]) -> Option<Arc<
     Some(Arc::clone(if load(second) < load(first) { second } else { first }))
 }
 
+/// Decides whether canaries with a share of their own get the request.
+fn of_one_share(usable: Vec<&Arc<Backend>>) -> Vec<&Arc<Backend>> {
+    let Some(share) = usable.iter().find_map(|backend| backend.split) else { return usable };
+    let (canaries, others): (Vec<_>, Vec<_>) = usable.into_iter().partition(|backend| backend.split.is_some());
+    if others.is_empty() || rand::rng().random_range(0..100) < share { canaries } else { others }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn backend(id: &str, split: Option<u8>) -> Arc<Backend> {
+        Arc::new(Backend { id: id.into(), split, ..Backend::default() })
+    }
+
     #[tokio::test(start_paused = true)]
     async fn an_instance_that_refuses_connections_is_left_out_for_a_while() {
-        let backends = ["a", "b"].map(|id| Arc::new(Backend::new(id.into(), String::new())));
+        let backends = ["a", "b"].map(|id| backend(id, None));
         let chosen = |tried: &[String]| choose(&backends, tried).map(|backend| backend.id.clone());
         backends[0].pause();
         assert!((0..50).all(|_| chosen(&[]).as_deref() == Some("b")));
@@ -97,5 +133,15 @@ mod tests {
         tokio::time::advance(FIRST_PAUSE).await;
         let _busy: Vec<_> = (0..3).map(|_| backends[1].begin()).collect();
         assert!((0..50).all(|_| chosen(&[]).as_deref() == Some("a")), "the other one has more to do");
+    }
+
+    #[test]
+    fn canaries_get_the_share_that_their_metadata_sets() {
+        let backends = [backend("old", None), backend("canary", Some(20)), backend("other canary", Some(20))];
+        let is_canary = |_: &i32| choose(&backends, &[]).is_some_and(|backend| backend.id != "old");
+        let share = (0..10_000).filter(is_canary).count();
+        // Five standard deviations around 2,000.
+        assert!((1800..2200).contains(&share), "{share}");
+        assert!(choose(&backends, &["old".to_owned()]).is_some());
     }
 }

@@ -1,46 +1,71 @@
-//! Messages from the agent to the proxy, over a Unix socket: a length of four bytes, then JSON.
+//! Messages between the agent and the proxy, over a Unix socket: a length of four bytes, then JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use orch_api::ingress::IngressSecrets;
 use orch_model::service::ServiceRegistration;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// Limit of a message, against garbage.
 const MAX_BYTES: u32 = 512 << 20;
 
-/// Everything that the proxy serves. Each message replaces the one before.
+/// What the agent tells the proxy.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Update {
-    /// The instances of services that ask for ingress.
-    pub(crate) instances: Vec<ServiceRegistration>,
-    /// Certificates by entry point.
-    pub(crate) certificates: BTreeMap<String, Certificate>,
+    /// The instances of services that ask for ingress, by name: those that have changed, or all.
+    pub(crate) services: BTreeMap<String, Vec<ServiceRegistration>>,
+    /// Whether services that are not named are gone.
+    pub(crate) is_complete: bool,
+    /// Services without instances that will get none.
+    pub(crate) withdrawn: BTreeSet<String>,
+    /// `None` if they have not changed.
+    pub(crate) certificates: Option<Certificates>,
 }
 
-/// A certificate with its key, in PEM.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Certificate {
-    pub(crate) certificate: String,
-    pub(crate) key: String,
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Certificates {
+    /// Those of the configuration, by entry point.
+    pub(crate) entry_points: BTreeMap<String, orch_api::ingress::Certificate>,
+    /// Those that the servers have.
+    pub(crate) secrets: IngressSecrets,
 }
 
-impl std::fmt::Debug for Certificate {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Certificate").finish_non_exhaustive()
-    }
+/// What the proxy tells the agent.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Report {
+    /// What is wrong with tags and addresses; `None` if it has not changed.
+    pub(crate) warnings: Option<BTreeSet<String>>,
+    /// The requests since the last report.
+    pub(crate) traffic: Vec<Series>,
 }
 
-pub(crate) async fn send(stream: &mut (impl AsyncWrite + Unpin), update: &Update) -> io::Result<()> {
-    let body = serde_json::to_vec(update)?;
+/// Requests of one kind.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Series {
+    pub(crate) namespace: String,
+    pub(crate) service: String,
+    pub(crate) route: String,
+    /// Version of the job that has answered; `None` if no instance has.
+    pub(crate) version: Option<u64>,
+    pub(crate) status: u16,
+    /// Number of requests by duration in seconds, rounded up.
+    pub(crate) durations: Vec<(f64, usize)>,
+}
+
+pub(crate) async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> io::Result<()> {
+    let body = serde_json::to_vec(message)?;
     let length = u32::try_from(body.len()).map_err(io::Error::other)?;
     stream.write_all(&length.to_be_bytes()).await?;
     stream.write_all(&body).await
 }
 
-pub(crate) async fn receive(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Update> {
+pub(crate) async fn receive<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
     let length = stream.read_u32().await?;
     if length > MAX_BYTES {
         return Err(io::Error::other("the message is too long"));

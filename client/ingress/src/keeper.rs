@@ -1,22 +1,27 @@
 //! The agent's side: keeps the proxy running, and tells it about services.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use orch_catalog::{Catalog, Interest};
+use orch_api::ingress::{Certificate, IngressSecrets};
+use orch_catalog::{Catalog, Instances, Interest};
 use orch_model::service::ServiceRegistration;
+use orch_routes::ask_for_ingress;
 use tokio::net::UnixStream;
+use tokio::net::unix::OwnedWriteHalf;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-use crate::control::{self, Certificate, Update};
-use crate::process::ChildConfig;
-use crate::table::TableBuilder;
-use crate::{CertificateFiles, Config, tags};
+use crate::control::{self, Certificates, Report, Update};
+use crate::table::PATIENCE;
+use crate::{CertificateFiles, Config, metrics};
 
-/// How often certificates are read again.
+/// How often certificate files are read again.
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause between attempts to reach the proxy.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -28,19 +33,33 @@ const START_DELAY: Duration = Duration::from_millis(50);
 /// Starts the process of the proxy.
 #[async_trait]
 pub trait Launcher: Send + Sync {
-    /// Starts a process with [`CHILD`](crate::CHILD) and this argument, unless it runs.
+    /// Starts a process with [`CHILD`](crate::CHILD) for this configuration, unless it runs. Returns the path of its socket, which
+    /// no other process has.
     ///
     /// # Errors
     /// The reason why it cannot be started.
-    async fn ensure_running(&self, argument: &str) -> Result<(), String>;
+    async fn ensure_running(&self, config: &str) -> Result<PathBuf, String>;
+
+    /// Stops the processes with other configurations. They finish their requests.
+    ///
+    /// # Errors
+    /// The reason why one cannot be stopped.
+    async fn stop_others(&self, config: &str) -> Result<(), String>;
+}
+
+/// A service that asks for ingress.
+struct Followed {
+    _interest: Interest,
+    /// When it was last known to have instances.
+    listed: Instant,
 }
 
 /// Keeps the proxy of this node.
 pub struct Keeper {
     pub config: Config,
     pub catalog: Arc<Catalog>,
-    /// The socket of the proxy.
-    pub socket: PathBuf,
+    /// What the servers have for nodes with ingress.
+    pub secrets: watch::Receiver<IngressSecrets>,
     pub launcher: Box<dyn Launcher>,
 }
 
@@ -50,74 +69,139 @@ impl std::fmt::Debug for Keeper {
     }
 }
 
+/// A connection to the proxy, with what it knows.
+struct Proxy {
+    writer: OwnedWriteHalf,
+    reports: mpsc::Receiver<Report>,
+    _reader: AbortOnDropHandle<()>,
+    /// The services as they were sent.
+    services: BTreeMap<String, Instances>,
+    certificates: Option<Certificates>,
+}
+
+impl Proxy {
+    fn new(stream: UnixStream) -> Self {
+        let (mut reader, writer) = stream.into_split();
+        let (sender, reports) = mpsc::channel(1);
+        let read_all = async move {
+            while let Ok(report) = control::receive(&mut reader).await {
+                if sender.send(report).await.is_err() {
+                    return;
+                }
+            }
+        };
+        let reader = AbortOnDropHandle::new(tokio::spawn(read_all));
+        Self { writer, reports, _reader: reader, services: BTreeMap::new(), certificates: None }
+    }
+
+    /// Sends what the proxy does not know yet.
+    async fn update(
+        &mut self,
+        catalog: &Catalog,
+        current: &BTreeMap<String, Instances>,
+        certificates: &Certificates,
+    ) -> Result<(), String> {
+        let is_complete = self.certificates.is_none();
+        let is_new = |name: &String, instances: &Instances| {
+            is_complete || self.services.get(name).is_none_or(|known| !Arc::ptr_eq(known, instances))
+        };
+        let changed = current.iter().filter(|(name, instances)| is_new(name, instances));
+        let mut services: BTreeMap<_, _> =
+            changed.map(|(name, instances)| (name.clone(), exposed(instances))).collect();
+        let gone = self.services.keys().filter(|name| !current.contains_key(*name));
+        services.extend(gone.map(|name| (name.clone(), Vec::new())));
+        let certificates = Some(certificates).filter(|certificates| self.certificates.as_ref() != Some(certificates));
+        if services.is_empty() && certificates.is_none() {
+            return Ok(());
+        }
+        let is_withdrawn = |name: &&String| catalog.is_withdrawn(name);
+        let withdrawn = services.keys().filter(is_withdrawn).cloned().collect();
+        let update = Update { services, is_complete, withdrawn, certificates: certificates.cloned() };
+        control::send(&mut self.writer, &update).await.map_err(|error| format!("cannot write to it: {error}"))?;
+        self.services.clone_from(current);
+        self.certificates = update.certificates.or(self.certificates.take());
+        Ok(())
+    }
+}
+
+fn exposed(instances: &Instances) -> Vec<ServiceRegistration> {
+    instances.iter().filter(|instance| ask_for_ingress(&instance.tags)).cloned().collect()
+}
+
 impl Keeper {
     /// Runs until the future is dropped. The proxy runs on then.
-    pub async fn run(self) {
+    pub async fn run(mut self) {
+        metrics::describe();
         let mut followed = BTreeMap::new();
         let mut reported = BTreeSet::new();
         let mut changes = self.catalog.changes();
-        let mut connection: Option<UnixStream> = None;
-        let mut sent: Option<Update> = None;
+        let mut certificates = self.certificates().await;
+        let mut next_reading = Instant::now() + CERTIFICATE_INTERVAL;
+        let mut proxy: Option<Proxy> = None;
         let mut is_failing = false;
         loop {
-            if let Some(instances) = self.instances(&mut followed) {
-                self.report(&instances, &mut reported);
-                let update = Update { instances, certificates: self.certificates().await };
-                if connection.is_none() || sent.as_ref() != Some(&update) {
-                    match self.send(&mut connection, &update).await {
-                        Ok(()) => {
-                            sent = Some(update);
-                            if is_failing {
-                                info!("the proxy works again");
-                            }
-                            is_failing = false;
+            if let Some(services) = self.services(&mut followed, proxy.is_none()) {
+                match self.send(&mut proxy, &services, &certificates).await {
+                    Ok(()) if is_failing => {
+                        info!("the proxy works again");
+                        is_failing = false;
+                    }
+                    Ok(()) => {}
+                    Err(error) => {
+                        if !is_failing {
+                            warn!(error, "the proxy for ingress does not work");
                         }
-                        Err(error) => {
-                            if !is_failing {
-                                warn!(error, "the proxy for ingress does not work");
-                            }
-                            (connection, is_failing) = (None, true);
-                            tokio::time::sleep(RETRY_DELAY).await;
-                            continue;
-                        }
+                        (proxy, is_failing) = (None, true);
+                        tokio::time::sleep(RETRY_DELAY).await;
+                        continue;
                     }
                 }
             }
             tokio::select! {
                 _ = changes.changed() => {}
-                () = tokio::time::sleep(CERTIFICATE_INTERVAL) => {}
-                () = hang_up(connection.as_ref()) => connection = None,
+                Ok(()) = self.secrets.changed() => certificates.secrets = self.secrets.borrow_and_update().clone(),
+                () = tokio::time::sleep_until(next_reading) => {
+                    next_reading = Instant::now() + CERTIFICATE_INTERVAL;
+                    certificates = self.certificates().await;
+                }
+                report = next_report(proxy.as_mut()) => match report {
+                    Some(report) => take(report, &mut reported),
+                    // It has ended.
+                    None => proxy = None,
+                }
             }
         }
     }
 
-    /// The instances of services that ask for ingress; `None` until they are known.
-    fn instances(&self, followed: &mut BTreeMap<String, Interest>) -> Option<Vec<ServiceRegistration>> {
+    /// The instances of services that ask for ingress; `None` while they are not known. Only the first time has to wait for all.
+    fn services(
+        &self,
+        followed: &mut BTreeMap<String, Followed>,
+        needs_all: bool,
+    ) -> Option<BTreeMap<String, Instances>> {
         let list = self.catalog.list()?;
         let services = list.iter().flat_map(|namespace| &namespace.services);
-        let exposed = services.filter(|service| tags::ask_for_ingress(&service.tags));
+        let exposed = services.filter(|service| ask_for_ingress(&service.tags));
         let names: BTreeSet<&String> = exposed.map(|service| &service.service_name).collect();
-        followed.retain(|name, _| names.contains(name));
-        let mut instances = Vec::new();
-        for name in names {
-            followed.entry(name.clone()).or_insert_with(|| self.catalog.follow(name));
-            instances.extend(self.catalog.look_up(name)?.iter().cloned());
+        for name in &names {
+            let interest = || Followed { _interest: self.catalog.follow(name), listed: Instant::now() };
+            followed.entry((*name).clone()).or_insert_with(interest).listed = Instant::now();
         }
-        instances.retain(|instance| tags::ask_for_ingress(&instance.tags));
-        Some(instances)
-    }
-
-    /// Logs once what is wrong with the tags of services.
-    fn report(&self, instances: &[ServiceRegistration], reported: &mut BTreeSet<String>) {
-        let (_, warnings) = TableBuilder::new(self.config.clone()).build(instances);
-        for warning in warnings.difference(reported) {
-            warn!("ingress: {warning}");
-        }
-        *reported = warnings;
-    }
-
-    async fn certificates(&self) -> BTreeMap<String, Certificate> {
+        // One without instances may get the next one soon, or be withdrawn.
+        followed.retain(|_, service| service.listed.elapsed() < PATIENCE);
         let mut found = BTreeMap::new();
+        for name in followed.keys() {
+            match self.catalog.look_up(name) {
+                Some(instances) => drop(found.insert(name.clone(), instances)),
+                None if needs_all => return None,
+                None => {}
+            }
+        }
+        Some(found)
+    }
+
+    async fn certificates(&self) -> Certificates {
+        let mut entry_points = BTreeMap::new();
         for entry_point in &self.config.entry_points {
             let Some(CertificateFiles { certificate, key }) = &entry_point.certificate else { continue };
             let read = async {
@@ -126,54 +210,62 @@ impl Keeper {
                 Ok::<_, std::io::Error>(Certificate { certificate, key })
             };
             match read.await {
-                Ok(certificate) => drop(found.insert(entry_point.name.clone(), certificate)),
-                Err(error) => warn!(%error, entry_point = entry_point.name, "cannot read the certificate"),
-            }
-        }
-        found
-    }
-
-    async fn send(&self, connection: &mut Option<UnixStream>, update: &Update) -> Result<(), String> {
-        if connection.is_none() {
-            let child = ChildConfig { ingress: self.config.clone(), socket: self.socket.clone() };
-            let argument = serde_json::to_string(&child).map_err(|error| error.to_string())?;
-            self.launcher.ensure_running(&argument).await?;
-            *connection = Some(self.connect().await?);
-        }
-        let Some(stream) = connection else { return Ok(()) };
-        control::send(stream, update).await.map_err(|error| format!("cannot write to it: {error}"))
-    }
-}
-
-impl Keeper {
-    /// Connects to the proxy, which may be starting.
-    async fn connect(&self) -> Result<UnixStream, String> {
-        let mut attempts = 0;
-        loop {
-            match UnixStream::connect(&self.socket).await {
-                Ok(stream) => return Ok(stream),
-                Err(_) if attempts < START_ATTEMPTS => tokio::time::sleep(START_DELAY).await,
+                Ok(certificate) => drop(entry_points.insert(entry_point.name.clone(), certificate)),
                 Err(error) => {
-                    let dir = self.socket.parent().unwrap_or(&self.socket).display();
-                    return Err(format!("cannot connect to it: {error}; the reason may be in its log in {dir}"));
+                    let (certificate, key) = (certificate.display(), key.display());
+                    warn!(%error, %certificate, %key, "cannot read a certificate for ingress");
                 }
             }
-            attempts += 1;
         }
+        Certificates { entry_points, secrets: self.secrets.borrow().clone() }
+    }
+
+    async fn send(
+        &self,
+        proxy: &mut Option<Proxy>,
+        services: &BTreeMap<String, Instances>,
+        certificates: &Certificates,
+    ) -> Result<(), String> {
+        if let Some(proxy) = proxy {
+            return proxy.update(&self.catalog, services, certificates).await;
+        }
+        let config = serde_json::to_string(&self.config).map_err(|error| error.to_string())?;
+        let socket = self.launcher.ensure_running(&config).await?;
+        proxy.insert(Proxy::new(connect(&socket).await?)).update(&self.catalog, services, certificates).await?;
+        // Both share their ports for a moment, so that no connection is refused.
+        self.launcher.stop_others(&config).await
     }
 }
 
-/// Waits until the proxy ends.
-async fn hang_up(connection: Option<&UnixStream>) {
-    let Some(connection) = connection else { return std::future::pending().await };
+/// Connects to the proxy, which may be starting.
+async fn connect(socket: &Path) -> Result<UnixStream, String> {
+    let mut attempts = 0;
     loop {
-        if connection.readable().await.is_err() {
-            return;
+        match UnixStream::connect(socket).await {
+            Ok(stream) => return Ok(stream),
+            Err(_) if attempts < START_ATTEMPTS => tokio::time::sleep(START_DELAY).await,
+            Err(error) => {
+                let dir = socket.parent().unwrap_or(socket).display();
+                return Err(format!("cannot connect to it: {error}; the reason may be in its log in {dir}"));
+            }
         }
-        match connection.try_read(&mut [0; 16]) {
-            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
-            Ok(1..) => {}
-            Ok(0) | Err(_) => return,
-        }
+        attempts += 1;
+    }
+}
+
+/// Records requests, and logs once what is wrong with the tags of services.
+fn take(report: Report, reported: &mut BTreeSet<String>) {
+    report.traffic.iter().for_each(metrics::record);
+    if let Some(warnings) = report.warnings {
+        warnings.difference(reported).for_each(|warning| warn!("ingress: {warning}"));
+        *reported = warnings;
+    }
+}
+
+/// The next report of the proxy; `None` when it has ended.
+async fn next_report(proxy: Option<&mut Proxy>) -> Option<Report> {
+    match proxy {
+        Some(proxy) => proxy.reports.recv().await,
+        None => std::future::pending().await,
     }
 }

@@ -1,7 +1,6 @@
 //! The process of the proxy.
 
-use std::collections::BTreeMap;
-use std::net::TcpListener as StdListener;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener as StdListener, UdpSocket as StdUdpSocket};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixListener as StdUnixListener;
 use std::path::{Path, PathBuf};
@@ -9,31 +8,42 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
+use futures::FutureExt as _;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use nix::sys::socket::Backlog;
 use nix::unistd::{Uid, User, setgid, setgroups, setuid};
 use rustls::ServerConfig;
-use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream, UnixListener};
+use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use crate::control::{self, Update};
+use crate::access_log::AccessLog;
+use crate::agent_link::follow;
+use crate::builder::TableBuilder;
 use crate::http::Proxy;
 use crate::request::Connection;
+use crate::steps::Steps;
 use crate::stream::{self, Kind};
-use crate::table::{Table, TableBuilder};
-use crate::{Config, tls};
+use crate::table::Table;
+use crate::tls::{ACME_PROTOCOL, CertificateStore};
+use crate::traffic::Traffic;
+use crate::{Config, EntryPoint, datagram, proxy_protocol, tls};
 
-/// The first argument of a process that has to run [`child_main`].
+/// The first argument of a process that has to run [`child_main`]. A file with its configuration follows, and the path of the
+/// socket where the agent connects.
 pub const CHILD: &str = "__ingress";
+
+/// The last argument of one that takes the ports of another over.
+pub const REPLACE: &str = "replace";
 
 /// The user that the process becomes once it listens.
 const USER: &str = "nobody";
@@ -43,14 +53,6 @@ const BACKLOG: i32 = 4096;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for open requests when the process is stopped.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The argument after [`CHILD`], as JSON.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ChildConfig {
-    pub(crate) ingress: Config,
-    /// Where the agent connects.
-    pub(crate) socket: PathBuf,
-}
 
 /// Runs the proxy until it is stopped. Must be called before any thread exists.
 pub fn child_main() -> ExitCode {
@@ -65,29 +67,73 @@ pub fn child_main() -> ExitCode {
 }
 
 fn run() -> Result<(), String> {
-    let argument = std::env::args().nth(2).ok_or("its configuration is missing")?;
-    let ChildConfig { ingress, socket } = serde_json::from_str(&argument).map_err(|error| error.to_string())?;
+    let file = std::env::args().nth(2).ok_or("its configuration is missing")?;
+    let socket = PathBuf::from(std::env::args().nth(3).ok_or("the path of its socket is missing")?);
+    let replaces = std::env::args().nth(4).is_some_and(|argument| argument == REPLACE);
+    let text = std::fs::read_to_string(&file).map_err(|error| format!("cannot read {file}: {error}"))?;
+    let ingress: Config = serde_json::from_str(&text).map_err(|error| error.to_string())?;
     // Each request takes two descriptors, and the limit that processes begin with is low.
     let raised =
         getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, most)| setrlimit(Resource::RLIMIT_NOFILE, most, most));
     raised.map_err(|error| format!("cannot raise the limit of open files: {error}"))?;
-    let listeners = ingress.entry_points.iter().map(|entry_point| {
-        let failed = |error: std::io::Error| {
-            format!("cannot listen on {} for {:?}: {error}", entry_point.address, entry_point.name)
-        };
-        let listener = StdListener::bind(entry_point.address).map_err(failed)?;
-        // More than the standard library's, for many clients that come at once.
-        let backlog = Backlog::new(BACKLOG).and_then(|backlog| nix::sys::socket::listen(&listener, backlog));
-        backlog.map_err(|error| failed(error.into()))?;
-        listener.set_nonblocking(true).map_err(failed)?;
-        Ok(listener)
-    });
-    let listeners = listeners.collect::<Result<Vec<_>, String>>()?;
+    let bind = |entry_point: &EntryPoint| {
+        Socket::bind(entry_point, replaces)
+            .map_err(|error| format!("cannot listen on {} for {:?}: {error}", entry_point.address, entry_point.name))
+    };
+    let sockets = ingress.entry_points.iter().map(bind).collect::<Result<Vec<_>, String>>()?;
     let control = listen(&socket).map_err(|error| format!("cannot listen on {}: {error}", socket.display()))?;
     drop_privileges().map_err(|error| format!("cannot become the user {USER}: {error}"))?;
     let runtime =
-        tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|error| error.to_string())?;
-    runtime.block_on(serve(ingress, listeners, control)).map_err(|error| error.to_string())
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
+    runtime.block_on(serve(ingress, sockets, control)).map_err(|error| error.to_string())
+}
+
+/// The socket of an entry point.
+enum Socket {
+    Tcp(StdListener),
+    Udp(StdUdpSocket),
+}
+
+impl Socket {
+    /// Binds the address of an entry point. With `shares`, another proxy may still listen there, which this one replaces.
+    fn bind(entry_point: &EntryPoint, shares: bool) -> std::io::Result<Self> {
+        let own = entry_point.address;
+        let bound = bind_socket(own, entry_point.is_udp, shares);
+        let socket = match bound {
+            // All addresses of the machine: those of IPv4 alone where it has no others.
+            Err(error)
+                if own.ip().is_unspecified() && own.is_ipv6() && error.kind() != std::io::ErrorKind::AddrInUse =>
+            {
+                bind_socket((Ipv4Addr::UNSPECIFIED, own.port()).into(), entry_point.is_udp, shares)?
+            }
+            bound => bound?,
+        };
+        socket.set_nonblocking(true)?;
+        if entry_point.is_udp {
+            return Ok(Self::Udp(socket.into()));
+        }
+        // More than the standard library's, for many clients that come at once.
+        socket.listen(BACKLOG)?;
+        Ok(Self::Tcp(socket.into()))
+    }
+}
+
+fn bind_socket(address: SocketAddr, is_udp: bool, shares: bool) -> std::io::Result<socket2::Socket> {
+    let kind = if is_udp { socket2::Type::DGRAM } else { socket2::Type::STREAM };
+    let new = |shares: bool| {
+        let socket = socket2::Socket::new(socket2::Domain::for_address(address), kind, None)?;
+        if !is_udp {
+            socket.set_reuse_address(true)?;
+        }
+        socket.set_reuse_port(shares)?;
+        socket.bind(&address.into())?;
+        Ok::<_, std::io::Error>(socket)
+    };
+    if !shares {
+        // SO_REUSEPORT is for the proxy that replaces this one. A port that another program uses is an error.
+        drop(new(false)?);
+    }
+    new(true)
 }
 
 /// Only the agent's user can connect.
@@ -112,121 +158,170 @@ fn drop_privileges() -> nix::Result<()> {
     setuid(user.uid)
 }
 
-async fn serve(config: Config, listeners: Vec<StdListener>, control: StdUnixListener) -> std::io::Result<()> {
+/// What the threads of the proxy share.
+struct Shared {
+    config: Arc<Config>,
+    table: watch::Receiver<Arc<Table>>,
+    certificates: Arc<ArcSwap<CertificateStore>>,
+    traffic: Arc<Traffic>,
+    steps: Arc<Steps>,
+    /// By position of the entry point.
+    tls: Vec<Option<Arc<ServerConfig>>>,
+    stop: CancellationToken,
+}
+
+async fn serve(config: Config, sockets: Vec<Socket>, control: StdUnixListener) -> std::io::Result<()> {
+    let config = Arc::new(config);
     let (tables, table) = watch::channel(Arc::new(Table::default()));
-    let proxy = Arc::new(Proxy::new(table.clone()));
+    let certificates = Arc::new(ArcSwap::from_pointee(CertificateStore::default()));
+    let traffic = Arc::new(Traffic::new(config.access_log.then(AccessLog::start).transpose()?));
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut datagrams = JoinSet::new();
+    let (mut listeners, mut tls) = (Vec::new(), Vec::new());
+    for (position, (entry_point, socket)) in config.entry_points.iter().zip(sockets).enumerate() {
+        info!(name = entry_point.name, address = %entry_point.address, "listening");
+        match socket {
+            Socket::Tcp(socket) => listeners.push((position, socket)),
+            Socket::Udp(socket) => {
+                drop(datagrams.spawn(datagram::serve(UdpSocket::from_std(socket)?, position, table.clone())));
+            }
+        }
+        let settings = entry_point.is_tls.then(|| tls::config(&entry_point.name, Arc::clone(&certificates)));
+        tls.push(settings.transpose().map_err(std::io::Error::other)?);
+    }
+    let shared = Arc::new(Shared {
+        steps: Arc::new(Steps::new(Arc::clone(&config))),
+        config: Arc::clone(&config),
+        table,
+        certificates: Arc::clone(&certificates),
+        traffic: Arc::clone(&traffic),
+        tls,
+        stop: CancellationToken::new(),
+    });
+    let count = std::thread::available_parallelism().map_or(1, usize::from);
+    let mut threads = Vec::new();
+    for number in 0..count {
+        let shared = Arc::clone(&shared);
+        let own = listeners.iter().map(|(position, socket)| Ok((*position, socket.try_clone()?)));
+        let own = own.collect::<std::io::Result<Vec<_>>>()?;
+        let thread = std::thread::Builder::new().name(format!("proxy-{number}"));
+        threads.push(thread.spawn(move || serve_thread(&shared, own))?);
+    }
+    // A port is closed with the last copy of its socket, which must be that of a thread that accepts connections.
+    drop(listeners);
+    let updates = follow(UnixListener::from_std(control)?, TableBuilder::new(config), &tables, &certificates, &traffic);
+    tokio::select! {
+        () = updates => {}
+        _ = terminate.recv() => {}
+    }
+    shared.stop.cancel();
+    datagrams.shutdown().await;
+    let ended = tokio::task::spawn_blocking(move || threads.into_iter().try_for_each(|thread| thread.join()));
+    // A panic has printed its message.
+    drop(ended.await);
+    Ok(())
+}
+
+/// Serves connections in a thread of its own: a request and its instance's answer never wake another one.
+fn serve_thread(shared: &Shared, listeners: Vec<(usize, StdListener)>) {
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return error!(%error, "cannot start a thread of the proxy"),
+    };
+    if let Err(error) = runtime.block_on(serve_listeners(shared, listeners)) {
+        error!(%error, "a thread of the proxy has ended");
+    }
+}
+
+/// Listeners are those of all entry points but the ones for datagrams, with their positions.
+async fn serve_listeners(shared: &Shared, listeners: Vec<(usize, StdListener)>) -> std::io::Result<()> {
+    let Shared { config, table, certificates, traffic, steps, tls, stop } = shared;
+    let proxy =
+        Proxy::new(Arc::clone(config), table.clone(), Arc::clone(certificates), Arc::clone(traffic), Arc::clone(steps));
+    let proxy = Arc::new(proxy);
     let connections = Arc::new(GracefulShutdown::new());
-    let mut acceptors = BTreeMap::new();
-    let mut stop = signal(SignalKind::terminate())?;
-    let mut tasks = tokio::task::JoinSet::new();
-    for (entry_point, listener) in config.entry_points.iter().zip(listeners) {
-        let initial = if entry_point.is_tls { Some(tls::config(None).map_err(std::io::Error::other)?) } else { None };
-        let (sender, certificate) = watch::channel(initial);
-        acceptors.insert(entry_point.name.clone(), sender);
+    let mut accepting = JoinSet::new();
+    for (position, socket) in listeners {
         let listener = Listener {
-            socket: TcpListener::from_std(listener)?,
-            name: entry_point.name.as_str().into(),
-            certificate,
+            own: socket.local_addr()?,
+            socket: TcpListener::from_std(socket)?,
+            position,
+            config: Arc::clone(config),
+            tls: tls.get(position).cloned().flatten(),
             table: table.clone(),
             proxy: Arc::clone(&proxy),
         };
-        info!(name = entry_point.name, address = %entry_point.address, "listening");
-        tasks.spawn(listener.accept(Arc::clone(&connections)));
+        accepting.spawn(listener.accept(Arc::clone(&connections), stop.clone()));
     }
-    let updates = follow(UnixListener::from_std(control)?, TableBuilder::new(config), tables, acceptors);
-    tokio::select! {
-        () = updates => {}
-        _ = stop.recv() => {}
-    }
-    tasks.shutdown().await;
+    stop.cancelled().await;
+    while accepting.join_next().await.is_some() {}
     if let Some(connections) = Arc::into_inner(connections) {
         drop(tokio::time::timeout(STOP_TIMEOUT, connections.shutdown()).await);
     }
     Ok(())
 }
 
-/// Serves what the agent says last. While there is no agent, goes on with that.
-async fn follow(
-    control: UnixListener,
-    mut builder: TableBuilder,
-    tables: watch::Sender<Arc<Table>>,
-    acceptors: BTreeMap<String, watch::Sender<Option<Arc<ServerConfig>>>>,
-) {
-    let (updates, mut received) = tokio::sync::mpsc::channel::<Update>(1);
-    let _receiver = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(async move {
-        loop {
-            let Ok((mut agent, _)) = control.accept().await else {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            };
-            let updates = updates.clone();
-            tokio::spawn(async move {
-                while let Ok(update) = control::receive(&mut agent).await {
-                    if updates.send(update).await.is_err() {
-                        return;
-                    }
-                }
-            });
-        }
-    }));
-    let mut update = Update::default();
-    loop {
-        let deadline = builder.deadline();
-        let next = tokio::select! {
-            next = received.recv() => next,
-            () = tokio::time::sleep_until(deadline.unwrap_or_else(tokio::time::Instant::now)), if deadline.is_some() => None,
-        };
-        if let Some(next) = next {
-            for (name, certificate) in
-                next.certificates.iter().filter(|(name, it)| update.certificates.get(*name) != Some(it))
-            {
-                match (tls::config(Some(certificate)), acceptors.get(name)) {
-                    (Ok(config), Some(acceptor)) => drop(acceptor.send_replace(Some(config))),
-                    (Err(error), _) => warn!(entry_point = name, error, "keeping the certificate before this one"),
-                    (Ok(_), None) => {}
-                }
-            }
-            update = next;
-        }
-        let (table, _) = builder.build(&update.instances);
-        tables.send_replace(Arc::new(table));
-    }
-}
-
 struct Listener {
     socket: TcpListener,
-    name: Arc<str>,
+    own: SocketAddr,
+    /// Of the entry point in the configuration.
+    position: usize,
+    config: Arc<Config>,
     /// `None` for connections without encryption.
-    certificate: watch::Receiver<Option<Arc<ServerConfig>>>,
+    tls: Option<Arc<ServerConfig>>,
     table: watch::Receiver<Arc<Table>>,
     proxy: Arc<Proxy>,
 }
 
 impl Listener {
-    async fn accept(self, connections: Arc<GracefulShutdown>) {
-        loop {
-            let (stream, client) = match self.socket.accept().await {
-                Ok(accepted) => accepted,
+    async fn accept(self, connections: Arc<GracefulShutdown>, stop: CancellationToken) {
+        // Clients wait until the routes are known.
+        let mut table = self.table.clone();
+        if stop.run_until_cancelled(table.changed()).await.is_none() {
+            return;
+        }
+        while let Some(accepted) = stop.run_until_cancelled(self.socket.accept()).await {
+            match accepted {
+                Ok((stream, client)) => self.serve(stream, client, &connections),
                 Err(error) => {
                     // Such as too many open files: others may be closed soon.
-                    warn!(%error, entry_point = &*self.name, "cannot accept a connection");
+                    warn!(%error, address = %self.own, "cannot accept a connection");
                     tokio::time::sleep(Duration::from_millis(50)).await;
-                    continue;
                 }
-            };
-            drop(stream.set_nodelay(true));
-            let certificate = self.certificate.borrow().clone();
-            let from = Connection { entry_point: Arc::clone(&self.name), is_tls: certificate.is_some(), client };
-            let (table, proxy) = (self.table.clone(), Arc::clone(&self.proxy));
-            tokio::spawn(serve_connection(stream, from, certificate, table, proxy, connections.watcher()));
+            }
         }
+        // These have arrived before the port was closed.
+        while let Some(Ok((stream, client))) = self.socket.accept().now_or_never() {
+            self.serve(stream, client, &connections);
+        }
+    }
+
+    fn serve(&self, stream: TcpStream, client: SocketAddr, connections: &GracefulShutdown) {
+        drop(stream.set_nodelay(true));
+        let tls = self.tls.clone();
+        let from = Connection { entry_point: self.position, is_tls: tls.is_some(), client, own: self.own };
+        let (table, proxy, watcher) = (self.table.clone(), Arc::clone(&self.proxy), connections.watcher());
+        if !self.config.trusts(client.ip()) {
+            tokio::spawn(serve_connection(stream, from, tls, table, proxy, watcher));
+            return;
+        }
+        tokio::spawn(async move {
+            let mut stream = stream;
+            match proxy_protocol::receive(&mut stream).await {
+                Ok(passed_on) => {
+                    let from = Connection { client: passed_on.unwrap_or(client), ..from };
+                    serve_connection(stream, from, tls, table, proxy, watcher).await;
+                }
+                Err(error) => warn!(%error, %client, "closing the connection of a trusted proxy"),
+            }
+        });
     }
 }
 
 async fn serve_connection(
     stream: TcpStream,
     from: Connection,
-    certificate: Option<Arc<ServerConfig>>,
+    tls: Option<Arc<ServerConfig>>,
     table: watch::Receiver<Arc<Table>>,
     proxy: Arc<Proxy>,
     watcher: Watcher,
@@ -237,12 +332,15 @@ async fn serve_connection(
     if kind == (Kind::Stream { passthrough: true }) {
         return stream::pass_on(table, &from, &host, stream).await;
     }
-    match certificate {
-        Some(certificate) => {
-            let accepted = TlsAcceptor::from(certificate).accept(stream);
+    match tls {
+        Some(tls) => {
+            let accepted = TlsAcceptor::from(tls).accept(stream);
             // Clients that do not agree on encryption are none.
             let Ok(Ok(stream)) = tokio::time::timeout(HEADER_TIMEOUT, accepted).await else { return };
-            serve_stream(stream, kind, from, &host, table, proxy, watcher).await;
+            // A certificate authority has seen what it wanted to see.
+            if stream.get_ref().1.alpn_protocol() != Some(ACME_PROTOCOL) {
+                serve_stream(stream, kind, from, &host, table, proxy, watcher).await;
+            }
         }
         None => serve_stream(stream, kind, from, &host, table, proxy, watcher).await,
     }
@@ -265,7 +363,7 @@ async fn serve_stream<S>(
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
     builder.http2().timer(TokioTimer::new());
-    let service = service_fn(move |request| Arc::clone(&proxy).serve(from.clone(), request));
+    let service = service_fn(move |request| Arc::clone(&proxy).serve(from, request));
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     // The client has gone, or did not speak HTTP.
     drop(watcher.watch(connection).await);

@@ -1,49 +1,67 @@
 //! A request on its way: what routes ask about it, and what an instance gets of it.
 
-use std::net::SocketAddr;
-use std::pin::Pin;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use ::http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE};
 use ::http::uri::{PathAndQuery, Scheme};
 use ::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, Version};
-use bytes::Bytes;
-use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
-use parking_lot::Mutex;
+use orch_routes::Subject;
 
+use crate::Config;
 use crate::backend::Backend;
-use crate::rule::Subject;
+use crate::body::RequestBody;
 use crate::table::{Route, Service, Table};
-use crate::tags::Action;
 
-/// Headers that concern one connection.
-const HOP_BY_HOP: [&str; 7] =
-    ["connection", "keep-alive", "proxy-authenticate", "proxy-authorization", "proxy-connection", "trailer", "upgrade"];
+/// Headers that concern one connection, apart from `te`.
+const HOP_BY_HOP: [HeaderName; 6] = [
+    CONNECTION,
+    ::http::header::PROXY_AUTHENTICATE,
+    ::http::header::PROXY_AUTHORIZATION,
+    ::http::header::TRAILER,
+    TRANSFER_ENCODING,
+    UPGRADE,
+];
+const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
+const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
+
+const FORWARDED: HeaderName = ::http::header::FORWARDED;
+const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
+const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// A connection of a client.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Connection {
-    pub(crate) entry_point: Arc<str>,
+    /// Position of the entry point in the configuration.
+    pub(crate) entry_point: usize,
     pub(crate) is_tls: bool,
     pub(crate) client: SocketAddr,
+    /// Where it has arrived.
+    pub(crate) own: SocketAddr,
 }
 
 /// A request, as far as each attempt to pass it on needs it.
 pub(crate) struct Pending {
-    method: Method,
-    path: PathAndQuery,
+    pub(crate) method: Method,
+    pub(crate) path: PathAndQuery,
     pub(crate) headers: HeaderMap,
     /// In lower case, without a port.
-    host: String,
-    body: SharedBody,
+    pub(crate) host: String,
+    pub(crate) body: RequestBody,
     pub(crate) upgrade: Option<OnUpgrade>,
+    /// The client, also behind another proxy.
+    pub(crate) client: IpAddr,
+    pub(crate) scheme: &'static str,
 }
 
 impl Pending {
-    pub(crate) fn new(mut request: Request<Incoming>) -> Result<Self, StatusCode> {
+    pub(crate) fn new(mut request: Request<Incoming>, from: &Connection, config: &Config) -> Result<Self, StatusCode> {
         let upgrade = request.headers().contains_key(UPGRADE).then(|| hyper::upgrade::on(&mut request));
         let (parts, body) = request.into_parts();
         let mut headers = parts.headers;
@@ -56,10 +74,51 @@ impl Pending {
             headers.insert(HOST, HeaderValue::from_str(authority.as_str()).map_err(|_| StatusCode::BAD_REQUEST)?);
         }
         let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-        let host = host.parse::<::http::uri::Authority>().map(|authority| authority.host().to_ascii_lowercase());
-        let host = host.unwrap_or_default().trim_end_matches('.').to_owned();
         let path = parts.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
-        Ok(Self { method: parts.method, path, headers, host, body: SharedBody::new(body), upgrade })
+        let host = host_name(host);
+        let client = from.client.ip().to_canonical();
+        let scheme = if from.is_tls { "https" } else { "http" };
+        let mut pending =
+            Self { method: parts.method, path, headers, host, body: RequestBody::new(body), upgrade, client, scheme };
+        pending.set_forwarded(from, config);
+        Ok(pending)
+    }
+
+    /// Tells the instance about the client. What the client itself claims is dropped, unless it is a trusted proxy.
+    fn set_forwarded(&mut self, from: &Connection, config: &Config) {
+        self.headers.remove(FORWARDED);
+        self.headers.remove(X_FORWARDED_PREFIX);
+        let sender = self.client;
+        let mut path = String::new();
+        if config.trusts(sender) {
+            let claimed = self.headers.get_all(X_FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok());
+            let claimed: Vec<_> =
+                claimed.flat_map(|value| value.split(',')).map(|part| part.trim().to_owned()).collect();
+            // The last one that no trusted proxy has. Those before it are claims of the client.
+            let addresses = claimed.iter().rev().map_while(|part| part.parse::<IpAddr>().ok());
+            let client = addresses.clone().find(|address| !config.trusts(*address)).or_else(|| addresses.last());
+            self.client = client.map_or(sender, |client| client.to_canonical());
+            if !claimed.is_empty() {
+                path = claimed.join(", ") + ", ";
+            }
+            if self.headers.get(X_FORWARDED_PROTO).is_some_and(|proto| proto == "https") {
+                self.scheme = "https";
+            }
+        } else {
+            self.headers.remove(X_FORWARDED_HOST);
+            self.headers.remove(X_FORWARDED_PORT);
+        }
+        path.push_str(&sender.to_string());
+        let host = self.headers.get(HOST).cloned().unwrap_or_else(|| HeaderValue::from_static(""));
+        self.headers.entry(X_FORWARDED_HOST).or_insert(host);
+        self.headers.entry(X_FORWARDED_PORT).or_insert_with(|| HeaderValue::from(from.own.port()));
+        self.headers.insert(X_FORWARDED_PROTO, HeaderValue::from_static(self.scheme));
+        for (name, text) in [(X_FORWARDED_FOR, path), (X_REAL_IP, self.client.to_string())] {
+            // Addresses are valid values.
+            if let Ok(value) = HeaderValue::try_from(text) {
+                self.headers.insert(name, value);
+            }
+        }
     }
 
     pub(crate) fn route<'t>(&self, table: &'t Table, from: &Connection) -> Option<&'t Route> {
@@ -69,14 +128,14 @@ impl Pending {
             query: self.path.query().unwrap_or_default(),
             method: self.method.as_str(),
             headers: &self.headers,
-            client: from.client.ip().to_canonical(),
+            client: self.client,
         };
-        table.find(&from.entry_point, from.is_tls, &subject)
+        table.find(from.entry_point, from.is_tls, &subject)
     }
 
     /// The instance that the client's cookie names.
     pub(crate) fn preferred(&self, service: &Service) -> Option<Arc<Backend>> {
-        let name = service.target.sticky.as_ref()?;
+        let name = &service.target.sticky.as_ref()?.name;
         let cookies = self.headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
         let pairs = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
         let id = pairs.into_iter().find(|(key, _)| key == name).map(|(_, id)| id)?;
@@ -85,126 +144,84 @@ impl Pending {
 
     /// Whether sending the request twice does no harm.
     pub(crate) fn is_repeatable(&self) -> bool {
-        self.method.is_idempotent() && self.body.is_empty
+        self.method.is_idempotent() && self.body.is_empty()
     }
+}
 
-    /// Status and target, if the route leads elsewhere.
-    pub(crate) fn redirect(&self, actions: &[Action], from: &Connection) -> Option<(StatusCode, HeaderValue)> {
-        let scheme = if from.is_tls { "https" } else { "http" };
-        let authority = self.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-        let (url, permanent) = actions.iter().find_map(|action| match action {
-            Action::RedirectScheme { scheme: wanted, port, permanent } if wanted != scheme => {
-                let port =
-                    port.filter(|port| ![80, 443].contains(port)).map(|port| format!(":{port}")).unwrap_or_default();
-                Some((format!("{wanted}://{}{port}{}", self.host, self.path), *permanent))
-            }
-            Action::RedirectRegex { pattern, replacement, permanent } => {
-                let url = format!("{scheme}://{authority}{}", self.path);
-                pattern.is_match(&url).then(|| (pattern.replace(&url, replacement.as_str()).into_owned(), *permanent))
-            }
-            Action::Redirect { code, url } => {
-                Some((url.replace("$path", self.path.as_str()), [301, 308].contains(code)))
-            }
-            _ => None,
-        })?;
-        let status = match (self.method == Method::GET || self.method == Method::HEAD, permanent) {
-            (true, true) => StatusCode::MOVED_PERMANENTLY,
-            (true, false) => StatusCode::FOUND,
-            (false, true) => StatusCode::PERMANENT_REDIRECT,
-            (false, false) => StatusCode::TEMPORARY_REDIRECT,
-        };
-        Some((status, HeaderValue::from_str(&url).ok()?))
-    }
+/// The host of an authority, in lower case.
+fn host_name(authority: &str) -> String {
+    let host = match authority.rsplit_once(':') {
+        Some((host, port)) if !port.contains(']') => host,
+        _ => authority,
+    };
+    host.trim_end_matches('.').to_ascii_lowercase()
+}
 
-    /// The request for an instance.
-    pub(crate) fn outgoing(&self, actions: &[Action], from: &Connection, address: &str) -> Option<Request<SharedBody>> {
-        let mut headers = self.headers.clone();
-        let is_upgrade = self.upgrade.is_some();
-        let protocol = headers.get(UPGRADE).cloned();
+/// What an instance gets, apart from the body.
+#[derive(Debug)]
+pub(crate) struct Outgoing {
+    pub(crate) path: PathAndQuery,
+    pub(crate) headers: HeaderMap,
+    /// Headers that the response gets.
+    pub(crate) response: Vec<(HeaderName, HeaderValue)>,
+}
+
+impl Outgoing {
+    /// What arrives if no step changes it.
+    pub(crate) fn new(request: &Pending) -> Self {
+        let mut headers = request.headers.clone();
+        let protocol = request.upgrade.as_ref().and_then(|_| headers.get(UPGRADE).cloned());
         let takes_trailers = headers.get(TE).is_some_and(|te| te.as_bytes().eq_ignore_ascii_case(b"trailers"));
         remove_hop_by_hop(&mut headers);
-        headers.remove(TE);
-        if takes_trailers {
+        if headers.remove(TE).is_some() && takes_trailers {
             headers.insert(TE, HeaderValue::from_static("trailers"));
         }
-        if let Some(protocol) = protocol.filter(|_| is_upgrade) {
+        if let Some(protocol) = protocol {
             headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
             headers.insert(UPGRADE, protocol);
         }
-        self.add_forwarded(&mut headers, from);
-        let mut path = self.path.as_str().to_owned();
-        for action in actions {
-            match action {
-                Action::StripPrefix(prefixes) => {
-                    let stripped =
-                        prefixes.iter().find_map(|prefix| Some((prefix, path.strip_prefix(prefix.as_str())?)));
-                    if let Some((prefix, rest)) = stripped {
-                        if let Ok(prefix) = HeaderValue::from_str(prefix) {
-                            headers.insert(HeaderName::from_static("x-forwarded-prefix"), prefix);
-                        }
-                        path = if rest.starts_with('/') { rest.to_owned() } else { format!("/{rest}") };
-                    }
-                }
-                Action::AddPrefix(prefix) => path = format!("{}{path}", prefix.trim_end_matches('/')),
-                Action::RequestHeader(name, value) => set(&mut headers, name, value),
-                _ => {}
-            }
+        Self { path: request.path.clone(), headers, response: Vec::new() }
+    }
+
+    /// Replaces the path, and keeps the query.
+    pub(crate) fn set_path(&mut self, path: &str) {
+        let slash = if path.starts_with('/') { "" } else { "/" };
+        let query = self.path.query().map(|query| format!("?{query}")).unwrap_or_default();
+        if let Ok(path) = format!("{slash}{path}{query}").parse() {
+            self.path = path;
         }
-        let uri = Uri::builder().scheme(Scheme::HTTP).authority(address).path_and_query(path).build().ok()?;
-        let mut request = Request::new(self.body.clone());
-        *request.method_mut() = self.method.clone();
+    }
+
+    pub(crate) fn strip(&mut self, prefix: &str) {
+        let Some(rest) = self.path.path().strip_prefix(prefix).map(str::to_owned) else { return };
+        if let Ok(prefix) = HeaderValue::from_str(prefix) {
+            self.headers.insert(X_FORWARDED_PREFIX, prefix);
+        }
+        self.set_path(&rest);
+    }
+
+    /// The request for an instance.
+    pub(crate) fn request(
+        &self,
+        pending: &Pending,
+        service: &Service,
+        address: &str,
+        is_http2: bool,
+    ) -> Option<Request<RequestBody>> {
+        let path = self.path.clone();
+        let uri = if is_http2 {
+            Uri::builder().scheme(Scheme::HTTP).authority(address).path_and_query(path).build().ok()?
+        } else {
+            path.into()
+        };
+        let mut request = Request::new(pending.body.clone());
+        *request.method_mut() = pending.method.clone();
         *request.uri_mut() = uri;
-        *request.headers_mut() = headers;
-        Some(request)
-    }
-
-    /// Tells the instance about the client. What the client itself claims is dropped.
-    fn add_forwarded(&self, headers: &mut HeaderMap, from: &Connection) {
-        let client = from.client.ip().to_canonical().to_string();
-        let scheme = if from.is_tls { "https" } else { "http" };
-        let host = self.headers.get(HOST).cloned().unwrap_or_else(|| HeaderValue::from_static(""));
-        let value = |text: &str| HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""));
-        headers.remove("forwarded");
-        headers.remove("x-forwarded-prefix");
-        for (name, value) in [
-            ("x-forwarded-for", value(&client)),
-            ("x-real-ip", value(&client)),
-            ("x-forwarded-proto", value(scheme)),
-            ("x-forwarded-host", host),
-        ] {
-            headers.insert(HeaderName::from_static(name), value);
+        *request.headers_mut() = self.headers.clone();
+        if service.target.replaces_host {
+            request.headers_mut().insert(HOST, HeaderValue::from_str(address).ok()?);
         }
-    }
-}
-
-/// The body of a request. Copies share it, so that another attempt can send it as long as none of it was read.
-#[derive(Clone)]
-pub(crate) struct SharedBody {
-    shared: Arc<Mutex<Incoming>>,
-    hint: SizeHint,
-    is_empty: bool,
-}
-
-impl SharedBody {
-    fn new(body: Incoming) -> Self {
-        Self { hint: body.size_hint(), is_empty: body.is_end_stream(), shared: Arc::new(Mutex::new(body)) }
-    }
-}
-
-impl Body for SharedBody {
-    type Data = Bytes;
-    type Error = hyper::Error;
-
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        Pin::new(&mut *self.shared.lock()).poll_frame(context)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.is_empty || self.shared.lock().is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.hint
+        Some(request)
     }
 }
 
@@ -213,22 +230,39 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
 }
 
 pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
-    let named: Vec<HeaderName> = headers
-        .get_all(CONNECTION)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|names| names.split(','))
-        .filter_map(|name| name.trim().parse().ok())
-        .collect();
-    named.into_iter().for_each(|name| drop(headers.remove(name)));
-    HOP_BY_HOP.into_iter().for_each(|name| drop(headers.remove(name)));
-    headers.remove(TRANSFER_ENCODING);
+    if let Some(named) = headers.get(CONNECTION) {
+        // Most name a header that is removed anyway.
+        let is_usual =
+            [&b"keep-alive"[..], b"close", b"upgrade"].iter().any(|usual| named.as_bytes().eq_ignore_ascii_case(usual));
+        if !is_usual || headers.get_all(CONNECTION).iter().count() > 1 {
+            let values = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
+            let names = values.flat_map(|names| names.split(',')).filter_map(|name| name.trim().parse().ok());
+            let names: Vec<HeaderName> = names.collect();
+            names.into_iter().for_each(|name| drop(headers.remove(name)));
+        }
+    }
+    HOP_BY_HOP.iter().chain([&KEEP_ALIVE, &PROXY_CONNECTION]).for_each(|name| drop(headers.remove(name)));
 }
 
+/// Sets a header, or removes it if the value is empty.
 pub(crate) fn set(headers: &mut HeaderMap, name: &HeaderName, value: &HeaderValue) {
     if value.is_empty() {
         headers.remove(name);
     } else {
         headers.insert(name, value.clone());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_are_compared_without_port_and_case() {
+        for (authority, host) in
+            [("A.b:80", "a.b"), ("a.b.", "a.b"), ("[::1]:80", "[::1]"), ("[::1]", "[::1]"), ("", "")]
+        {
+            assert_eq!(host_name(authority), host);
+        }
     }
 }

@@ -4,17 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::http::HeaderMap;
+use orch_routes::{Action, RouterKind, Subject};
 use rustls::server::Acceptor;
-use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::backend::choose;
+use crate::pool::set_options;
+use crate::proxy_protocol::header;
 use crate::request::Connection;
-use crate::rule::Subject;
-use crate::table::Table;
-use crate::tags::RouterKind;
+use crate::table::{Route, Table};
 
 /// Time for the first message of an encrypted connection, and for an instance to accept one.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,25 +36,23 @@ pub(crate) enum Kind {
 
 /// Decides by the name that the client asks for.
 pub(crate) async fn kind_of(table: &Table, from: &Connection, stream: &TcpStream) -> (Kind, String) {
-    if table.streams(&from.entry_point, from.is_tls).next().is_none() {
+    if !table.has_streams(from.entry_point) {
         return (Kind::Http, String::new());
     }
     let host =
         if from.is_tls { timeout(TIMEOUT, server_name(stream)).await.unwrap_or_default() } else { String::new() };
-    let kind = match find(table, from, &host) {
-        Some((RouterKind::Tcp { passthrough }, _)) => Kind::Stream { passthrough },
+    let kind = match find(table, from, &host).map(|route| route.router.kind) {
+        Some(RouterKind::Tcp { passthrough }) => Kind::Stream { passthrough },
         _ => Kind::Http,
     };
     (kind, host)
 }
 
-fn find<'t>(table: &'t Table, from: &Connection, host: &str) -> Option<(RouterKind, &'t Arc<crate::table::Service>)> {
+fn find<'t>(table: &'t Table, from: &Connection, host: &str) -> Option<&'t Route> {
     let headers = HeaderMap::new();
     let client = from.client.ip().to_canonical();
     let subject = Subject { host, path: "", query: "", method: "", headers: &headers, client };
-    let mut routes = table.streams(&from.entry_point, from.is_tls);
-    let route = routes.find(|route| route.router.rule.matches(&subject))?;
-    Some((route.router.kind, &route.service))
+    table.find_stream(from.entry_point, from.is_tls, &subject)
 }
 
 /// The name in the first message of an encrypted connection, which stays unread.
@@ -82,6 +81,15 @@ async fn server_name(stream: &TcpStream) -> String {
     }
 }
 
+/// Whether the route allows this client.
+fn allows(route: &Route, from: &Connection) -> bool {
+    let client = from.client.ip().to_canonical();
+    route.router.actions.iter().all(|action| match action {
+        Action::AllowClients(networks) => networks.iter().any(|network| network.contains(&client)),
+        _ => true,
+    })
+}
+
 /// Connects a client with an instance until one of them ends.
 pub(crate) async fn pass_on<S>(mut table: watch::Receiver<Arc<Table>>, from: &Connection, host: &str, mut client: S)
 where
@@ -91,7 +99,12 @@ where
     let mut tried = Vec::new();
     loop {
         let current = Arc::clone(&table.borrow_and_update());
-        let Some((_, service)) = find(&current, from, host) else { return };
+        let Some(route) = find(&current, from, host) else { return };
+        // Nothing else can be done with a connection whose steps are not supported, or not allowed for this client.
+        if route.router.unsupported.is_some() || !allows(route, from) {
+            return;
+        }
+        let service = &route.service;
         let Some(backend) = choose(&service.backends, &tried) else {
             let deadline = service.patient_until(began);
             if Instant::now() >= deadline {
@@ -106,7 +119,17 @@ where
         match timeout(TIMEOUT, TcpStream::connect(&backend.address)).await {
             Ok(Ok(mut instance)) => {
                 backend.is_well();
-                drop(copy_bidirectional(&mut client, &mut instance).await);
+                // Without them, the connection only ends later.
+                drop(set_options(&instance));
+                let header = service.target.proxy_protocol.map(|version| header(version, from.client, from.own));
+                let announced = match header {
+                    Some(Ok(header)) => instance.write_all(&header).await,
+                    Some(Err(error)) => Err(error),
+                    None => Ok(()),
+                };
+                if announced.is_ok() {
+                    drop(copy_bidirectional(&mut client, &mut instance).await);
+                }
                 drop(open);
                 return;
             }

@@ -1,36 +1,172 @@
 //! Certificates of encrypted entry points.
 
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use rustls::ServerConfig;
+use arc_swap::ArcSwap;
+use orch_api::ingress::Certificate;
+use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::{InconsistentKeys, ServerConfig};
+use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
-use crate::control::Certificate;
+use crate::control::Certificates;
 
-/// Makes the settings for connections. Without a certificate, signs one for `localhost`.
-pub(crate) fn config(certificate: Option<&Certificate>) -> Result<Arc<ServerConfig>, String> {
-    let own;
-    let Certificate { certificate, key } = match certificate {
-        Some(certificate) => certificate,
-        None => {
-            own = self_signed().map_err(|error| error.to_string())?;
-            &own
+/// The protocol by which a certificate authority checks a host name.
+pub(crate) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
+
+/// All certificates, by what clients ask for.
+#[derive(Debug, Default)]
+pub(crate) struct CertificateStore {
+    /// By host name, also `*.example.com`.
+    of_host: HashMap<String, Arc<CertifiedKey>>,
+    /// Of the configuration, for names without a certificate.
+    of_entry_point: BTreeMap<String, Arc<CertifiedKey>>,
+    /// Answers to certificate authorities, by token.
+    pub(crate) http_challenges: BTreeMap<String, String>,
+    /// By host name.
+    tls_challenges: HashMap<String, Arc<CertifiedKey>>,
+}
+
+impl CertificateStore {
+    /// Loads certificates. Returns the store with the reason for each that cannot be used.
+    pub(crate) fn load(certificates: &Certificates) -> (Self, Vec<String>) {
+        let mut store = Self { http_challenges: certificates.secrets.http_challenges.clone(), ..Self::default() };
+        let mut problems = Vec::new();
+        for (host, certificate) in &certificates.secrets.tls_challenges {
+            // They are meant to be unusable for anything else, which checks would find.
+            match load_unchecked(certificate) {
+                Ok(key) => drop(store.tls_challenges.insert(host.to_ascii_lowercase(), Arc::new(key))),
+                Err(problem) => problems.push(format!("the answer to a certificate authority is damaged: {problem}")),
+            }
         }
-    };
+        let mut read = |what: &str, certificate: &Certificate| {
+            let loaded = load(certificate).map(Arc::new);
+            loaded.map_err(|problem| problems.push(format!("{what}: {problem}"))).ok()
+        };
+        for certificate in &certificates.secrets.certificates {
+            if let Some(key) = read("a certificate of the servers cannot be used", certificate) {
+                names(&key).into_iter().for_each(|name| drop(store.of_host.insert(name, Arc::clone(&key))));
+            }
+        }
+        for (entry_point, certificate) in &certificates.entry_points {
+            if let Some(key) = read(&format!("the certificate of {entry_point:?} cannot be used"), certificate) {
+                // What the operator has configured comes first.
+                names(&key).into_iter().for_each(|name| drop(store.of_host.insert(name, Arc::clone(&key))));
+                store.of_entry_point.insert(entry_point.clone(), key);
+            }
+        }
+        (store, problems)
+    }
+
+    fn of_name(&self, name: &str) -> Option<&Arc<CertifiedKey>> {
+        let wildcard = || self.of_host.get(&format!("*.{}", name.split_once('.')?.1));
+        self.of_host.get(name).or_else(wildcard)
+    }
+}
+
+/// The settings for connections to an entry point.
+pub(crate) fn config(entry_point: &str, store: Arc<ArcSwap<CertificateStore>>) -> Result<Arc<ServerConfig>, String> {
+    let own = self_signed().map_err(|error| error.to_string())?;
+    let chooser = CertificateChooser { entry_point: entry_point.to_owned(), store, own: Arc::new(load(&own)?) };
+    let builder = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(chooser));
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), ACME_PROTOCOL.to_vec()];
+    Ok(Arc::new(config))
+}
+
+/// Chooses the certificate for a connection.
+#[derive(Debug)]
+struct CertificateChooser {
+    entry_point: String,
+    store: Arc<ArcSwap<CertificateStore>>,
+    /// Signed by the proxy itself, where there is no other.
+    own: Arc<CertifiedKey>,
+}
+
+impl ResolvesServerCert for CertificateChooser {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let store = self.store.load();
+        let name = hello.server_name().map(str::to_ascii_lowercase);
+        if hello.alpn().is_some_and(|mut protocols| protocols.any(|protocol| protocol == ACME_PROTOCOL)) {
+            return store.tls_challenges.get(&name?).cloned();
+        }
+        let found = name.and_then(|name| store.of_name(&name).cloned());
+        found.or_else(|| store.of_entry_point.get(&self.entry_point).cloned()).or_else(|| Some(Arc::clone(&self.own)))
+    }
+}
+
+fn load(certificate: &Certificate) -> Result<CertifiedKey, String> {
+    let loaded = load_unchecked(certificate)?;
+    match loaded.keys_match() {
+        Ok(()) | Err(rustls::Error::InconsistentKeys(InconsistentKeys::Unknown)) => Ok(loaded),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+fn load_unchecked(Certificate { certificate, key }: &Certificate) -> Result<CertifiedKey, String> {
     let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<Vec<_>, _>>();
     let chain = chain.map_err(|error| format!("the certificate is not valid: {error}"))?;
     let key =
         PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| format!("the key is not valid: {error}"))?;
-    let builder = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    let mut config = builder.with_no_client_auth().with_single_cert(chain, key).map_err(|error| error.to_string())?;
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    Ok(Arc::new(config))
+    if chain.is_empty() {
+        return Err("it has no certificate".to_owned());
+    }
+    let key = aws_lc_rs::sign::any_supported_type(&key).map_err(|error| error.to_string())?;
+    Ok(CertifiedKey::new(chain, key))
+}
+
+/// The host names that a certificate is for, in lower case.
+fn names(key: &CertifiedKey) -> Vec<String> {
+    let Some(first) = key.cert.first() else { return Vec::new() };
+    let Ok((_, certificate)) = X509Certificate::from_der(first) else { return Vec::new() };
+    let names = certificate.subject_alternative_name().ok().flatten();
+    let names = names.iter().flat_map(|names| &names.value.general_names);
+    let dns = names.filter_map(|name| if let GeneralName::DNSName(name) = name { Some(*name) } else { None });
+    dns.map(str::to_ascii_lowercase).collect()
 }
 
 fn self_signed() -> Result<Certificate, rcgen::Error> {
-    let rcgen::CertifiedKey { cert, signing_key } = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
-    Ok(Certificate { certificate: cert.pem(), key: signing_key.serialize_pem() })
+    let mut parameters = CertificateParams::new(["localhost".to_owned()])?;
+    parameters.distinguished_name = DistinguishedName::new();
+    parameters.distinguished_name.push(DnType::CommonName, "orch ingress, without a certificate for this name");
+    let key = KeyPair::generate()?;
+    Ok(Certificate { certificate: parameters.self_signed(&key)?.pem(), key: key.serialize_pem() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn certificate(names: &[&str]) -> Certificate {
+        let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
+        let rcgen::CertifiedKey { cert, signing_key } = rcgen::generate_simple_self_signed(names).unwrap();
+        Certificate { certificate: cert.pem(), key: signing_key.serialize_pem() }
+    }
+
+    #[test]
+    fn each_name_gets_its_certificate() {
+        let mut certificates = Certificates::default();
+        certificates.secrets.certificates = vec![certificate(&["a.example", "*.b.example"]), Certificate::default()];
+        certificates.entry_points.insert("websecure".to_owned(), certificate(&["c.example"]));
+        let (store, problems) = CertificateStore::load(&certificates);
+        assert_eq!(problems.len(), 1);
+        for (name, found) in
+            [("a.example", true), ("x.b.example", true), ("b.example", false), ("x.y.b.example", false)]
+        {
+            assert_eq!(store.of_name(name).is_some(), found, "{name}");
+        }
+        assert!(store.of_name("c.example").is_some());
+        let mut parameters = CertificateParams::new(["d.example".to_owned()]).unwrap();
+        parameters.custom_extensions = vec![rcgen::CustomExtension::new_acme_identifier(&[0; 32])];
+        let key = KeyPair::generate().unwrap();
+        let answer = Certificate { certificate: parameters.self_signed(&key).unwrap().pem(), key: key.serialize_pem() };
+        certificates.secrets.tls_challenges.insert("D.example".to_owned(), answer);
+        assert!(CertificateStore::load(&certificates).0.tls_challenges.contains_key("d.example"));
+    }
 }

@@ -5,6 +5,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+mod connections;
 mod firewall;
 mod links;
 pub mod namespace;
@@ -68,6 +69,9 @@ impl FromStr for Subnet {
         Ok(Self { address: Ipv4Addr::from_bits(address.to_bits() & subnet.mask()), prefix })
     }
 }
+
+/// Whether the kernel forwards packets between interfaces.
+const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
 
 /// A port of the host that leads to an allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -171,11 +175,11 @@ impl Bridge {
         self.claim(state)?;
         let create = || {
             let mut netlink = Netlink::route()?;
-            add_bridge(&mut netlink, &self.name)?;
+            add_bridge(&mut netlink, &self.name, self.subnet.gateway())?;
             let bridge = index_of(&self.name)?;
             add_address(&mut netlink, bridge, self.subnet.gateway(), self.subnet.prefix)?;
             set_up(&mut netlink, bridge)?;
-            fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
+            fs::write(FORWARDING, "1")?;
             // So that ports are reachable at 127.0.0.1 as well.
             fs::write(format!("/proc/sys/net/ipv4/conf/{}/route_localnet", self.name), "1")
         };
@@ -215,18 +219,19 @@ impl Bridge {
         Ok(())
     }
 
-    /// Restores the packet filter table if another program has flushed it. Returns whether that was so.
+    /// Restores what another program has changed: rules, forwarding, the state of the bridge. Returns whether that was so.
     pub fn repair(&self) -> Result<bool, Error> {
-        let state = self.state.lock();
+        let mut state = self.state.lock();
         if !state.is_up {
             return Ok(false);
         }
-        let exists = Netlink::netfilter().and_then(|mut netlink| self.table().exists(&mut netlink));
-        if exists.map_err(failed(format!("read the packet filter table {}", self.name)))? {
+        let is_complete = Netlink::netfilter().and_then(|mut netlink| self.table().is_complete(&mut netlink));
+        let is_complete = is_complete.map_err(failed(format!("read the packet filter table {}", self.name)))?;
+        let forwards = fs::read_to_string(FORWARDING).is_ok_and(|text| text.trim() == "1");
+        if is_complete && forwards && links::is_up(&self.name) {
             return Ok(false);
         }
-        self.rebuild(&state)?;
-        firewall::admit(&self.name);
+        self.bring_up(&mut state)?;
         Ok(true)
     }
 
@@ -311,6 +316,10 @@ impl Bridge {
             self.table().change(&mut Netlink::netfilter()?, &attached.forwards().collect::<Vec<_>>(), false)
         };
         let removed = remove().map_err(failed(format!("disconnect allocation {id} from the bridge {}", self.name)));
+        if !attached.ports.is_empty() {
+            // Otherwise packets of existing UDP flows are still translated to the removed address.
+            drop(connections::forget(attached.address));
+        }
         if state.attached.is_empty() { self.take_down(&mut state) } else { removed }
     }
 }
@@ -355,6 +364,11 @@ mod tests {
             assert!(!bridge.repair().unwrap());
             bridge.table().remove(&mut Netlink::netfilter().unwrap()).unwrap();
             assert!(bridge.repair().unwrap());
+            bridge.table().remove_rules(&mut Netlink::netfilter().unwrap()).unwrap();
+            assert!(bridge.repair().unwrap());
+            fs::write(FORWARDING, "0").unwrap();
+            assert!(bridge.repair().unwrap());
+            assert!(!bridge.repair().unwrap());
             bridge.detach("a").unwrap();
             assert_eq!(links::index("orch").unwrap(), None);
             namespace::remove(&path).unwrap();

@@ -15,6 +15,7 @@ use netlink_packet_route::route::{
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use nix::errno::Errno;
+use nix::net::if_::InterfaceFlags;
 
 use crate::netlink::Netlink;
 
@@ -40,11 +41,19 @@ fn link(attributes: Vec<LinkAttribute>) -> LinkMessage {
     link
 }
 
-/// Creates a bridge, unless there is one of this name.
-pub(crate) fn add_bridge(netlink: &mut Netlink, name: &str) -> io::Result<()> {
+/// Creates a bridge, unless there is one of this name. Its hardware address follows from that of the gateway.
+///
+/// Without one of its own, a bridge has the lowest of its members, and those who know the one before lose their connections
+/// when that changes.
+pub(crate) fn add_bridge(netlink: &mut Netlink, name: &str, gateway: Ipv4Addr) -> io::Result<()> {
     let kind = LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge)]);
     let message = link(vec![LinkAttribute::IfName(name.to_owned()), kind]);
-    ignore_existing(netlink.request(RouteNetlinkMessage::NewLink(message), NEW))
+    ignore_existing(netlink.request(RouteNetlinkMessage::NewLink(message), NEW))?;
+    // 02: administered locally.
+    let hardware = [&[0x02, 0x42][..], &gateway.octets()].concat();
+    let mut message = link(vec![LinkAttribute::Address(hardware)]);
+    message.header.index = index_of(name)?;
+    netlink.request(RouteNetlinkMessage::SetLink(message), 0)
 }
 
 /// Creates a pair of connected interfaces: `name` here on the bridge, and `eth0` in the other namespace.
@@ -72,6 +81,13 @@ pub(crate) fn reflect(netlink: &mut Netlink, index: u32) -> io::Result<()> {
     ])]);
     message.header.index = index;
     netlink.request(RouteNetlinkMessage::NewLink(message), 0)
+}
+
+/// Whether an interface is switched on.
+pub(crate) fn is_up(name: &str) -> bool {
+    // Not from /sys, which shows the network namespace in which it was mounted.
+    let all = nix::ifaddrs::getifaddrs();
+    all.is_ok_and(|mut all| all.any(|it| it.interface_name == name && it.flags.contains(InterfaceFlags::IFF_UP)))
 }
 
 /// Switches an interface on.

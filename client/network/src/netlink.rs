@@ -3,7 +3,8 @@
 use std::io;
 
 use netlink_packet_core::{
-    NLM_F_ACK, NLM_F_REQUEST, NetlinkDeserializable, NetlinkHeader, NetlinkMessage, NetlinkPayload, NetlinkSerializable,
+    NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkDeserializable, NetlinkHeader, NetlinkMessage, NetlinkPayload,
+    NetlinkSerializable,
 };
 use netlink_sys::{Socket, SocketAddr, protocols};
 
@@ -70,6 +71,31 @@ impl Netlink {
         }
         self.send(&bytes)?;
         self.wait::<T>(self.sequence)
+    }
+
+    /// Sends a question and passes each record of the answer to `take`.
+    pub(crate) fn list<T>(&mut self, question: T, mut take: impl FnMut(T)) -> io::Result<()>
+    where
+        T: NetlinkSerializable + NetlinkDeserializable,
+    {
+        self.sequence += 1;
+        let mut header = NetlinkHeader::default();
+        header.flags = NLM_F_REQUEST | NLM_F_DUMP;
+        header.sequence_number = self.sequence;
+        let mut message = NetlinkMessage::new(header, NetlinkPayload::InnerMessage(question));
+        message.finalize();
+        let mut bytes = vec![0; message.buffer_len()];
+        message.serialize(&mut bytes);
+        self.send(&bytes)?;
+        self.receive(|answer: NetlinkMessage<T>| match answer.payload {
+            NetlinkPayload::InnerMessage(record) => {
+                take(record);
+                None
+            }
+            NetlinkPayload::Done(_) => Some(Ok(())),
+            NetlinkPayload::Error(error) => Some(Err(error.to_io())),
+            _ => None,
+        })
     }
 
     fn send(&self, bytes: &[u8]) -> io::Result<()> {

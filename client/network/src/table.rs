@@ -14,7 +14,7 @@ use netlink_packet_netfilter::nftables::{
     TableMessage, Verdict, VerdictAttribute,
 };
 use netlink_packet_netfilter::none::ControlMessage;
-use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
+use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 
 use crate::netlink::Netlink;
 use crate::{PortForward, Subnet};
@@ -29,6 +29,9 @@ const PORT_REGISTER: u32 = 9;
 const FROM: u32 = 12;
 const TO: u32 = 16;
 const PROTOCOLS: [(&str, u8); 2] = [("tcp", 6), ("udp", 17)];
+
+/// Rules of a complete table: the guard, two for each protocol, three that masquerade.
+const RULES: usize = 8;
 
 type Message = (NetfilterMessage, u16);
 
@@ -72,14 +75,26 @@ impl Table<'_> {
         transaction(netlink, vec![self.table(true), self.table(false)])
     }
 
-    pub(crate) fn exists(&self, netlink: &mut Netlink) -> io::Result<bool> {
-        let table = TableMessage { attributes: vec![TableAttribute::Name(self.name.to_owned())] };
-        let (message, flags) = message(NfTablesMessage::GetTable(table), 0);
-        match netlink.request(message, flags) {
-            Ok(()) => Ok(true),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(error),
+    /// Whether the table has all of its rules.
+    pub(crate) fn is_complete(&self, netlink: &mut Netlink) -> io::Result<bool> {
+        let own = RuleMessage { attributes: vec![RuleAttribute::Table(self.name.to_owned())] };
+        let mut rules = 0;
+        let listed = netlink.list(message(NfTablesMessage::GetRule(own), 0).0, |answer| {
+            if let NetfilterMessageInner::NfTables(NfTablesMessage::NewRule(rule)) = answer.inner {
+                rules += usize::from(rule.attributes.contains(&RuleAttribute::Table(self.name.to_owned())));
+            }
+        });
+        match listed {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            Ok(()) | Err(_) => Ok(rules == RULES),
         }
+    }
+
+    /// Does what `nft flush table` does.
+    #[cfg(test)]
+    pub(crate) fn remove_rules(&self, netlink: &mut Netlink) -> io::Result<()> {
+        let own = RuleMessage { attributes: vec![RuleAttribute::Table(self.name.to_owned())] };
+        transaction(netlink, vec![message(NfTablesMessage::DeleteRule(own), 0)])
     }
 
     fn table(&self, create: bool) -> Message {

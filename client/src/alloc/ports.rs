@@ -1,7 +1,8 @@
 //! Ports of allocations.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
+use orch_host::sockets;
 use orch_model::Allocation;
 
 /// An allocated port with its label in the job.
@@ -24,5 +25,17 @@ pub(crate) fn ports_of(alloc: &Allocation) -> impl Iterator<Item = LabelledPort>
             to => to,
         };
         Some(LabelledPort { label: ask.label.clone(), host_ip: port.address, host_port: port.value, task_port })
+    })
+}
+
+/// Why an allocation cannot start: another program has one of its ports. Its tasks must not run yet.
+///
+/// Those in a network of their own would not notice, and take the port away from the program.
+pub(crate) fn conflict(alloc: &Allocation) -> Option<String> {
+    ports_of(alloc).find_map(|port| {
+        let address = SocketAddr::new(port.host_ip, port.host_port);
+        let holder = || sockets::listening_process(address).unwrap_or_else(|| "another program".to_owned());
+        sockets::is_taken(address)
+            .then(|| format!("port {} ({:?}) is in use by {}", port.host_port, port.label, holder()))
     })
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
+use orch_api::ingress::IngressSecrets;
 use orch_catalog::Catalog;
 use orch_model::node::NodeDescription;
 use orch_model::{AllocId, NodeId};
@@ -77,6 +78,11 @@ impl Handle {
     /// The services of the cluster that this node follows.
     pub fn catalog(&self) -> Arc<Catalog> {
         Arc::clone(&self.context.catalog)
+    }
+
+    /// Keeps `secrets` current for a proxy of this node, until the future is dropped.
+    pub async fn follow_ingress_secrets(&self, secrets: &watch::Sender<IngressSecrets>) {
+        crate::ingress_secrets::follow(&self.context, secrets).await;
     }
 
     /// The node's current description.

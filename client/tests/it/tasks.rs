@@ -219,8 +219,8 @@ async fn commands_run_inside_tasks_unless_the_node_disables_them() {
 async fn connections_are_limited_to_ports_of_the_allocation() {
     let (server, machine) = (Server::start().await, Machine::new());
     let node = machine.start(&server).await;
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let value = listener.local_addr().unwrap().port();
+    let free = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let value = free.port();
     let mut job = job("web", &[json!({})]);
     let port = Port { label: "http".into(), to: 80, ..Port::default() };
     job.task_groups[0].networks = vec![NetworkResource { dynamic_ports: vec![port], ..NetworkResource::default() }];
@@ -228,6 +228,8 @@ async fn connections_are_limited_to_ports_of_the_allocation() {
     alloc.ports.push(AllocPort { ask: 0, value, address: [127, 0, 0, 1].into(), ignore_collision: false });
     server.put(alloc).await;
     server.wait_status(alloc_id(1), ClientStatus::Running).await;
+    // Another program must not have the port before.
+    let listener = tokio::net::TcpListener::bind(free).await.unwrap();
     let connect = |port: String, task: Option<&str>| {
         node.handle.connect_port(alloc_id(1), PortRequest { port, task: task.map(str::to_owned) })
     };
@@ -245,6 +247,24 @@ async fn connections_are_limited_to_ports_of_the_allocation() {
     assert_eq!(kind("http", Some("other")).await, Kind::NotFound);
     drop(listener);
     assert_eq!(kind("http", None).await, Kind::Unavailable);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn an_allocation_fails_if_another_program_has_its_port() {
+    let (server, machine) = (Server::start().await, Machine::new());
+    let node = machine.start(&server).await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let value = listener.local_addr().unwrap().port();
+    let mut job = job("web", &[json!({})]);
+    let port = Port { label: "http".into(), value: value.into(), ..Port::default() };
+    job.task_groups[0].networks = vec![NetworkResource { reserved_ports: vec![port], ..NetworkResource::default() }];
+    let mut alloc = alloc(1, &job);
+    alloc.ports.push(AllocPort { ask: 0, value, address: [127, 0, 0, 1].into(), ignore_collision: false });
+    server.put(alloc).await;
+    let holder = format!("port {value} (\"http\") is in use by ");
+    server.wait("the reason", |state| has_event(state, "Setup Failure", &holder)).await;
+    server.wait_status(alloc_id(1), ClientStatus::Failed).await;
     node.stop().await;
 }
 

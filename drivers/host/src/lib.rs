@@ -22,6 +22,7 @@ pub mod oom;
 pub mod process;
 pub mod programs;
 pub mod signals;
+pub mod sockets;
 pub mod users;
 mod warning;
 

@@ -4,7 +4,7 @@
 //! task, and a list row is shorter than its object. They are built from references to model values; there is no second
 //! `Job`. Servers, routers and rules about jobs do not belong here.
 //!
-//! Reading order: [`json`], [`job`], [`scaling`], [`allocation`], [`evaluation`], [`deployment`], [`node`], [`fs`],
+//! Reading order: [`json`], [`job`], [`scaling`], [`allocation`], [`evaluation`], [`deployment`], [`node`], [`event`], [`fs`],
 //! [`exec`], [`stats`], [`metrics`], [`agent`], [`acl`], [`operator`], [`namespace`], [`search`], [`volume`], [`why`],
 //! [`certificate`], [`client`].
 
@@ -19,9 +19,11 @@ pub mod allocation;
 pub mod certificate;
 pub mod deployment;
 pub mod evaluation;
+pub mod event;
 pub mod exec;
 pub mod fs;
 pub mod identity;
+pub mod ingress;
 pub mod job;
 pub mod metrics;
 pub mod namespace;

@@ -67,6 +67,8 @@ pub struct ServiceVersion {
     /// Changes with the instances.
     pub version: u64,
     pub instances: Vec<ServiceRegistration>,
+    /// Whether no job has the service any more, so that it will get no instances.
+    pub is_withdrawn: bool,
 }
 
 /// The address of a node.

@@ -146,6 +146,9 @@ pub trait ControlPlane: Send + Sync + 'static {
     /// Whether the cluster was closed, so that requests need a token whatever this agent's configuration says.
     fn is_closed(&self) -> bool;
 
+    /// Node pools whose nodes get the certificates for services; all if it is empty.
+    fn ingress_pools(&self) -> &[String];
+
     /// Plans the registration of a job that admission has accepted, without storing anything.
     async fn plan_job(&self, job: Arc<Job>) -> Result<DryRun, Error>;
 

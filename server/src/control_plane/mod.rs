@@ -227,6 +227,10 @@ impl ControlPlane for ServerControlPlane {
         self.node.store().snapshot().is_closed()
     }
 
+    fn ingress_pools(&self) -> &[String] {
+        &self.config.ingress_pools
+    }
+
     async fn new_recovery_key(&self, replace: bool) -> HttpResult<Secret<String>> {
         self.create_recovery_key(replace).await
     }

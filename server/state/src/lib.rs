@@ -5,7 +5,7 @@
 //! cannot honour gets the reply [`Reply::Rejected`]. Side effects are returned as data, in [`Changes`].
 //!
 //! Modules in the order of their dependence, which is also a good order to read them: [`rules`], [`scope`], [`row`],
-//! `restore`, [`usage`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`snapshot`],
+//! `restore`, [`usage`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`differences`], [`snapshot`],
 //! [`commands`], [`entry`], [`apply`](mod@apply), [`invariants`].
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
@@ -13,6 +13,7 @@
 
 pub mod apply;
 pub mod commands;
+pub mod differences;
 pub mod digest;
 pub mod entry;
 pub mod fits;

@@ -79,6 +79,13 @@ pub enum Scope {
     HostVolume(HostVolumeId),
     /// The variable at a path.
     Variable(Namespace, String),
-    /// The instances of a service.
+    /// The instances of a service, whose name is in lower case.
     Service(Namespace, String),
+}
+
+impl Scope {
+    /// The instances of a service.
+    pub fn service(namespace: &Namespace, name: &str) -> Self {
+        Self::Service(namespace.clone(), name.to_ascii_lowercase())
+    }
 }

@@ -52,6 +52,8 @@ pub(crate) fn config(name: &str, addr: SocketAddr, dir: &Path, expect: u32, join
         requires_introduction: false,
         autopilot: AutopilotConfig::default(),
         keyring: KeyringConfig::default(),
+        acme: None,
+        ingress_pools: Vec::new(),
     }
 }
 

@@ -17,6 +17,7 @@ async fn only_the_leader_shows_the_last_run_of_each_task() {
         "drain_nodes",
         "expire_variable_locks",
         "inspect_state",
+        "issue_service_certificates",
         "launch_jobs",
         "maintain_certificates",
         "maintain_root_keys",

@@ -122,8 +122,13 @@ impl<'a> ServiceInstance<'a> {
     /// The tags; canaries may have others until they are promoted.
     pub fn tags(&self) -> Vec<String> {
         let Service { tags, canary_tags, .. } = self.service;
-        let tags = if self.alloc.canary && !canary_tags.is_empty() { canary_tags } else { tags };
+        let tags = if self.has_canary_tags() { canary_tags } else { tags };
         tags.iter().map(|tag| self.text(tag)).collect()
+    }
+
+    /// Whether it has the tags of canaries.
+    pub fn has_canary_tags(&self) -> bool {
+        self.alloc.canary && !self.service.canary_tags.is_empty()
     }
 
     /// The metadata; canaries may have another until they are promoted.

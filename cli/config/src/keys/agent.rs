@@ -75,6 +75,12 @@ pub(super) const SECTIONS: &[Section] = &[
             supported("http", Kind::Int, "Port of the HTTP API; default `4646`"),
             supported("rpc", Kind::Int, "Port on which servers talk to clients and to each other; default `4647`"),
             supported("dns", Kind::Int, "Port on which clients answer DNS questions; default `8600`, none with `-1`"),
+            supported(
+                "consul",
+                Kind::Int,
+                "Port on which clients answer the read requests of [Consul's API](services.md#programs-that-ask-consul), such as \
+                 `8500`; default none",
+            ),
             ignored("serf", Kind::Int, NO_GOSSIP),
         ],
     ),
@@ -87,6 +93,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 "dns",
                 Kind::Text,
                 "IP addresses at which clients answer DNS questions, separated by spaces; default `127.0.0.1`",
+            ),
+            supported(
+                "consul",
+                Kind::Text,
+                "IP addresses for Consul's API, separated by spaces; default `127.0.0.1`. Requests need no token",
             ),
             ignored("serf", Kind::Text, NO_GOSSIP),
         ],

@@ -9,7 +9,7 @@ const RAFT_LOG: &str = "the Raft log has its own format and keeps trailing entri
 const NO_SUCH_OBJECTS: &str = "such objects do not exist yet, so there is no garbage to collect";
 const KEEPS_TRYING: &str = "servers retry without limit";
 const JOINED: &str = "Added to `retry_join` in `server_join`";
-const EVENTS: &str = "the event stream is not supported yet";
+const EVENTS: &str = "the event stream is always there, and needs no buffer";
 
 pub(super) const SECTIONS: &[Section] = &[
     keys(
@@ -26,6 +26,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 "data_dir",
                 Kind::Text,
                 "Directory of the server, an absolute path; default `server` in the agent's `data_dir`",
+            ),
+            supported(
+                "ingress_pools",
+                Kind::List,
+                "Node pools whose nodes get the [certificates](ingress.md#certificates) for services; default all",
             ),
             redundant("protocol_version", Kind::Int),
             redundant("raft_protocol", Kind::Int),

@@ -211,11 +211,15 @@ impl ServiceMonitor {
     pub(crate) fn health(&self) -> ChecksState {
         let (mut since, mut names, mut provider) = (Timestamp::NONE, Vec::new(), None);
         for service in &self.services {
-            for check in service.checks.iter().filter(|check| !check.plan.is_implied) {
+            for check in &service.checks {
                 match check.accepted_since.filter(|_| service.is_up()) {
                     Some(accepted) => since = since.max(accepted),
                     None => {
-                        names.push(check.plan.name.clone());
+                        names.push(if check.plan.is_implied {
+                            format!("the port of service {:?} accepts no connections", service.plan.name)
+                        } else {
+                            check.plan.name.clone()
+                        });
                         provider = provider.or(service.plan.tasks.first().copied());
                     }
                 }

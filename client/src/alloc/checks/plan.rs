@@ -280,7 +280,7 @@ fn implied_check(probe: Probe) -> PlannedCheck {
         successes: 1,
         failures_before_warning: None,
         failures_before_critical: 1,
-        on_update: OnUpdate::Ignore,
+        on_update: OnUpdate::RequireHealthy,
         restart: None,
     }
 }

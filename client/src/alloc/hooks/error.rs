@@ -5,6 +5,8 @@
 pub(crate) enum PrepareError {
     /// The job asks for something that this node can never provide.
     Invalid(String),
+    /// This node cannot run the allocation now, but another one may.
+    Unplaceable(String),
     /// An operation on this machine failed. A retry may succeed.
     Setup(String),
     /// Artifacts could not be downloaded.
@@ -25,6 +27,7 @@ impl PrepareError {
     pub(crate) fn into_message(self) -> String {
         match self {
             Self::Invalid(message)
+            | Self::Unplaceable(message)
             | Self::Setup(message)
             | Self::Artifacts { message, .. }
             | Self::Template { message, .. } => message,

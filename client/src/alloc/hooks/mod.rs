@@ -75,6 +75,8 @@ pub(crate) struct TaskSetup {
     pub(crate) vault: Option<Arc<TaskVault>>,
     /// Held while the network of the allocation is set up.
     pub(crate) network_turn: Arc<tokio::sync::Mutex<()>>,
+    /// Why the allocation cannot have its ports.
+    pub(crate) port_conflict: Option<Arc<str>>,
 }
 
 impl TaskSetup {

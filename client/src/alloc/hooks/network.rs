@@ -37,6 +37,9 @@ impl TaskHook for NetworkHook {
     }
 
     async fn prestart(&self, setup: &TaskSetup, _prepared: &mut PreparedTask) -> Result<(), PrepareError> {
+        if let Some(conflict) = &setup.port_conflict {
+            return Err(PrepareError::Unplaceable(conflict.to_string()));
+        }
         let (context, group) = (&setup.context, setup.group()?);
         let Some(network) = own_network(group) else { return Ok(()) };
         let drivers = group.tasks.iter().map(|task| super::driver(context, task).map(Arc::clone));

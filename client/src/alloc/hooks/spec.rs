@@ -26,6 +26,7 @@ pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpe
         identity: _,
         vault: _,
         network_turn: _,
+        port_conflict: _,
     } = setup;
     let (task, group) = (setup.task()?, setup.group()?);
     let dns = group.networks.first().and_then(|network| network.dns.as_ref());

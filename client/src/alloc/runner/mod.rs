@@ -42,7 +42,7 @@ use crate::alloc::dir::AllocDir;
 use crate::alloc::hooks::template_watch::TemplateWatch;
 use crate::alloc::hooks::{self, TaskReport, TaskReporter};
 use crate::alloc::hooks::{TaskIdentity, TaskVault};
-use crate::alloc::job_type;
+use crate::alloc::{job_type, ports};
 use crate::context::Context;
 use crate::metrics;
 use crate::state::StoredTask;
@@ -84,6 +84,9 @@ pub(crate) struct AllocRunner {
     /// For new reporters. It also keeps the channel open.
     report_sender: mpsc::Sender<(usize, TaskReport)>,
     network_turn: Arc<tokio::sync::Mutex<()>>,
+    /// Whether none of its tasks has ever been started.
+    is_new: bool,
+    port_conflict: Option<Arc<str>>,
     previous: Option<PreviousAlloc>,
     updates: mpsc::Sender<AllocUpdate>,
     /// The latest update, to report only changes.
@@ -138,6 +141,7 @@ impl AllocRunner {
         let default = TaskGroup::default();
         let group = alloc.task_group().unwrap_or(&default);
         let now = context.clock.now();
+        let is_new = initial.tasks.iter().all(Option::is_none);
         let mut stored = initial.tasks.into_iter();
         let members = group.tasks.iter().enumerate().map(|(index, task)| {
             let kind = lifecycle::kind_of(task);
@@ -166,6 +170,8 @@ impl AllocRunner {
             hook_reports,
             report_sender,
             network_turn: Arc::default(),
+            is_new,
+            port_conflict: None,
             previous: initial.previous,
             updates,
             reported: None,
@@ -187,6 +193,9 @@ impl AllocRunner {
         self.apply_desired();
         if !self.migrate_data(&detach).await {
             return;
+        }
+        if self.is_new {
+            self.port_conflict = ports::conflict(&self.alloc).map(Into::into);
         }
         self.step(AllocInput::Start);
         loop {

@@ -123,6 +123,7 @@ impl AllocRunner {
             identity: self.queues.get(index).map(|queue| Arc::clone(&queue.identity)).unwrap_or_default(),
             vault: self.queues.get(index).and_then(|queue| queue.vault.clone()),
             network_turn: Arc::clone(&self.network_turn),
+            port_conflict: self.port_conflict.clone(),
         }
     }
 

@@ -18,9 +18,11 @@ mod deployments;
 mod description;
 mod dispatch;
 mod evaluations;
+mod events;
 mod files;
 pub(crate) mod forward;
 mod identities;
+mod ingress;
 mod interactive;
 mod job;
 mod jobs;
@@ -83,6 +85,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Variables", vec![variables::routes()]),
         section("Workload identities", vec![identities::routes()]),
         section("Services", vec![services::routes()]),
+        section("Events", vec![events::routes()]),
         section("Volumes", vec![volumes::routes()]),
         section("Agents and servers", vec![agent::routes(), metrics::routes(), status::routes()]),
         section("Operation", vec![operator::routes(), keyring::routes(), certificates::routes()]),
@@ -92,10 +95,15 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
 
 /// Internal routes for clients, served only on connections between agents.
 pub(crate) static CLIENTS: LazyLock<Vec<Route>> = LazyLock::new(|| {
-    [workload::routes(), identities::routes_for_clients(), services::routes_for_clients()]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        workload::routes(),
+        identities::routes_for_clients(),
+        services::routes_for_clients(),
+        ingress::routes_for_clients(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 });
 
 /// Internal routes, served only on connections between agents.

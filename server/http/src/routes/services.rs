@@ -1,9 +1,10 @@
 //! The catalogue of services.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orch_api::service::{ChangedServices, CheckResult, FollowedServices, NodeAddress, ServiceList, ServiceVersion};
 use orch_model::allocation::ServiceInstance;
+use orch_model::job::Service;
 use orch_model::service::{NamespaceServices, ServiceRegistration, ServiceStub, choose};
 use orch_model::{AllocId, Allocation, Namespace, StateIndex};
 use tokio::time::Instant;
@@ -99,13 +100,18 @@ async fn all(call: Call) -> Result<Response, Error> {
 fn list(view: &View, is_wanted: impl Fn(&Namespace) -> bool) -> Vec<NamespaceServices> {
     let mut found: Vec<NamespaceServices> = Vec::new();
     for (namespace, name) in view.services().filter(|(namespace, _)| is_wanted(namespace)) {
-        let mut tags: Vec<_> = instances_of(view, namespace, name).flat_map(|instance| instance.tags()).collect();
-        tags.sort_unstable();
-        tags.dedup();
-        let service = ServiceStub { service_name: name.to_owned(), tags };
+        // Names that differ in case alone are one service in DNS, and two here.
+        let mut tags: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for instance in instances_of(view, namespace, name) {
+            tags.entry(instance.name()).or_default().extend(instance.tags());
+        }
+        let services = tags
+            .into_iter()
+            .map(|(service_name, tags)| ServiceStub { service_name, tags: tags.into_iter().collect() })
+            .collect();
         match found.last_mut().filter(|last| last.namespace == namespace.as_str()) {
-            Some(last) => last.services.push(service),
-            None => found.push(NamespaceServices { namespace: namespace.to_string(), services: vec![service] }),
+            Some(last) => last.services.extend::<Vec<_>>(services),
+            None => found.push(NamespaceServices { namespace: namespace.to_string(), services }),
         }
     }
     found
@@ -113,7 +119,7 @@ fn list(view: &View, is_wanted: impl Fn(&Namespace) -> bool) -> Vec<NamespaceSer
 
 fn instances_of<'a>(view: &'a View, namespace: &Namespace, name: &'a str) -> impl Iterator<Item = ServiceInstance<'a>> {
     let instances = view.allocs_of_service(namespace, name).flat_map(|alloc| alloc.service_instances());
-    instances.filter(move |instance| instance.name() == name)
+    instances.filter(move |instance| instance.name().eq_ignore_ascii_case(name))
 }
 
 fn registration(view: &View, instance: &ServiceInstance<'_>) -> ServiceRegistration {
@@ -134,7 +140,7 @@ async fn instances(call: Call, name: String) -> Result<Response, Error> {
                 || Error::invalid(format!("choose must be a number and a key, such as `2|key`, not {given:?}")),
             )?),
         };
-    query::list(&call, &[Scope::Service(namespace.clone(), name.clone())], |view, read| {
+    query::list(&call, &[Scope::service(&namespace, &name)], |view, read| {
         let mut found: Vec<_> = instances_of(view, &namespace, &name).map(|it| registration(view, &it)).collect();
         if let Some((count, key)) = chosen {
             found = choose(found, count, key);
@@ -227,7 +233,7 @@ async fn changes(mut call: Call) -> Result<Response, Error> {
             scopes.push(Scope::Table(Table::Services));
         }
         for namespace in namespaces(&view) {
-            scopes.extend(followed.names.keys().map(|name| Scope::Service(namespace.clone(), name.clone())));
+            scopes.extend(followed.names.keys().map(|name| Scope::service(&namespace, name)));
         }
         let newest = view.newest(&scopes);
         drop(view);
@@ -238,6 +244,18 @@ async fn changes(mut call: Call) -> Result<Response, Error> {
 
 fn namespaces(view: &View) -> Vec<Namespace> {
     view.namespaces().map(|namespace| namespace.name.clone()).collect()
+}
+
+/// Whether a job that was not stopped has the service, so that it may get instances.
+fn is_offered(view: &View, name: &str) -> bool {
+    let is_named = |service: &Service| match service.name.split_once("${") {
+        // What follows depends on the allocation.
+        Some((before, _)) => name.get(..before.len()).is_some_and(|start| start.eq_ignore_ascii_case(before)),
+        None => service.name.eq_ignore_ascii_case(name),
+    };
+    let jobs = view.jobs().map(|row| &row.job).filter(|job| !job.stop);
+    let mut groups = jobs.flat_map(|job| &job.task_groups).filter(|group| group.count > 0);
+    groups.any(|group| group.all_services().any(|(_, service)| is_named(service)))
 }
 
 fn changed(view: &View, followed: &FollowedServices) -> ChangedServices {
@@ -251,8 +269,9 @@ fn changed(view: &View, followed: &FollowedServices) -> ChangedServices {
         let version = version.max(1);
         if version != *known {
             let instances = namespaces.iter().flat_map(|namespace| instances_of(view, namespace, name));
-            let instances = instances.map(|instance| registration(view, &instance)).collect();
-            changed.services.insert(name.clone(), ServiceVersion { version, instances });
+            let instances: Vec<_> = instances.map(|instance| registration(view, &instance)).collect();
+            let is_withdrawn = instances.is_empty() && !is_offered(view, name);
+            changed.services.insert(name.clone(), ServiceVersion { version, instances, is_withdrawn });
         }
     }
     let version = view.table_index(Table::Services).0.max(1);

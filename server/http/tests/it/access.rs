@@ -61,7 +61,11 @@ pub async fn ask(router: &Router, method: &str, uri: &str, token: &str, body: im
         request = request.header("x-nomad-token", token);
     }
     let response = router.clone().oneshot(request.body(body.into()).unwrap()).await.unwrap();
-    let (parts, body) = response.into_parts();
+    let (parts, mut body) = response.into_parts();
+    if uri.starts_with("/v1/event/stream") && parts.status.is_success() {
+        // It never ends.
+        body = Body::empty();
+    }
     let body = body.collect().await.map(|body| body.to_bytes().to_vec()).unwrap_or_default();
     Answer { status: parts.status, headers: parts.headers, body: String::from_utf8(body).unwrap() }
 }

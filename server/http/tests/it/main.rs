@@ -13,6 +13,7 @@ mod client;
 mod cross_site;
 mod deployments;
 mod description;
+mod events;
 mod identities;
 mod interactive;
 mod logins;

@@ -210,6 +210,9 @@ impl ControlPlane for Servers {
         self.leader.is_some()
     }
     async fn wait_for_keys(&self) {}
+    fn ingress_pools(&self) -> &[String] {
+        &[]
+    }
     fn leads(&self) -> bool {
         self.leader.is_none()
     }

@@ -11,6 +11,7 @@ mod launches;
 mod members;
 mod resealing;
 mod root_keys;
+mod service_certificates;
 mod variable_locks;
 mod variable_rollouts;
 mod wrapping;
@@ -43,6 +44,7 @@ pub(super) fn all() -> Vec<Box<dyn Task>> {
         Box::new(resealing::ResealSecrets::default()),
         Box::new(variable_locks::ExpireVariableLocks),
         Box::new(variable_rollouts::RollOutChangedVariables::default()),
+        Box::new(service_certificates::IssueServiceCertificates::default()),
         Box::new(digest::CompareDigests::default()),
         Box::new(inspection::InspectState::default()),
     ]

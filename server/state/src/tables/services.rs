@@ -15,20 +15,21 @@ use crate::state::State;
 use crate::tx::Tx;
 
 impl State {
-    /// Namespaces and names of the services that have instances, in this order.
+    /// Namespaces and names of the services that have instances, in this order. Names are in lower case: they differ in
+    /// more than that, because DNS does not distinguish it.
     pub fn services(&self) -> impl Iterator<Item = (&Namespace, &str)> {
         self.services.keys().map(|(namespace, name)| (namespace, name.as_str()))
     }
 
     /// The allocations with instances of a service, by ID.
     pub fn allocs_of_service(&self, namespace: &Namespace, name: &str) -> impl Iterator<Item = &Arc<Allocation>> {
-        let row = self.services.get(&(namespace.clone(), name.to_owned()));
+        let row = self.services.get(&(namespace.clone(), name.to_ascii_lowercase()));
         row.into_iter().flat_map(|row| &row.allocs).filter_map(|id| self.allocs.get(id))
     }
 
     /// Index of the last change to an instance of a service; `None` if it has no instances.
     pub fn service_index(&self, namespace: &Namespace, name: &str) -> Option<StateIndex> {
-        self.services.get(&(namespace.clone(), name.to_owned())).map(|row| row.index)
+        self.services.get(&(namespace.clone(), name.to_ascii_lowercase())).map(|row| row.index)
     }
 }
 
@@ -100,8 +101,9 @@ impl PartialEq for Visible<'_> {
     }
 }
 
+/// The names of its services, in lower case.
 fn names(alloc: &Allocation) -> BTreeSet<String> {
-    alloc.service_instances().map(|instance| instance.name()).collect()
+    alloc.service_instances().map(|instance| instance.name().to_ascii_lowercase()).collect()
 }
 
 /// Saves the index of the last change to each service.
@@ -120,7 +122,7 @@ pub(crate) fn add(state: &mut State, alloc: &Allocation) {
 }
 
 pub(crate) fn load_index(loader: &mut SnapshotLoader, (namespace, name, index): (Namespace, String, StateIndex)) {
-    if let Some(row) = loader.state.services.get_mut(&(namespace, name)) {
+    if let Some(row) = loader.state.services.get_mut(&(namespace, name.to_ascii_lowercase())) {
         Arc::make_mut(row).index = index;
     }
 }

@@ -99,6 +99,11 @@ impl Checks<'_> {
         self.report.warnings.push(format!("{path}: {message}"));
     }
 
+    /// Warns of an attribute of the current block.
+    fn warn_of(&mut self, attribute: &'static str, message: &str) {
+        self.within(Step::Attr(attribute), |checks| checks.warn(message));
+    }
+
     /// Refuses a value that is not in `choices`.
     fn choice(&mut self, attribute: &'static str, value: &str, choices: &[&str]) {
         if !choices.contains(&value) {

@@ -56,6 +56,10 @@ fn one(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwner<'_>) {
         checks.refuse("provider", format!("{:?} is not one of {}", service.provider, ServiceProvider::choices()));
         return;
     };
+    let tags: Vec<_> = service.tags.iter().map(|tag| without_interpolation(tag)).collect();
+    for problem in orch_routes::check(&service.name, &tags) {
+        checks.warn_of("tags", &problem);
+    }
     address(checks, service, owner);
     checks.choice("on_update", &service.on_update, &["require_healthy", "ignore_warnings", "ignore"]);
     let kinds = ["", "api-gateway", "ingress-gateway", "mesh-gateway", "terminating-gateway"];

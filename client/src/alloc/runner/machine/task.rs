@@ -205,6 +205,7 @@ impl TaskMachine {
             TaskInput::PrepareFailed(error) if self.phase == TaskPhase::Preparing => {
                 let (event, recoverable) = match error {
                     PrepareError::Invalid(message) => (EventKind::FailedValidation(message.into()), false),
+                    PrepareError::Unplaceable(message) => (EventKind::SetupFailure(message.into()), false),
                     PrepareError::Setup(message) => (EventKind::SetupFailure(message.into()), true),
                     PrepareError::Artifacts { message, permanent } => {
                         (EventKind::FailedArtifactDownload(message.into()), !permanent)

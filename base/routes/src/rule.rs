@@ -3,11 +3,12 @@
 use std::net::IpAddr;
 
 use ::http::HeaderMap;
+use ipnet::IpNet;
 use regex::Regex;
 
 /// Decides which requests a route takes.
 #[derive(Debug, Clone)]
-pub(crate) enum Rule {
+pub enum Rule {
     All(Vec<Self>),
     Any(Vec<Self>),
     Not(Box<Self>),
@@ -16,7 +17,7 @@ pub(crate) enum Rule {
 
 /// One condition. With several values, one of them has to match.
 #[derive(Debug, Clone)]
-pub(crate) enum Matcher {
+pub enum Matcher {
     Host(Vec<String>),
     HostRegexp(Vec<Regex>),
     Path(Vec<String>),
@@ -26,36 +27,43 @@ pub(crate) enum Matcher {
     Header(String, String),
     HeaderRegexp(String, Regex),
     Query(String, Option<String>),
-    ClientIp(Vec<Network>),
-}
-
-/// The addresses that share the first bits with this one.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Network {
-    address: IpAddr,
-    prefix: u32,
+    ClientIp(Vec<IpNet>),
 }
 
 /// What rules look at.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Subject<'a> {
+pub struct Subject<'a> {
     /// In lower case, without a port.
-    pub(crate) host: &'a str,
-    pub(crate) path: &'a str,
-    pub(crate) query: &'a str,
-    pub(crate) method: &'a str,
-    pub(crate) headers: &'a HeaderMap,
-    pub(crate) client: IpAddr,
+    pub host: &'a str,
+    pub path: &'a str,
+    pub query: &'a str,
+    pub method: &'a str,
+    pub headers: &'a HeaderMap,
+    pub client: IpAddr,
 }
 
 impl Rule {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    /// Reads a rule such as ``Host(`a.b`) && PathPrefix(`/api`)``.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn parse(text: &str) -> Result<Self, String> {
         let mut parser = Parser { rest: text.trim() };
         let rule = parser.any()?;
         if parser.rest.is_empty() { Ok(rule) } else { Err(format!("{:?} is not expected", parser.rest)) }
     }
 
-    pub(crate) fn matches(&self, subject: &Subject<'_>) -> bool {
+    /// Reads a rule such as `Host:a.b,c.d;PathPrefix:/api`.
+    pub(crate) fn parse_version_1(text: &str) -> Result<Self, String> {
+        let one = |part: &str| {
+            let (name, values) = part.split_once(':').ok_or_else(|| format!("{part:?} has no value"))?;
+            matcher(name.trim(), values.split(',').map(str::trim).collect()).map(Self::Is)
+        };
+        text.split(';').map(one).collect::<Result<_, _>>().map(Self::All)
+    }
+
+    /// Whether the rule takes this request.
+    pub fn matches(&self, subject: &Subject<'_>) -> bool {
         match self {
             Self::All(rules) => rules.iter().all(|rule| rule.matches(subject)),
             Self::Any(rules) => rules.iter().any(|rule| rule.matches(subject)),
@@ -64,8 +72,20 @@ impl Rule {
         }
     }
 
+    /// The host names that the rule needs: a request for another one cannot match. `None` if it can.
+    pub fn required_hosts(&self) -> Option<Vec<&str>> {
+        match self {
+            Self::All(rules) => rules.iter().find_map(Self::required_hosts),
+            Self::Any(rules) => Some(rules.iter().map(Self::required_hosts).collect::<Option<Vec<_>>>()?.concat()),
+            Self::Is(Matcher::Host(hosts)) if !hosts.iter().any(|host| host == "*") => {
+                Some(hosts.iter().map(String::as_str).collect())
+            }
+            Self::Not(_) | Self::Is(_) => None,
+        }
+    }
+
     /// The host names that the rule spells out.
-    pub(crate) fn hosts(&self) -> Vec<&str> {
+    pub fn hosts(&self) -> Vec<&str> {
         match self {
             Self::All(rules) | Self::Any(rules) => rules.iter().flat_map(Self::hosts).collect(),
             Self::Is(Matcher::Host(hosts)) => hosts.iter().map(String::as_str).collect(),
@@ -89,7 +109,7 @@ impl Matcher {
                 let (key, found) = pair.split_once('=').unwrap_or((pair, ""));
                 key == name && value.as_ref().is_none_or(|value| value == found)
             }),
-            Self::ClientIp(networks) => networks.iter().any(|network| network.contains(subject.client)),
+            Self::ClientIp(networks) => networks.iter().any(|network| network.contains(&subject.client.to_canonical())),
         }
     }
 }
@@ -98,27 +118,9 @@ fn values<'a>(subject: &Subject<'a>, name: &str) -> impl Iterator<Item = &'a str
     subject.headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok())
 }
 
-impl Network {
-    fn parse(text: &str) -> Result<Self, String> {
-        let invalid = || format!("{text:?} is not an address or network");
-        let (address, prefix) = text.split_once('/').unwrap_or((text, ""));
-        let address: IpAddr = address.parse().map_err(|_| invalid())?;
-        let longest = if address.is_ipv4() { 32 } else { 128 };
-        let prefix = if prefix.is_empty() { longest } else { prefix.parse().map_err(|_| invalid())? };
-        if prefix > longest { Err(invalid()) } else { Ok(Self { address, prefix }) }
-    }
-
-    fn contains(self, address: IpAddr) -> bool {
-        match (self.address, address.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => {
-                (own.to_bits() ^ other.to_bits()).checked_shr(32 - self.prefix).unwrap_or(0) == 0
-            }
-            (IpAddr::V6(own), IpAddr::V6(other)) => {
-                (own.to_bits() ^ other.to_bits()).checked_shr(128 - self.prefix).unwrap_or(0) == 0
-            }
-            (IpAddr::V4(_) | IpAddr::V6(_), _) => false,
-        }
-    }
+fn network(text: &str) -> Result<IpNet, String> {
+    let address = || text.parse().map(|address: IpAddr| address.into());
+    text.parse().or_else(|_| address()).map_err(|_| format!("{text:?} is not an address or network"))
 }
 
 struct Parser<'a> {
@@ -198,6 +200,12 @@ fn matcher(name: &str, arguments: Vec<&str>) -> Result<Matcher, String> {
             Matcher::Host(arguments.iter().map(|host| host.trim_end_matches('.').to_ascii_lowercase()).collect())
         }
         "hostregexp" | "hostsniregexp" => Matcher::HostRegexp(patterns()?),
+        // Version 2 has patterns in braces.
+        "path" | "pathprefix" if arguments.iter().any(|path| path.contains('{')) => {
+            let end = if name.eq_ignore_ascii_case("path") { "$" } else { "" };
+            let pattern = |path: &&str| regex(&format!("{}{end}", old_pattern(path, "[^/]+").trim_end_matches('$')));
+            Matcher::PathRegexp(arguments.iter().map(pattern).collect::<Result<_, _>>()?)
+        }
         "path" => Matcher::Path(texts()),
         "pathprefix" => Matcher::PathPrefix(texts()),
         "pathregexp" => Matcher::PathRegexp(patterns()?),
@@ -216,7 +224,7 @@ fn matcher(name: &str, arguments: Vec<&str>) -> Result<Matcher, String> {
             }
             _ => return Err("Query needs a name and a value".to_owned()),
         },
-        "clientip" => Matcher::ClientIp(arguments.iter().map(|text| Network::parse(text)).collect::<Result<_, _>>()?),
+        "clientip" => Matcher::ClientIp(arguments.iter().map(|text| network(text)).collect::<Result<_, _>>()?),
         _ => return Err(format!("{name:?} is not a known condition")),
     })
 }
@@ -224,17 +232,18 @@ fn matcher(name: &str, arguments: Vec<&str>) -> Result<Matcher, String> {
 /// A pattern, also in the form of version 2: `{name:pattern}` within literal text.
 fn regex(text: &str) -> Result<Regex, String> {
     let is_old = text.contains('{') && text.contains(':') && !text.contains('^');
-    let pattern = if is_old { old_pattern(text) } else { text.to_owned() };
+    let pattern = if is_old { old_pattern(text, "[^.]+") } else { text.to_owned() };
     Regex::new(&pattern).map_err(|_| format!("{text:?} is not a valid pattern"))
 }
 
-fn old_pattern(text: &str) -> String {
+/// Makes a pattern of a text with `{name:pattern}` in it, where `{name}` means `{name:default}`.
+fn old_pattern(text: &str, default: &str) -> String {
     let mut pattern = "^".to_owned();
     let mut rest = text;
     while let Some((literal, after)) = rest.split_once('{') {
         pattern.push_str(&regex::escape(literal));
         let (named, after) = after.split_once('}').unwrap_or((after, ""));
-        let inner = named.split_once(':').map_or("[^.]+", |(_, inner)| inner);
+        let inner = named.split_once(':').map_or(default, |(_, inner)| inner);
         pattern.push_str(&format!("({inner})"));
         rest = after;
     }
@@ -273,8 +282,24 @@ mod tests {
             ("ClientIP(`10.0.0.0/8`)", "", "/", true),
             ("ClientIP(`10.1.2.4`)", "", "/", false),
             ("HostSNI(`*`)", "any", "", true),
+            ("Path(`/u/{id:[0-9]+}`)", "", "/u/12", true),
+            ("Path(`/u/{id:[0-9]+}`)", "", "/u/12/x", false),
+            ("PathPrefix(`/{name}/api`)", "", "/a/api/x", true),
         ] {
             assert_eq!(takes(rule, host, path), expected, "{rule} for {host}{path}");
+        }
+    }
+
+    #[test]
+    fn hosts_without_which_a_rule_cannot_match_are_known() {
+        for (rule, hosts) in [
+            ("Host(`a`) && (Path(`/x`) || Host(`b`))", Some(vec!["a"])),
+            ("Host(`a`) || Host(`b`, `c`)", Some(vec!["a", "b", "c"])),
+            ("Host(`a`) || Path(`/x`)", None),
+            ("!Host(`a`)", None),
+            ("HostSNI(`*`)", None),
+        ] {
+            assert_eq!(Rule::parse(rule).unwrap().required_hosts(), hosts, "{rule}");
         }
     }
 

@@ -1,0 +1,63 @@
+//! fabio's tags, such as `urlprefix-shop.example.com/api strip=/api`.
+
+use crate::middleware::Action;
+use crate::rule::{Matcher, Rule};
+use crate::{IpNet, Router, RouterKind, Scheme};
+
+/// Reads what follows `urlprefix-`.
+pub(crate) fn read(service: &str, text: &str) -> Result<Router, String> {
+    let mut words = text.split_whitespace();
+    let prefix = words.next().unwrap_or_default();
+    let mut router = match prefix.split_once('/') {
+        Some((host, path)) => with_path(service, host, path),
+        None => {
+            let port = prefix.strip_prefix(':').and_then(|port| port.parse::<u16>().ok());
+            let port = port.ok_or("expected HOST/PATH, or :PORT with proto=tcp")?;
+            // The entry point is the one with this port.
+            let mut router = Router::plain(service, Rule::Is(Matcher::Host(vec!["*".to_owned()])), 0);
+            router.entry_points = vec![format!(":{port}")];
+            router.kind = RouterKind::Tcp { passthrough: false };
+            router
+        }
+    };
+    let is_tcp = router.kind != RouterKind::Http;
+    for option in words {
+        let (name, value) = option.split_once('=').unwrap_or((option, ""));
+        match (name, value) {
+            ("strip", prefix) => router.actions.push(Action::StripPrefix(vec![prefix.to_owned()])),
+            ("prepend", prefix) => router.actions.push(Action::AddPrefix(prefix.to_owned())),
+            ("redirect", target) => {
+                let (code, url) = target.split_once(',').ok_or("redirect needs a code and a URL")?;
+                let code = code.parse().ok().filter(|code| (300..400).contains(code)).ok_or("the code must be 3xx")?;
+                router.actions.push(Action::Redirect { code, url: url.to_owned() });
+            }
+            ("allow", list) => {
+                let networks = list.split(',').map(|item| item.strip_prefix("ip:").ok_or(item).and_then(network));
+                match networks.collect::<Result<Vec<_>, _>>() {
+                    Ok(networks) => router.actions.push(Action::AllowClients(networks)),
+                    Err(wrong) => router.unsupported = Some(format!("{wrong:?} is not a network")),
+                }
+            }
+            ("proto", "tcp") if is_tcp => {}
+            ("proto", "http") | ("host", "") if !is_tcp => {}
+            ("proto", "grpc") if !is_tcp => router.target.scheme = Scheme::H2c,
+            ("pxyproto", "true") if is_tcp => router.target.proxy_protocol = Some(1),
+            _ => router.unsupported = Some(format!("its option {option:?} is not supported")),
+        }
+    }
+    Ok(router)
+}
+
+fn network(text: &str) -> Result<IpNet, &str> {
+    text.parse().or_else(|_| text.parse().map(|address: std::net::IpAddr| address.into())).map_err(|_| text)
+}
+
+fn with_path(service: &str, host: &str, path: &str) -> Router {
+    let path = format!("/{path}");
+    let priority = path.len() + if host.is_empty() { 0 } else { 1000 };
+    let mut rules = vec![Rule::Is(Matcher::PathPrefix(vec![path]))];
+    if !host.is_empty() {
+        rules.push(Rule::Is(Matcher::Host(vec![host.to_ascii_lowercase()])));
+    }
+    Router::plain(service, Rule::All(rules), priority)
+}

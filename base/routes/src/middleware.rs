@@ -1,0 +1,364 @@
+//! What happens to requests and responses on their way.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use ::http::{HeaderName, HeaderValue};
+use ipnet::IpNet;
+use regex::Regex;
+
+use crate::Operator;
+use crate::traefik::{Settings, list, own_name};
+
+/// How deeply `chain` can name others.
+const MAX_DEPTH: usize = 5;
+
+/// A step on the way of a request.
+#[derive(Debug, Clone)]
+pub enum Action {
+    RedirectScheme {
+        scheme: String,
+        port: Option<u16>,
+        permanent: bool,
+    },
+    RedirectRegex {
+        pattern: Regex,
+        replacement: String,
+        permanent: bool,
+    },
+    Redirect {
+        code: u16,
+        url: String,
+    },
+    StripPrefix(Vec<String>),
+    StripPrefixRegex(Vec<Regex>),
+    AddPrefix(String),
+    ReplacePath(String),
+    ReplacePathRegex {
+        pattern: Regex,
+        replacement: String,
+    },
+    /// An empty value removes the header.
+    RequestHeader(HeaderName, HeaderValue),
+    ResponseHeader(HeaderName, HeaderValue),
+    /// Only clients with a name and password get an answer.
+    BasicAuth {
+        /// Hashes of passwords by user.
+        users: BTreeMap<String, String>,
+        realm: String,
+        /// Whether the instance gets the password, too.
+        keeps_header: bool,
+    },
+    /// Another server decides about the request.
+    ForwardAuth {
+        address: String,
+        /// Headers of its response that the instance gets.
+        response_headers: Vec<HeaderName>,
+    },
+    /// Only these clients get an answer.
+    AllowClients(Vec<IpNet>),
+    RateLimit(RateLimit),
+    /// Requests that a client may have open at the same time.
+    MaxOpenRequests(u32),
+    MaxBodyBytes(u64),
+    Cors(Cors),
+}
+
+/// What pages of other origins may do.
+#[derive(Debug, Clone, Default)]
+pub struct Cors {
+    /// Also `*`.
+    pub origins: Vec<String>,
+    pub methods: String,
+    pub headers: String,
+    pub exposed_headers: String,
+    pub with_credentials: bool,
+    pub max_age: Option<u64>,
+}
+
+/// A limit on the requests of each client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct RateLimit {
+    /// Requests per `period`.
+    pub average: u32,
+    pub period: Duration,
+    /// Requests that may come at once.
+    pub burst: u32,
+}
+
+/// A middleware cannot be applied.
+#[derive(Debug)]
+pub(crate) enum Error {
+    /// The tags do not define it. The operator may.
+    Unknown(String),
+    Unsupported(String),
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unknown(name) => write!(
+                f,
+                "the middleware {name:?} is defined neither in the tags nor by a `middleware` block of this node's ingress"
+            ),
+            Self::Unsupported(problem) => f.write_str(problem),
+        }
+    }
+}
+
+/// The steps of a middleware.
+pub(crate) fn read(
+    settings: &Settings,
+    protocol: &str,
+    reference: &str,
+    operator: Option<&Operator>,
+) -> Result<Vec<Action>, Error> {
+    chain(settings, protocol, reference, operator, 0)
+}
+
+fn chain(
+    settings: &Settings,
+    protocol: &str,
+    reference: &str,
+    operator: Option<&Operator>,
+    depth: usize,
+) -> Result<Vec<Action>, Error> {
+    let reference = reference.to_ascii_lowercase();
+    let unsupported = |problem: &str| Error::Unsupported(format!("the middleware {reference:?} {problem}"));
+    let own = own_name(&reference).map(|name| settings.below(&format!("{protocol}.middlewares.{name}.")));
+    let Some(own) = own.filter(|own| !own.is_empty()) else {
+        let unknown = || Error::Unknown(reference.clone());
+        let name = reference.split('@').next().unwrap_or_default();
+        let defined = operator.and_then(|operator| operator.middlewares.get(name)).ok_or_else(unknown)?;
+        if depth >= MAX_DEPTH {
+            return Err(unsupported("names itself"));
+        }
+        let defined = Settings::of_middleware(name, defined);
+        return chain(&defined, "http", name, operator, depth + 1);
+    };
+    let kind = own.keys().next().map_or("", |key| key.split('.').next().unwrap_or_default()).to_owned();
+    let options: BTreeMap<&str, &str> = own
+        .iter()
+        .map(|(key, value)| (key.strip_prefix(kind.as_str()).unwrap_or_default().trim_start_matches('.'), *value))
+        .collect();
+    if own.keys().any(|key| key.split('.').next() != Some(&kind)) {
+        return Err(unsupported("is of several kinds"));
+    }
+    if kind == "chain" {
+        let names = options.get("middlewares").copied().unwrap_or_default();
+        if depth >= MAX_DEPTH {
+            return Err(unsupported("names itself"));
+        }
+        let steps = list(names).map(|name| chain(settings, protocol, &name, operator, depth + 1));
+        return Ok(steps.collect::<Result<Vec<_>, _>>()?.concat());
+    }
+    Options(options).actions(&kind).map_err(|problem| unsupported(&problem))
+}
+
+/// The options of a middleware.
+struct Options<'a>(BTreeMap<&'a str, &'a str>);
+
+impl Options<'_> {
+    fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).copied()
+    }
+
+    fn text(&self, name: &str) -> String {
+        self.get(name).unwrap_or_default().to_owned()
+    }
+
+    fn is_true(&self, name: &str) -> bool {
+        self.get(name) == Some("true")
+    }
+
+    /// A list, also with an index such as `prefixes[0]`.
+    fn list(&self, name: &str) -> Vec<String> {
+        let has_name = |key: &str| key.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('['));
+        self.0.iter().filter(|(key, _)| has_name(key)).flat_map(|(_, value)| list(value)).collect()
+    }
+
+    fn pattern(&self, name: &str) -> Result<Regex, String> {
+        let text = self.get(name).unwrap_or_default();
+        Regex::new(text).map_err(|_| format!("has the invalid pattern {text:?}"))
+    }
+
+    fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String> {
+        let parsed = |text: &str| text.parse().map_err(|_| format!("has {text:?}, which is not a number, as {name}"));
+        self.get(name).map(parsed).transpose()
+    }
+
+    /// Fails for the first option that is not among the `known` ones.
+    fn only(&self, known: &[&str]) -> Result<(), String> {
+        let is_known = |key: &str| known.contains(&key.split('[').next().unwrap_or_default());
+        let unknown = self.0.keys().find(|key| !is_known(key));
+        unknown.map_or(Ok(()), |key| Err(format!("has the option {key:?}, which is not supported")))
+    }
+
+    fn actions(&self, kind: &str) -> Result<Vec<Action>, String> {
+        let action = match kind {
+            "redirectscheme" => Action::RedirectScheme {
+                scheme: self.get("scheme").unwrap_or("https").to_owned(),
+                port: self.number("port")?,
+                permanent: self.is_true("permanent"),
+            },
+            "redirectregex" => Action::RedirectRegex {
+                pattern: self.pattern("regex")?,
+                replacement: self.text("replacement"),
+                permanent: self.is_true("permanent"),
+            },
+            "stripprefix" => Action::StripPrefix(self.list("prefixes")),
+            "stripprefixregex" => {
+                let pattern = |text: String| {
+                    Regex::new(&format!("^(?:{text})")).map_err(|_| format!("has the invalid pattern {text:?}"))
+                };
+                Action::StripPrefixRegex(self.list("regex").into_iter().map(pattern).collect::<Result<_, _>>()?)
+            }
+            "addprefix" => Action::AddPrefix(self.text("prefix")),
+            "replacepath" => Action::ReplacePath(self.text("path")),
+            "replacepathregex" => {
+                Action::ReplacePathRegex { pattern: self.pattern("regex")?, replacement: self.text("replacement") }
+            }
+            "headers" => return self.headers(),
+            "basicauth" => self.basic_auth()?,
+            "forwardauth" => self.forward_auth()?,
+            "ipallowlist" | "ipwhitelist" => {
+                self.only(&["sourcerange"])?;
+                let network = |text: String| {
+                    let address = || text.parse().map(|address: std::net::IpAddr| address.into());
+                    text.parse().or_else(|_| address()).map_err(|_| format!("has {text:?}, which is not a network"))
+                };
+                Action::AllowClients(self.list("sourcerange").into_iter().map(network).collect::<Result<_, _>>()?)
+            }
+            "ratelimit" => self.rate_limit()?,
+            "inflightreq" => {
+                self.only(&["amount"])?;
+                Action::MaxOpenRequests(self.number("amount")?.ok_or("has no amount")?)
+            }
+            "buffering" => {
+                self.only(&["maxrequestbodybytes"])?;
+                Action::MaxBodyBytes(self.number("maxrequestbodybytes")?.ok_or("has no limit")?)
+            }
+            // Both only change how the response travels: this proxy repeats what is safe by itself.
+            "retry" | "compress" => return Ok(Vec::new()),
+            kind => return Err(format!("is of the kind {kind}, which is not supported")),
+        };
+        Ok(vec![action])
+    }
+
+    fn headers(&self) -> Result<Vec<Action>, String> {
+        let is_apart = |key: &str| {
+            ["sts", "forcests", "accesscontrol", "addvary", "sslredirect"].iter().any(|it| key.starts_with(it))
+        };
+        let others = self.0.iter().filter(|(key, _)| !is_apart(key)).map(|(key, value)| header(key, value));
+        let mut actions = others.collect::<Result<Vec<_>, _>>()?;
+        if self.is_true("sslredirect") {
+            actions.push(Action::RedirectScheme { scheme: "https".to_owned(), port: None, permanent: true });
+        }
+        if self.0.keys().any(|key| key.starts_with("accesscontrol")) {
+            actions.push(Action::Cors(self.cors()?));
+        }
+        if let Some(seconds) = self.number::<u64>("stsseconds")?.filter(|seconds| *seconds > 0) {
+            let mut value = format!("max-age={seconds}");
+            for (option, text) in [("stsincludesubdomains", "; includeSubDomains"), ("stspreload", "; preload")] {
+                value.push_str(if self.is_true(option) { text } else { "" });
+            }
+            let value = HeaderValue::from_str(&value).map_err(|error| error.to_string())?;
+            actions.push(Action::ResponseHeader(::http::header::STRICT_TRANSPORT_SECURITY, value));
+        }
+        Ok(actions)
+    }
+
+    fn cors(&self) -> Result<Cors, String> {
+        let unknown = self.0.keys().find(|key| {
+            let key = key.split('[').next().unwrap_or_default();
+            key.strip_prefix("accesscontrol").is_some_and(|key| {
+                !["allowcredentials", "allowheaders", "allowmethods", "alloworiginlist", "exposeheaders", "maxage"]
+                    .contains(&key)
+            })
+        });
+        if let Some(unknown) = unknown {
+            return Err(format!("has the option {unknown:?}, which is not supported"));
+        }
+        Ok(Cors {
+            origins: self.list("accesscontrolalloworiginlist"),
+            methods: self.list("accesscontrolallowmethods").join(","),
+            headers: self.list("accesscontrolallowheaders").join(","),
+            exposed_headers: self.list("accesscontrolexposeheaders").join(","),
+            with_credentials: self.is_true("accesscontrolallowcredentials"),
+            max_age: self.number("accesscontrolmaxage")?,
+        })
+    }
+
+    fn basic_auth(&self) -> Result<Action, String> {
+        self.only(&["users", "realm", "removeheader"])?;
+        let user = |entry: String| {
+            let (user, hash) = entry.split_once(':').ok_or("has a user without the hash of a password")?;
+            let is_known = ["$2", "$apr1$", "{SHA}"].iter().any(|prefix| hash.starts_with(prefix));
+            // `$` is doubled in files that other programs read before.
+            let hash = if hash.starts_with("$$") { hash.replace("$$", "$") } else { hash.to_owned() };
+            let is_known = is_known || hash.starts_with("$2") || hash.starts_with("$apr1$");
+            if is_known {
+                Ok((user.to_owned(), hash))
+            } else {
+                Err("has a user whose password is not hashed as by `htpasswd`")
+            }
+        };
+        let users = self.list("users").into_iter().map(user).collect::<Result<BTreeMap<_, _>, _>>()?;
+        if users.is_empty() {
+            return Err("has no users".to_owned());
+        }
+        let realm = self.get("realm").unwrap_or("traefik").replace(['"', '\\'], "");
+        Ok(Action::BasicAuth { users, realm, keeps_header: !self.is_true("removeheader") })
+    }
+
+    fn forward_auth(&self) -> Result<Action, String> {
+        self.only(&["address", "authresponseheaders"])?;
+        let address = self.text("address");
+        if !address.starts_with("http://") {
+            return Err(format!("has the address {address:?}: only http:// is supported"));
+        }
+        let name = |name: String| name.parse().map_err(|_| format!("has {name:?}, which is not the name of a header"));
+        let response_headers = self.list("authresponseheaders").into_iter().map(name).collect::<Result<_, _>>()?;
+        Ok(Action::ForwardAuth { address, response_headers })
+    }
+
+    fn rate_limit(&self) -> Result<Action, String> {
+        self.only(&["average", "burst", "period"])?;
+        let period = self.get("period").unwrap_or("1s");
+        let seconds = || period.parse().ok().map(Duration::from_secs);
+        let nanoseconds = orch_duration::parse(period).ok().and_then(|period| u64::try_from(period).ok());
+        let period = nanoseconds.map(Duration::from_nanos).or_else(seconds).filter(|period| !period.is_zero());
+        Ok(Action::RateLimit(RateLimit {
+            average: self.number("average")?.filter(|average| *average > 0).ok_or("has no average")?,
+            period: period.ok_or("has an invalid period")?,
+            burst: self.number("burst")?.unwrap_or(1).max(1),
+        }))
+    }
+}
+
+/// A header that `headers` sets.
+fn header(key: &str, value: &str) -> Result<Action, String> {
+    let unsupported = || format!("sets {key}={value}, which is not supported");
+    let parsed = || HeaderValue::from_str(value).map_err(|_| unsupported());
+    let fixed = |name: &'static str, value: &str| {
+        let value = HeaderValue::from_str(value).map_err(|_| unsupported())?;
+        Ok(Action::ResponseHeader(HeaderName::from_static(name), value))
+    };
+    if let Some(name) = key.strip_prefix("customrequestheaders.") {
+        return Ok(Action::RequestHeader(name.parse().map_err(|_| unsupported())?, parsed()?));
+    }
+    if let Some(name) = key.strip_prefix("customresponseheaders.") {
+        return Ok(Action::ResponseHeader(name.parse().map_err(|_| unsupported())?, parsed()?));
+    }
+    match (key, value) {
+        ("framedeny", "true") => fixed("x-frame-options", "DENY"),
+        ("customframeoptionsvalue", value) => fixed("x-frame-options", value),
+        ("contenttypenosniff", "true") => fixed("x-content-type-options", "nosniff"),
+        ("browserxssfilter", "true") => fixed("x-xss-protection", "1; mode=block"),
+        ("contentsecuritypolicy", value) => fixed("content-security-policy", value),
+        ("referrerpolicy", value) => fixed("referrer-policy", value),
+        ("permissionspolicy", value) => fixed("permissions-policy", value),
+        _ => Err(unsupported()),
+    }
+}

@@ -1,0 +1,360 @@
+//! Traefik's tags, such as ``traefik.http.routers.shop.rule=Host(`shop.example.com`)``.
+
+use std::collections::BTreeMap;
+
+use crate::middleware;
+use crate::rule::Rule;
+use crate::{Declared, Operator, Router, RouterKind, Scheme, StickyCookie, Target, ask_for_ingress, fabio};
+
+/// Stands for the default rule of a proxy where none is known.
+const ANY_RULE: &str = "PathPrefix(`/`)";
+
+/// Settings of a router, apart from those below `tls.`.
+const ROUTER_KEYS: [&str; 7] = ["rule", "rulesyntax", "entrypoints", "priority", "middlewares", "service", "tls"];
+
+/// The rule of a service without its own.
+pub(crate) fn default_rule(template: &str, service: &str) -> Result<Rule, String> {
+    let mut text = template.to_owned();
+    for name in ["{{ .Name }}", "{{.Name}}", "{{ normalize .Name }}", "{{normalize .Name}}"] {
+        text = text.replace(name, service);
+    }
+    if text.contains("{{") { Err("only {{ .Name }} can be used".to_owned()) } else { Rule::parse(&text) }
+}
+
+/// Reads the routes of a service. Without an `operator`, nothing is known about the settings of the proxy.
+pub(crate) fn read(service: &str, tags: &[String], operator: Option<&Operator>) -> Declared {
+    let mut declared = Declared::default();
+    if !ask_for_ingress(tags) {
+        return declared;
+    }
+    let mut settings = BTreeMap::new();
+    for tag in tags.iter().map(|tag| tag.trim()) {
+        if let Some(prefix) = tag.strip_prefix("urlprefix-") {
+            match fabio::read(service, prefix) {
+                Ok(router) => declared.routers.push(router),
+                Err(problem) => declared.warnings.push(format!("tag {tag:?}: {problem}")),
+            }
+        } else if let Some((key, value)) = tag.split_once('=')
+            && let Some(key) = key.trim().to_ascii_lowercase().strip_prefix("traefik.")
+        {
+            settings.insert(key.to_owned(), value.trim().to_owned());
+        }
+    }
+    let reader = Reader { service, settings: Settings(settings), operator };
+    reader.warn_of_unknown_keys(&mut declared.warnings);
+    let mut has_routers = tags.iter().any(|tag| tag.trim().starts_with("urlprefix-"));
+    for (protocol, kind) in
+        [("tcp", RouterKind::Tcp { passthrough: false }), ("udp", RouterKind::Udp), ("http", RouterKind::Http)]
+    {
+        for name in reader.settings.names(&format!("{protocol}.routers.")) {
+            has_routers = true;
+            match reader.router(protocol, &name, kind) {
+                Ok(router) => declared.routers.push(router),
+                Err(problem) => declared.warnings.push(format!("the router {name:?} is not served: {problem}")),
+            }
+        }
+    }
+    if !has_routers {
+        match reader.implicit_router() {
+            Ok(router) => declared.routers.push(router),
+            Err(problem) => declared.warnings.push(problem),
+        }
+    }
+    declared
+}
+
+/// Settings by key, in lower case and without `traefik.`.
+#[derive(Debug, Default)]
+pub(crate) struct Settings(BTreeMap<String, String>);
+
+impl Settings {
+    /// Those of a middleware that the operator defines.
+    pub(crate) fn of_middleware(name: &str, settings: &[String]) -> Self {
+        let pair = |setting: &String| {
+            let (key, value) = setting.split_once('=').unwrap_or((setting, "true"));
+            let key = key.trim().to_ascii_lowercase();
+            (format!("http.middlewares.{}.{key}", name.to_ascii_lowercase()), value.trim().to_owned())
+        };
+        Self(settings.iter().map(pair).collect())
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        self.0.get(key).map(String::as_str)
+    }
+
+    /// The settings whose keys begin with `prefix`, without it.
+    pub(crate) fn below<'s>(&'s self, prefix: &str) -> BTreeMap<&'s str, &'s str> {
+        self.0.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value.as_str()))).collect()
+    }
+
+    /// The names that follow `prefix`.
+    fn names(&self, prefix: &str) -> Vec<String> {
+        let names = self.0.keys().filter_map(|key| key.strip_prefix(prefix)?.split('.').next());
+        let mut names: Vec<_> = names.map(str::to_owned).collect();
+        names.dedup();
+        names
+    }
+}
+
+struct Reader<'a> {
+    service: &'a str,
+    settings: Settings,
+    operator: Option<&'a Operator>,
+}
+
+/// The values of a list.
+pub(crate) fn list(value: &str) -> impl Iterator<Item = String> {
+    value.split(',').map(|part| part.trim().to_owned()).filter(|part| !part.is_empty())
+}
+
+/// The name in a reference such as `web@consulcatalog`, unless another provider defines it.
+pub(crate) fn own_name(reference: &str) -> Option<&str> {
+    let (name, provider) = reference.split_once('@').unwrap_or((reference, "nomad"));
+    ["nomad", "consulcatalog"].contains(&provider).then_some(name)
+}
+
+impl Reader<'_> {
+    fn warn_of_unknown_keys(&self, warnings: &mut Vec<String>) {
+        for key in self.settings.0.keys() {
+            let parts: Vec<&str> = key.splitn(4, '.').collect();
+            let problem = match parts[..] {
+                ["enable" | "port" | "tags"] | ["frontend", ..] => continue,
+                ["nomad" | "consulcatalog", "canary"] => continue,
+                ["http" | "tcp", "routers", _, setting]
+                    if ROUTER_KEYS.contains(&setting) || setting.starts_with("tls.") =>
+                {
+                    continue;
+                }
+                ["udp", "routers", _, "entrypoints" | "service"] | ["http" | "tcp", "middlewares", _, _] => continue,
+                ["http" | "tcp" | "udp", "services", _, setting] => match setting.strip_prefix("loadbalancer.") {
+                    Some(setting) if setting.starts_with("healthcheck.") => {
+                        "has no effect: write a `check` in the service"
+                    }
+                    Some(_) => continue,
+                    None => "is not known",
+                },
+                _ => "is not known",
+            };
+            warnings.push(format!("the tag traefik.{key} {problem}"));
+        }
+    }
+
+    fn default_rule(&self) -> Result<(Rule, usize), String> {
+        const MISSING: &str =
+            "it has no rule, and this node no default: write one, or set `default_rule` in the `ingress` block";
+        let default = self.operator.map_or(Some(ANY_RULE), |operator| operator.default_rule.as_deref());
+        let default = default.ok_or(MISSING)?;
+        Ok((default_rule(default, self.service)?, default.len()))
+    }
+
+    /// The route of a service that only asks for ingress, or states a rule in the form of version 1.
+    fn implicit_router(&self) -> Result<Router, String> {
+        let (rule, length) = match self.settings.get("frontend.rule") {
+            Some(text) => (Rule::parse_version_1(text)?, text.len()),
+            None => self.default_rule()?,
+        };
+        let mut router = Router::plain(self.service, rule, length);
+        router.entry_points = list(self.settings.get("frontend.entrypoints").unwrap_or_default()).collect();
+        self.set_target(&mut router, "http", None);
+        Ok(router)
+    }
+
+    fn router(&self, protocol: &str, name: &str, kind: RouterKind) -> Result<Router, String> {
+        let key = |setting: &str| format!("{protocol}.routers.{name}.{setting}");
+        let get = |setting: &str| self.settings.get(&key(setting));
+        let (rule, length) = match (get("rule"), kind) {
+            (Some(text), _) => (Rule::parse(text)?, text.len()),
+            (None, RouterKind::Http) => self.default_rule()?,
+            (None, RouterKind::Udp) => (Rule::All(Vec::new()), 0),
+            (None, RouterKind::Tcp { .. }) => return Err("it has no rule".to_owned()),
+        };
+        let priority = get("priority").and_then(|text| text.parse().ok()).filter(|priority| *priority > 0);
+        let tls = self.settings.below(&key("tls."));
+        let mut router = Router::plain(name, rule, priority.unwrap_or(length));
+        get("rule").unwrap_or_default().clone_into(&mut router.rule_text);
+        router.entry_points = list(get("entrypoints").unwrap_or_default()).collect();
+        router.is_tls = get("tls") == Some("true") || !tls.is_empty();
+        router.tls_domains = tls
+            .iter()
+            .filter(|(key, _)| key.starts_with("domains"))
+            .flat_map(|(_, names)| list(names))
+            .map(|name| name.to_ascii_lowercase())
+            .collect();
+        router.kind = match kind {
+            RouterKind::Tcp { .. } => RouterKind::Tcp { passthrough: tls.get("passthrough") == Some(&"true") },
+            RouterKind::Http | RouterKind::Udp => kind,
+        };
+        if let Some(options) = tls.get("options").filter(|options| **options != "default") {
+            // They may ask clients for certificates.
+            router.unsupported = Some(format!("the TLS options {options:?} are not supported"));
+        }
+        for middleware in list(get("middlewares").unwrap_or_default()) {
+            match middleware::read(&self.settings, protocol, &middleware, self.operator) {
+                Ok(actions) => router.actions.extend(actions),
+                Err(middleware::Error::Unknown(_)) if self.operator.is_none() => {}
+                Err(error) => router.unsupported = router.unsupported.take().or(Some(error.to_string())),
+            }
+        }
+        self.set_target(&mut router, protocol, get("service"));
+        Ok(router)
+    }
+
+    /// Applies the settings of the router's load balancer.
+    fn set_target(&self, router: &mut Router, protocol: &str, reference: Option<&str>) {
+        let defined = self.settings.names(&format!("{protocol}.services."));
+        let name = match (reference.map(|reference| (reference, own_name(reference))), &defined[..]) {
+            (Some((_, Some(name))), _) if defined.iter().any(|other| other.eq_ignore_ascii_case(name)) => Some(name),
+            (Some((_, Some(name))), []) if name.eq_ignore_ascii_case(self.service) => None,
+            (Some((reference, _)), _) => {
+                router.unsupported = Some(format!("the service {reference:?} is not defined in the tags"));
+                return;
+            }
+            (None, []) => None,
+            (None, [only]) => Some(only.as_str()),
+            (None, [..]) => {
+                router.unsupported = Some("it has to name one of its services with `service`".to_owned());
+                return;
+            }
+        };
+        let prefix = name.map(|name| format!("{protocol}.services.{}.loadbalancer.", name.to_ascii_lowercase()));
+        let settings = prefix.map(|prefix| self.settings.below(&prefix)).unwrap_or_default();
+        let mut target =
+            Target { port: self.settings.get("port").and_then(|port| port.parse().ok()), ..Target::default() };
+        for (setting, value) in settings {
+            if let Err(problem) = set(&mut target, setting, value) {
+                router.unsupported = Some(problem);
+            }
+        }
+        router.target = target;
+    }
+}
+
+/// Applies one setting of a load balancer.
+fn set(target: &mut Target, setting: &str, value: &str) -> Result<(), String> {
+    let is_set = value == "true";
+    match (setting, value) {
+        ("server.port", port) => {
+            target.port = Some(port.parse().map_err(|_| format!("{port:?} is not a port"))?);
+        }
+        ("server.scheme", "h2c") => target.scheme = Scheme::H2c,
+        ("server.scheme", "http") => {}
+        ("passhostheader", _) => target.replaces_host = !is_set,
+        ("proxyprotocol", _) => target.proxy_protocol = is_set.then_some(2),
+        ("proxyprotocol.version", "1") => target.proxy_protocol = Some(1),
+        ("proxyprotocol.version", _) => target.proxy_protocol = Some(2),
+        (setting, _) if setting == "sticky" || setting.starts_with("sticky.cookie") => {
+            let cookie = target.sticky.get_or_insert_with(StickyCookie::default);
+            match setting.strip_prefix("sticky.cookie.") {
+                Some("name") => value.clone_into(&mut cookie.name),
+                Some("secure") if is_set => cookie.attributes.push_str("; Secure"),
+                Some("samesite") => cookie.attributes.push_str(&format!("; SameSite={value}")),
+                Some("maxage") => cookie.attributes.push_str(&format!("; Max-Age={value}")),
+                _ => {}
+            }
+        }
+        (setting, _) if setting.starts_with("healthcheck.") => {}
+        // Responses are never held back, and connections end when both sides have ended them.
+        ("responseforwarding.flushinterval" | "terminationdelay", _) => {}
+        _ => return Err(format!("its setting loadbalancer.{setting}={value} is not supported")),
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use crate::Action;
+
+    fn read_all(tags: &[&str]) -> Declared {
+        let tags: Vec<_> = tags.iter().map(|tag| (*tag).to_owned()).collect();
+        let operator = Operator {
+            default_rule: Some("Host(`{{ .Name }}.example.com`)".to_owned()),
+            middlewares: [("auth".to_owned(), vec!["basicauth.users=ann:$apr1$x$y".to_owned()])].into(),
+        };
+        read("shop", &tags, Some(&operator))
+    }
+
+    #[test]
+    fn only_services_that_ask_for_ingress_are_exposed() {
+        for (tags, exposed) in [
+            (&["v1", "http"][..], 0),
+            (&["traefik.enable=true"], 1),
+            (&["traefik.enable = true", "traefik.http.routers.a.rule=Host(`a`)"], 1),
+            (&["traefik.http.routers.a.rule=Host(`a`)", "traefik.http.routers.b.rule=Host(`b`)"], 2),
+            (&["traefik.enable=false", "traefik.http.routers.a.rule=Host(`a`)"], 0),
+            (&["urlprefix-/x", "urlprefix-a.b/"], 2),
+        ] {
+            assert_eq!(read_all(tags).routers.len(), exposed, "{tags:?}");
+        }
+    }
+
+    #[test]
+    fn settings_of_a_router_are_read() {
+        let declared = read_all(&[
+            "traefik.enable=true",
+            "traefik.http.routers.Web.rule=Host(`a.b`) && PathPrefix(`/api`)",
+            "traefik.http.routers.web.entryPoints=websecure, web",
+            "traefik.http.routers.web.tls.certresolver=letsencrypt",
+            "traefik.http.routers.web.middlewares=strip@consulcatalog,extra",
+            "traefik.http.middlewares.strip.stripprefix.prefixes=/api",
+            "traefik.http.middlewares.extra.headers.customRequestHeaders.X-A=1",
+            "traefik.http.services.web.loadbalancer.server.scheme=h2c",
+        ]);
+        assert_eq!(declared.warnings, Vec::<String>::new());
+        let router = &declared.routers[0];
+        assert_eq!(router.entry_points, ["websecure", "web"]);
+        assert!(router.is_tls && router.unsupported.is_none() && router.target.scheme == Scheme::H2c);
+        assert!(matches!(&router.actions[..], [Action::StripPrefix(_), Action::RequestHeader(..)]));
+    }
+
+    #[test]
+    fn a_step_that_is_not_supported_is_never_skipped() {
+        for (middleware, served) in [("auth@file", true), ("other@file", false), ("old", false), ("both", false)] {
+            let declared = read_all(&[
+                "traefik.http.routers.a.rule=Host(`a`)",
+                &format!("traefik.http.routers.a.middlewares={middleware}"),
+                "traefik.http.middlewares.old.digestauth.users=x:y",
+                "traefik.http.middlewares.both.chain.middlewares=auth@file,old",
+            ]);
+            assert_eq!(declared.routers[0].unsupported.is_none(), served, "{middleware}");
+        }
+        assert!(read_all(&["urlprefix-/x auth=internal"]).routers[0].unsupported.is_some());
+        let with_client_certificates =
+            read_all(&["traefik.http.routers.a.rule=Host(`a`)", "traefik.http.routers.a.tls.options=mtls@file"]);
+        assert!(with_client_certificates.routers[0].unsupported.is_some());
+    }
+
+    #[test]
+    fn a_router_can_name_one_of_several_ports() {
+        let declared = read_all(&[
+            "traefik.http.routers.a.rule=Host(`a`)",
+            "traefik.http.routers.a.service=admin",
+            "traefik.http.routers.b.rule=Host(`b`)",
+            "traefik.http.services.admin.loadbalancer.server.port=9000",
+            "traefik.http.services.web.loadbalancer.server.port=8000",
+        ]);
+        assert_eq!(declared.routers[0].target.port, Some(9000));
+        assert!(declared.routers[1].unsupported.as_ref().unwrap().contains("name one of its services"));
+    }
+
+    #[test]
+    fn mistakes_in_tags_are_named_when_a_job_is_submitted() {
+        for (tag, part) in [
+            ("traefik.http.routers.a.rule=Hots(`a`)", "\"Hots\" is not a known condition"),
+            ("traefik.http.routers.a.rul=Host(`a`)", "traefik.http.routers.a.rul is not known"),
+            ("traefik.http.middlewares.a.digestauth.users=x", ""),
+            ("traefik.http.routers.a.middlewares=auth@file", ""),
+            ("urlprefix-a.b", "expected HOST/PATH"),
+        ] {
+            let found = crate::check("shop", &["traefik.enable=true".to_owned(), tag.to_owned()]).join("\n");
+            assert!(found.contains(part) && found.is_empty() == part.is_empty(), "{tag}: {found}");
+        }
+    }
+
+    #[test]
+    fn rules_of_the_first_version_are_read() {
+        let declared = read_all(&["traefik.enable=true", "traefik.frontend.rule=Host:a.b,c.d;PathPrefix:/x"]);
+        assert_eq!(declared.routers[0].rule.hosts(), ["a.b", "c.d"]);
+    }
+}

@@ -1,0 +1,117 @@
+//! The proxy's side of the connection with the agent.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::net::unix::OwnedWriteHalf;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::warn;
+
+use crate::builder::TableBuilder;
+use crate::control::{self, Report, Update};
+use crate::table::Table;
+use crate::tls::CertificateStore;
+use crate::traffic::Traffic;
+
+/// How often the agent learns about requests.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for the agent to take a report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The agent that has connected last.
+struct Agent {
+    updates: mpsc::Receiver<Update>,
+    writer: OwnedWriteHalf,
+    _reader: AbortOnDropHandle<()>,
+}
+
+impl Agent {
+    fn new(stream: UnixStream) -> Self {
+        let (mut reader, writer) = stream.into_split();
+        let (sender, updates) = mpsc::channel(1);
+        let read_all = async move {
+            while let Ok(update) = control::receive(&mut reader).await {
+                if sender.send(update).await.is_err() {
+                    return;
+                }
+            }
+        };
+        Self { updates, writer, _reader: AbortOnDropHandle::new(tokio::spawn(read_all)) }
+    }
+}
+
+async fn next_update(agent: &mut Option<Agent>) -> Option<Update> {
+    match agent {
+        Some(agent) => agent.updates.recv().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Serves what the agent says last. While there is no agent, goes on with that.
+pub(crate) async fn follow(
+    control: UnixListener,
+    mut builder: TableBuilder,
+    tables: &watch::Sender<Arc<Table>>,
+    certificates: &ArcSwap<CertificateStore>,
+    traffic: &Traffic,
+) {
+    let mut agent = None;
+    let mut reported: Option<BTreeSet<String>> = None;
+    let mut next_report = Instant::now() + REPORT_INTERVAL;
+    loop {
+        let deadline = builder.deadline();
+        tokio::select! {
+            accepted = control.accept() => match accepted {
+                Ok((stream, _)) => {
+                    (agent, reported) = (Some(Agent::new(stream)), None);
+                    continue;
+                }
+                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+            },
+            update = next_update(&mut agent) => match update {
+                Some(update) => {
+                    if let Some(given) = &update.certificates {
+                        let (store, problems) = CertificateStore::load(given);
+                        problems.iter().for_each(|problem| warn!("{problem}"));
+                        certificates.store(Arc::new(store));
+                    }
+                    builder.update(update.services, update.is_complete);
+                    builder.remove(&update.withdrawn);
+                }
+                None => {
+                    agent = None;
+                    continue;
+                }
+            },
+            () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}
+            () = sleep_until(next_report), if agent.is_some() => {
+                next_report = Instant::now() + REPORT_INTERVAL;
+                let traffic = traffic.take();
+                if !traffic.is_empty() && !report(&mut agent, &Report { warnings: None, traffic }).await {
+                    agent = None;
+                }
+                continue;
+            }
+        }
+        let (table, warnings) = builder.build();
+        tables.send_replace(Arc::new(table));
+        if agent.is_some() && reported.as_ref() != Some(&warnings) {
+            let changed = Report { warnings: Some(warnings.clone()), traffic: Vec::new() };
+            if report(&mut agent, &changed).await {
+                reported = Some(warnings.clone());
+            } else {
+                agent = None;
+            }
+        }
+    }
+}
+
+async fn report(agent: &mut Option<Agent>, report: &Report) -> bool {
+    let Some(agent) = agent else { return false };
+    matches!(timeout(REPORT_TIMEOUT, control::send(&mut agent.writer, report)).await, Ok(Ok(())))
+}

@@ -1,0 +1,416 @@
+//! Makes tables of routes from the instances of services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use orch_model::service::{ServiceRegistration, usable};
+use orch_routes::{Declared, Operator, Router, Target};
+use tokio::time::Instant;
+
+use crate::Config;
+use crate::backend::Backend;
+use crate::table::{EntryPoints, PATIENCE, Route, RouteName, Service, Table, remove_foreign_hosts};
+
+/// Tags that make canaries a service of their own.
+const SEPARATE_CANARY: [&str; 2] = ["traefik.nomad.canary=true", "traefik.consulcatalog.canary=true"];
+
+/// Builds tables, and remembers what a new one takes over.
+#[derive(Debug)]
+pub(crate) struct TableBuilder {
+    config: Arc<Config>,
+    operator: Operator,
+    services: BTreeMap<ServiceKey, KnownService>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct ServiceKey {
+    name: String,
+    namespace: String,
+    /// Whether these are canaries that do not share the routes of the others.
+    is_separate: bool,
+}
+
+#[derive(Debug, Default)]
+struct KnownService {
+    /// The tags of the newest version that has worked, and the routes that they declare.
+    tags: Option<Vec<String>>,
+    declared: Vec<DeclaredRoute>,
+    tag_warnings: Vec<String>,
+    routes: Vec<Route>,
+    warnings: Vec<String>,
+    /// By instance and address.
+    backends: BTreeMap<(String, String), Arc<Backend>>,
+    create_index: Option<u64>,
+    /// Since when no instance is usable.
+    idle_since: Option<Instant>,
+    /// Whether it has no instances at all. It may be about to get the next one.
+    is_gone: bool,
+}
+
+/// A route without the instances behind it.
+#[derive(Debug)]
+struct DeclaredRoute {
+    router: Arc<Router>,
+    name: Arc<RouteName>,
+    entry_points: EntryPoints,
+}
+
+impl TableBuilder {
+    pub(crate) fn new(config: Arc<Config>) -> Self {
+        Self { operator: config.operator(), config, services: BTreeMap::new() }
+    }
+
+    /// Replaces the instances of these services, and without `is_complete` leaves all others as they are.
+    pub(crate) fn update(&mut self, changed: BTreeMap<String, Vec<ServiceRegistration>>, is_complete: bool) {
+        let now = Instant::now();
+        let mut found: BTreeMap<ServiceKey, Vec<ServiceRegistration>> = BTreeMap::new();
+        let is_changed = |key: &ServiceKey| is_complete || changed.contains_key(&key.name);
+        for key in self.services.keys().filter(|key| is_changed(key)) {
+            found.entry(key.clone()).or_default();
+        }
+        for instance in changed.into_values().flatten() {
+            let key = ServiceKey {
+                name: instance.service_name.clone(),
+                namespace: instance.namespace.clone(),
+                is_separate: instance.canary_tags
+                    || instance.tags.iter().any(|tag| SEPARATE_CANARY.contains(&tag.trim())),
+            };
+            found.entry(key).or_default().push(instance);
+        }
+        for (key, instances) in found {
+            let service = self.services.entry(key.clone()).or_default();
+            service.update(&key, &instances, &self.config, &self.operator, now);
+        }
+    }
+
+    /// Forgets services that will get no instances any more, so that no request waits for them.
+    pub(crate) fn remove(&mut self, withdrawn: &BTreeSet<String>) {
+        self.services.retain(|key, service| !(service.is_gone && withdrawn.contains(&key.name)));
+    }
+
+    /// Makes a table. Returns it with warnings about tags and addresses.
+    pub(crate) fn build(&mut self) -> (Table, BTreeSet<String>) {
+        let now = Instant::now();
+        self.services.retain(|_, it| !it.is_gone || it.idle_since.is_some_and(|since| now < since + PATIENCE));
+        let mut routes: Vec<_> = self.services.values().flat_map(|service| &service.routes).cloned().collect();
+        let mut warnings: BTreeSet<_> = remove_foreign_hosts(&mut routes).into_iter().collect();
+        warnings.extend(duplicates(&routes));
+        for (key, service) in &self.services {
+            warnings.extend(service.warnings.iter().map(|warning| format!("service {:?}: {warning}", key.name)));
+        }
+        (Table::new(routes), warnings)
+    }
+
+    /// When a service is given up, which needs a new table.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        let gone = self.services.values().filter(|service| service.is_gone);
+        gone.filter_map(|service| service.idle_since).min().map(|since| since + PATIENCE)
+    }
+}
+
+/// Names routes that never get a request, because another service has the same rule.
+fn duplicates(routes: &[Route]) -> Vec<String> {
+    let mut owners: BTreeMap<(&str, u64), &Route> = BTreeMap::new();
+    let mut warnings = Vec::new();
+    for route in routes.iter().filter(|route| !route.router.rule_text.is_empty()) {
+        let key = (route.router.rule_text.as_str(), route.entry_points.0);
+        let Some(other) = owners.get(&key).copied() else {
+            owners.insert(key, route);
+            continue;
+        };
+        if (&other.name.namespace, &other.name.service) != (&route.name.namespace, &route.name.service) {
+            let is_older = other.service.create_index <= route.service.create_index;
+            let (first, second) = if is_older { (other, route) } else { (route, other) };
+            let (name, rule, owner) = (&second.name.service, &second.router.rule_text, &first.name.service);
+            warnings.push(format!(
+                "service {name:?}: gets no requests for {rule}, because the older service {owner:?} has the same rule"
+            ));
+            owners.insert(key, first);
+        }
+    }
+    warnings
+}
+
+impl KnownService {
+    fn update(
+        &mut self,
+        key: &ServiceKey,
+        instances: &[ServiceRegistration],
+        config: &Config,
+        operator: &Operator,
+        now: Instant,
+    ) {
+        self.is_gone = instances.is_empty();
+        let oldest = instances.iter().map(|instance| instance.create_index).min();
+        self.create_index = self.create_index.or(oldest);
+        let used: Vec<_> = usable(instances).collect();
+        // One definition counts: that of the newest version with an instance that works. Canaries must be promoted first.
+        let newest = used.iter().max_by_key(|instance| (!instance.canary, instance.create_index)).copied();
+        let first = || instances.iter().max_by_key(|instance| instance.create_index);
+        let defining = newest.or_else(|| first().filter(|_| self.tags.is_none()));
+        if let Some(instance) = defining.filter(|instance| self.tags.as_ref() != Some(&instance.tags)) {
+            self.declare(key, &instance.tags, config, operator);
+        }
+        self.warnings.clone_from(&self.tag_warnings);
+        let mut known = std::mem::take(&mut self.backends);
+        let mut services: BTreeMap<Target, Arc<Service>> = BTreeMap::new();
+        let targets: BTreeSet<Target> = self.declared.iter().map(|route| route.router.target.clone()).collect();
+        let of_target: Vec<_> = targets
+            .into_iter()
+            .map(|target| {
+                let backends = self.backends_of(&target, &used, &mut known, config);
+                (target, backends)
+            })
+            .collect();
+        let is_idle = of_target.iter().all(|(_, backends)| backends.is_empty());
+        self.idle_since = if is_idle { self.idle_since.or(Some(now)) } else { None };
+        for (target, backends) in of_target {
+            let service = Service {
+                target: target.clone(),
+                backends,
+                idle_since: self.idle_since,
+                create_index: self.create_index.unwrap_or(0),
+            };
+            services.insert(target, Arc::new(service));
+        }
+        self.routes.clear();
+        for DeclaredRoute { router, name, entry_points } in &self.declared {
+            let Some(service) = services.get(&router.target) else { continue };
+            let (router, name, service) = (Arc::clone(router), Arc::clone(name), Arc::clone(service));
+            self.routes.push(Route { router, name, service, entry_points: *entry_points });
+        }
+    }
+
+    /// Reads the routes in the tags.
+    fn declare(&mut self, key: &ServiceKey, tags: &[String], config: &Config, operator: &Operator) {
+        let Declared { routers, warnings } = orch_routes::read(&key.name, tags, operator);
+        self.tags = Some(tags.to_vec());
+        self.tag_warnings = warnings;
+        self.declared.clear();
+        for router in routers {
+            if let Some(step) = &router.unsupported {
+                self.tag_warnings.push(format!("the route {:?} answers 503, because {step}", router.name));
+            }
+            let entry_points = config.entry_points_of(&router);
+            if entry_points == EntryPoints(0) {
+                let (route, names) = (&router.name, router.entry_points.join(", "));
+                self.tag_warnings
+                    .push(format!("the route {route:?} is not served here: no entry point is named {names}"));
+            }
+            let (namespace, service) = (key.namespace.clone(), key.name.clone());
+            let name = Arc::new(RouteName { namespace, service, route: router.name.clone() });
+            self.declared.push(DeclaredRoute { router: Arc::new(router), name, entry_points });
+        }
+    }
+
+    /// The instances as they are reached for this target. Those that are `known` keep their state.
+    fn backends_of(
+        &mut self,
+        target: &Target,
+        used: &[&ServiceRegistration],
+        known: &mut BTreeMap<(String, String), Arc<Backend>>,
+        config: &Config,
+    ) -> Vec<Arc<Backend>> {
+        let mut backends = Vec::new();
+        for instance in used {
+            let port = target.port.unwrap_or(instance.port);
+            let address = match config.address_of(&instance.address, port) {
+                Ok(address) => address.to_string(),
+                Err(problem) => {
+                    self.warnings.push(format!("an instance gets no requests, because {problem}"));
+                    continue;
+                }
+            };
+            let key = (instance.id.clone(), address.clone());
+            // Canaries change their share when they are promoted.
+            let new = Backend::new(instance, address);
+            let backend = known.remove(&key).filter(|backend| backend.is_like(&new)).unwrap_or_else(|| Arc::new(new));
+            let backend = Arc::clone(self.backends.entry(key).or_insert(backend));
+            backends.push(backend);
+        }
+        backends
+    }
+}
+
+impl Config {
+    /// The entry points that a route names; all if it names none.
+    fn entry_points_of(&self, router: &Router) -> EntryPoints {
+        if router.entry_points.is_empty() {
+            return EntryPoints::ALL;
+        }
+        let is_named = |entry_point: &crate::EntryPoint| {
+            router.entry_points.iter().any(|name| match name.strip_prefix(':') {
+                Some(port) => port.parse() == Ok(entry_point.address.port()),
+                None => canonical(name) == canonical(&entry_point.name),
+            })
+        };
+        let named = self.entry_points.iter().enumerate().filter(|(_, entry_point)| is_named(entry_point));
+        EntryPoints(named.fold(0, |bits, (position, _)| bits | 1 << position))
+    }
+}
+
+/// Two pairs of names are used for the same.
+fn canonical(entry_point: &str) -> &str {
+    match entry_point {
+        "http" => "web",
+        "https" => "websecure",
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ::http::HeaderMap;
+    use orch_model::allocation::ServiceStatus;
+    use orch_routes::Subject;
+
+    use super::*;
+    use crate::EntryPoint;
+
+    fn instance(id: &str, namespace: &str, index: u64, status: ServiceStatus, rule: &str) -> ServiceRegistration {
+        ServiceRegistration {
+            id: id.into(),
+            service_name: "shop".into(),
+            namespace: namespace.into(),
+            create_index: index,
+            tags: vec![format!("traefik.http.routers.a.rule={rule}")],
+            address: "10.0.0.1".into(),
+            port: 80,
+            status,
+            proven: true,
+            ..ServiceRegistration::default()
+        }
+    }
+
+    fn builder(entry_points: &[&str]) -> TableBuilder {
+        let entry_point = |name: &&str| EntryPoint {
+            name: (*name).to_owned(),
+            address: ([127, 0, 0, 1], 80).into(),
+            is_udp: false,
+            is_tls: false,
+            certificate: None,
+        };
+        let entry_points = entry_points.iter().map(entry_point).collect();
+        TableBuilder::new(Arc::new(Config { entry_points, ..Config::default() }))
+    }
+
+    /// Makes a table for the service `shop` with these instances.
+    fn build(builder: &mut TableBuilder, instances: &[ServiceRegistration]) -> (Table, BTreeSet<String>) {
+        builder.update([("shop".to_owned(), instances.to_vec())].into(), false);
+        builder.build()
+    }
+
+    fn found(table: &Table, host: &str, path: &str) -> Option<Vec<String>> {
+        found_at(table, 0, host, path)
+    }
+
+    fn found_at(table: &Table, entry_point: usize, host: &str, path: &str) -> Option<Vec<String>> {
+        let headers = HeaderMap::new();
+        let subject = Subject { host, path, query: "", method: "GET", headers: &headers, client: [10, 0, 0, 9].into() };
+        let route = table.find(entry_point, false, &subject)?;
+        Some(route.service.backends.iter().map(|backend| backend.id.clone()).collect())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_wait_for_a_service_that_is_being_replaced() {
+        use ServiceStatus::{Passing, Starting};
+        let mut builder = builder(&["web"]);
+        let old = instance("1", "default", 1, Passing, "Host(`a`)");
+        let new = |status| instance("2", "default", 2, status, "Host(`b`)");
+        let (table, _) = build(&mut builder, &[old, new(Starting)]);
+        assert_eq!(found(&table, "a", "/"), Some(vec!["1".to_owned()]));
+        assert_eq!(found(&table, "b", "/"), None, "a version that does not work yet changes no route");
+        let (table, _) = build(&mut builder, &[]);
+        assert_eq!(found(&table, "a", "/"), Some(vec![]));
+        assert_eq!(builder.deadline(), Some(Instant::now() + PATIENCE));
+        let (table, _) = build(&mut builder, &[new(Passing)]);
+        assert_eq!(found(&table, "b", "/"), Some(vec!["2".to_owned()]));
+        build(&mut builder, &[]);
+        tokio::time::advance(PATIENCE).await;
+        assert_eq!(found(&builder.build().0, "b", "/"), None);
+    }
+
+    #[tokio::test]
+    async fn another_namespace_cannot_take_requests_of_a_host_away() {
+        let own = instance("1", "shop", 1, ServiceStatus::Passing, "Host(`a`)");
+        let other = instance("2", "other", 2, ServiceStatus::Passing, "Host(`a`) && PathPrefix(`/login`)");
+        let (table, warnings) = build(&mut builder(&["web"]), &[other, own]);
+        assert_eq!(found(&table, "a", "/login"), Some(vec!["1".to_owned()]));
+        assert!(warnings.iter().any(|warning| warning.contains("another namespace")), "{warnings:?}");
+    }
+
+    #[tokio::test]
+    async fn canaries_share_the_routes_of_their_service_unless_they_have_tags_of_their_own() {
+        let live = instance("1", "default", 1, ServiceStatus::Passing, "Host(`a`)");
+        let canary = instance("2", "default", 2, ServiceStatus::Passing, "Host(`b`)");
+        let mut canary = ServiceRegistration { canary: true, ..canary };
+        let mut builder = builder(&["web"]);
+        let (table, _) = build(&mut builder, &[live.clone(), canary.clone()]);
+        assert_eq!(found(&table, "a", "/").unwrap().len(), 2);
+        assert_eq!(found(&table, "b", "/"), None, "its version may be reverted");
+        canary.canary_tags = true;
+        let (table, _) = build(&mut builder, &[live, canary]);
+        assert_eq!(found(&table, "a", "/"), Some(vec!["1".to_owned()]));
+        assert_eq!(found(&table, "b", "/"), Some(vec!["2".to_owned()]));
+    }
+
+    #[tokio::test]
+    async fn no_request_waits_for_a_service_whose_job_was_stopped() {
+        let mut builder = builder(&["web"]);
+        build(&mut builder, &[instance("1", "default", 1, ServiceStatus::Passing, "Host(`a`)")]);
+        build(&mut builder, &[]);
+        builder.remove(&["shop".to_owned()].into());
+        assert_eq!(found(&builder.build().0, "a", "/"), None);
+    }
+
+    #[tokio::test]
+    async fn of_two_services_with_one_rule_the_older_keeps_it() {
+        let mut builder = builder(&["web"]);
+        let mut of = |name: &str, index| {
+            let instance = instance(name, "default", index, ServiceStatus::Passing, "Host(`a`)");
+            let instance = ServiceRegistration { service_name: name.to_owned(), ..instance };
+            builder.update([(name.to_owned(), vec![instance])].into(), false);
+        };
+        of("new", 2);
+        of("old", 1);
+        let (table, warnings) = builder.build();
+        assert_eq!(found(&table, "a", "/"), Some(vec!["old".to_owned()]));
+        assert!(
+            warnings.iter().any(|warning| warning.starts_with("service \"new\": gets no requests")),
+            "{warnings:?}"
+        );
+    }
+
+    #[tokio::test]
+    async fn the_first_route_that_matches_is_found_among_those_of_its_host_and_of_any() {
+        let services =
+            [("1", "Host(`a`)"), ("2", "PathPrefix(`/long/path`)"), ("3", "Host(`a`) && Path(`/long/path/x`)")];
+        let named = |(id, rule): (&str, &str)| {
+            let instance = instance(id, "default", 1, ServiceStatus::Passing, rule);
+            (id.to_owned(), vec![ServiceRegistration { service_name: id.to_owned(), ..instance }])
+        };
+        let mut builder = builder(&["web"]);
+        builder.update(services.map(named).into(), true);
+        let (table, _) = builder.build();
+        for (host, path, id) in
+            [("a", "/", "1"), ("a", "/long/path", "2"), ("a", "/long/path/x", "3"), ("b", "/long/path", "2")]
+        {
+            assert_eq!(found(&table, host, path), Some(vec![id.to_owned()]), "{host}{path}");
+        }
+        assert_eq!(found(&table, "b", "/"), None);
+        builder.update(BTreeMap::new(), true);
+        assert_eq!(found(&builder.build().0, "a", "/"), Some(vec![]));
+    }
+
+    #[tokio::test]
+    async fn a_route_is_served_at_the_entry_points_that_it_names() {
+        let mut instance = instance("1", "default", 1, ServiceStatus::Passing, "Host(`a`)");
+        instance.tags.push("traefik.http.routers.a.entrypoints=http".to_owned());
+        let mut builder = builder(&["internal", "web"]);
+        let (table, _) = build(&mut builder, std::slice::from_ref(&instance));
+        assert_eq!((found_at(&table, 0, "a", "/"), found_at(&table, 1, "a", "/").is_some()), (None, true));
+        instance.tags[1] = "traefik.http.routers.a.entrypoints=other".to_owned();
+        let (_, warnings) = build(&mut builder, &[instance]);
+        assert!(warnings.iter().any(|warning| warning.contains("no entry point is named other")), "{warnings:?}");
+    }
+}

@@ -1,0 +1,171 @@
+//! Passing datagrams on: all of one client to the same instance, as long as it is there.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::UdpSocket;
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+
+use crate::backend::{Backend, choose};
+use crate::table::Table;
+
+/// How long a client and its instance stay together without a datagram.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Clients at the same time. Datagrams of others are dropped.
+const MAX_CLIENTS: usize = 50_000;
+/// Datagrams that wait to be sent to an instance.
+const MAX_WAITING: usize = 128;
+const MAX_BYTES: usize = 65_535;
+
+/// Serves an entry point until the future is dropped.
+pub(crate) async fn serve(socket: UdpSocket, entry_point: usize, table: watch::Receiver<Arc<Table>>) {
+    let socket = Arc::new(socket);
+    let mut clients: HashMap<SocketAddr, mpsc::Sender<Vec<u8>>> = HashMap::new();
+    let mut buffer = vec![0; MAX_BYTES];
+    loop {
+        // An error belongs to a datagram that was sent, such as to a client that has gone.
+        let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
+        let datagram = buffer.get(..length).unwrap_or_default().to_vec();
+        let datagram = match clients.get(&client).map(|sender| sender.try_send(datagram.clone())) {
+            Some(Ok(()) | Err(mpsc::error::TrySendError::Full(_))) => continue,
+            Some(Err(mpsc::error::TrySendError::Closed(datagram))) => datagram,
+            None => datagram,
+        };
+        if clients.len() >= MAX_CLIENTS {
+            clients.retain(|_, sender| !sender.is_closed());
+        }
+        let current = Arc::clone(&table.borrow());
+        let Some(route) = current.find_datagrams(entry_point) else { continue };
+        let Some(backend) = choose(&route.service.backends, &[]).filter(|_| clients.len() < MAX_CLIENTS) else {
+            continue;
+        };
+        let (sender, datagrams) = mpsc::channel(MAX_WAITING);
+        drop(sender.try_send(datagram));
+        clients.insert(client, sender);
+        let session = Session { client, socket: Arc::clone(&socket), backend, table: table.clone(), entry_point };
+        tokio::spawn(session.run(datagrams));
+    }
+}
+
+/// A client with its instance.
+struct Session {
+    client: SocketAddr,
+    /// The socket that the client knows.
+    socket: Arc<UdpSocket>,
+    backend: Arc<Backend>,
+    table: watch::Receiver<Arc<Table>>,
+    entry_point: usize,
+}
+
+impl Session {
+    /// Runs until nothing has come for a while, or the instance should get no more.
+    async fn run(mut self, mut datagrams: mpsc::Receiver<Vec<u8>>) {
+        let _open = self.backend.begin();
+        let unspecified: SocketAddr =
+            if self.backend.address.starts_with('[') { ([0_u16; 8], 0).into() } else { ([0; 4], 0).into() };
+        let Ok(instance) = UdpSocket::bind(unspecified).await else { return };
+        if instance.connect(&self.backend.address).await.is_err() {
+            return;
+        }
+        let mut buffer = vec![0; MAX_BYTES];
+        loop {
+            let step = async {
+                tokio::select! {
+                    datagram = datagrams.recv() => match datagram {
+                        // Lost datagrams are repeated by those who need them.
+                        Some(datagram) => drop(instance.send(&datagram).await),
+                        None => return false,
+                    },
+                    received = instance.recv(&mut buffer) => match received {
+                        Ok(length) => {
+                            let reply = buffer.get(..length).unwrap_or_default();
+                            drop(self.socket.send_to(reply, self.client).await);
+                        }
+                        // Its port is closed: the next datagram may find another instance.
+                        Err(_) => return false,
+                    },
+                    _ = self.table.changed() => return self.is_current(),
+                }
+                true
+            };
+            if !timeout(IDLE_TIMEOUT, step).await.unwrap_or(false) {
+                return;
+            }
+        }
+    }
+
+    fn is_current(&self) -> bool {
+        let table = Arc::clone(&self.table.borrow());
+        let route = table.find_datagrams(self.entry_point);
+        route.is_some_and(|route| route.service.backends.iter().any(|backend| backend.id == self.backend.id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_model::allocation::ServiceStatus;
+    use orch_model::service::ServiceRegistration;
+
+    use super::*;
+    use crate::builder::TableBuilder;
+    use crate::{Config, EntryPoint};
+
+    /// An instance that answers each datagram with its name.
+    async fn instance(name: &'static str) -> SocketAddr {
+        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
+        tokio::spawn(async move {
+            loop {
+                let (_, client) = socket.recv_from(&mut [0; 16]).await.unwrap();
+                socket.send_to(name.as_bytes(), client).await.unwrap();
+            }
+        });
+        address
+    }
+
+    #[tokio::test]
+    async fn datagrams_of_a_client_reach_one_instance_until_it_is_gone() {
+        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
+        let entry_point = EntryPoint { name: "dns".into(), address, is_udp: true, is_tls: false, certificate: None };
+        let config = Config { entry_points: vec![entry_point], serves_loopback: true, ..Config::default() };
+        let mut builder = TableBuilder::new(Arc::new(config));
+        let mut serve_only = |name: &str, address: SocketAddr| {
+            let instance = ServiceRegistration {
+                id: name.to_owned(),
+                service_name: "dns".to_owned(),
+                tags: vec!["traefik.enable=true".to_owned(), "traefik.udp.routers.d.entrypoints=dns".to_owned()],
+                address: address.ip().to_string(),
+                port: address.port(),
+                status: ServiceStatus::Passing,
+                ..ServiceRegistration::default()
+            };
+            builder.update([("dns".to_owned(), vec![instance])].into(), true);
+            Arc::new(builder.build().0)
+        };
+        let (tables, table) = watch::channel(serve_only("first", instance("first").await));
+        tokio::spawn(serve(socket, 0, table));
+        let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        client.connect(address).await.unwrap();
+        let ask = async || {
+            let mut buffer = [0; 16];
+            client.send(b"?").await.unwrap();
+            let length = timeout(Duration::from_secs(1), client.recv(&mut buffer)).await.ok()?.unwrap();
+            Some(String::from_utf8_lossy(&buffer[..length]).into_owned())
+        };
+        assert_eq!((ask().await.as_deref(), ask().await.as_deref()), (Some("first"), Some("first")));
+        tables.send_replace(serve_only("second", instance("second").await));
+        // A datagram that is under way may be lost.
+        let answers = async {
+            loop {
+                if ask().await.as_deref() == Some("second") {
+                    return;
+                }
+            }
+        };
+        timeout(Duration::from_secs(10), answers).await.unwrap();
+    }
+}

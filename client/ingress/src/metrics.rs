@@ -1,0 +1,30 @@
+//! Metrics of the proxy, recorded by the agent.
+
+use metrics::{Unit, counter, describe_counter, describe_histogram, histogram};
+
+use crate::control::Series;
+
+const REQUESTS: &str = "nomad.client.ingress.requests";
+const DURATION: &str = "nomad.client.ingress.request_duration";
+
+/// Registers the descriptions with the installed recorder.
+pub(crate) fn describe() {
+    describe_counter!(REQUESTS, Unit::Count, "Requests by route, version of the job and status");
+    describe_histogram!(DURATION, Unit::Seconds, "Time from a request to the last byte of its response, by route");
+}
+
+/// Adds the requests that the proxy has reported.
+pub(crate) fn record(series: &Series) {
+    let Series { namespace, service, route, version, status, durations } = series;
+    let labels = [("namespace", namespace.clone()), ("service", service.clone()), ("route", route.clone())];
+    let mut of_version = labels.to_vec();
+    of_version.push(("version", version.map(|version| version.to_string()).unwrap_or_default()));
+    let duration = histogram!(DURATION, &of_version);
+    of_version.push(("status", status.to_string()));
+    let mut total = 0;
+    for (seconds, count) in durations {
+        duration.record_many(*seconds, *count);
+        total += u64::try_from(*count).unwrap_or(0);
+    }
+    counter!(REQUESTS, &of_version).increment(total);
+}

@@ -1,0 +1,56 @@
+//! Bodies of responses on their way.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http_body::{Body, Frame, SizeHint};
+use hyper::body::Incoming;
+
+use crate::traffic::Exchange;
+
+/// The body of a response, with the record of its request, which is complete after the last byte.
+pub(crate) struct ResponseBody {
+    pub(crate) content: Content,
+    pub(crate) exchange: Option<Exchange>,
+}
+
+pub(crate) enum Content {
+    /// Written by the proxy.
+    Own(Bytes),
+    Passed(Incoming),
+}
+
+impl Body for ResponseBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        let frame = match &mut self.content {
+            Content::Own(bytes) if bytes.is_empty() => None,
+            Content::Own(bytes) => Some(Ok(Frame::data(std::mem::take(bytes)))),
+            Content::Passed(incoming) => ready!(Pin::new(incoming).poll_frame(context)),
+        };
+        if let (Some(exchange), Some(Ok(frame))) = (&mut self.exchange, &frame) {
+            exchange.bytes += frame.data_ref().map_or(0, |data| u64::try_from(data.len()).unwrap_or(0));
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.content {
+            Content::Own(bytes) => bytes.is_empty(),
+            Content::Passed(incoming) => incoming.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.content {
+            Content::Own(bytes) => SizeHint::with_exact(u64::try_from(bytes.len()).unwrap_or(u64::MAX)),
+            Content::Passed(incoming) => incoming.size_hint(),
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Records of requests: for metrics, and for the access log.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use crate::access_log::{AccessLog, LoggedRequest};
+use crate::backend::OpenRequest;
+use crate::control::Series;
+use crate::pool::Borrowed;
+use crate::table::RouteName;
+
+/// Status of requests whose client has gone before the response.
+const CLIENT_GONE: u16 = 499;
+
+/// Steps per doubling of a duration.
+const STEPS: f64 = 4.0;
+
+/// Counts requests since the last report.
+#[derive(Debug)]
+pub(crate) struct Traffic {
+    series: Mutex<HashMap<SeriesKey, HashMap<i32, usize>>>,
+    log: Option<AccessLog>,
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct SeriesKey {
+    name: Arc<RouteName>,
+    version: Option<u64>,
+    status: u16,
+}
+
+/// One request with its response. It is recorded when it is dropped.
+pub(crate) struct Exchange {
+    traffic: Arc<Traffic>,
+    began: Instant,
+    request: Option<Box<LoggedRequest>>,
+    pub(crate) name: Option<Arc<RouteName>>,
+    /// The instance that works on it until the last byte of its response.
+    pub(crate) open: Option<OpenRequest>,
+    /// The connection to that instance.
+    pub(crate) connection: Option<Borrowed>,
+    /// Places in the limits of its route.
+    pub(crate) places: Vec<OwnedSemaphorePermit>,
+    pub(crate) status: u16,
+    pub(crate) bytes: u64,
+}
+
+impl Traffic {
+    pub(crate) fn new(log: Option<AccessLog>) -> Self {
+        Self { series: Mutex::default(), log }
+    }
+
+    pub(crate) fn begin(self: &Arc<Self>, client: IpAddr, request: &::http::Request<impl Sized>) -> Exchange {
+        Exchange {
+            traffic: Arc::clone(self),
+            began: Instant::now(),
+            request: self.log.as_ref().map(|_| Box::new(LoggedRequest::new(client, request))),
+            name: None,
+            open: None,
+            connection: None,
+            places: Vec::new(),
+            status: CLIENT_GONE,
+            bytes: 0,
+        }
+    }
+
+    /// The requests since the last call.
+    pub(crate) fn take(&self) -> Vec<Series> {
+        let series = std::mem::take(&mut *self.series.lock());
+        let report = |(SeriesKey { name, version, status }, steps): (SeriesKey, HashMap<i32, usize>)| Series {
+            namespace: name.namespace.clone(),
+            service: name.service.clone(),
+            route: name.route.clone(),
+            version,
+            status,
+            durations: steps.into_iter().map(|(step, count)| (duration_of(step), count)).collect(),
+        };
+        series.into_iter().map(report).collect()
+    }
+
+    fn record(&self, exchange: &mut Exchange) {
+        let took = exchange.began.elapsed();
+        let backend = exchange.open.as_ref().map(|open| &open.0);
+        if let (Some(log), Some(request)) = (&self.log, exchange.request.take()) {
+            log.write(*request, exchange.status, exchange.bytes, took, exchange.name.as_deref(), backend);
+        }
+        let name = exchange.name.take().unwrap_or_default();
+        let key = SeriesKey { name, version: backend.map(|backend| backend.version), status: exchange.status };
+        *self.series.lock().entry(key).or_default().entry(step_of(took)).or_default() += 1;
+    }
+}
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        Arc::clone(&self.traffic).record(self);
+    }
+}
+
+/// The step of a logarithmic scale that a duration belongs to, rounded up.
+fn step_of(duration: Duration) -> i32 {
+    #[expect(clippy::cast_possible_truncation, reason = "the logarithm of a duration is small")]
+    let step = (duration.as_secs_f64().max(1e-6).log2() * STEPS).ceil() as i32;
+    step
+}
+
+fn duration_of(step: i32) -> f64 {
+    (f64::from(step) / STEPS).exp2()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_rounded_up_by_a_fifth_at_most() {
+        for milliseconds in [0.01, 1.0, 1.3, 250.0, 30_000.0] {
+            let seconds = milliseconds / 1000.0;
+            let rounded = duration_of(step_of(Duration::from_secs_f64(seconds)));
+            assert!((seconds..=seconds * 1.2).contains(&rounded), "{seconds} {rounded}");
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! Certificates of authorities that speak ACME, such as Let's Encrypt.
+//!
+//! An [`Order`] is plain data: whoever stores it can go on where another process has stopped.
+
+#![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
+
+mod dns_hook;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use instant_acme::{
+    Account, AuthorizationStatus, ChallengeType, Identifier, NewAccount, NewOrder, OrderStatus, RetryPolicy,
+};
+use orch_api::ingress::{Certificate, ChallengeAnswer};
+use rcgen::{CertificateParams, CustomExtension, DistinguishedName, KeyPair};
+use serde::{Deserialize, Serialize};
+use x509_parser::extensions::GeneralName;
+use x509_parser::pem::parse_x509_pem;
+
+/// The directory of Let's Encrypt.
+pub const DEFAULT_DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";
+
+/// Time for the authority to check all names, and to sign.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// An authority, and how it can check host names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Settings {
+    /// URL of its directory.
+    pub directory: String,
+    /// Where it writes about certificates that are about to end.
+    pub email: Option<String>,
+    /// The certificate that signs its own, if it is a private one.
+    pub ca_file: Option<PathBuf>,
+    pub challenge: ChallengeKind,
+    /// Domains whose names, and those below them, get certificates; all if it is empty.
+    pub domains: Vec<String>,
+}
+
+/// How an authority checks that a host name is ours.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ChallengeKind {
+    /// It reads a file at port 80.
+    Http,
+    /// It looks at a certificate at port 443.
+    Tls,
+    /// It looks at a DNS record, which this program sets.
+    Dns { hook: PathBuf },
+}
+
+/// A certificate was not issued.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("the certificate authority: {0}")]
+    Authority(#[from] instant_acme::Error),
+    #[error("the certificate authority does not offer this kind of challenge for {0}")]
+    NoChallenge(String),
+    #[error("the certificate authority could not check the names: {0}")]
+    Refused(String),
+    #[error("cannot make a key or request: {0}")]
+    Key(#[from] rcgen::Error),
+    #[error("the stored account is damaged: {0}")]
+    Account(#[from] serde_json::Error),
+    #[error("the DNS hook {0}")]
+    DnsHook(String),
+}
+
+/// A certificate that is being issued.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Order {
+    /// Where the authority keeps it.
+    pub url: String,
+    pub names: Vec<String>,
+    /// The private key of the certificate, in PEM.
+    pub key: String,
+    /// What nodes with ingress have to answer before [`Client::finish`].
+    pub challenges: Vec<ChallengeAnswer>,
+}
+
+/// An account at an authority.
+pub struct Client {
+    account: Account,
+    challenge: ChallengeKind,
+}
+
+impl std::fmt::Debug for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Client").field("challenge", &self.challenge).finish_non_exhaustive()
+    }
+}
+
+impl Client {
+    /// Opens the account with these credentials, or else a new one. Returns the credentials of a new one.
+    ///
+    /// # Errors
+    /// The authority does not answer, or refuses.
+    pub async fn open(settings: &Settings, credentials: Option<&str>) -> Result<(Self, Option<String>), Error> {
+        let builder = match &settings.ca_file {
+            Some(file) => Account::builder_with_root(file)?,
+            None => Account::builder()?,
+        };
+        let challenge = settings.challenge.clone();
+        if let Some(credentials) = credentials {
+            let account = builder.from_credentials(serde_json::from_str(credentials)?).await?;
+            return Ok((Self { account, challenge }, None));
+        }
+        let contact: Vec<_> = settings.email.iter().map(|email| format!("mailto:{email}")).collect();
+        let contact: Vec<_> = contact.iter().map(String::as_str).collect();
+        let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
+        let (account, credentials) = builder.create(&new, settings.directory.clone(), None).await?;
+        Ok((Self { account, challenge }, Some(serde_json::to_string(&credentials)?)))
+    }
+
+    /// Orders a certificate for these names.
+    ///
+    /// # Errors
+    /// The authority does not answer, refuses, or cannot check the names in the way of the settings.
+    pub async fn order(&self, names: &[String]) -> Result<Order, Error> {
+        let identifiers: Vec<_> = names.iter().cloned().map(Identifier::Dns).collect();
+        let mut order = self.account.new_order(&NewOrder::new(&identifiers)).await?;
+        let mut challenges = Vec::new();
+        let mut authorizations = order.authorizations();
+        while let Some(authorization) = authorizations.next().await {
+            let mut authorization = authorization?;
+            if authorization.status == AuthorizationStatus::Valid {
+                continue;
+            }
+            let host = authorization.identifier().to_string();
+            let challenge = authorization.challenge(self.kind()).ok_or_else(|| Error::NoChallenge(host.clone()))?;
+            let answer = challenge.key_authorization();
+            let certificate = match self.challenge {
+                ChallengeKind::Tls => Some(certificate_of_challenge(&host, answer.digest().as_ref())?),
+                ChallengeKind::Http | ChallengeKind::Dns { .. } => None,
+            };
+            let answer = match self.challenge {
+                ChallengeKind::Dns { .. } => answer.dns_value(),
+                ChallengeKind::Http | ChallengeKind::Tls => answer.as_str().to_owned(),
+            };
+            challenges.push(ChallengeAnswer { host, token: challenge.token.clone(), answer, certificate });
+        }
+        let key = KeyPair::generate()?.serialize_pem();
+        Ok(Order { url: order.url().to_owned(), names: names.to_vec(), key, challenges })
+    }
+
+    /// Has the names checked, and gets the certificate.
+    ///
+    /// # Errors
+    /// The authority does not answer, or refuses.
+    pub async fn finish(&self, order: &Order) -> Result<Certificate, Error> {
+        if let ChallengeKind::Dns { hook } = &self.challenge {
+            dns_hook::run(hook, "set", &order.challenges).await?;
+        }
+        let issued = self.check_and_sign(order).await;
+        if let ChallengeKind::Dns { hook } = &self.challenge {
+            dns_hook::run(hook, "delete", &order.challenges).await?;
+        }
+        issued
+    }
+
+    async fn check_and_sign(&self, stored: &Order) -> Result<Certificate, Error> {
+        let retries = RetryPolicy::new().timeout(CHECK_TIMEOUT);
+        let mut order = self.account.order(stored.url.clone()).await?;
+        if order.state().status == OrderStatus::Pending {
+            let mut authorizations = order.authorizations();
+            while let Some(authorization) = authorizations.next().await {
+                let mut authorization = authorization?;
+                if authorization.status == AuthorizationStatus::Pending
+                    && let Some(mut challenge) = authorization.challenge(self.kind())
+                {
+                    challenge.set_ready().await?;
+                }
+            }
+            if order.poll_ready(&retries).await? == OrderStatus::Invalid {
+                return Err(Error::Refused(reasons(&mut order).await));
+            }
+        }
+        if order.state().status == OrderStatus::Ready {
+            let key = KeyPair::from_pem(&stored.key)?;
+            let mut parameters = CertificateParams::new(stored.names.clone())?;
+            parameters.distinguished_name = DistinguishedName::new();
+            order.finalize_csr(parameters.serialize_request(&key)?.der()).await?;
+        }
+        Ok(Certificate { certificate: order.poll_certificate(&retries).await?, key: stored.key.clone() })
+    }
+
+    fn kind(&self) -> ChallengeType {
+        match self.challenge {
+            ChallengeKind::Http => ChallengeType::Http01,
+            ChallengeKind::Tls => ChallengeType::TlsAlpn01,
+            ChallengeKind::Dns { .. } => ChallengeType::Dns01,
+        }
+    }
+}
+
+/// Why the authority has refused an order.
+async fn reasons(order: &mut instant_acme::Order) -> String {
+    let mut reasons = Vec::new();
+    let mut authorizations = order.authorizations();
+    while let Some(Ok(authorization)) = authorizations.next().await {
+        let problems = authorization.challenges.iter().filter_map(|challenge| challenge.error.as_ref());
+        reasons.extend(problems.map(ToString::to_string));
+    }
+    if reasons.is_empty() { "it gives no reason".to_owned() } else { reasons.join("; ") }
+}
+
+/// The certificate that proves a name by TLS-ALPN-01.
+fn certificate_of_challenge(host: &str, digest: &[u8]) -> Result<Certificate, Error> {
+    let mut parameters = CertificateParams::new([host.to_owned()])?;
+    parameters.custom_extensions = vec![CustomExtension::new_acme_identifier(digest)];
+    let key = KeyPair::generate()?;
+    Ok(Certificate { certificate: parameters.self_signed(&key)?.pem(), key: key.serialize_pem() })
+}
+
+/// When a certificate should be renewed, in seconds since 1970: after two thirds of its time. `None` if it is damaged.
+pub fn renewal_time(certificate: &str) -> Option<i64> {
+    let (_, pem) = parse_x509_pem(certificate.as_bytes()).ok()?;
+    let validity = pem.parse_x509().ok()?.validity().clone();
+    let (from, to) = (validity.not_before.timestamp(), validity.not_after.timestamp());
+    Some(to - (to - from) / 3)
+}
+
+/// Whether a certificate is for all of these names.
+pub fn covers(certificate: &str, names: &[String]) -> bool {
+    let Ok((_, pem)) = parse_x509_pem(certificate.as_bytes()) else { return false };
+    let Ok(certificate) = pem.parse_x509() else { return false };
+    let alternatives = certificate.subject_alternative_name().ok().flatten();
+    let own: Vec<_> = alternatives.iter().flat_map(|names| &names.value.general_names).collect();
+    let has = |wanted: &str| {
+        own.iter().any(|name| matches!(name, GeneralName::DNSName(name) if name.eq_ignore_ascii_case(wanted)))
+    };
+    names.iter().all(|name| {
+        let wildcard = || name.split_once('.').is_some_and(|(_, rest)| has(&format!("*.{rest}")));
+        has(name) || !name.starts_with('*') && wildcard()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_renewed_after_two_thirds_of_its_time() {
+        let mut parameters = CertificateParams::new(["a.example".to_owned()]).unwrap();
+        (parameters.not_before, parameters.not_after) =
+            (rcgen::date_time_ymd(2026, 1, 1), rcgen::date_time_ymd(2026, 4, 1));
+        let certificate = parameters.self_signed(&KeyPair::generate().unwrap()).unwrap().pem();
+        let march = rcgen::date_time_ymd(2026, 3, 2).unix_timestamp();
+        assert_eq!(renewal_time(&certificate), Some(march));
+        assert_eq!(renewal_time("damaged"), None);
+        for (name, covered) in [("a.example", true), ("b.example", false), ("*.example", false)] {
+            assert_eq!(covers(&certificate, &[name.to_owned()]), covered, "{name}");
+        }
+    }
+}

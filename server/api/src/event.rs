@@ -1,0 +1,40 @@
+//! Events: changes of the cluster, as `/v1/event/stream` sends them.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The events of one index. Without any, it is a heartbeat.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Events {
+    #[serde(skip_serializing_if = "is_zero")]
+    pub index: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub events: Vec<Event>,
+}
+
+/// A change of an object.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Event {
+    /// The kind of the object, such as `Job`.
+    pub topic: String,
+    /// What has happened, such as `JobRegistered`.
+    pub r#type: String,
+    /// ID or name of the object.
+    pub key: String,
+    /// Its namespace; empty if it is in none.
+    pub namespace: String,
+    /// IDs and names of objects that it belongs to.
+    pub filter_keys: Vec<String>,
+    /// Index of the change.
+    pub index: u64,
+    /// The object as it is now, under the name of its kind.
+    pub payload: Value,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "the signature that serde expects")]
+fn is_zero(index: &u64) -> bool {
+    *index == 0
+}

@@ -1,0 +1,53 @@
+//! Certificates that the servers give to nodes with ingress.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The certificates for services, and answers to certificate authorities.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct IngressSecrets {
+    pub certificates: Vec<Certificate>,
+    /// By the last part of the path that an authority asks for.
+    pub http_challenges: BTreeMap<String, String>,
+    /// By host name.
+    pub tls_challenges: BTreeMap<String, Certificate>,
+    /// Changes with them.
+    pub version: u64,
+}
+
+/// Variables with certificates are below this path in the namespace `default`, with the items `certificate` and `key`.
+pub const CERTIFICATES: &str = "ingress/certificates/";
+
+/// Variables with certificates that are being issued are below this path.
+pub const ORDERS: &str = "ingress/orders/";
+
+/// What proves to a certificate authority that a host name is ours.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ChallengeAnswer {
+    pub host: String,
+    pub token: String,
+    /// What the authority has to read by HTTP or DNS.
+    pub answer: String,
+    /// What it has to see in an encrypted connection instead.
+    pub certificate: Option<Certificate>,
+}
+
+/// A certificate with its key, in PEM.
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Certificate {
+    /// With the certificates of those who have signed it.
+    pub certificate: String,
+    pub key: String,
+}
+
+impl fmt::Debug for Certificate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Certificate").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,302 @@
+//! Gets certificates for the host names of services, and renews them.
+//!
+//! Account, orders and certificates are variables, so that a new leader goes on where this one has stopped.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use orch_acme::{ChallengeKind, Client, Order, Settings};
+use orch_api::ingress::{CERTIFICATES, Certificate, ORDERS};
+use orch_model::variable::{Items, Variable};
+use orch_model::{Namespace, StateIndex};
+use orch_routes::{Operator, RouterKind};
+use orch_state::commands::{ChangeVariable, VariableChange};
+use orch_state::{Command, RULES_WITH_KEYRING, State, Table};
+use tracing::{info, warn};
+
+use super::Task;
+use crate::clock::wall_clock;
+use crate::consensus::ConsensusError;
+use crate::leader::LeaderContext;
+
+/// The account at the authority.
+const ACCOUNT: &str = "ingress/account";
+
+/// Time for nodes with ingress to learn what they have to answer.
+const PROPAGATION: Duration = Duration::from_secs(2);
+
+/// Pause after the first failure in seconds. It is four times as long after each other one, up to a day: authorities
+/// limit the number of attempts.
+const FIRST_PAUSE: i64 = 300;
+const LONGEST_PAUSE: i64 = 24 * 3600;
+
+#[derive(Debug, Default)]
+pub(super) struct IssueServiceCertificates {
+    client: Option<Client>,
+    /// The names of each certificate, as of this index of the services.
+    wanted: BTreeSet<Vec<String>>,
+    checked: Option<StateIndex>,
+}
+
+#[async_trait]
+impl Task for IssueServiceCertificates {
+    fn name(&self) -> &'static str {
+        "issue_service_certificates"
+    }
+
+    fn interval(&self, context: &LeaderContext) -> Duration {
+        Duration::from_secs(if context.config.acme.is_some() { 2 } else { 3600 })
+    }
+
+    async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
+        let Some(settings) = &context.config.acme else { return Ok(()) };
+        let state = context.store.snapshot();
+        if state.rules() < RULES_WITH_KEYRING || !context.keyring.is_usable() {
+            return Ok(());
+        }
+        let index = state.table_index(Table::Services);
+        if self.checked != Some(index) {
+            self.wanted = wanted(&state, settings);
+            self.checked = Some(index);
+        }
+        let variables = Variables { context, state: &state };
+        let stored: Vec<_> =
+            variables.below(CERTIFICATES).filter_map(|(_, items)| items.get("certificate").cloned()).collect();
+        let now = wall_clock().0 / 1_000_000_000;
+        for names in &self.wanted {
+            let is_current = |certificate: &String| {
+                orch_acme::covers(certificate, names) && orch_acme::renewal_time(certificate).is_some_and(|at| at > now)
+            };
+            if stored.iter().any(is_current) {
+                continue;
+            }
+            let path = format!("{ORDERS}{}", path_of(names));
+            let attempt = variables.read(&path).unwrap_or_default();
+            if number(&attempt, "next_attempt") > now {
+                continue;
+            }
+            match issue(&mut self.client, &variables, settings, names, &path, &attempt).await {
+                Ok(()) => info!(?names, "got a certificate"),
+                Err(Failure::Consensus(error)) => return Err(error),
+                Err(Failure::Authority(error)) => {
+                    let failures = number(&attempt, "failures");
+                    let pause = FIRST_PAUSE << (2 * failures).min(20);
+                    let next = now + pause.min(LONGEST_PAUSE);
+                    warn!(?names, error, "did not get a certificate: trying again later");
+                    let failed = [
+                        ("failures", (failures + 1).to_string()),
+                        ("next_attempt", next.to_string()),
+                        ("error", error),
+                    ];
+                    variables.write(&path, failed.map(|(name, value)| (name.to_owned(), value)).into()).await?;
+                    self.client = None;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+enum Failure {
+    Consensus(ConsensusError),
+    Authority(String),
+}
+
+impl From<ConsensusError> for Failure {
+    fn from(error: ConsensusError) -> Self {
+        Self::Consensus(error)
+    }
+}
+
+impl From<orch_acme::Error> for Failure {
+    fn from(error: orch_acme::Error) -> Self {
+        let mut text = error.to_string();
+        let mut cause = std::error::Error::source(&error);
+        while let Some(error) = cause {
+            // Some errors repeat their source.
+            let reason = error.to_string();
+            if !text.contains(&reason) {
+                text = format!("{text}: {reason}");
+            }
+            cause = error.source();
+        }
+        Self::Authority(text)
+    }
+}
+
+/// Gets a certificate, or goes on with the order that another leader has begun.
+async fn issue(
+    client: &mut Option<Client>,
+    variables: &Variables<'_>,
+    settings: &Settings,
+    names: &[String],
+    path: &str,
+    attempt: &Items,
+) -> Result<(), Failure> {
+    let client = match client {
+        Some(client) => client,
+        None => client.insert(variables.account(settings).await?),
+    };
+    let begun = attempt.get("order").and_then(|order| serde_json::from_str::<Order>(order).ok());
+    let order = match begun.filter(|order| order.names == names) {
+        Some(order) => order,
+        None => {
+            let order = client.order(names).await?;
+            let mut items = attempt.clone();
+            items.insert("order".to_owned(), json(&order)?);
+            items.insert("challenges".to_owned(), json(&order.challenges)?);
+            variables.write(path, items).await?;
+            tokio::time::sleep(PROPAGATION).await;
+            order
+        }
+    };
+    let Certificate { certificate, key } = client.finish(&order).await?;
+    let issued = [("certificate".to_owned(), certificate), ("key".to_owned(), key)];
+    variables.write(&format!("{CERTIFICATES}{}", path_of(names)), issued.into()).await?;
+    variables.change(path, VariableChange::Delete { check_index: None, lock: None }).await?;
+    Ok(())
+}
+
+fn json(value: &impl serde::Serialize) -> Result<String, Failure> {
+    serde_json::to_string(value).map_err(|error| Failure::Authority(error.to_string()))
+}
+
+fn number(items: &Items, name: &str) -> i64 {
+    items.get(name).and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+/// The part of a variable's path that stands for a certificate.
+fn path_of(names: &[String]) -> String {
+    names.first().map(|name| name.replace('*', "_")).unwrap_or_default()
+}
+
+/// Names of the certificates that the routes of services ask for.
+fn wanted(state: &State, settings: &Settings) -> BTreeSet<Vec<String>> {
+    let mut tags: BTreeMap<(String, Vec<String>), ()> = BTreeMap::new();
+    for (namespace, name) in state.services() {
+        let instances = state.allocs_of_service(namespace, name).flat_map(|alloc| alloc.service_instances());
+        for instance in instances.filter(|instance| instance.name().eq_ignore_ascii_case(name)) {
+            let own = instance.tags();
+            if orch_routes::ask_for_ingress(&own) {
+                tags.insert((name.to_owned(), own), ());
+            }
+        }
+    }
+    let mut wanted = BTreeSet::new();
+    for (service, tags) in tags.into_keys() {
+        for router in orch_routes::read(&service, &tags, &Operator::default()).routers {
+            if !router.is_tls || router.unsupported.is_some() || router.kind == (RouterKind::Tcp { passthrough: true })
+            {
+                continue;
+            }
+            let named = if router.tls_domains.is_empty() {
+                router.rule.hosts().into_iter().map(str::to_owned).collect()
+            } else {
+                router.tls_domains.clone()
+            };
+            let names: BTreeSet<String> = named.into_iter().filter(|name| is_served(name, settings)).collect();
+            if !names.is_empty() {
+                wanted.insert(names.into_iter().collect());
+            }
+        }
+    }
+    wanted
+}
+
+/// Whether the authority can issue a certificate for this name, and may.
+fn is_served(name: &str, settings: &Settings) -> bool {
+    let plain = name.strip_prefix("*.").unwrap_or(name);
+    let is_label = |label: &str| !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+    let is_below = |domain: &String| plain == domain || plain.ends_with(&format!(".{domain}"));
+    plain.contains('.')
+        && plain.split('.').all(is_label)
+        && plain.parse::<std::net::IpAddr>().is_err()
+        // Only DNS proves a name with a wildcard.
+        && (plain == name || matches!(settings.challenge, ChallengeKind::Dns { .. }))
+        && (settings.domains.is_empty() || settings.domains.iter().any(is_below))
+}
+
+fn home() -> Namespace {
+    Namespace::new(Namespace::DEFAULT)
+}
+
+/// Variables of the namespace `default`.
+struct Variables<'a> {
+    context: &'a LeaderContext,
+    state: &'a State,
+}
+
+impl Variables<'_> {
+    fn open(&self, variable: &Variable) -> Option<Items> {
+        let seal_context = Variable::seal_context(&variable.namespace, &variable.path);
+        let plain = self.context.keyring.open_sealed(&seal_context, &variable.items).ok()?;
+        serde_json::from_slice(&plain).ok()
+    }
+
+    fn read(&self, path: &str) -> Option<Items> {
+        self.open(self.state.variable(&home(), path)?)
+    }
+
+    fn below(&self, path: &str) -> impl Iterator<Item = (String, Items)> {
+        let namespace = home();
+        let found = self.state.variables_below(&namespace, path);
+        let opened = found.filter_map(|variable| Some((variable.path.clone(), self.open(variable)?)));
+        opened.collect::<Vec<_>>().into_iter()
+    }
+
+    async fn write(&self, path: &str, items: Items) -> Result<(), ConsensusError> {
+        let internal = |error: String| ConsensusError::Internal(error);
+        let plain = serde_json::to_vec(&items).map_err(|error| internal(error.to_string()))?;
+        let sealed = self.context.keyring.seal(&Variable::seal_context(&home(), path), &plain);
+        let items = sealed.map_err(|error| internal(error.to_string()))?;
+        self.change(path, VariableChange::Put { items, check_index: None, lock: None, same_since: None }).await
+    }
+
+    async fn change(&self, path: &str, change: VariableChange) -> Result<(), ConsensusError> {
+        let change = ChangeVariable { namespace: home(), path: path.to_owned(), change };
+        self.context.consensus.propose(Command::ChangeVariable(Box::new(change))).await.map(drop)
+    }
+
+    /// Opens the account at the authority, or creates one.
+    async fn account(&self, settings: &Settings) -> Result<Client, Failure> {
+        let known = self.read(ACCOUNT).filter(|items| items.get("directory") == Some(&settings.directory));
+        let credentials = known.as_ref().and_then(|items| items.get("credentials")).map(String::as_str);
+        let (client, created) = Client::open(settings, credentials).await?;
+        if let Some(credentials) = created {
+            let items = [("directory".to_owned(), settings.directory.clone()), ("credentials".to_owned(), credentials)];
+            self.write(ACCOUNT, items.into()).await?;
+        }
+        Ok(client)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_names_that_an_authority_can_check_get_certificates() {
+        let mut settings = Settings {
+            directory: String::new(),
+            email: None,
+            ca_file: None,
+            challenge: ChallengeKind::Http,
+            domains: vec!["example.com".to_owned()],
+        };
+        for (name, served) in [
+            ("example.com", true),
+            ("shop.example.com", true),
+            ("notexample.com", false),
+            ("*.example.com", false),
+            ("*", false),
+            ("localhost", false),
+            ("10.0.0.1", false),
+            ("a b.example.com", false),
+        ] {
+            assert_eq!(is_served(name, &settings), served, "{name}");
+        }
+        settings.challenge = ChallengeKind::Dns { hook: "/hook".into() };
+        assert!(is_served("*.example.com", &settings));
+    }
+}

@@ -1,0 +1,89 @@
+//! Objects that differ between two states. What both share is skipped, so this takes time for the differences alone.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use orch_model::acl::{AclPolicy, AclRole, AclToken};
+use orch_model::partition::NodePool;
+use orch_model::variable::Variable;
+use orch_model::{Allocation, Deployment, Evaluation, HostVolume, Node};
+
+use crate::row::JobRow;
+use crate::state::State;
+
+/// An object as it was and as it is. One of them is missing if it was created or deleted.
+#[derive(Debug)]
+pub struct Difference<'a, T> {
+    pub old: Option<&'a Arc<T>>,
+    pub new: Option<&'a Arc<T>>,
+}
+
+fn between<'a, K: Ord + Clone + Debug, T: PartialEq>(
+    old: &'a OrdMap<K, Arc<T>>,
+    new: &'a OrdMap<K, Arc<T>>,
+) -> impl Iterator<Item = Difference<'a, T>> {
+    old.diff(new).map(|difference| match difference {
+        DiffItem::Add(_, new) => Difference { old: None, new: Some(new) },
+        DiffItem::Update { old: (_, old), new: (_, new) } => Difference { old: Some(old), new: Some(new) },
+        DiffItem::Remove(_, old) => Difference { old: Some(old), new: None },
+    })
+}
+
+impl State {
+    /// Jobs that differ from those in `old`.
+    pub fn changed_jobs<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, JobRow>> {
+        between(&old.jobs, &self.jobs)
+    }
+
+    /// Evaluations that differ from those in `old`.
+    pub fn changed_evals<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, Evaluation>> {
+        between(&old.evals, &self.evals)
+    }
+
+    /// Allocations that differ from those in `old`.
+    pub fn changed_allocs<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, Allocation>> {
+        between(&old.allocs, &self.allocs)
+    }
+
+    /// Deployments that differ from those in `old`.
+    pub fn changed_deployments<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, Deployment>> {
+        between(&old.deployments, &self.deployments)
+    }
+
+    /// Nodes that differ from those in `old`.
+    pub fn changed_nodes<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, Node>> {
+        between(&old.nodes, &self.nodes)
+    }
+
+    /// Node pools that differ from those in `old`.
+    pub fn changed_node_pools<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, NodePool>> {
+        between(&old.node_pools, &self.node_pools)
+    }
+
+    /// Dynamic host volumes that differ from those in `old`.
+    pub fn changed_host_volumes<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, HostVolume>> {
+        between(&old.host_volumes, &self.host_volumes)
+    }
+
+    /// Variables that differ from those in `old`.
+    pub fn changed_variables<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, Variable>> {
+        between(&old.variables, &self.variables)
+    }
+
+    /// ACL policies that differ from those in `old`.
+    pub fn changed_acl_policies<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, AclPolicy>> {
+        between(&old.acl_policies, &self.acl_policies)
+    }
+
+    /// ACL roles that differ from those in `old`.
+    pub fn changed_acl_roles<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, AclRole>> {
+        between(&old.acl_roles, &self.acl_roles)
+    }
+
+    /// ACL tokens that differ from those in `old`.
+    pub fn changed_acl_tokens<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, AclToken>> {
+        between(&old.acl_tokens, &self.acl_tokens)
+    }
+}

@@ -1,0 +1,324 @@
+//! Services: updates under load, and what the proxy, DNS and bridge networks cost.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{SocketAddr, TcpStream, UdpSocket};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use orch_tests::report::{self, Times};
+use orch_tests::steady_load::SteadyLoad;
+use orch_tests::{Cluster, http, processes, wait_for};
+use parking_lot::Mutex;
+
+const SOON: Duration = Duration::from_secs(60);
+const RATE: u32 = 500;
+const CLIENTS: u32 = 50;
+const DEPLOYMENTS: u32 = 10;
+/// Requests of each round that compares proxies.
+const REQUESTS: u32 = 100_000;
+const QUESTIONS: u32 = 100_000;
+
+fn main() -> Result<()> {
+    let mut cluster = Cluster::builder().servers(1).clients(2).start();
+    cluster.clients[0].terminate();
+    let edge = SocketAddr::from((cluster.clients[0].ip, 8081));
+    cluster.clients[0].configure(&format!("ingress {{\n  entrypoint \"web\" {{\n    address = \"{edge}\"\n  }}\n}}\ntelemetry {{\n  prometheus_metrics = true\n}}\n"));
+    cluster.clients[0].start();
+    cluster.api().wait_nodes(2, SOON);
+    updates(&mut cluster, edge)?;
+    proxies(&cluster, edge)?;
+    dns(&cluster)?;
+    bridge(&cluster)
+}
+
+/// nginx, as people run it: it ends at once when it gets its signal.
+fn shop(version: &str, count: u32) -> String {
+    format!(
+        r#"
+job "shop" {{
+  group "web" {{
+    count = {count}
+    network {{
+      port "http" {{}}
+    }}
+    update {{
+      min_healthy_time = "0s"
+    }}
+    service {{
+      name = "shop"
+      port = "http"
+      tags = ["traefik.enable=true", "traefik.http.routers.shop.rule=PathPrefix(`/`)"]
+      check {{
+        type     = "http"
+        path     = "/"
+        interval = "5s"
+        timeout  = "2s"
+      }}
+    }}
+    task "nginx" {{
+      driver = "raw_exec"
+      config {{
+        command = "nginx"
+        args    = ["-e", "stderr", "-c", "${{NOMAD_TASK_DIR}}/nginx.conf"]
+      }}
+      template {{
+        destination = "local/nginx.conf"
+        data        = <<EOT
+daemon off;
+worker_processes 1;
+pid {{{{ env "NOMAD_TASK_DIR" }}}}/pid;
+events {{ worker_connections 1000; }}
+http {{
+  access_log off;
+  keepalive_requests 1000000;
+  server {{
+    listen {{{{ env "NOMAD_ADDR_http" }}}};
+    location / {{ return 200 "{version} {{{{ with nomadVar "nomad/jobs/shop" }}}}{{{{ .text }}}}{{{{ end }}}}"; }}
+  }}
+}}
+EOT
+      }}
+      resources {{
+        cpu    = 50
+        memory = 32
+      }}
+    }}
+  }}
+}}
+"#
+    )
+}
+
+fn updates(cluster: &mut Cluster, edge: SocketAddr) -> Result<()> {
+    cluster.cli().ok(["var", "put", "nomad/jobs/shop", "text=a"]);
+    run(cluster, &shop("0", 2))?;
+    wait_for("the shop answers", SOON, || http::get(edge, "/", SOON));
+    let passing = follow_passing(cluster)?;
+    let load = SteadyLoad::start(edge, "/", RATE, CLIENTS);
+    thread::sleep(Duration::from_secs(2));
+    let result = |what: &str| report::figure(what, &load.period().to_string(), "0 failed");
+    result(&format!("{RATE} requests/s without changes"));
+    for version in 1..=DEPLOYMENTS {
+        run(cluster, &shop(&version.to_string(), 2))?;
+    }
+    result(&format!("the same during {DEPLOYMENTS} deployments"));
+    let delays = (1..=DEPLOYMENTS).map(|version| {
+        let first = load.first(&format!("{version} a"))?;
+        let passing = passing.lock();
+        let at = passing.iter().find(|(known, _)| *known == u64::from(version)).map(|(_, at)| *at);
+        Ok(first.saturating_duration_since(at.with_context(|| format!("version {version} was never ready"))?))
+    });
+    let delays = Times::new(delays.collect::<Result<_>>()?);
+    report::figure("instance passes → its first request, longest", &report::ms(delays.longest()), "≤ 50 ms");
+    cluster.cli().ok(["var", "put", "-force", "nomad/jobs/shop", "text=b"]);
+    wait_for("the new text is served", SOON, || load.first(&format!("{DEPLOYMENTS} b")));
+    thread::sleep(Duration::from_secs(10));
+    result("while a changed template restarts all tasks");
+    let node = cluster.clients[1].node_id(&cluster.api());
+    cluster.cli().ok(["node", "drain", "-enable", "-yes", &node]);
+    cluster.cli().ok(["node", "eligibility", "-enable", &node]);
+    result("while a node is drained");
+    cluster.clients[0].kill();
+    thread::sleep(Duration::from_secs(1));
+    cluster.clients[0].start();
+    thread::sleep(Duration::from_secs(3));
+    result("while the agent with the proxy restarts");
+    for version in 20..23 {
+        run(cluster, &shop(&version.to_string(), 1))?;
+    }
+    result("during 3 deployments of a single instance");
+    load.finish();
+    Ok(())
+}
+
+fn run(cluster: &Cluster, hcl: &str) -> Result<()> {
+    let path = cluster.write_job(hcl);
+    let output = cluster.cli().run(["job".as_ref(), "run".as_ref(), path.as_os_str()]);
+    ensure!(output.status == Some(0), "{output:?}");
+    Ok(())
+}
+
+/// The versions of the job with the time at which their first instance was ready, as the servers tell it.
+type Passing = Arc<Mutex<Vec<(u64, Instant)>>>;
+
+fn follow_passing(cluster: &Cluster) -> Result<Passing> {
+    let address = cluster.api().address();
+    let mut stream = TcpStream::connect(address)?;
+    write!(stream, "GET /v1/event/stream?topic=Service HTTP/1.1\r\nHost: {address}\r\n\r\n")?;
+    let found = Passing::default();
+    let seen = Arc::clone(&found);
+    thread::spawn(move || {
+        for line in BufReader::new(stream).lines().map_while(Result::ok).filter(|line| line.starts_with('{')) {
+            let Ok(line) = serde_json::from_str::<serde_json::Value>(&line) else { continue };
+            for event in line["Events"].as_array().into_iter().flatten() {
+                let service = &event["Payload"]["Service"];
+                let version = service["JobVersion"].as_u64().unwrap_or(0);
+                if service["Status"] == "passing" && !seen.lock().iter().any(|(known, _)| *known == version) {
+                    seen.lock().push((version, Instant::now()));
+                }
+            }
+        }
+    });
+    Ok(found)
+}
+
+/// CPU time of a process in user and kernel mode.
+fn cpu_time(pid: i32) -> Result<Duration> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/schedstat"))?;
+    let mut total: u64 = stat.split_whitespace().next().context("no CPU time")?.parse()?;
+    for thread in fs::read_dir(format!("/proc/{pid}/task"))?.flatten() {
+        let name = thread.file_name();
+        if name.to_string_lossy() != pid.to_string() {
+            let stat = fs::read_to_string(thread.path().join("schedstat")).unwrap_or_default();
+            total += stat.split_whitespace().next().and_then(|time| time.parse::<u64>().ok()).unwrap_or(0);
+        }
+    }
+    Ok(Duration::from_nanos(total))
+}
+
+/// CPU time for each request that `pid` passes on.
+fn cost(pid: i32, address: SocketAddr) -> Result<Duration> {
+    let before = cpu_time(pid)?;
+    let url = format!("http://{address}/");
+    let requests = REQUESTS.to_string();
+    let output =
+        Command::new("ab").args(["-k", "-q", "-c", "64", "-n", &requests, &url]).output().context("running ab")?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    ensure!(output.status.success() && text.contains("Failed requests:        0"), "{text}");
+    Ok((cpu_time(pid)? - before) / REQUESTS)
+}
+
+fn proxies(cluster: &Cluster, edge: SocketAddr) -> Result<()> {
+    let mut proxy = processes::of_directory(&cluster.clients[0].dir).into_iter();
+    let proxy = proxy.find(|process| process.command.contains("__ingress")).context("the proxy does not run")?;
+    let shop = cluster.api().get("/v1/service/shop")?;
+    let instance = format!("{}:{}", shop[0]["Address"].as_str().unwrap_or_default(), shop[0]["Port"]);
+    let other = SocketAddr::from((cluster.clients[0].ip, 8082));
+    let config = cluster.dir().join("nginx.conf");
+    fs::write(
+        &config,
+        format!(
+            "daemon off; worker_processes 1; pid {}/nginx.pid; events {{ worker_connections 1000; }}\n\
+             http {{ access_log off; keepalive_requests 1000000; upstream shop {{ server {instance}; keepalive 64; keepalive_requests 1000000; }}\n\
+             server {{ listen {other}; location / {{ proxy_pass http://shop; proxy_http_version 1.1; proxy_set_header Connection \"\";\n\
+             proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr; }} }} }}\n",
+            cluster.dir().display()
+        ),
+    )?;
+    let mut nginx = Command::new("nginx").args(["-e", "stderr", "-c"]).arg(&config).stdin(Stdio::null()).spawn()?;
+    wait_for("nginx answers", SOON, || http::get(other, "/", SOON));
+    let master = i32::try_from(nginx.id())?;
+    let worker = fs::read_to_string(format!("/proc/{master}/task/{master}/children"))?.trim().parse()?;
+    let (mut own, mut theirs) = (Vec::new(), Vec::new());
+    for _ in 0..3 {
+        own.push(cost(proxy.pid, edge)?);
+        theirs.push(cost(worker, other)?);
+    }
+    // By SIGTERM: a master that is killed leaves its worker behind.
+    Command::new("kill").arg(nginx.id().to_string()).status()?;
+    nginx.wait()?;
+    let (own, theirs) = (Times::new(own).median(), Times::new(theirs).median());
+    let ratio = own.as_secs_f64() / theirs.as_secs_f64();
+    let measured = format!("{own:.1?}, {ratio:.2} × nginx ({theirs:.1?})");
+    report::figure("CPU time of the proxy for a request", &measured, "≤ 1.5 × nginx");
+    let memory = processes::private_kib(proxy.pid).context("the proxy has ended")?;
+    report::figure(
+        "private memory of the proxy after that",
+        &format!("{:.1} MiB", f64::from(u32::try_from(memory)?) / 1024.0),
+        "–",
+    );
+    Ok(())
+}
+
+fn dns(cluster: &Cluster) -> Result<()> {
+    let agent = &cluster.clients[1];
+    let socket = UdpSocket::bind("127.0.0.1:0")?;
+    socket.connect((agent.ip, 8600))?;
+    socket.set_read_timeout(Some(Duration::from_secs(2)))?;
+    // An A record of shop.service.consul.
+    let mut question = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+    for label in ["shop", "service", "consul"] {
+        question.push(u8::try_from(label.len())?);
+        question.extend(label.bytes());
+    }
+    question.extend([0, 0, 1, 0, 1]);
+    let mut answer = [0; 512];
+    wait_for("DNS answers", SOON, || {
+        socket.send(&question)?;
+        let length = socket.recv(&mut answer)?;
+        ensure!(length > question.len() && answer[7] > 0, "no address");
+        Ok(())
+    });
+    let before = cpu_time(agent.pid())?;
+    // Some questions are always under way, as from many clients.
+    const UNDER_WAY: u32 = 32;
+    for number in 0..QUESTIONS {
+        socket.send(&question)?;
+        if number >= UNDER_WAY {
+            socket.recv(&mut answer)?;
+        }
+    }
+    let each = (cpu_time(agent.pid())? - before) / QUESTIONS;
+    report::figure("CPU time for a DNS answer", &format!("{each:.1?}"), "≤ 15 µs");
+    Ok(())
+}
+
+fn bridge(cluster: &Cluster) -> Result<()> {
+    const COUNT: usize = 10;
+    let job = |number: usize| {
+        format!(
+            r#"
+job "bridged{number}" {{
+  group "g" {{
+    constraint {{
+      attribute = "${{node.unique.name}}"
+      value     = "c1"
+    }}
+    network {{
+      mode = "bridge"
+      port "http" {{}}
+    }}
+    task "t" {{
+      driver = "raw_exec"
+      config {{
+        command = "sleep"
+        args    = ["1000"]
+      }}
+      resources {{
+        cpu    = 10
+        memory = 10
+      }}
+    }}
+  }}
+}}
+"#
+        )
+    };
+    let agent = &cluster.clients[0];
+    let elapsed = || {
+        let text = agent.api().get_text("/v1/metrics?format=prometheus")?;
+        let value = |end: &str| {
+            let name = format!("nomad_client_task_hook_network_elapsed_{end}");
+            let lines = text.lines().filter(|line| line.starts_with(&name));
+            lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum::<f64>()
+        };
+        Ok::<_, anyhow::Error>((value("sum"), value("count")))
+    };
+    let before = elapsed()?;
+    for number in 0..COUNT {
+        cluster.run_job(&job(number));
+        cluster.api().wait_running(&format!("bridged{number}"), 1, SOON);
+    }
+    let after = elapsed()?;
+    ensure!(after.1 > before.1, "the agent has no such metric");
+    let mean = Duration::from_secs_f64((after.0 - before.0) / (after.1 - before.1));
+    report::figure(&format!("set-up of a bridge network, mean of {COUNT}"), &report::ms(mean), "≤ 10 ms");
+    for number in 0..COUNT {
+        cluster.cli().ok(["job", "stop", "-purge", &format!("bridged{number}")]);
+    }
+    Ok(())
+}

@@ -1,0 +1,110 @@
+//! Certificates for services, from a certificate authority of the test's own.
+
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use anyhow::{Context as _, ensure};
+use orch_tests::{Cluster, Role, address, wait_for};
+
+use super::SOON;
+
+const HOST: &str = "shop.example.com";
+
+/// Processes that end with the test.
+struct Processes(Vec<Child>);
+
+impl Drop for Processes {
+    fn drop(&mut self) {
+        for process in &mut self.0 {
+            // It may have ended by itself.
+            drop(process.kill());
+            drop(process.wait());
+        }
+    }
+}
+
+/// Starts the authority, and name servers that send it to this address. Returns them with its URL.
+fn start_authority(dir: &Path, ip: Ipv4Addr) -> (Processes, String) {
+    let file = |name: &str| dir.join(name).display().to_string();
+    let names = format!("subjectAltName=IP:{ip}");
+    let made = Command::new("openssl")
+        .args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2"])
+        .args(["-subj", "/CN=test", "-addext", &names])
+        .args(["-addext", "basicConstraints=critical,CA:FALSE", "-keyout", &file("ca.key"), "-out", &file("ca.pem")])
+        .output()
+        .unwrap();
+    assert!(made.status.success(), "{made:?}");
+    let config = serde_json::json!({ "pebble": {
+        "listenAddress": format!("{ip}:14000"),
+        "managementListenAddress": format!("{ip}:15000"),
+        "certificate": file("ca.pem"),
+        "privateKey": file("ca.key"),
+        "httpPort": 8080,
+        "tlsPort": 8443,
+    } });
+    fs::write(dir.join("pebble.json"), config.to_string()).unwrap();
+    let run = |program: &str, args: &[&str]| {
+        let log = fs::File::create(dir.join(format!("{program}.log"))).unwrap();
+        let mut command = Command::new(program);
+        // Otherwise it waits some seconds before each check, as authorities do that are busy.
+        command.args(args).env("PEBBLE_VA_NOSLEEP", "1").stdin(Stdio::null());
+        command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap()
+    };
+    let (dns, management) = (format!("{ip}:8053"), format!("{ip}:8055"));
+    let names = ["-defaultIPv4", &ip.to_string(), "-defaultIPv6", "", "-dns01", &dns, "-management", &management];
+    let names = [&names[..], &["-http01", "", "-https01", "", "-tlsalpn01", ""]].concat();
+    let names = run("pebble-challtestsrv", &names);
+    let authority = run("pebble", &["-config", &file("pebble.json"), "-dnsserver", &dns]);
+    (Processes(vec![names, authority]), format!("https://{ip}:14000/dir"))
+}
+
+/// The name of those who have signed the certificate for the shop.
+fn issuer(edge: SocketAddr) -> anyhow::Result<String> {
+    let shown = Command::new("openssl")
+        .args(["s_client", "-connect", &edge.to_string(), "-servername", HOST, "-verify_quiet"])
+        .stdin(Stdio::null())
+        .output()?;
+    let text = String::from_utf8_lossy(&shown.stdout).into_owned();
+    let line = text.lines().find_map(|line| line.strip_prefix("issuer="));
+    line.map(str::to_owned).with_context(|| format!("no certificate: {text}"))
+}
+
+#[test]
+fn a_service_gets_a_certificate_by_http_and_by_tls() {
+    for challenge in ["http-01", "tls-alpn-01"] {
+        let cluster = Cluster::empty();
+        let ip = address::claim();
+        let (_authority, directory) = start_authority(cluster.dir(), ip);
+        let ca = cluster.dir().join("ca.pem");
+        let acme = format!(
+            "server {{\n  acme {{\n    directory = \"{directory}\"\n    ca_file   = \"{}\"\n    challenge = \"{challenge}\"\n  }}\n}}\n",
+            ca.display()
+        );
+        let mut agent = cluster.agent("both", ip, Role::Both, "");
+        agent.configure(&acme);
+        agent.configure(&format!(
+            "ingress {{\n  entrypoint \"web\" {{\n    address = \"{ip}:8080\"\n  }}\n  entrypoint \"websecure\" {{\n    address = \
+             \"{ip}:8443\"\n  }}\n}}\n"
+        ));
+        agent.start();
+        agent.api().wait_nodes(1, SOON);
+        let job = orch_tests::jobs::web("shop", 1).replace(
+            "task \"server\"",
+            &format!(
+                "service {{\n  name = \"shop\"\n  port = \"http\"\n  tags = [\"traefik.http.routers.shop.rule=Host(`{HOST}`)\", \
+                 \"traefik.http.routers.shop.tls.certresolver=any\"]\n}}\ntask \"server\""
+            ),
+        );
+        cluster.run_job_on(&agent, &job);
+        wait_for("the certificate is used", SOON, || {
+            let issuer = issuer((ip, 8443).into())?;
+            ensure!(issuer.contains("Pebble"), "{issuer}\n{}", agent.log());
+            Ok(())
+        });
+        let stored = agent.cli().ok(["var", "list", "ingress/"]);
+        assert!(stored.contains(&format!("ingress/certificates/{HOST}")), "{stored}");
+        assert!(!stored.contains("ingress/orders/"), "{stored}");
+    }
+}
