@@ -90,6 +90,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // Answers what others would ask Consul.
     ("orch-consul", &["orch-catalog", "orch-model"]),
     ("orch-ingress", &["orch-api", "orch-catalog", "orch-model", "orch-routes"]),
+    // Chooses instances, and is started, like the proxy for ingress.
+    ("orch-relay", &["orch-api", "orch-catalog", "orch-dns", "orch-ingress", "orch-model"]),
     // Knows namespaces, addresses and ports, not allocations.
     ("orch-network", &[]),
     (
@@ -108,6 +110,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-catalog",
             "orch-dns",
             "orch-network",
+            "orch-relay",
             "orch-tls",
             // Tasks log in to Vault with their identities.
             "orch-vault",
@@ -196,6 +199,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "client/devices",
     "client/ingress",
     "client/network",
+    "client/relay",
     "client/template",
     "drivers/docker",
     "drivers/exec",

@@ -50,6 +50,7 @@ fn main() -> ExitCode {
         Some(orch_driver_wasm::CHILD) => return orch_driver_wasm::child_main(),
         Some(orch_artifact::CHILD) => return orch_artifact::child_main(),
         Some(orch_ingress::CHILD) => return orch_ingress::child_main(),
+        Some(orch_relay::CHILD) => return orch_relay::child_main(),
         Some(AGENT) if std::process::id() == 1 => return exit_code(run_as_container_init(args)),
         Some(SUPERVISED) => {
             let fd = args.get(1).and_then(|fd| fd.to_str()).and_then(|fd| fd.parse().ok());

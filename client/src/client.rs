@@ -30,6 +30,7 @@ use crate::error::Error;
 use crate::local_node::{Handle, HandleChannels};
 use crate::networks::Networks;
 use crate::node::cores::Cores;
+use crate::node::foreign_ports::ForeignPorts;
 use crate::node::host_stats::HostMeter;
 use crate::node::identity::Identity;
 use crate::node::vaults::VaultClusters;
@@ -115,6 +116,7 @@ impl Client {
             vaults: Arc::new(VaultClusters::open(&config.vaults)?),
             catalog: Arc::default(),
             networks,
+            foreign_ports: ForeignPorts::default(),
             probes: Probes::default(),
             fetcher: orch_artifact::Fetcher::new(config.artifacts.clone()),
             connected: connected_receiver,
@@ -199,7 +201,8 @@ impl Service {
         others.spawn(fingerprint::vault::watch(Arc::clone(&context.vaults), description.clone(), stop_others.clone()));
         others.spawn(services::follow(Arc::clone(&context), stop_others.clone()));
         others.spawn(services::serve_dns(Arc::clone(&context), stop_others.clone()));
-        others.spawn(services::serve_dns_on_bridge(Arc::clone(&context), stop_others.clone()));
+        others.spawn(until(&stop_others, services::keep_on_disk(Arc::clone(&context))));
+        others.spawn(until(&stop_others, context.foreign_ports.clone().publish(description.clone())));
         let (keeper, stop) = (Arc::clone(&context), stop_others.clone());
         others.spawn(async move { keeper.networks.keep(&keeper.drivers, stop).await });
         let drivers = context.drivers.clone();
@@ -230,6 +233,12 @@ impl Service {
         stop_sync.cancel();
         sync.join_all().await;
     }
+}
+
+/// Runs `work` until `stop` is cancelled.
+fn until<F: Future<Output = ()>>(stop: &CancellationToken, work: F) -> impl Future<Output = ()> + use<F> {
+    let stop = stop.clone();
+    async move { stop.run_until_cancelled(work).await.unwrap_or_default() }
 }
 
 /// Warns if users other than root cannot reach the directory: artifacts and tasks that run as such users would fail.

@@ -15,7 +15,9 @@ pub use orch_vault::{TlsSettings as VaultTlsSettings, VaultSettings};
 
 pub use orch_devices::{Config as DevicesConfig, ConfiguredModel, NvidiaConfig};
 
-pub use orch_network::Subnet;
+pub use orch_network::{Ipv6Net, Subnet};
+
+pub use orch_relay::AddressPolicy;
 
 /// What the agent waits beyond the longest kill timeout, for shutdown delays and the replies of drivers.
 const STOP_MARGIN: Duration = Duration::from_secs(30);
@@ -59,6 +61,8 @@ pub struct Config {
     pub host_networks: BTreeMap<String, HostNetwork>,
     /// Network interface of allocations. By default that of the default route, or else the loopback.
     pub network_interface: Option<String>,
+    /// Whether allocations get the IPv6 address of that interface, if it has both kinds.
+    pub prefers_ipv6: bool,
     /// IP address of allocations, overriding that of the interface.
     pub network_address: Option<IpAddr>,
     /// Overrides the detected speed of the interface, in Mbit/s.
@@ -110,6 +114,10 @@ pub struct Config {
     pub vaults: BTreeMap<String, VaultSettings>,
     /// The network that connects allocations which do not use that of the host.
     pub bridge: BridgeConfig,
+    /// Networks with the mode `cni/NAME`.
+    pub cni: CniConfig,
+    /// The addresses that upstreams may lead to.
+    pub upstream_addresses: AddressPolicy,
     /// Where to answer questions by DNS.
     pub dns_addresses: Vec<SocketAddr>,
     /// Disables `alloc exec` on this node.
@@ -136,11 +144,31 @@ pub struct BridgeConfig {
     pub name: String,
     /// Addresses of the allocations; 172.26.64.0/20 by default.
     pub subnet: Subnet,
+    /// Their IPv6 addresses; by default they have none.
+    pub subnet_ipv6: Option<Ipv6Net>,
 }
 
 impl Default for BridgeConfig {
     fn default() -> Self {
-        Self { name: "orch".to_owned(), subnet: Subnet { address: [172, 26, 64, 0].into(), prefix: 20 } }
+        Self {
+            name: "orch".to_owned(),
+            subnet: Subnet { address: [172, 26, 64, 0].into(), prefix: 20 },
+            subnet_ipv6: None,
+        }
+    }
+}
+
+/// The files of CNI networks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CniConfig {
+    /// Directories of the plugins, with colons in between.
+    pub path: String,
+    pub config_dir: PathBuf,
+}
+
+impl Default for CniConfig {
+    fn default() -> Self {
+        Self { path: "/opt/cni/bin:/usr/lib/cni:/usr/libexec/cni".to_owned(), config_dir: "/opt/cni/config".into() }
     }
 }
 
@@ -312,6 +340,7 @@ impl Config {
             dynamic_ports: PortRange::default(),
             host_networks: BTreeMap::new(),
             network_interface: None,
+            prefers_ipv6: false,
             network_address: None,
             network_speed_mbits: None,
             cpu_total_compute: None,
@@ -337,6 +366,8 @@ impl Config {
             templates: TemplateConfig::default(),
             vaults: BTreeMap::new(),
             bridge: BridgeConfig::default(),
+            cni: CniConfig::default(),
+            upstream_addresses: AddressPolicy::default(),
             dns_addresses: Vec::new(),
             disable_remote_exec: false,
             disk_watch_interval: Duration::from_secs(60),

@@ -18,6 +18,7 @@ use crate::clock::Clock;
 use crate::config::Config;
 use crate::networks::Networks;
 use crate::node::cores::Cores;
+use crate::node::foreign_ports::ForeignPorts;
 use crate::node::vaults::VaultClusters;
 use crate::node::volumes::HostVolumes;
 use crate::probe::Probes;
@@ -40,6 +41,7 @@ pub(crate) struct Context {
     /// The services that this node follows.
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) networks: Networks,
+    pub(crate) foreign_ports: ForeignPorts,
     /// Runs health checks.
     pub(crate) probes: Probes,
     /// Downloads artifacts.

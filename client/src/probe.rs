@@ -1,6 +1,7 @@
 //! Running one health check.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use orch_http_client::{TlsSettings, cause};
 use parking_lot::Mutex;
 use reqwest::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, TE};
 use reqwest::{Client, Method, Response, Url, redirect};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 /// The part of an output that is kept, in bytes.
 const OUTPUT_BYTES: usize = 3 << 10;
@@ -278,11 +279,21 @@ async fn grpc(endpoint: Endpoint, service: &str) -> Result<Outcome, String> {
 }
 
 async fn accepts(host: &str, port: u16, namespace: Option<&Path>) -> Outcome {
-    match TcpStream::connect((host, port)).await {
+    match connect(host, port, namespace).await {
         Ok(_) => Outcome::passing(""),
         Err(_) if receives_datagrams(port, namespace) => Outcome::passing(""),
         Err(error) => Outcome::critical(error.to_string()),
     }
+}
+
+/// Connects from within `namespace`: the host cannot reach every kind of CNI network.
+async fn connect(host: &str, port: u16, namespace: Option<&Path>) -> std::io::Result<TcpStream> {
+    let (Some(namespace), Ok(ip)) = (namespace.map(Path::to_owned), host.parse::<IpAddr>()) else {
+        return TcpStream::connect((host, port)).await;
+    };
+    let open = if ip.is_ipv4() { TcpSocket::new_v4 } else { TcpSocket::new_v6 };
+    let socket = tokio::task::spawn_blocking(move || orch_network::namespace::enter(&namespace, open)).await??;
+    socket.connect((ip, port).into()).await
 }
 
 /// Whether a process has a UDP socket on the port.

@@ -58,6 +58,41 @@ async fn ask(context: &Context, followed: &FollowedServices) -> Result<ChangedSe
     serde_json::from_slice(&body).map_err(|error| RequestError::Failed(error.to_string()))
 }
 
+/// How long a starting agent waits for a server before it uses the services on its disk. They may be old, and a template that
+/// is rendered with them would restart its task twice.
+const OFFLINE_AFTER: Duration = Duration::from_secs(3);
+
+/// Shortest time between two writes of the services to disk.
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Saves the catalogue when it changes, for an agent that starts while no server answers. Never returns.
+pub(crate) async fn keep_on_disk(context: Arc<Context>) {
+    let file = context.config.state_dir.join("services.json");
+    let (mut changes, mut connected) = (context.catalog.changes(), context.connected.clone());
+    let is_offline = tokio::time::timeout(OFFLINE_AFTER, connected.wait_for(Option::is_some)).await.is_err();
+    if is_offline && let Some(saved) = tokio::fs::read(&file).await.ok().and_then(|it| serde_json::from_slice(&it).ok())
+    {
+        info!("no server answers: using the last known instances of services");
+        context.catalog.restore(saved);
+    }
+    let mut is_failing = false;
+    while changes.changed().await.is_ok() {
+        // First, so that passing a change on does not compete with saving it.
+        tokio::time::sleep(SAVE_INTERVAL).await;
+        changes.mark_unchanged();
+        let (catalog, file) = (Arc::clone(&context.catalog), file.clone());
+        let saved = tokio::task::spawn_blocking(move || {
+            std::fs::write(file.with_extension("new"), serde_json::to_vec(&catalog.snapshot())?)?;
+            std::fs::rename(file.with_extension("new"), file)
+        });
+        let error = saved.await.unwrap_or_else(|error| Err(error.into())).err();
+        if let Some(error) = error.as_ref().filter(|_| !is_failing) {
+            warn!(%error, "cannot save the catalogue of services");
+        }
+        is_failing = error.is_some();
+    }
+}
+
 /// Time for a server to say which address a node has.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -78,27 +113,12 @@ impl NodeDirectory for Nodes {
     }
 
     fn namespace_of(&self, asker: IpAddr) -> Option<String> {
-        self.0.networks.owner(asker).map(|owner| owner.to_string())
+        self.0.networks.owner(asker)
     }
 }
 
-fn dns_sources(context: &Arc<Context>) -> Sources {
+pub(crate) fn dns_sources(context: &Arc<Context>) -> Sources {
     Sources { catalog: Arc::clone(&context.catalog), nodes: Arc::new(Nodes(Arc::clone(context))) }
-}
-
-/// Answers questions of allocations with networks of their own, until `shutdown`.
-pub(crate) async fn serve_dns_on_bridge(context: Arc<Context>, shutdown: CancellationToken) {
-    const PORT: u16 = 53;
-    let Some(address) = shutdown.run_until_cancelled(context.networks.wants_name_server()).await else { return };
-    let (server, failed) = Server::bind(&[(address, PORT).into()], dns_sources(&context)).await;
-    context.networks.decide_name_server(Some(address).filter(|_| failed.is_empty()));
-    for error in failed {
-        warn!(
-            error = chain(&error),
-            "allocations on the bridge use the name servers of the host: they find no services"
-        );
-    }
-    server.run(shutdown).await;
 }
 
 /// Answers questions by DNS, until `shutdown`. Addresses that are taken are logged and left out.
@@ -107,7 +127,7 @@ pub(crate) async fn serve_dns(context: Arc<Context>, shutdown: CancellationToken
     for error in failed {
         warn!(
             error = chain(&error),
-            "services cannot be found by DNS at this address: if another program uses it, set client.dns.addresses"
+            "services cannot be found by DNS at this address: if another program uses it, set ports.dns"
         );
     }
     if !server.addresses().is_empty() {

@@ -5,6 +5,7 @@
 //! tasks as well.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use std::time::Duration;
 use orch_driver::TaskHandle;
 use orch_model::allocation::{AllocServices, TaskState};
 use orch_model::{AllocId, Allocation, DeploymentId, HostVolumeId, StateIndex, Timestamp, document};
-use orch_network::Attachment;
+use orch_network::{Attachment, cni};
+use orch_relay::Destination;
 use orch_wal::{Journal, JournalOptions, RealDisk};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -94,6 +96,31 @@ pub(crate) struct StoredVolume {
     pub(crate) made: bool,
 }
 
+/// The connection of an allocation's own network.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct StoredNetwork {
+    /// The namespace of its job.
+    pub(crate) owner: String,
+    pub(crate) bridge: Option<Attachment>,
+    pub(crate) cni: Option<cni::Membership>,
+    /// The address at which its tasks reach our DNS server.
+    pub(crate) name_server: Option<IpAddr>,
+    pub(crate) upstreams: Vec<(SocketAddr, Destination)>,
+    /// Whether tasks can use it. Otherwise it is only known to be removed.
+    pub(crate) is_complete: bool,
+}
+
+impl StoredNetwork {
+    /// Those of IPv4 first.
+    pub(crate) fn addresses(&self) -> Vec<IpAddr> {
+        let of_bridge = self.bridge.iter().flat_map(Attachment::addresses);
+        let mut addresses: Vec<_> = of_bridge.chain(self.cni.iter().flat_map(cni::Membership::addresses)).collect();
+        addresses.sort_by_key(IpAddr::is_ipv6);
+        addresses
+    }
+}
+
 /// Contents of the local state when the agent starts.
 #[derive(Debug, Default)]
 pub(crate) struct StoredState {
@@ -101,8 +128,7 @@ pub(crate) struct StoredState {
     pub(crate) allocs: BTreeMap<AllocId, StoredAlloc>,
     pub(crate) tasks: BTreeMap<(AllocId, String), StoredTask>,
     pub(crate) volumes: BTreeMap<HostVolumeId, StoredVolume>,
-    /// What connects allocations to the bridge.
-    pub(crate) networks: BTreeMap<AllocId, Attachment>,
+    pub(crate) networks: BTreeMap<AllocId, StoredNetwork>,
 }
 
 /// The journal with the agent's records; cheap to clone.
@@ -186,8 +212,8 @@ impl LocalState {
         self.delete(&volume_key(id));
     }
 
-    pub(crate) fn put_network(&self, alloc_id: AllocId, attached: &Attachment) {
-        self.put(&network_key(alloc_id), attached);
+    pub(crate) fn put_network(&self, alloc_id: AllocId, stored: &StoredNetwork) {
+        self.put(&network_key(alloc_id), stored);
     }
 
     pub(crate) fn delete_network(&self, alloc_id: AllocId) {

@@ -42,6 +42,8 @@ document! {
         pub port: u16,
         /// `starting` until it is ready for the first time, then `passing`, `warning` or `critical`.
         pub status: ServiceStatus,
+        /// Its weight in SRV records.
+        pub weight: u16 = 1,
         /// Whether it is a canary that was not promoted yet.
         pub canary: bool,
         /// Whether its tags are the service's `canary_tags`.
@@ -90,6 +92,7 @@ impl ServiceRegistration {
             address: instance.report.address.clone(),
             port: instance.report.port,
             status: instance.status(),
+            weight: instance.weight(),
             canary: alloc.canary,
             canary_tags: instance.has_canary_tags(),
             proven: instance.is_proven(),

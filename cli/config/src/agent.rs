@@ -126,9 +126,12 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
         client.vaults.clone_from(&vault.clusters);
         client.dev = scratch_dir.is_some();
         client.http_tls = http.https.is_some();
+        client.upstream_addresses = orch_ingress::AddressPolicy {
+            serves_loopback: client.network_address.is_some_and(|address| address.is_loopback()),
+            denied_ports: http.listen.iter().chain([&common.addresses.rpc]).map(SocketAddr::port).collect(),
+        };
         if let Some(ingress) = &mut ingress {
-            ingress.serves_loopback = client.network_address.is_some_and(|address| address.is_loopback());
-            ingress.denied_ports = http.listen.iter().chain([&common.addresses.rpc]).map(SocketAddr::port).collect();
+            ingress.addresses = client.upstream_addresses.clone();
         }
         let entry_points = ingress.iter().flat_map(|ingress| &ingress.entry_points);
         // No job can have the ports of the proxy and of the agent.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use orch_client::Config;
-use orch_client::config::{BridgeConfig, GcConfig, HostVolume, ShutdownDrain, Subnet, TelemetryConfig};
+use orch_client::config::{BridgeConfig, GcConfig, HostVolume, Ipv6Net, ShutdownDrain, Subnet, TelemetryConfig};
 use orch_model::node::{DrainDeadline, HostNetwork, NodeReserved, PortRange, PortSet};
 use orch_model::{MebiBytes, Mhz};
 
@@ -51,6 +51,8 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
     config.host_volumes_dir = directory(merged, "client.host_volumes_dir", "host_volumes");
     network(merged, addresses, host, &mut config);
     config.bridge = bridge(merged);
+    config.cni.path = merged.text("client.cni_path").map_or(config.cni.path, Into::into);
+    config.cni.config_dir = merged.text("client.cni_config_dir").map_or(config.cni.config_dir, Into::into);
     config.cpu_total_compute = merged.int("client.cpu_total_compute", 0, u32::MAX.into()).filter(|n| *n > 0).map(Mhz);
     config.memory_total = mebibytes(merged, "client.memory_total_mb");
     config.disk_total = mebibytes(merged, "client.disk_total_mb");
@@ -260,6 +262,7 @@ fn network(merged: &mut MergedSettings, addresses: &Addresses, host: &Host, conf
         let known = known.join(", ");
         merged.reject("client.network_interface", format_args!("is {name:?}, but this machine has only {known}"));
     }
+    config.prefers_ipv6 = merged.text("client.preferred_address_family") == Some("ipv6");
     config.network_speed_mbits = merged.int("client.network_speed", 0, u32::MAX.into()).filter(|speed| *speed > 0);
     // Without a default route, nothing else tells which interface others use.
     let is_only_known = !addresses.bind.is_unspecified() && host.address.is_none_or(|address| address.is_loopback());
@@ -284,6 +287,13 @@ fn bridge(merged: &mut MergedSettings) -> BridgeConfig {
         Some(Ok(subnet)) => bridge.subnet = subnet,
         Some(Err(error)) => merged.reject("client.bridge_network_subnet", error),
         None => {}
+    }
+    if let Some(text) = merged.text("client.bridge_network_subnet_ipv6").map(str::to_owned) {
+        bridge.subnet_ipv6 = text.parse().ok().filter(|subnet: &Ipv6Net| subnet.prefix_len() <= 126);
+        if bridge.subnet_ipv6.is_none() {
+            let message = format!("must be an IPv6 network such as fd00:a110:c8::/64, not {text:?}");
+            merged.reject("client.bridge_network_subnet_ipv6", message);
+        }
     }
     bridge
 }

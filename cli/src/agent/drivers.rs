@@ -87,9 +87,6 @@ impl Drivers {
         let raw_exec = (is_allowed(config, "raw_exec") && (raw_exec.enabled || has_supervisor)).then_some(raw_exec);
         let exec = is_allowed(config, "exec").then_some(exec);
         let wasm = (is_allowed(config, "wasm") && (wasm.enabled || has_supervisor)).then_some(wasm);
-        if raw_exec.is_none() && exec.is_none() && wasm.is_none() && config.ingress.is_none() {
-            return Ok(());
-        }
         let lifetime = match &config.scratch_dir {
             Some(directory) => Lifetime::StopsWithAgent { grace: TASK_GRACE, remove_dir: Some(directory.clone()) },
             None => Lifetime::Outlives,

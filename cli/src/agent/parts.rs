@@ -26,7 +26,7 @@ use super::https::Https;
 use super::openness::warn_if_open;
 use super::ports;
 use super::rpc_certificate::RpcCertificate;
-use super::{consul, ingress};
+use super::{consul, proxies};
 use crate::VERSION;
 use crate::terminal::describe;
 
@@ -99,7 +99,8 @@ impl AgentParts {
             && let Some(supervisor) = &client.supervisor
         {
             let (handle, supervisor) = (client.handle.clone(), supervisor.handle.clone());
-            upkeep.spawn(ingress::keep(config.ingress.clone(), handle, supervisor, settings.state_dir.clone()));
+            upkeep.spawn(proxies::keep_relay(handle.clone(), supervisor.clone(), settings.state_dir.clone()));
+            upkeep.spawn(proxies::keep_ingress(config.ingress.clone(), handle, supervisor, settings.state_dir.clone()));
         }
         if let Some(client) = &client {
             upkeep.spawn(consul::serve(config.consul_addresses.clone(), client.handle.clone()));
@@ -187,6 +188,8 @@ impl AgentParts {
             (Some(_), StopMode::Stay) | (None, _) => {}
         }
         http.begin_stop();
+        // Before the supervisor stops, or its proxies would be started again.
+        drop(upkeep);
         if let Some(client) = client {
             stop_client(client, config.scratch_dir.is_some()).await;
         }
@@ -194,7 +197,6 @@ impl AgentParts {
             server.stop(mode).await;
         }
         http.finish().await;
-        drop(upkeep);
     }
 }
 

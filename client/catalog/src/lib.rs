@@ -2,7 +2,7 @@
 //!
 //! Looking a service up follows it: the agent then asks the servers for its instances, and for each change. Templates hold
 //! an [`Interest`]; other lookups keep a service followed for ten minutes. While no server answers, the last known
-//! instances stay.
+//! instances stay; those of this node follow their checks even then.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_api::service::{ChangedServices, FollowedServices, ServiceList, ServiceVersion};
+use orch_model::allocation::ServiceStatus;
 use orch_model::service::{NamespaceServices, ServiceRegistration};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -37,6 +38,8 @@ pub struct Catalog {
 struct Known {
     names: BTreeMap<String, Entry>,
     list: Option<ListEntry>,
+    /// The status of this node's instances, by ID. It is newer than that from the servers.
+    own: BTreeMap<String, ServiceStatus>,
     /// Index of the newest answer of the servers.
     index: u64,
 }
@@ -139,7 +142,10 @@ impl Catalog {
         let mut known = self.known.lock();
         known.index = known.index.max(index);
         let is_changed = list.is_some() || !services.is_empty();
-        for (name, ServiceVersion { version, instances, is_withdrawn }) in services {
+        for (name, ServiceVersion { version, mut instances, is_withdrawn }) in services {
+            for instance in &mut instances {
+                instance.status = known.own.get(&instance.id).copied().unwrap_or(instance.status);
+            }
             // It may be forgotten by now.
             if let Some(entry) = known.names.get_mut(&name) {
                 entry.version = version;
@@ -154,6 +160,51 @@ impl Catalog {
         if is_changed {
             self.changes.send_modify(|count| *count += 1);
         }
+    }
+
+    /// Sets the status of an instance on this node, ahead of the servers. `None` removes the instance.
+    pub fn set_own(&self, service: &str, id: &str, status: Option<ServiceStatus>) {
+        let mut known = self.known.lock();
+        match status {
+            Some(status) => known.own.insert(id.to_owned(), status),
+            None => known.own.remove(id),
+        };
+        let entries = known.names.iter_mut().filter(|(name, _)| name.eq_ignore_ascii_case(service));
+        for instances in entries.filter_map(|(_, entry)| entry.instances.as_mut()) {
+            if instances.iter().any(|it| it.id == id && Some(it.status) != status) {
+                let updated = |it: &ServiceRegistration| {
+                    Some(ServiceRegistration { status: if it.id == id { status? } else { it.status }, ..it.clone() })
+                };
+                *instances = instances.iter().filter_map(updated).collect();
+                self.changes.send_modify(|count| *count += 1);
+            }
+        }
+    }
+
+    /// All that is known, for [`Self::restore`]. It has no versions, so that the next answer of the servers replaces it.
+    pub fn snapshot(&self) -> ChangedServices {
+        let known = self.known.lock();
+        let answered =
+            known.names.iter().filter_map(|(name, it)| Some((name.clone(), it.instances.clone()?, it.is_withdrawn)));
+        let answered: Vec<_> = answered.collect();
+        let list = known.list.as_ref().and_then(|list| list.namespaces.clone());
+        // Lookups must not wait for the copies.
+        drop(known);
+        let service = |(name, instances, is_withdrawn): (String, Instances, bool)| {
+            (name, ServiceVersion { version: 0, instances: instances.to_vec(), is_withdrawn })
+        };
+        ChangedServices {
+            services: answered.into_iter().map(service).collect(),
+            list: list.map(|namespaces| ServiceList { version: 0, namespaces: namespaces.to_vec() }),
+            index: 0,
+        }
+    }
+
+    /// Follows the services of a snapshot, and uses its instances until the servers answer.
+    pub fn restore(&self, mut snapshot: ChangedServices) {
+        snapshot.services.retain(|name, _| self.look_up(name).is_none());
+        snapshot.list = snapshot.list.filter(|_| self.list().is_none());
+        self.apply(snapshot);
     }
 }
 
@@ -198,6 +249,33 @@ mod tests {
         assert!(catalog.followed().is_some());
         drop(interest);
         assert!(catalog.followed().is_none());
+    }
+
+    #[test]
+    fn own_instances_change_before_the_servers_know() {
+        let catalog = Catalog::default();
+        let statuses = || catalog.look_up("db").unwrap_or_default().iter().map(|it| it.status).collect::<Vec<_>>();
+        assert_eq!(statuses(), []);
+        catalog.apply(answer("db", 7));
+        catalog.set_own("DB", "", Some(ServiceStatus::Critical));
+        assert_eq!(statuses(), [ServiceStatus::Critical]);
+        catalog.apply(answer("db", 8));
+        assert_eq!(statuses(), [ServiceStatus::Critical], "an answer that was under way");
+        catalog.set_own("db", "", None);
+        assert_eq!(statuses(), []);
+    }
+
+    #[test]
+    fn a_snapshot_replaces_no_answer_of_the_servers() {
+        let catalog = Catalog::default();
+        catalog.restore(answer("db", 7));
+        catalog.restore(answer("web", 7));
+        let restarted = Catalog::default();
+        assert_eq!(restarted.look_up("web"), None);
+        restarted.apply(answer("web", 9));
+        restarted.restore(catalog.snapshot());
+        assert_eq!(restarted.look_up("db").unwrap().len(), 1);
+        assert_eq!(restarted.followed().unwrap().names, [("db".to_owned(), 0), ("web".to_owned(), 9)].into());
     }
 
     #[test]

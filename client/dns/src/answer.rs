@@ -51,7 +51,7 @@ pub(crate) fn of_service(
                     Err(_) => Name::from_ascii(&instance.address),
                 };
                 let Ok(target) = target else { continue };
-                let service = SRV::new(1, 1, instance.port, target.clone());
+                let service = SRV::new(1, instance.weight, instance.port, target.clone());
                 answer.records.push(Record::from_rdata(name.clone(), TTL, RData::SRV(service)));
                 if let Ok(address) = address {
                     push_new(&mut answer.additional, of_ip(&target, address));

@@ -67,6 +67,11 @@ impl Server {
                 Err(source) => failed.push(BindError { address: *address, source }),
             }
         }
+        (Self::new(sockets, sources), failed)
+    }
+
+    /// Listens on sockets that are bound already.
+    pub fn new(sockets: Vec<(UdpSocket, TcpListener)>, sources: Sources) -> Self {
         let own = sockets.iter().filter_map(|(udp, _)| udp.local_addr().ok()).collect();
         let shared = Arc::new(Shared {
             sources,
@@ -74,7 +79,7 @@ impl Server {
             waiting: Arc::new(Semaphore::new(MAX_WAITING)),
             connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
         });
-        (Self { sockets, shared }, failed)
+        Self { sockets, shared }
     }
 
     /// The addresses that it listens on.

@@ -7,7 +7,10 @@ use std::time::Duration;
 use orch_model::service::ServiceRegistration;
 use parking_lot::Mutex;
 use rand::RngExt as _;
+use tokio::net::TcpStream;
 use tokio::time::Instant;
+
+use crate::pool;
 
 /// How long an instance that refuses connections is left out at first. The time doubles with each refusal.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -18,8 +21,8 @@ const SPLIT: &str = "orch_split";
 
 /// An instance of a service.
 #[derive(Debug, Default)]
-pub(crate) struct Backend {
-    pub(crate) id: String,
+pub struct Backend {
+    pub id: String,
     /// `host:port`.
     pub(crate) address: String,
     /// Version of its job.
@@ -33,7 +36,7 @@ pub(crate) struct Backend {
 
 /// A request that an instance is working on.
 #[derive(Debug)]
-pub(crate) struct OpenRequest(pub(crate) Arc<Backend>);
+pub struct OpenRequest(pub(crate) Arc<Backend>);
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
@@ -42,7 +45,7 @@ impl Drop for OpenRequest {
 }
 
 impl Backend {
-    pub(crate) fn new(instance: &ServiceRegistration, address: String) -> Self {
+    pub fn new(instance: &ServiceRegistration, address: String) -> Self {
         let split = instance.meta.get(SPLIT).and_then(|share| share.trim().trim_end_matches('%').trim().parse().ok());
         Self {
             id: instance.id.clone(),
@@ -58,9 +61,15 @@ impl Backend {
         (self.version, self.split) == (other.version, other.split)
     }
 
-    pub(crate) fn begin(self: &Arc<Self>) -> OpenRequest {
+    pub fn begin(self: &Arc<Self>) -> OpenRequest {
         self.open.fetch_add(1, Ordering::Relaxed);
         OpenRequest(Arc::clone(self))
+    }
+
+    /// Opens a connection. An instance that refuses it is left out for a while.
+    pub async fn connect(&self) -> Option<TcpStream> {
+        let connected = pool::open(&self.address).await;
+        connected.inspect(|_| self.is_well()).inspect_err(|_| self.pause()).ok()
     }
 
     /// Leaves the instance out for a while: it has refused a connection.
@@ -85,7 +94,7 @@ impl Backend {
 }
 
 /// Chooses an instance that is not in `tried`: of two random ones that with fewer open requests.
-pub(crate) fn choose(backends: &[Arc<Backend>], tried: &[String]) -> Option<Arc<Backend>> {
+pub fn choose(backends: &[Arc<Backend>], tried: &[String]) -> Option<Arc<Backend>> {
     if let [only] = backends {
         return (!tried.contains(&only.id)).then(|| Arc::clone(only));
     }

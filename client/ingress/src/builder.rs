@@ -214,7 +214,7 @@ impl KnownService {
         let mut backends = Vec::new();
         for instance in used {
             let port = target.port.unwrap_or(instance.port);
-            let address = match config.address_of(&instance.address, port) {
+            let address = match config.addresses.address_of(&instance.address, port) {
                 Ok(address) => address.to_string(),
                 Err(problem) => {
                     self.warnings.push(format!("an instance gets no requests, because {problem}"));

@@ -131,7 +131,11 @@ mod tests {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         let entry_point = EntryPoint { name: "dns".into(), address, is_udp: true, is_tls: false, certificate: None };
-        let config = Config { entry_points: vec![entry_point], serves_loopback: true, ..Config::default() };
+        let config = Config {
+            entry_points: vec![entry_point],
+            addresses: crate::AddressPolicy { serves_loopback: true, denied_ports: Vec::new() },
+            ..Config::default()
+        };
         let mut builder = TableBuilder::new(Arc::new(config));
         let mut serve_only = |name: &str, address: SocketAddr| {
             let instance = ServiceRegistration {

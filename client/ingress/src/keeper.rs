@@ -1,11 +1,9 @@
 //! The agent's side: keeps the proxy running, and tells it about services.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use orch_api::ingress::{Certificate, IngressSecrets};
 use orch_catalog::{Catalog, Instances, Interest};
 use orch_model::service::ServiceRegistration;
@@ -17,6 +15,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
+use crate::child::{Launcher, connect};
 use crate::control::{self, Certificates, Report, Update};
 use crate::table::PATIENCE;
 use crate::{CertificateFiles, Config, metrics};
@@ -25,27 +24,6 @@ use crate::{CertificateFiles, Config, metrics};
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause between attempts to reach the proxy.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-
-/// Attempts to connect to a proxy that has just been started, with the pause between them.
-const START_ATTEMPTS: u32 = 40;
-const START_DELAY: Duration = Duration::from_millis(50);
-
-/// Starts the process of the proxy.
-#[async_trait]
-pub trait Launcher: Send + Sync {
-    /// Starts a process with [`CHILD`](crate::CHILD) for this configuration, unless it runs. Returns the path of its socket, which
-    /// no other process has.
-    ///
-    /// # Errors
-    /// The reason why it cannot be started.
-    async fn ensure_running(&self, config: &str) -> Result<PathBuf, String>;
-
-    /// Stops the processes with other configurations. They finish their requests.
-    ///
-    /// # Errors
-    /// The reason why one cannot be stopped.
-    async fn stop_others(&self, config: &str) -> Result<(), String>;
-}
 
 /// A service that asks for ingress.
 struct Followed {
@@ -233,23 +211,7 @@ impl Keeper {
         let socket = self.launcher.ensure_running(&config).await?;
         proxy.insert(Proxy::new(connect(&socket).await?)).update(&self.catalog, services, certificates).await?;
         // Both share their ports for a moment, so that no connection is refused.
-        self.launcher.stop_others(&config).await
-    }
-}
-
-/// Connects to the proxy, which may be starting.
-async fn connect(socket: &Path) -> Result<UnixStream, String> {
-    let mut attempts = 0;
-    loop {
-        match UnixStream::connect(socket).await {
-            Ok(stream) => return Ok(stream),
-            Err(_) if attempts < START_ATTEMPTS => tokio::time::sleep(START_DELAY).await,
-            Err(error) => {
-                let dir = socket.parent().unwrap_or(socket).display();
-                return Err(format!("cannot connect to it: {error}; the reason may be in its log in {dir}"));
-            }
-        }
-        attempts += 1;
+        self.launcher.stop_others(Some(&config)).await
     }
 }
 

@@ -9,9 +9,10 @@
 
 mod access_log;
 mod agent_link;
-mod backend;
+pub mod backend;
 mod body;
 mod builder;
+pub mod child;
 mod control;
 mod datagram;
 mod http;
@@ -36,7 +37,7 @@ use std::path::PathBuf;
 use orch_routes::{IpNet, Operator};
 use serde::{Deserialize, Serialize};
 
-pub use self::keeper::{Keeper, Launcher};
+pub use self::keeper::Keeper;
 pub use self::process::{CHILD, REPLACE, child_main};
 
 /// How many entry points a proxy can have.
@@ -54,10 +55,7 @@ pub struct Config {
     pub trusted_proxies: Vec<IpNet>,
     /// Whether each request is logged.
     pub access_log: bool,
-    /// Whether services can be at loopback addresses, as on a machine that has no others.
-    pub serves_loopback: bool,
-    /// Ports of agents, which no service may stand for.
-    pub denied_ports: Vec<u16>,
+    pub addresses: AddressPolicy,
 }
 
 /// An address that takes requests.
@@ -97,9 +95,20 @@ impl Config {
         let address = address.to_canonical();
         self.trusted_proxies.iter().any(|network| network.contains(&address))
     }
+}
 
+/// The addresses at which a proxy may reach instances.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddressPolicy {
+    /// Whether services can be at loopback addresses, as on a machine that has no others.
+    pub serves_loopback: bool,
+    /// Ports of agents, which no service may stand for.
+    pub denied_ports: Vec<u16>,
+}
+
+impl AddressPolicy {
     /// Where an instance is reached. Jobs can state any address: it must not be one that only this machine reaches.
-    fn address_of(&self, address: &str, port: u16) -> Result<SocketAddr, String> {
+    pub fn address_of(&self, address: &str, port: u16) -> Result<SocketAddr, String> {
         let ip: IpAddr = address.parse().map_err(|_| format!("its address {address:?} is not an IP address"))?;
         let canonical = ip.to_canonical();
         let is_local = match canonical {
@@ -127,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_service_cannot_stand_for_what_only_this_machine_reaches() {
-        let config = Config { denied_ports: vec![4646], ..Config::default() };
+        let config = AddressPolicy { denied_ports: vec![4646], serves_loopback: false };
         for (address, port, allowed) in [
             ("10.0.0.1", 80, true),
             ("2001:db8::1", 80, true),

@@ -120,9 +120,14 @@ impl Pool {
     }
 }
 
-async fn connect(address: &str) -> io::Result<SendRequest<RequestBody>> {
+pub(crate) async fn open(address: &str) -> io::Result<TcpStream> {
     let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
     set_options(&stream)?;
+    Ok(stream)
+}
+
+async fn connect(address: &str) -> io::Result<SendRequest<RequestBody>> {
+    let stream = open(address).await?;
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     // Its errors arrive with the response.
     tokio::spawn(connection.with_upgrades().map(drop));
@@ -130,7 +135,7 @@ async fn connect(address: &str) -> io::Result<SendRequest<RequestBody>> {
 }
 
 /// A node that is gone ends no connection: without these, requests to it would wait for ever.
-pub(crate) fn set_options(stream: &TcpStream) -> io::Result<()> {
+fn set_options(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_nodelay(true)?;
     socket.set_tcp_user_timeout(Some(LOST_AFTER))?;

@@ -1,9 +1,8 @@
 //! The process of the proxy.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener as StdListener, UdpSocket as StdUdpSocket};
-use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixListener as StdUnixListener;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +13,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use nix::unistd::{Uid, User, setgid, setgroups, setuid};
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
@@ -36,7 +33,7 @@ use crate::stream::{self, Kind};
 use crate::table::Table;
 use crate::tls::{ACME_PROTOCOL, CertificateStore};
 use crate::traffic::Traffic;
-use crate::{Config, EntryPoint, datagram, proxy_protocol, tls};
+use crate::{Config, EntryPoint, child, datagram, proxy_protocol, tls};
 
 /// The first argument of a process that has to run [`child_main`]. A file with its configuration follows, and the path of the
 /// socket where the agent connects.
@@ -45,8 +42,6 @@ pub const CHILD: &str = "__ingress";
 /// The last argument of one that takes the ports of another over.
 pub const REPLACE: &str = "replace";
 
-/// The user that the process becomes once it listens.
-const USER: &str = "nobody";
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 4096;
 /// Time for a client to send the headers of a request, and to agree on encryption.
@@ -72,17 +67,12 @@ fn run() -> Result<(), String> {
     let replaces = std::env::args().nth(4).is_some_and(|argument| argument == REPLACE);
     let text = std::fs::read_to_string(&file).map_err(|error| format!("cannot read {file}: {error}"))?;
     let ingress: Config = serde_json::from_str(&text).map_err(|error| error.to_string())?;
-    // Each request takes two descriptors, and the limit that processes begin with is low.
-    let raised =
-        getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, most)| setrlimit(Resource::RLIMIT_NOFILE, most, most));
-    raised.map_err(|error| format!("cannot raise the limit of open files: {error}"))?;
     let bind = |entry_point: &EntryPoint| {
         Socket::bind(entry_point, replaces)
             .map_err(|error| format!("cannot listen on {} for {:?}: {error}", entry_point.address, entry_point.name))
     };
     let sockets = ingress.entry_points.iter().map(bind).collect::<Result<Vec<_>, String>>()?;
-    let control = listen(&socket).map_err(|error| format!("cannot listen on {}: {error}", socket.display()))?;
-    drop_privileges().map_err(|error| format!("cannot become the user {USER}: {error}"))?;
+    let control = child::settle(&socket)?;
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
     runtime.block_on(serve(ingress, sockets, control)).map_err(|error| error.to_string())
@@ -134,28 +124,6 @@ fn bind_socket(address: SocketAddr, is_udp: bool, shares: bool) -> std::io::Resu
         drop(new(false)?);
     }
     new(true)
-}
-
-/// Only the agent's user can connect.
-fn listen(socket: &Path) -> std::io::Result<StdUnixListener> {
-    match std::fs::remove_file(socket) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
-    let control = StdUnixListener::bind(socket)?;
-    std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600))?;
-    control.set_nonblocking(true)?;
-    Ok(control)
-}
-
-fn drop_privileges() -> nix::Result<()> {
-    if !Uid::effective().is_root() {
-        return Ok(());
-    }
-    let Some(user) = User::from_name(USER)? else { return Ok(()) };
-    setgroups(&[])?;
-    setgid(user.gid)?;
-    setuid(user.uid)
 }
 
 /// What the threads of the proxy share.

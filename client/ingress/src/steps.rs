@@ -302,7 +302,7 @@ impl Config {
         let port = uri.port_u16().unwrap_or(80);
         // Names are checked when they are resolved.
         let address = if host.parse::<IpAddr>().is_ok() { host } else { "192.0.2.1" };
-        self.address_of(address, port).map(drop)
+        self.addresses.address_of(address, port).map(drop)
     }
 }
 
@@ -325,7 +325,7 @@ impl tower_service::Service<Name> for CheckedResolver {
     fn call(&mut self, name: Name) -> Self::Future {
         let (config, found): (_, GaiFuture) = (Arc::clone(&self.config), self.names.call(name));
         Box::pin(async move {
-            let is_allowed = |address: &SocketAddr| config.address_of(&address.ip().to_string(), 80).is_ok();
+            let is_allowed = |address: &SocketAddr| config.addresses.address_of(&address.ip().to_string(), 80).is_ok();
             let found: Vec<_> = found.await?.filter(is_allowed).collect();
             if found.is_empty() { Err(io::Error::other("no address for services")) } else { Ok(found.into_iter()) }
         })

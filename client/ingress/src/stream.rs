@@ -12,12 +12,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::backend::choose;
-use crate::pool::set_options;
 use crate::proxy_protocol::header;
 use crate::request::Connection;
 use crate::table::{Route, Table};
 
-/// Time for the first message of an encrypted connection, and for an instance to accept one.
+/// Time for the first message of an encrypted connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before instances are tried again that have all refused.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -115,28 +114,19 @@ where
             tried.clear();
             continue;
         };
-        let open = backend.begin();
-        match timeout(TIMEOUT, TcpStream::connect(&backend.address)).await {
-            Ok(Ok(mut instance)) => {
-                backend.is_well();
-                // Without them, the connection only ends later.
-                drop(set_options(&instance));
-                let header = service.target.proxy_protocol.map(|version| header(version, from.client, from.own));
-                let announced = match header {
-                    Some(Ok(header)) => instance.write_all(&header).await,
-                    Some(Err(error)) => Err(error),
-                    None => Ok(()),
-                };
-                if announced.is_ok() {
-                    drop(copy_bidirectional(&mut client, &mut instance).await);
-                }
-                drop(open);
-                return;
-            }
-            Ok(Err(_)) | Err(_) => {
-                backend.pause();
-                tried.push(backend.id.clone());
-            }
+        let _open = backend.begin();
+        let Some(mut instance) = backend.connect().await else {
+            tried.push(backend.id.clone());
+            continue;
+        };
+        let announced = match service.target.proxy_protocol.map(|version| header(version, from.client, from.own)) {
+            Some(Ok(header)) => instance.write_all(&header).await,
+            Some(Err(error)) => Err(error),
+            None => Ok(()),
+        };
+        if announced.is_ok() {
+            drop(copy_bidirectional(&mut client, &mut instance).await);
         }
+        return;
     }
 }

@@ -5,24 +5,26 @@
 
 use std::process::{Command, Output, Stdio};
 
+use ipnet::IpNet;
+
 /// Docker leaves this chain to others, and asks it first.
 const DOCKER: &str = "DOCKER-USER";
 
 /// Lets packets of a bridge pass, where a firewall would drop them. Does nothing if they pass already.
-pub(crate) fn admit(bridge: &str) {
-    let Some(chain) = chain() else { return };
+pub(crate) fn admit(bridge: &str, network: IpNet) {
+    let Some(chain) = chain(network) else { return };
     for rule in rules(bridge) {
-        if !iptables(&[&["-C", chain][..], &rule].concat()).is_some_and(|output| output.status.success()) {
-            drop(iptables(&[&["-I", chain][..], &rule].concat()));
+        if !iptables(network, &[&["-C", chain][..], &rule].concat()).is_some_and(|output| output.status.success()) {
+            drop(iptables(network, &[&["-I", chain][..], &rule].concat()));
         }
     }
 }
 
 /// Removes the rules again.
-pub(crate) fn withdraw(bridge: &str) {
-    let Some(chain) = chain() else { return };
+pub(crate) fn withdraw(bridge: &str, network: IpNet) {
+    let Some(chain) = chain(network) else { return };
     for rule in rules(bridge) {
-        drop(iptables(&[&["-D", chain][..], &rule].concat()));
+        drop(iptables(network, &[&["-D", chain][..], &rule].concat()));
     }
 }
 
@@ -33,15 +35,16 @@ fn rules(bridge: &str) -> [Vec<&str>; 2] {
 }
 
 /// The chain for rules of others; `None` if nothing is dropped.
-fn chain() -> Option<&'static str> {
-    if iptables(&["-n", "-L", DOCKER])?.status.success() {
+fn chain(network: IpNet) -> Option<&'static str> {
+    if iptables(network, &["-n", "-L", DOCKER])?.status.success() {
         return Some(DOCKER);
     }
-    let listed = iptables(&["-S", "FORWARD"])?;
+    let listed = iptables(network, &["-S", "FORWARD"])?;
     String::from_utf8_lossy(&listed.stdout).contains("-P FORWARD DROP").then_some("FORWARD")
 }
 
-/// Runs the program; `None` if it is missing.
-fn iptables(args: &[&str]) -> Option<Output> {
-    Command::new("iptables").arg("-w").args(args).stdin(Stdio::null()).output().ok()
+/// Runs the program for the network's family; `None` if it is missing.
+fn iptables(network: IpNet, args: &[&str]) -> Option<Output> {
+    let program = if network.addr().is_ipv4() { "iptables" } else { "ip6tables" };
+    Command::new(program).arg("-w").args(args).stdin(Stdio::null()).output().ok()
 }

@@ -1,27 +1,32 @@
 //! Networks of allocations: namespaces that a bridge connects with each other, the host and the outside.
 //!
-//! Needs no programs: [`namespace`] and links are made by netlink, ports are forwarded by one packet filter table. Addresses
-//! and ports come from the caller's records, from which [`Bridge::restore`] builds everything anew.
+//! The bridge needs no programs: [`namespace`] and links are made by netlink, ports are forwarded by one packet filter table. Addresses
+//! and ports come from the caller's records, from which [`Bridge::restore`] builds everything anew. [`cni`] connects a namespace
+//! with plugins instead.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+pub mod cni;
 mod connections;
 mod firewall;
 mod links;
 pub mod namespace;
 mod netlink;
+mod sysctl;
 mod table;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd as _;
 use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::net::{SocketAddr, UnixListener};
+use std::os::unix::net::{SocketAddr as UnixAddr, UnixListener};
 use std::path::Path;
 use std::str::FromStr;
 
+use ipnet::IpNet;
+pub use ipnet::Ipv6Net;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -70,28 +75,32 @@ impl FromStr for Subnet {
     }
 }
 
-/// Whether the kernel forwards packets between interfaces.
-const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
-
-/// A port of the host that leads to an allocation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// A port that leads to another, for TCP and UDP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortForward {
-    pub host: SocketAddrV4,
-    pub inside: SocketAddrV4,
+    pub from: SocketAddr,
+    pub to: SocketAddr,
 }
 
-/// What connects an allocation to the bridge.
+/// An allocation's addresses and ports on the bridge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
     pub address: Ipv4Addr,
+    pub address_ipv6: Option<Ipv6Addr>,
     /// Pairs of a port of the host and one inside.
-    pub ports: Vec<(SocketAddrV4, u16)>,
+    pub ports: Vec<(SocketAddr, u16)>,
 }
 
 impl Attachment {
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> + use<> {
+        [self.address.into()].into_iter().chain(self.address_ipv6.map(IpAddr::V6))
+    }
+
     fn forwards(&self) -> impl Iterator<Item = PortForward> + '_ {
-        let inside = |port: u16| SocketAddrV4::new(self.address, port);
-        self.ports.iter().map(move |(host, port)| PortForward { host: *host, inside: inside(*port) })
+        self.ports.iter().filter_map(|(host, port)| {
+            let inside = self.addresses().find(|address| address.is_ipv4() == host.is_ipv4())?;
+            Some(PortForward { from: *host, to: SocketAddr::new(inside, *port) })
+        })
     }
 }
 
@@ -115,6 +124,7 @@ pub struct Bridge {
     /// Also the name of the packet filter table.
     name: String,
     subnet: Subnet,
+    subnet_ipv6: Option<Ipv6Net>,
     state: Mutex<State>,
 }
 
@@ -131,22 +141,38 @@ struct State {
 
 impl Bridge {
     pub fn new(name: String, subnet: Subnet) -> Self {
-        Self { name, subnet, state: Mutex::default() }
+        Self { name, subnet, subnet_ipv6: None, state: Mutex::default() }
+    }
+
+    /// Gives allocations IPv6 addresses, too. The smaller of both networks limits their number.
+    #[must_use]
+    pub fn with_ipv6(self, subnet_ipv6: Option<Ipv6Net>) -> Self {
+        Self { subnet_ipv6, ..self }
+    }
+
+    /// The IPv6 address with the same position in its network as `address`.
+    fn ipv6_of(&self, address: Ipv4Addr) -> Option<Ipv6Net> {
+        let (subnet, number) = (self.subnet_ipv6?, address.to_bits() & !self.subnet.mask());
+        Ipv6Net::new(Ipv6Addr::from_bits(subnet.network().to_bits() | u128::from(number)), subnet.prefix_len()).ok()
+    }
+
+    /// All addresses of the interface that has `address`.
+    fn addresses_of(&self, address: Ipv4Addr) -> impl Iterator<Item = IpNet> {
+        IpNet::new(address.into(), self.subnet.prefix).into_iter().chain(self.ipv6_of(address).map(IpNet::V6))
+    }
+
+    fn gateways(&self) -> impl Iterator<Item = IpNet> {
+        self.addresses_of(self.subnet.gateway())
     }
 
     pub fn subnet(&self) -> Subnet {
         self.subnet
     }
 
-    /// What connects an allocation, if it is attached.
-    pub fn attachment(&self, id: &str) -> Option<Attachment> {
-        self.state.lock().attached.get(id).cloned()
-    }
-
     /// Whether this process may and can set networks up.
     pub fn is_possible() -> io::Result<()> {
         Netlink::route().map(drop)?;
-        let probe = Table { name: "orch-probe", subnet: Subnet { address: Ipv4Addr::UNSPECIFIED, prefix: 8 } };
+        let probe = Table { name: "orch-probe", networks: Vec::new() };
         probe.remove(&mut Netlink::netfilter()?)
     }
 
@@ -177,15 +203,20 @@ impl Bridge {
             let mut netlink = Netlink::route()?;
             add_bridge(&mut netlink, &self.name, self.subnet.gateway())?;
             let bridge = index_of(&self.name)?;
-            add_address(&mut netlink, bridge, self.subnet.gateway(), self.subnet.prefix)?;
+            if self.subnet_ipv6.is_some() {
+                sysctl::enable_ipv6(&self.name)?;
+            }
+            for gateway in self.gateways() {
+                add_address(&mut netlink, bridge, gateway)?;
+                sysctl::enable_forwarding(gateway.addr())?;
+            }
             set_up(&mut netlink, bridge)?;
-            fs::write(FORWARDING, "1")?;
             // So that ports are reachable at 127.0.0.1 as well.
             fs::write(format!("/proc/sys/net/ipv4/conf/{}/route_localnet", self.name), "1")
         };
         create().map_err(failed(format!("create the bridge {}", self.name)))?;
         self.rebuild(state)?;
-        firewall::admit(&self.name);
+        self.gateways().for_each(|network| firewall::admit(&self.name, network));
         state.is_up = true;
         Ok(())
     }
@@ -196,7 +227,7 @@ impl Bridge {
             return Ok(());
         }
         // Such names are unique in a network, and free again when their owner ends.
-        let name = SocketAddr::from_abstract_name(format!("orch-bridge-{}", self.name));
+        let name = UnixAddr::from_abstract_name(format!("orch-bridge-{}", self.name));
         let claim = name.and_then(|name| UnixListener::bind_addr(&name)).map_err(|error| match error.kind() {
             io::ErrorKind::AddrInUse => io::Error::other(
                 "another agent uses it: set client.bridge_network_name and client.bridge_network_subnet to others",
@@ -208,7 +239,7 @@ impl Bridge {
     }
 
     fn take_down(&self, state: &mut State) -> Result<(), Error> {
-        firewall::withdraw(&self.name);
+        self.gateways().for_each(|network| firewall::withdraw(&self.name, network));
         let remove = || {
             self.table().remove(&mut Netlink::netfilter()?)?;
             links::remove(&mut Netlink::route()?, &self.name)
@@ -227,7 +258,7 @@ impl Bridge {
         }
         let is_complete = Netlink::netfilter().and_then(|mut netlink| self.table().is_complete(&mut netlink));
         let is_complete = is_complete.map_err(failed(format!("read the packet filter table {}", self.name)))?;
-        let forwards = fs::read_to_string(FORWARDING).is_ok_and(|text| text.trim() == "1");
+        let forwards = self.gateways().all(|gateway| sysctl::is_on(sysctl::forwarding(gateway.addr())));
         if is_complete && forwards && links::is_up(&self.name) {
             return Ok(false);
         }
@@ -238,7 +269,7 @@ impl Bridge {
     /// Lets packets pass a firewall that was started after the bridge.
     pub fn pass_firewalls(&self) {
         if self.state.lock().is_up {
-            firewall::admit(&self.name);
+            self.gateways().for_each(|network| firewall::admit(&self.name, network));
         }
     }
 
@@ -249,21 +280,25 @@ impl Bridge {
     }
 
     fn table(&self) -> Table<'_> {
-        Table { name: &self.name, subnet: self.subnet }
+        Table { name: &self.name, networks: self.gateways().collect() }
     }
 
     /// Connects a namespace to the bridge, and forwards ports of the host to it. Returns the same for an allocation that
     /// is attached already.
-    pub fn attach(&self, id: &str, namespace: &Path, ports: Vec<(SocketAddrV4, u16)>) -> Result<Attachment, Error> {
+    pub fn attach(&self, id: &str, namespace: &Path, ports: Vec<(SocketAddr, u16)>) -> Result<Attachment, Error> {
         let mut state = self.state.lock();
         if let Some(attached) = state.attached.get(id) {
             return Ok(attached.clone());
+        }
+        if let Some((host, _)) = ports.iter().find(|(host, _)| host.is_ipv6() && self.subnet_ipv6.is_none()) {
+            let missing = io::Error::other("the bridge has no IPv6 addresses: set client.bridge_network_subnet_ipv6");
+            return Err(failed(format!("forward {host}"))(missing));
         }
         if !state.is_up {
             self.bring_up(&mut state)?;
         }
         let address = self.free_address(&mut state)?;
-        let attachment = Attachment { address, ports };
+        let attachment = Attachment { address, address_ipv6: self.ipv6_of(address).map(|it| it.addr()), ports };
         let interface = interface_of(id);
         let connected = self.connect(&interface, namespace, address);
         let forwarded = connected.and_then(|()| {
@@ -280,19 +315,20 @@ impl Bridge {
     }
 
     fn connect(&self, interface: &str, namespace: &Path, address: Ipv4Addr) -> io::Result<()> {
-        let namespace = File::open(namespace)?;
         let mut netlink = Netlink::route()?;
         links::remove(&mut netlink, interface)?;
         let bridge = index_of(&self.name)?;
-        add_pair(&mut netlink, interface, bridge, namespace.as_fd(), namespace::INTERFACE)?;
+        add_pair(&mut netlink, interface, bridge, File::open(namespace)?.as_fd(), namespace::INTERFACE)?;
         let index = index_of(interface)?;
         reflect(&mut netlink, index)?;
         set_up(&mut netlink, index)?;
-        namespace::configure(namespace, address, self.subnet)
+        let gateways = self.gateways().map(|gateway| gateway.addr());
+        namespace::configure(namespace, self.addresses_of(address).zip(gateways).collect())
     }
 
     fn free_address(&self, state: &mut State) -> Result<Ipv4Addr, Error> {
-        let count = self.subnet.hosts();
+        let of_ipv6 = self.subnet_ipv6.and_then(|subnet| u32::try_from(subnet.hostmask().to_bits()).ok());
+        let count = self.subnet.hosts().min(of_ipv6.unwrap_or(u32::MAX));
         // The first is the bridge's.
         let after = (0..count - 1).map(|step| 2 + (state.last.saturating_sub(1) + step) % (count - 1));
         let is_free = |number: &u32| {
@@ -318,7 +354,7 @@ impl Bridge {
         let removed = remove().map_err(failed(format!("disconnect allocation {id} from the bridge {}", self.name)));
         if !attached.ports.is_empty() {
             // Otherwise packets of existing UDP flows are still translated to the removed address.
-            drop(connections::forget(attached.address));
+            drop(attached.addresses().try_for_each(connections::forget));
         }
         if state.attached.is_empty() { self.take_down(&mut state) } else { removed }
     }
@@ -366,7 +402,7 @@ mod tests {
             assert!(bridge.repair().unwrap());
             bridge.table().remove_rules(&mut Netlink::netfilter().unwrap()).unwrap();
             assert!(bridge.repair().unwrap());
-            fs::write(FORWARDING, "0").unwrap();
+            fs::write(sysctl::forwarding(Ipv4Addr::LOCALHOST.into()), "0").unwrap();
             assert!(bridge.repair().unwrap());
             assert!(!bridge.repair().unwrap());
             bridge.detach("a").unwrap();
@@ -381,7 +417,7 @@ mod tests {
         let mut state = State::default();
         let next = |state: &mut State| bridge.free_address(state).map(|address| address.octets()[3]).ok();
         assert_eq!([next(&mut state), next(&mut state), next(&mut state)], [Some(2), Some(3), Some(4)]);
-        let attached = Attachment { address: [10, 0, 0, 6].into(), ports: Vec::new() };
+        let attached = Attachment { address: [10, 0, 0, 6].into(), address_ipv6: None, ports: Vec::new() };
         state.attached.insert("a".into(), attached);
         assert_eq!([next(&mut state), next(&mut state)], [Some(5), Some(2)]);
     }

@@ -1,11 +1,12 @@
 //! Network interfaces: bridges, and pairs that connect a namespace to one.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
+use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
-use netlink_packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
+use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope};
 use netlink_packet_route::link::{
     InfoBridgePort, InfoData, InfoKind, InfoPortData, InfoPortKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo,
     LinkMessage,
@@ -110,32 +111,36 @@ pub(crate) fn remove(netlink: &mut Netlink, name: &str) -> io::Result<()> {
     }
 }
 
-pub(crate) fn add_address(netlink: &mut Netlink, index: u32, address: Ipv4Addr, prefix: u8) -> io::Result<()> {
+fn family(address: IpAddr) -> AddressFamily {
+    if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 }
+}
+
+pub(crate) fn add_address(netlink: &mut Netlink, index: u32, address: IpNet) -> io::Result<()> {
     let mut message = AddressMessage::default();
-    message.header.family = AddressFamily::Inet;
-    message.header.prefix_len = prefix;
+    message.header.family = family(address.addr());
+    message.header.prefix_len = address.prefix_len();
     message.header.scope = AddressScope::Universe;
     message.header.index = index;
-    let broadcast = Ipv4Addr::from_bits(address.to_bits() | u32::MAX.checked_shr(prefix.into()).unwrap_or(0));
-    message.attributes = vec![
-        AddressAttribute::Local(address.into()),
-        AddressAttribute::Address(address.into()),
-        AddressAttribute::Broadcast(broadcast),
-    ];
+    message.attributes = vec![AddressAttribute::Local(address.addr()), AddressAttribute::Address(address.addr())];
+    match address {
+        IpNet::V4(address) => message.attributes.push(AddressAttribute::Broadcast(address.broadcast())),
+        // Duplicate address detection would keep it unusable for a second.
+        IpNet::V6(_) => message.header.flags = AddressHeaderFlags::Nodad,
+    }
     ignore_existing(netlink.request(RouteNetlinkMessage::NewAddress(message), NEW))
 }
 
-pub(crate) fn add_default_route(netlink: &mut Netlink, gateway: Ipv4Addr) -> io::Result<()> {
+pub(crate) fn add_default_route(netlink: &mut Netlink, gateway: IpAddr) -> io::Result<()> {
     let mut message = RouteMessage::default();
     message.header = RouteHeader {
-        address_family: AddressFamily::Inet,
+        address_family: family(gateway),
         table: RouteHeader::RT_TABLE_MAIN,
         protocol: RouteProtocol::Boot,
         scope: RouteScope::Universe,
         kind: RouteType::Unicast,
         ..RouteHeader::default()
     };
-    message.attributes = vec![RouteAttribute::Gateway(RouteAddress::Inet(gateway))];
+    message.attributes = vec![RouteAttribute::Gateway(RouteAddress::from(gateway))];
     ignore_existing(netlink.request(RouteNetlinkMessage::NewRoute(message), NEW))
 }
 

@@ -2,17 +2,19 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::thread;
 
+use ipnet::IpNet;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 
-use crate::Subnet;
+use crate::PortForward;
 use crate::links::{add_address, add_default_route, index_of, set_up};
 use crate::netlink::Netlink;
+use crate::table::Table;
 
 /// The interface of an allocation in its namespace.
 pub const INTERFACE: &str = "eth0";
@@ -66,24 +68,46 @@ pub fn is_namespace(path: &Path) -> bool {
     nix::sys::statfs::statfs(path).is_ok_and(|found| found.filesystem_type().0 == NSFS_MAGIC)
 }
 
-/// Reads a table of `/proc/net` in a namespace.
-pub fn read_table(namespace: &Path, name: &str) -> io::Result<String> {
-    let (namespace, path) = (File::open(namespace)?, format!("/proc/thread-self/net/{name}"));
+/// Runs `work` in a namespace. Sockets that it opens stay there.
+pub fn enter<T: Send + 'static>(
+    namespace: &Path,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let namespace = File::open(namespace)?;
     in_thread(move || {
         setns(&namespace, CloneFlags::CLONE_NEWNET)?;
-        fs::read_to_string(path)
+        work()
     })
 }
 
-/// Gives the interface in a namespace its address, with the bridge as its way out.
-pub(crate) fn configure(namespace: File, address: Ipv4Addr, subnet: Subnet) -> io::Result<()> {
-    in_thread(move || {
-        setns(&namespace, CloneFlags::CLONE_NEWNET)?;
+/// Reads a table of `/proc/net` in a namespace.
+pub fn read_table(namespace: &Path, name: &str) -> io::Result<String> {
+    let path = format!("/proc/thread-self/net/{name}");
+    enter(namespace, move || fs::read_to_string(path))
+}
+
+/// Forwards IPv4 ports within a namespace, also to its loopback addresses. Replaces those of an earlier call.
+pub fn redirect(namespace: &Path, ports: Vec<PortForward>) -> io::Result<()> {
+    enter(namespace, move || {
+        Table { name: "orch", networks: Vec::new() }.rebuild(&mut Netlink::netfilter()?, &ports)?;
+        fs::write("/proc/sys/net/ipv4/conf/all/route_localnet", "1")
+    })
+}
+
+/// Gives the interface in a namespace its addresses, each with its gateway.
+pub(crate) fn configure(namespace: &Path, addresses: Vec<(IpNet, IpAddr)>) -> io::Result<()> {
+    enter(namespace, move || {
         let mut netlink = Netlink::route()?;
         let interface = index_of(INTERFACE)?;
-        add_address(&mut netlink, interface, address, subnet.prefix)?;
+        if addresses.iter().any(|(_, gateway)| gateway.is_ipv6()) {
+            // Docker switches it off in the namespaces that it creates.
+            ["lo", INTERFACE].into_iter().try_for_each(crate::sysctl::enable_ipv6)?;
+        }
         set_up(&mut netlink, interface)?;
-        add_default_route(&mut netlink, subnet.gateway())
+        addresses.into_iter().try_for_each(|(address, gateway)| {
+            add_address(&mut netlink, interface, address)?;
+            add_default_route(&mut netlink, gateway)
+        })
     })
 }
 

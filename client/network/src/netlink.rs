@@ -47,20 +47,24 @@ impl Netlink {
     where
         T: NetlinkSerializable + NetlinkDeserializable,
     {
-        self.batch::<T>(vec![(message, flags)])
+        self.batch::<T>(vec![(message, flags)], 0)
     }
 
-    /// Sends messages together. The kernel acknowledges the last one, and reports the first that fails.
-    pub(crate) fn batch<T>(&mut self, messages: Vec<(T, u16)>) -> io::Result<()>
+    /// Sends messages together. The kernel acknowledges the one at the position `acknowledged`, and reports the first that fails.
+    pub(crate) fn batch<T>(&mut self, messages: Vec<(T, u16)>, acknowledged: usize) -> io::Result<()>
     where
         T: NetlinkSerializable + NetlinkDeserializable,
     {
         let mut bytes = Vec::new();
-        let last = messages.len().saturating_sub(1);
+        let mut awaited = 0;
         for (position, (message, flags)) in messages.into_iter().enumerate() {
             self.sequence += 1;
             let mut header = NetlinkHeader::default();
-            header.flags = NLM_F_REQUEST | flags | if position == last { NLM_F_ACK } else { 0 };
+            header.flags = NLM_F_REQUEST | flags;
+            if position == acknowledged {
+                header.flags |= NLM_F_ACK;
+                awaited = self.sequence;
+            }
             header.sequence_number = self.sequence;
             let mut message = NetlinkMessage::new(header, NetlinkPayload::InnerMessage(message));
             message.finalize();
@@ -70,7 +74,7 @@ impl Netlink {
             message.serialize(&mut bytes[start..]);
         }
         self.send(&bytes)?;
-        self.wait::<T>(self.sequence)
+        self.wait::<T>(awaited)
     }
 
     /// Sends a question and passes each record of the answer to `take`.

@@ -1,11 +1,12 @@
-//! The packet filter table of a bridge: it forwards ports of the host to allocations.
+//! Packet filter tables that forward ports: from the host to allocations, and within the namespace of one.
 //!
 //! Everything is in one table, so a rebuild leaves nothing behind. It is written in one transaction: established
 //! connections live on, and no packet sees half of it.
 
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::{IpAddr, SocketAddr};
 
+use ipnet::IpNet;
 use netlink_packet_core::{DefaultNla, NLM_F_APPEND, NLM_F_CREATE};
 use netlink_packet_netfilter::nftables::{
     Bitwise, ChainAttribute, ChainMessage, Cmp, DataAttribute, Expressions, Hook, Immediate, InetHookNumber,
@@ -16,22 +17,60 @@ use netlink_packet_netfilter::nftables::{
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 
+use crate::PortForward;
 use crate::netlink::Netlink;
-use crate::{PortForward, Subnet};
 
 const SUBSYSTEM: u16 = 10;
-/// Types of data as the `nft` program knows them: a port, and an address with a port.
+/// The type of a port, as the `nft` program knows it.
 const TYPE_PORT: u32 = 13;
-const TYPE_ADDRESS_AND_PORT: u32 = 7 << 6 | TYPE_PORT;
-/// The second quarter of the first register, where the port of an address is.
-const PORT_REGISTER: u32 = 9;
-/// Offsets of the addresses in the IPv4 header.
-const FROM: u32 = 12;
-const TO: u32 = 16;
-const PROTOCOLS: [(&str, u8); 2] = [("tcp", 6), ("udp", 17)];
+const NETWORK_HEADER: u32 = 1;
+const TRANSPORT_HEADER: u32 = 2;
 
-/// Rules of a complete table: the guard, two for each protocol, three that masquerade.
-const RULES: usize = 8;
+/// The differences between IPv4 and IPv6.
+#[derive(PartialEq, Eq)]
+struct Family {
+    number: u8,
+    /// The type of an address, as the `nft` program knows it.
+    address_type: u32,
+    address_length: u32,
+    /// Offsets of the addresses in the header.
+    source: u32,
+    destination: u32,
+    /// The register that follows an address in the first one.
+    port_register: u32,
+    /// Names of the port maps, with the numbers of their protocols. `tcp` and `udp` would be keywords of `nft`.
+    maps: [(&'static str, u8); 2],
+}
+
+const IPV4: Family = Family {
+    number: 2,
+    address_type: 7,
+    address_length: 4,
+    source: 12,
+    destination: 16,
+    port_register: 9,
+    maps: [("tcp4", 6), ("udp4", 17)],
+};
+const IPV6: Family = Family {
+    number: 10,
+    address_type: 8,
+    address_length: 16,
+    source: 8,
+    destination: 24,
+    port_register: 2,
+    maps: [("tcp6", 6), ("udp6", 17)],
+};
+
+impl Family {
+    fn of(address: IpAddr) -> &'static Self {
+        if address.is_ipv4() { &IPV4 } else { &IPV6 }
+    }
+
+    /// A rule for packets of this family.
+    fn rule(&self, parts: impl IntoIterator<Item = Expressions>) -> Vec<Expressions> {
+        [meta(MetaKey::Nfproto), equals(vec![self.number])].into_iter().chain(parts).collect()
+    }
+}
 
 type Message = (NetfilterMessage, u16);
 
@@ -39,7 +78,8 @@ type Message = (NetfilterMessage, u16);
 pub(crate) struct Table<'a> {
     /// That of the bridge, too.
     pub(crate) name: &'a str,
-    pub(crate) subnet: Subnet,
+    /// The networks of the bridge. A table in the namespace of an allocation has none.
+    pub(crate) networks: Vec<IpNet>,
 }
 
 impl Table<'_> {
@@ -47,27 +87,39 @@ impl Table<'_> {
     pub(crate) fn rebuild(&self, netlink: &mut Netlink, ports: &[PortForward]) -> io::Result<()> {
         // Deleting a table that does not exist would fail, creating one that does is harmless.
         let mut messages = vec![self.table(true), self.table(false), self.table(true)];
-        for (protocol, _) in PROTOCOLS {
-            messages.push(self.map(protocol));
-            messages.extend(self.elements(protocol, ports, true));
-        }
+        messages.extend(self.maps().map(|(family, name, _)| self.map(family, name)));
+        messages.extend(self.maps().flat_map(|(family, name, _)| self.elements(family, name, ports, true)));
         messages.extend([
             self.chain("guard", "filter", InetHookNumber::PreRouting, -300),
-            self.rule("guard", self.guard()),
             self.chain("prerouting", "nat", InetHookNumber::PreRouting, -100),
             self.chain("output", "nat", InetHookNumber::LocalOut, -100),
             self.chain("postrouting", "nat", InetHookNumber::PostRouting, 100),
         ]);
-        for chain in ["prerouting", "output"] {
-            messages.extend(PROTOCOLS.iter().map(|(name, number)| self.rule(chain, self.forward(name, *number))));
-        }
-        messages.extend(self.masquerade().into_iter().map(|rule| self.rule("postrouting", rule)));
+        messages.extend(self.rules());
         transaction(netlink, messages)
+    }
+
+    /// Family, name and protocol of each map.
+    fn maps(&self) -> impl Iterator<Item = (&'static Family, &'static str, u8)> {
+        let has_ipv6 = self.networks.iter().any(|network| network.addr().is_ipv6());
+        let families = [&IPV4].into_iter().chain(has_ipv6.then_some(&IPV6));
+        families.flat_map(|family| family.maps.map(|(name, protocol)| (family, name, protocol)))
+    }
+
+    fn rules(&self) -> Vec<Message> {
+        let mut rules = vec![self.rule("guard", self.guard())];
+        for chain in ["prerouting", "output"] {
+            rules.extend(self.maps().map(|(family, name, protocol)| self.rule(chain, forward(family, name, protocol))));
+        }
+        let masquerading = self.networks.iter().flat_map(|network| self.masquerade(*network));
+        rules.extend(masquerading.map(|rule| self.rule("postrouting", rule)));
+        rules
     }
 
     /// Adds or removes ports.
     pub(crate) fn change(&self, netlink: &mut Netlink, ports: &[PortForward], add: bool) -> io::Result<()> {
-        let messages: Vec<_> = PROTOCOLS.iter().flat_map(|(name, _)| self.elements(name, ports, add)).collect();
+        let messages: Vec<_> =
+            self.maps().flat_map(|(family, name, _)| self.elements(family, name, ports, add)).collect();
         if messages.is_empty() { Ok(()) } else { transaction(netlink, messages) }
     }
 
@@ -86,7 +138,7 @@ impl Table<'_> {
         });
         match listed {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            Ok(()) | Err(_) => Ok(rules == RULES),
+            Ok(()) | Err(_) => Ok(rules == self.rules().len()),
         }
     }
 
@@ -117,29 +169,30 @@ impl Table<'_> {
     }
 
     /// A map from addresses and ports of the host to those of allocations.
-    fn map(&self, name: &str) -> Message {
+    fn map(&self, family: &Family, name: &str) -> Message {
+        let (kind, length) = (family.address_type << 6 | TYPE_PORT, family.address_length + 4);
         let attributes = vec![
             SetAttribute::Table(self.name.to_owned()),
             SetAttribute::Name(name.to_owned()),
             SetAttribute::Flags(SetFlags::Map),
-            SetAttribute::KeyType(TYPE_ADDRESS_AND_PORT),
-            SetAttribute::KeyLen(8),
-            SetAttribute::DataType(TYPE_ADDRESS_AND_PORT),
-            SetAttribute::DataLen(8),
+            SetAttribute::KeyType(kind),
+            SetAttribute::KeyLen(length),
+            SetAttribute::DataType(kind),
+            SetAttribute::DataLen(length),
             SetAttribute::Id(1),
         ];
         message(NfTablesMessage::NewSet(SetMessage { attributes }), NLM_F_CREATE)
     }
 
-    fn elements(&self, map: &str, ports: &[PortForward], add: bool) -> Vec<Message> {
+    fn elements(&self, family: &Family, map: &str, ports: &[PortForward], add: bool) -> Vec<Message> {
         let element = |port: &PortForward| {
-            let value = |endpoint: SocketAddrV4| {
+            let value = |endpoint: SocketAddr| {
                 let [high, low] = endpoint.port().to_be_bytes();
                 // Registers have four bytes.
-                DataAttribute::Value([endpoint.ip().octets(), [high, low, 0, 0]].concat())
+                DataAttribute::Value([octets(endpoint.ip()), vec![high, low, 0, 0]].concat())
             };
-            let key = SetElementAttribute::Key(value(port.host));
-            let data = SetElementAttribute::Data(value(port.inside));
+            let key = SetElementAttribute::Key(value(port.from));
+            let data = SetElementAttribute::Data(value(port.to));
             ListAttribute::Element(vec![key, data])
         };
         // An attribute has at most 64 KiB.
@@ -156,7 +209,8 @@ impl Table<'_> {
                 message(NfTablesMessage::DeleteSetElement(elements), 0)
             }
         };
-        ports.chunks(1000).map(of_chunk).collect()
+        let ports: Vec<_> = ports.iter().filter(|port| Family::of(port.from.ip()) == family).copied().collect();
+        ports.chunks(500).map(of_chunk).collect()
     }
 
     fn rule(&self, chain: &str, expressions: Vec<Expressions>) -> Message {
@@ -168,78 +222,83 @@ impl Table<'_> {
         message(NfTablesMessage::NewRule(RuleMessage { attributes }), NLM_F_CREATE | NLM_F_APPEND)
     }
 
-    /// Drops packets of allocations for the host's loopback addresses. The kernel would let them pass, because the bridge
-    /// carries answers to such addresses (CVE-2020-8558).
+    /// Drops packets of others for loopback addresses. The kernel would let them pass, because ports are forwarded from or
+    /// to such addresses (CVE-2020-8558).
     fn guard(&self) -> Vec<Expressions> {
         const DROP: u32 = 0;
-        let comes_by_bridge =
-            Expressions::Meta(vec![Meta::Key(MetaKey::Iifname), Meta::DestinationRegister(Register::Reg1)]);
+        let is_foreign = if self.networks.is_empty() {
+            compare(Operator::NotEqual, interface("lo"))
+        } else {
+            equals(interface(self.name))
+        };
         let verdict = DataAttribute::Verdict(vec![VerdictAttribute::Code(Verdict::Other(DROP))]);
-        let mut rule = is_ipv4();
-        rule.extend([
-            comes_by_bridge,
-            equals(self.interface()),
-            payload(1, TO, 1),
+        IPV4.rule([
+            meta(MetaKey::Iifname),
+            is_foreign,
+            payload(NETWORK_HEADER, IPV4.destination, 1),
             equals(vec![127]),
             Expressions::Immediate(vec![Immediate::DestinationRegister(Register::Verdict), Immediate::Data(verdict)]),
-        ]);
-        rule
-    }
-
-    /// The name of the bridge as packet filters compare it.
-    fn interface(&self) -> Vec<u8> {
-        let mut name = self.name.as_bytes().to_vec();
-        name.resize(16, 0);
-        name
-    }
-
-    /// `meta l4proto PROTOCOL dnat ip to ip daddr . PROTOCOL dport map @PROTOCOL`.
-    fn forward(&self, map: &str, protocol: u8) -> Vec<Expressions> {
-        const DNAT: u32 = 1;
-        const IPV4: u32 = 2;
-        let mut rule = is_ipv4();
-        rule.extend([
-            Expressions::Meta(vec![Meta::Key(MetaKey::L4Proto), Meta::DestinationRegister(Register::Reg1)]),
-            equals(vec![protocol]),
-            payload(1, TO, 4),
-            // The destination port is at offset 2 of the transport header.
-            payload_to(Register::from(PORT_REGISTER), 2, 2, 2),
-            Expressions::Lookup(vec![
-                Lookup::Set(map.to_owned()),
-                Lookup::SourceRegister(Register::Reg1),
-                Lookup::DestinationRegister(Register::Reg1),
-            ]),
-            other("nat", &[(1, DNAT), (2, IPV4), (3, 1), (5, PORT_REGISTER)]),
-        ]);
-        rule
+        ])
     }
 
     /// Rules that give packets the host's address, where answers could not come back otherwise.
-    fn masquerade(&self) -> [Vec<Expressions>; 3] {
-        let (network, subnet_mask) = (self.subnet.address.octets().to_vec(), self.subnet.mask().to_be_bytes());
-        let within = |offset| [payload(1, offset, 4), mask(subnet_mask), equals(network.clone())];
-        let interface = self.interface();
-        let leaves_by_bridge = |operator| {
-            [
-                Expressions::Meta(vec![Meta::Key(MetaKey::Oifname), Meta::DestinationRegister(Register::Reg1)]),
-                compare(operator, interface.clone()),
-            ]
+    fn masquerade(&self, network: IpNet) -> Vec<Vec<Expressions>> {
+        let family = Family::of(network.addr());
+        let within = |offset| {
+            let address = payload(NETWORK_HEADER, offset, family.address_length);
+            vec![address, mask(octets(network.netmask())), equals(octets(network.network()))]
         };
-        let masquerade = || other("masq", &[]);
-        let rule = |parts: Vec<Expressions>| is_ipv4().into_iter().chain(parts).chain([masquerade()]).collect();
+        let leaves_by_bridge = |operator| vec![meta(MetaKey::Oifname), compare(operator, interface(self.name))];
+        let rule = |parts: &[Vec<Expressions>]| family.rule(parts.concat().into_iter().chain([other("masq", &[])]));
         // Status 32: the destination was translated.
-        let translated =
-            [other("ct", &[(1, 1), (2, 2)]), mask(32u32.to_ne_bytes()), compare(Operator::NotEqual, vec![0; 4])];
-        [
+        let translated = vec![
+            other("ct", &[(1, 1), (2, 2)]),
+            mask(32u32.to_ne_bytes().into()),
+            compare(Operator::NotEqual, vec![0; 4]),
+        ];
+        let mut rules = vec![
             // From an allocation to the outside.
-            rule(within(FROM).into_iter().chain(leaves_by_bridge(Operator::NotEqual)).collect()),
+            rule(&[within(family.source), leaves_by_bridge(Operator::NotEqual)]),
             // From an allocation to a port of the host that leads to one on the same bridge.
-            rule(within(FROM).into_iter().chain(within(TO)).chain(translated).collect()),
-            // From the host's loopback address.
-            rule(
-                [payload(1, FROM, 1), equals(vec![127])].into_iter().chain(leaves_by_bridge(Operator::Equal)).collect(),
-            ),
-        ]
+            rule(&[within(family.source), within(family.destination), translated]),
+        ];
+        if *family == IPV4 {
+            let from_loopback = vec![payload(NETWORK_HEADER, family.source, 1), equals(vec![127])];
+            rules.push(rule(&[from_loopback, leaves_by_bridge(Operator::Equal)]));
+        }
+        rules
+    }
+}
+
+/// `meta l4proto PROTOCOL dnat ip to ip daddr . PROTOCOL dport map @MAP`.
+fn forward(family: &Family, map: &str, protocol: u8) -> Vec<Expressions> {
+    const DNAT: u32 = 1;
+    const DESTINATION_PORT: u32 = 2;
+    family.rule([
+        meta(MetaKey::L4Proto),
+        equals(vec![protocol]),
+        payload(NETWORK_HEADER, family.destination, family.address_length),
+        payload_to(Register::from(family.port_register), TRANSPORT_HEADER, DESTINATION_PORT, 2),
+        Expressions::Lookup(vec![
+            Lookup::Set(map.to_owned()),
+            Lookup::SourceRegister(Register::Reg1),
+            Lookup::DestinationRegister(Register::Reg1),
+        ]),
+        other("nat", &[(1, DNAT), (2, family.number.into()), (3, 1), (5, family.port_register)]),
+    ])
+}
+
+/// The name of an interface as packet filters compare it.
+fn interface(name: &str) -> Vec<u8> {
+    let mut name = name.as_bytes().to_vec();
+    name.resize(16, 0);
+    name
+}
+
+fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().into(),
+        IpAddr::V6(address) => address.octets().into(),
     }
 }
 
@@ -252,12 +311,13 @@ fn transaction(netlink: &mut Netlink, messages: Vec<Message>) -> io::Result<()> 
         |message| (NetfilterMessage::new(NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, SUBSYSTEM), message), 0);
     let begin = control(ControlMessage::BatchBegin);
     let end = control(ControlMessage::BatchEnd);
-    netlink.batch([begin].into_iter().chain(messages).chain([end]).collect())
+    // Kernels before 6.10 do not acknowledge the end of a batch.
+    let last_change = messages.len();
+    netlink.batch([begin].into_iter().chain(messages).chain([end]).collect(), last_change)
 }
 
-fn is_ipv4() -> Vec<Expressions> {
-    let family = Expressions::Meta(vec![Meta::Key(MetaKey::Nfproto), Meta::DestinationRegister(Register::Reg1)]);
-    vec![family, equals(vec![2])]
+fn meta(key: MetaKey) -> Expressions {
+    Expressions::Meta(vec![Meta::Key(key), Meta::DestinationRegister(Register::Reg1)])
 }
 
 fn payload(base: u32, offset: u32, length: u32) -> Expressions {
@@ -286,13 +346,14 @@ fn compare(operator: Operator, value: Vec<u8>) -> Expressions {
 }
 
 /// Keeps the bits of a register that are set in `bits`.
-fn mask(bits: [u8; 4]) -> Expressions {
+fn mask(bits: Vec<u8>) -> Expressions {
+    let length = bits.len();
     Expressions::Bitwise(vec![
         Bitwise::SourceRegister(Register::Reg1),
         Bitwise::DestinationRegister(Register::Reg1),
-        Bitwise::Length(4),
-        Bitwise::Mask(DataAttribute::Value(bits.to_vec())),
-        Bitwise::Xor(DataAttribute::Value(vec![0; 4])),
+        Bitwise::Length(u32::try_from(length).unwrap_or(0)),
+        Bitwise::Mask(DataAttribute::Value(bits)),
+        Bitwise::Xor(DataAttribute::Value(vec![0; length])),
     ])
 }
 

@@ -5,6 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use orch_host::sockets;
 use orch_model::Allocation;
 
+use crate::node::foreign_ports::ForeignPorts;
+
 /// An allocated port with its label in the job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LabelledPort {
@@ -31,11 +33,12 @@ pub(crate) fn ports_of(alloc: &Allocation) -> impl Iterator<Item = LabelledPort>
 /// Why an allocation cannot start: another program has one of its ports. Its tasks must not run yet.
 ///
 /// Those in a network of their own would not notice, and take the port away from the program.
-pub(crate) fn conflict(alloc: &Allocation) -> Option<String> {
-    ports_of(alloc).find_map(|port| {
-        let address = SocketAddr::new(port.host_ip, port.host_port);
-        let holder = || sockets::listening_process(address).unwrap_or_else(|| "another program".to_owned());
-        sockets::is_taken(address)
-            .then(|| format!("port {} ({:?}) is in use by {}", port.host_port, port.label, holder()))
-    })
+pub(crate) fn conflict(alloc: &Allocation, foreign: &ForeignPorts) -> Option<String> {
+    let is_shared =
+        |port: &LabelledPort| alloc.ports.iter().any(|it| it.value == port.host_port && it.ignore_collision);
+    let address = |port: &LabelledPort| SocketAddr::new(port.host_ip, port.host_port);
+    let port = ports_of(alloc).find(|port| !is_shared(port) && sockets::is_taken(address(port)))?;
+    foreign.add(address(&port));
+    let holder = sockets::listening_process(address(&port)).unwrap_or_else(|| "another program".to_owned());
+    Some(format!("port {} ({:?}) is in use by {holder}", port.host_port, port.label))
 }

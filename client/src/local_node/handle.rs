@@ -85,6 +85,15 @@ impl Handle {
         crate::ingress_secrets::follow(&self.context, secrets).await;
     }
 
+    /// The keeper of the relay. Groups with networks of their own have neither DNS nor upstreams unless it runs.
+    pub fn relay_keeper(&self) -> orch_relay::Keeper {
+        orch_relay::Keeper {
+            duties: self.context.networks.relay_duties(),
+            sources: crate::services::dns_sources(&self.context),
+            addresses: self.context.config.upstream_addresses.clone(),
+        }
+    }
+
     /// The node's current description.
     pub fn description(&self) -> Arc<NodeDescription> {
         Arc::clone(&self.context.description.borrow())

@@ -4,6 +4,7 @@
 pub(crate) mod cores;
 pub(crate) mod devices;
 pub(crate) mod fingerprint;
+pub(crate) mod foreign_ports;
 pub(crate) mod gc;
 pub(crate) mod host_stats;
 pub(crate) mod identity;

@@ -1,6 +1,7 @@
 //! Conversion of allocations from the model to the API.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use orch_model::allocation::{
     AllocDevice, AllocHealth, ClientStatus, EventKind, RescheduleEvent as ModelReschedule, ScoreEntry, Scorer,
@@ -12,10 +13,10 @@ use orch_model::node::DeviceModel;
 use orch_model::{Allocation as ModelAllocation, Evaluation, Nanos};
 
 use crate::allocation::{
-    AllocDeploymentStatus, AllocListStub, AllocMetric, AllocatedCpuResources, AllocatedDeviceResource,
-    AllocatedMemoryResources, AllocatedPortMapping, AllocatedResources, AllocatedSharedResources,
-    AllocatedTaskResources, Allocation, DesiredTransition, NodeScoreMeta, RescheduleEvent, RescheduleTracker,
-    TaskEvent, TaskState,
+    AllocDeploymentStatus, AllocListStub, AllocMetric, AllocNetworkStatus, AllocatedCpuResources,
+    AllocatedDeviceResource, AllocatedMemoryResources, AllocatedPortMapping, AllocatedResources,
+    AllocatedSharedResources, AllocatedTaskResources, Allocation, DesiredTransition, NodeScoreMeta, RescheduleEvent,
+    RescheduleTracker, TaskEvent, TaskState,
 };
 use crate::json::Time;
 
@@ -32,6 +33,16 @@ impl Default for AllocListParts {
     fn default() -> Self {
         Self { resources: false, task_states: true }
     }
+}
+
+fn network_status(alloc: &ModelAllocation) -> Option<AllocNetworkStatus> {
+    let addresses = Some(&alloc.services.as_ref()?.addresses).filter(|addresses| !addresses.is_empty())?;
+    let first = |is_wanted: fn(&IpAddr) -> bool| addresses.iter().copied().find(is_wanted).map(|it| it.to_string());
+    Some(AllocNetworkStatus {
+        interface_name: "eth0".to_owned(),
+        address: first(IpAddr::is_ipv4).unwrap_or_default(),
+        address_ipv6: first(IpAddr::is_ipv6).unwrap_or_default(),
+    })
 }
 
 fn text<T: ToString>(id: Option<T>) -> String {
@@ -102,7 +113,7 @@ impl Allocation {
             deployment_id: text(*deployment_id),
             deployment_status: AllocDeploymentStatus::of(alloc),
             reschedule_tracker: RescheduleTracker::of(alloc),
-            network_status: None,
+            network_status: network_status(alloc),
             followup_eval_id: text(*followup_eval),
             create_index: create_index.0,
             modify_index: modify_index.0,

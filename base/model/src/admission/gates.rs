@@ -7,7 +7,7 @@ use super::report::{FieldPath, Report, Step};
 use super::template_calls::{self, CONSUL_FUNCTIONS};
 use super::{AdmissionContext, FieldError};
 use crate::Nanos;
-use crate::job::{Job, NetworkMode, Task, TaskGroup};
+use crate::job::{Consul, ConsulUpstream, Job, Service, Task, TaskGroup};
 
 /// What happens to a job that uses an unimplemented feature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,15 +71,17 @@ const GATES: &[Gate] = &[
             out.extend(csi.map(|(name, _)| vec![Step::Block("volume", name.clone())]));
         })
     }),
-    refused("network.mode", "of the form `cni/NAME` is not supported yet: use `bridge`", |job| {
-        in_groups(job, |group, out| {
-            let modes = group.networks.iter().map(|network| network.mode()).enumerate();
-            let cni = modes.filter(|(_, mode)| matches!(mode, Some(NetworkMode::Cni(_))));
-            out.extend(cni.map(|(i, _)| vec![nth_or_only("network", i, group.networks.len()), Step::Attr("mode")]));
-        })
+    refused("native", "needs Consul's mesh, which is not supported: use `sidecar_service` with `upstreams`", |job| {
+        in_connect(job, |service| service.connect.as_ref().is_some_and(|connect| connect.native))
     }),
-    refused("connect", "is not supported yet: the service would not be in the mesh", |job| {
-        in_services(job, |service, out| if service.connect.is_some() { out.push(vec![block("connect")]) })
+    refused("gateway", "needs Consul's mesh, which is not supported: use a client with `ingress`, and tags for its routes", |job| {
+        in_connect(job, |service| service.connect.as_ref().is_some_and(|connect| connect.gateway.is_some()))
+    }),
+    refused("transparent_proxy", "needs Consul's mesh, which is not supported: use `upstreams`, or names such as db.service.consul", |job| {
+        in_connect(job, |service| service.sidecar_proxy().is_some_and(|proxy| proxy.transparent_proxy.is_some()))
+    }),
+    refused("upstreams", "with a peer, partition, prepared query or Unix socket are not supported: use `destination_name` and `local_bind_port`", |job| {
+        in_connect(job, |service| service.upstreams().iter().any(|upstream| !is_plain(upstream)))
     }),
     refused("secret", "is not supported yet with this provider: \"nomad\" reads variables, \"vault\" reads from Vault", |job| {
         in_tasks(job, |task, out| {
@@ -100,8 +102,11 @@ const GATES: &[Gate] = &[
         in_templates(job, |function| CONSUL_FUNCTIONS.contains(&function))
     }),
 
-    warned("identity", "of a service has no effect yet: the service is not registered in Consul", |job| {
-        in_services(job, |service, out| if service.identity.is_some() { out.push(vec![block("identity")]) })
+    warned("sidecar_service", "runs without a mesh: its connections are not encrypted, and its port is open to all that reach the node", |job| {
+        in_connect(job, Service::has_sidecar)
+    }),
+    warned("expose", "paths have no effect: all paths are reachable at the port of the service", |job| {
+        in_connect(job, |service| service.sidecar_proxy().is_some_and(|proxy| proxy.expose.is_some()))
     }),
     warned("scaling", "is stored, but the job is not scaled automatically yet", |job| {
         let mut found = in_groups(job, |group, out| if group.scaling.is_some() { out.push(vec![block("scaling")]) });
@@ -116,12 +121,32 @@ const GATES: &[Gate] = &[
             }
         })
     }),
-    warned("consul", "has no effect yet", |job| {
-        let mut found = in_groups(job, |group, out| if group.consul.is_some() { out.push(vec![block("consul")]) });
-        found.extend(in_tasks(job, |task, out| if task.consul.is_some() { out.push(vec![block("consul")]) }));
+    warned("consul", "cannot choose a cluster, namespace or partition: those of the node's Consul agent are used", |job| {
+        let chooses = |consul: &Option<Consul>| {
+            consul.iter().any(|it| ![&it.cluster, &it.namespace, &it.partition].into_iter().all(|name| is_default(name)))
+        };
+        let mut found = in_groups(job, |group, out| if chooses(&group.consul) { out.push(vec![block("consul")]) });
+        found.extend(in_tasks(job, |task, out| if chooses(&task.consul) { out.push(vec![block("consul")]) }));
         found
     }),
 ];
+
+fn is_default(name: &str) -> bool {
+    ["", "default"].contains(&name)
+}
+
+/// Whether an upstream leads from a local port to a service of this cluster.
+fn is_plain(upstream: &ConsulUpstream) -> bool {
+    upstream.destination_peer.is_empty()
+        && is_default(&upstream.destination_partition)
+        && ["", "service"].contains(&upstream.destination_type.as_str())
+        && upstream.local_bind_socket_path.is_empty()
+}
+
+/// The `connect` block of every matching service.
+fn in_connect(job: &Job, matches: fn(&Service) -> bool) -> Vec<FieldPath> {
+    in_services(job, |service, out| out.extend(matches(service).then(|| vec![block("connect")])))
+}
 
 fn block(name: &'static str) -> Step {
     Step::Block(name, String::new())
@@ -171,8 +196,8 @@ fn in_templates(job: &Job, matches: fn(&str) -> bool) -> Vec<FieldPath> {
 }
 
 /// Calls `find` for every service; it pushes the path of each use, relative to the service.
-fn in_services(job: &Job, find: impl Fn(&crate::job::Service, &mut Vec<Vec<Step>>)) -> Vec<FieldPath> {
-    let in_list = |services: &[crate::job::Service], out: &mut Vec<Vec<Step>>| {
+fn in_services(job: &Job, find: impl Fn(&Service, &mut Vec<Vec<Step>>)) -> Vec<FieldPath> {
+    let in_list = |services: &[Service], out: &mut Vec<Vec<Step>>| {
         for (i, service) in services.iter().enumerate() {
             let mut tails = Vec::new();
             find(service, &mut tails);

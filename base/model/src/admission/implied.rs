@@ -93,8 +93,7 @@ fn of_services(services: &[&Service], implied: &mut Vec<Implied>) {
 }
 
 fn is_transparent(service: &Service) -> bool {
-    let sidecar = service.connect.as_ref().and_then(|connect| connect.sidecar_service.as_ref());
-    sidecar.and_then(|sidecar| sidecar.proxy.as_ref()).is_some_and(|proxy| proxy.transparent_proxy.is_some())
+    service.sidecar_proxy().is_some_and(|proxy| proxy.transparent_proxy.is_some())
 }
 
 fn of_task(task: &Task, implied: &mut Vec<Implied>) {

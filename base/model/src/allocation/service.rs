@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -91,6 +92,9 @@ pub struct AllocServices {
     /// Values of the variables in the names, tags and metadata of the services.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: BTreeMap<String, String>,
+    /// Addresses of the allocation in a network of its own. They are reported without services, too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpAddr>,
 }
 
 /// An instance of a service: the service of one allocation.
@@ -144,6 +148,13 @@ impl<'a> ServiceInstance<'a> {
         if is_cut_off && self.report.status.is_ready() { ServiceStatus::Critical } else { self.report.status }
     }
 
+    /// Its weight in SRV records, at its present status.
+    pub fn weight(&self) -> u16 {
+        let warns = self.status() == ServiceStatus::Warning;
+        let weight = self.service.weights.as_ref().map_or(1, |it| if warns { it.warning } else { it.passing });
+        u16::try_from(weight.max(0)).unwrap_or(u16::MAX)
+    }
+
     /// Whether the allocation has shown that it works: its deployment found it healthy, or it has none.
     ///
     /// Only such instances are used while all of a service are critical.
@@ -168,7 +179,14 @@ impl TaskGroup {
 impl Allocation {
     /// The services that others can use: none before the client's first report, and none once the allocation should stop.
     pub fn service_instances(&self) -> impl Iterator<Item = ServiceInstance<'_>> {
-        let reported = self.services.as_deref().filter(|_| !self.is_terminal());
+        self.instances_in(self.services.as_deref().filter(|_| !self.is_terminal()))
+    }
+
+    /// The instances that a report of its client describes.
+    pub fn instances_in<'a>(
+        &'a self,
+        reported: Option<&'a AllocServices>,
+    ) -> impl Iterator<Item = ServiceInstance<'a>> {
         let services = self.task_group().into_iter().flat_map(TaskGroup::all_services);
         reported.into_iter().zip(std::iter::once(services)).flat_map(move |(reported, services)| {
             services.filter_map(move |(task, service)| {
@@ -203,6 +221,7 @@ mod tests {
         let key = |task, service: &Service| ServiceKey::of(task, service);
         let report = |key| ServiceReport { key, port: 80, ..ServiceReport::default() };
         let reports = AllocServices {
+            addresses: Vec::new(),
             services: vec![
                 report(key(Some("app"), &group.tasks[0].services[0])),
                 report(key(None, &group.services[0])),

@@ -1,6 +1,7 @@
 //! Consul's service mesh: sidecar proxies and gateways.
 
 use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -201,6 +202,18 @@ document! {
         pub key_file: String,
         #[serde(rename = "SNI")]
         pub sni: String,
+    }
+}
+
+impl ConsulUpstream {
+    /// Where tasks connect; `None` if address or port are invalid.
+    pub fn local_address(&self) -> Option<SocketAddr> {
+        let ip = if self.local_bind_address.is_empty() {
+            Ipv4Addr::LOCALHOST.into()
+        } else {
+            self.local_bind_address.parse().ok()?
+        };
+        u16::try_from(self.local_bind_port).ok().filter(|port| *port > 0).map(|port| SocketAddr::new(ip, port))
     }
 }
 

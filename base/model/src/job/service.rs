@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::nullable::{document, is_default};
-use super::{ConsulConnect, ServiceProvider, WorkloadIdentity};
+use super::{ConsulConnect, ConsulProxy, ConsulUpstream, ServiceProvider, WorkloadIdentity};
 use crate::time::Nanos;
 
 document! {
@@ -134,6 +134,33 @@ document! {
 }
 
 impl Service {
+    /// Whether it asks for a sidecar proxy.
+    pub fn has_sidecar(&self) -> bool {
+        self.connect.as_ref().is_some_and(|connect| connect.sidecar_service.is_some())
+    }
+
+    /// The settings of that proxy.
+    pub fn sidecar_proxy(&self) -> Option<&ConsulProxy> {
+        self.connect.as_ref()?.sidecar_service.as_ref()?.proxy.as_ref()
+    }
+
+    /// The services that its tasks reach at local ports.
+    pub fn upstreams(&self) -> &[ConsulUpstream] {
+        self.sidecar_proxy().map_or(&[], |proxy| &proxy.upstreams)
+    }
+
+    /// The port inside the group's network, if the service has a sidecar and no port of the host.
+    pub fn unpublished_port(&self) -> Option<u16> {
+        let local = || u16::try_from(self.sidecar_proxy()?.local_service_port).ok();
+        let port = if self.port_label.is_empty() { local() } else { self.port_label.parse().ok() };
+        port.filter(|port| *port > 0 && self.has_sidecar())
+    }
+
+    /// The label of the port at which others reach it. Admission adds one for an [unpublished port](Self::unpublished_port).
+    pub fn published_label(&self) -> String {
+        self.unpublished_port().map_or_else(|| self.port_label.clone(), |port| format!("connect_{port}"))
+    }
+
     /// The provider, Consul by default; `None` if it is unknown.
     pub fn provider(&self) -> Option<ServiceProvider> {
         if self.provider.is_empty() { Some(ServiceProvider::Consul) } else { ServiceProvider::parse(&self.provider) }

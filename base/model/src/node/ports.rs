@@ -48,6 +48,12 @@ impl PortSet {
         self.0.is_empty()
     }
 
+    pub fn insert(&mut self, port: u16) {
+        if !self.contains(port) {
+            self.0.push(PortRange { first: port, last: port });
+        }
+    }
+
     /// The ranges, in the order in which they were written.
     pub fn ranges(&self) -> &[PortRange] {
         &self.0

@@ -2,7 +2,6 @@
 
 use super::{BlockLabel, Kind, Section, SectionContents, ignored, keys, redundant, supported};
 
-const CNI: &str = "CNI plugins are not supported yet; bridge networks need none";
 const VOLUME_PLUGINS: &str = "custom volume plugins are not supported yet; use mkdir";
 const MOUNTS: &str = "drivers mount in private namespaces, which need no such directory";
 const KEEPS_TRYING: &str = "clients retry without limit";
@@ -57,7 +56,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 Kind::Text,
                 "Interface for the ports of tasks; default that of the default route, or loopback if `bind_addr` is",
             ),
-            ignored("preferred_address_family", Kind::Text, "IPv4 addresses are always preferred"),
+            supported(
+                "preferred_address_family",
+                Kind::Text,
+                "With `ipv6`, allocations get the IPv6 address of this interface; default `ipv4`",
+            ),
             supported("network_speed", Kind::Int, "Speed of this interface in Mbit/s; default as detected"),
             supported("cpu_total_compute", Kind::Int, "CPU capacity of the node in MHz; default as detected"),
             ignored("cpu_disable_dmidecode", Kind::Bool, "DMI tables are never read"),
@@ -98,8 +101,16 @@ pub(super) const SECTIONS: &[Section] = &[
             ignored("gc_volumes_on_node_gc", Kind::Bool, "volumes of a removed node are kept until they are deleted"),
             redundant("no_host_uuid", Kind::Bool),
             supported("disable_remote_exec", Kind::Bool, "Refuse `orch alloc exec` on this node; default `false`"),
-            ignored("cni_path", Kind::Text, CNI),
-            ignored("cni_config_dir", Kind::Text, CNI),
+            supported(
+                "cni_path",
+                Kind::Text,
+                "Directories of CNI plugins; default `/opt/cni/bin:/usr/lib/cni:/usr/libexec/cni`",
+            ),
+            supported(
+                "cni_config_dir",
+                Kind::Text,
+                "Directory with the networks for `mode = \"cni/NAME\"`; default `/opt/cni/config`",
+            ),
             supported(
                 "bridge_network_name",
                 Kind::Text,
@@ -111,7 +122,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 Kind::Text,
                 "Their addresses; default `172.26.64.0/20`. Each agent of a machine needs its own",
             ),
-            ignored("bridge_network_subnet_ipv6", Kind::Text, "bridge networks have IPv4 addresses only"),
+            supported(
+                "bridge_network_subnet_ipv6",
+                Kind::Text,
+                "Their IPv6 addresses, such as `fd00:a110:c8::/64`; default none",
+            ),
             redundant("bridge_network_hairpin_mode", Kind::Bool),
             ignored(
                 "bind_wildcard_default_host_network",

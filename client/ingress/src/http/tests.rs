@@ -21,7 +21,10 @@ struct TestProxy {
 impl TestProxy {
     async fn start() -> Self {
         let (tables, table) = watch::channel(Arc::default());
-        let config = Arc::new(Config { serves_loopback: true, ..Config::default() });
+        let config = Arc::new(Config {
+            addresses: crate::AddressPolicy { serves_loopback: true, denied_ports: Vec::new() },
+            ..Config::default()
+        });
         let proxy = Proxy::new(
             Arc::clone(&config),
             table,

@@ -3,7 +3,7 @@
 use std::error::Error as _;
 use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::net::{IpAddr, SocketAddr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
 use std::process::Command;
 use std::thread;
@@ -52,7 +52,7 @@ fn allocations_reach_each_other_and_ports_of_the_host_lead_to_them() {
     let dir = tempfile::tempdir().unwrap();
     let bridge = Bridge::new("orch".into(), "10.9.0.0/24".parse().unwrap());
     Bridge::is_possible().unwrap();
-    let attach = |id: &str, ports: Vec<(SocketAddrV4, u16)>| {
+    let attach = |id: &str, ports: Vec<(SocketAddr, u16)>| {
         let path = dir.path().join(id);
         namespace::create(&path).unwrap();
         bridge.attach(id, &path, ports).unwrap()

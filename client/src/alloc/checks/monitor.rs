@@ -3,6 +3,7 @@
 //! A new instance is checked at once, and often until it passes, so that it gets requests as soon as it can answer them.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use orch_api::service::CheckResult;
@@ -51,6 +52,7 @@ pub(crate) struct UnhealthyTasks {
 pub(crate) struct ServiceMonitor {
     services: Vec<MonitoredService>,
     variables: BTreeMap<String, String>,
+    addresses: Vec<IpAddr>,
 }
 
 #[derive(Debug)]
@@ -85,7 +87,7 @@ struct MonitoredCheck {
 impl ServiceMonitor {
     /// Starts with the status that was last reported, so that a restarted agent takes no instance out of use.
     pub(crate) fn new(plan: ServicePlan, reported: Option<&AllocServices>, alloc: AllocId, now: Timestamp) -> Self {
-        let ServicePlan { services, variables, asks_driver: _ } = plan;
+        let ServicePlan { services, variables, addresses, asks_driver: _ } = plan;
         let mut seed = Seed::of(alloc.as_uuid(), 0);
         let services = services.into_iter().map(|plan| {
             let reported = reported.and_then(|reported| reported.services.iter().find(|it| it.key == plan.key));
@@ -100,7 +102,7 @@ impl ServiceMonitor {
                 was_ready: status != ServiceStatus::Starting,
             }
         });
-        Self { services: services.collect(), variables }
+        Self { services: services.collect(), variables, addresses }
     }
 
     /// Applies the plan of an updated job. Unchanged checks go on.
@@ -204,7 +206,11 @@ impl ServiceMonitor {
             address: service.plan.address.clone(),
             port: service.plan.port,
         };
-        AllocServices { services: self.services.iter().map(report).collect(), variables: self.variables.clone() }
+        AllocServices {
+            services: self.services.iter().map(report).collect(),
+            variables: self.variables.clone(),
+            addresses: self.addresses.clone(),
+        }
     }
 
     /// Whether a deployment can be satisfied with the checks.
@@ -307,7 +313,7 @@ impl MonitoredCheck {
     }
 
     fn reset(&mut self) {
-        self.verdict = if self.plan.initially_passing { Verdict::Passing } else { Verdict::Critical };
+        self.verdict = self.plan.initial;
         (self.successes, self.failures) = (0, 0);
         (self.accepted_since, self.unhealthy_since, self.last) = (None, None, None);
     }

@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::alloc::hooks::interpolate::Variables;
 use crate::alloc::ports::{LabelledPort, ports_of};
-use crate::probe::{HttpProbe, Probe};
+use crate::probe::{HttpProbe, Probe, Verdict};
 
 /// All services of an allocation.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -21,6 +21,8 @@ pub(crate) struct ServicePlan {
     pub(crate) services: Vec<PlannedService>,
     /// Values of the variables in names, tags and metadata.
     pub(crate) variables: BTreeMap<String, String>,
+    /// Addresses of the allocation in a network of its own.
+    pub(crate) addresses: Vec<IpAddr>,
     /// Tasks whose own address is needed.
     pub(crate) asks_driver: Vec<usize>,
 }
@@ -52,7 +54,7 @@ pub(crate) struct PlannedCheck {
     /// Whether the service has no check in its job: this one only finds out when it is ready.
     pub(crate) is_implied: bool,
     /// Status before the first result.
-    pub(crate) initially_passing: bool,
+    pub(crate) initial: Verdict,
     /// Consecutive successes until it passes; at least 1.
     pub(crate) successes: u32,
     /// Consecutive failures until it warns; `None` if it does not.
@@ -82,17 +84,19 @@ pub(crate) struct PlanInputs<'a> {
     pub(crate) node_address: &'a str,
     /// Addresses of tasks with a network of their own, by position.
     pub(crate) task_addresses: &'a BTreeMap<usize, IpAddr>,
-    /// Address and namespace of the allocation, if it has a network of its own.
-    pub(crate) own_network: Option<(IpAddr, PathBuf)>,
+    /// Addresses of the allocation, if it has a network of its own.
+    pub(crate) own_addresses: Vec<IpAddr>,
+    /// The namespace of that network.
+    pub(crate) namespace: PathBuf,
     /// The variables of the task at a position.
     pub(crate) variables: &'a dyn Fn(usize) -> Variables,
 }
 
-/// Plans the services of an allocation; `None` if it has none.
+/// Plans the services of an allocation; `None` if it has neither any nor addresses to report.
 pub(crate) fn plan_services(inputs: &PlanInputs<'_>) -> Option<ServicePlan> {
-    let group = inputs.alloc.task_group().filter(|group| group.has_services())?;
+    let group = inputs.alloc.task_group().filter(|group| group.has_services() || !inputs.own_addresses.is_empty())?;
     let ports: Vec<_> = ports_of(inputs.alloc).collect();
-    let mut plan = ServicePlan::default();
+    let mut plan = ServicePlan { addresses: inputs.own_addresses.clone(), ..ServicePlan::default() };
     for (task, service) in group.all_services() {
         let tasks = providers(group, task, service);
         let variables = (inputs.variables)(tasks.first().copied().unwrap_or(0));
@@ -146,12 +150,21 @@ impl Planner<'_> {
 
     fn service(&self, task: Option<&Task>, service: &Service) -> PlannedService {
         let name = self.text(&service.name);
-        let (host, port) = self.endpoint(&service.port_label, &service.address_mode);
+        let label = service.published_label();
+        let (host, port) = self.endpoint(&label, &service.address_mode);
         let own_address = self.text(&service.address);
         let task = task.map(|task| task.name.clone()).unwrap_or_default();
         let mut checks: Vec<_> = service.checks.iter().map(|check| self.check(&task, &name, service, check)).collect();
-        if checks.is_empty() && !host.is_empty() && port > 0 {
-            checks.push(implied_check(self.readiness(&service.port_label, &host, port)));
+        // Checks of a group's service need not differ in their names.
+        for position in 1..checks.len() {
+            if checks[..position].iter().any(|earlier| earlier.id == checks[position].id) {
+                checks[position].id.push_str(&position.to_string());
+            }
+        }
+        // An address with a port number stands for a program elsewhere.
+        let is_external = !own_address.is_empty() && label.parse::<u16>().is_ok();
+        if checks.is_empty() && !host.is_empty() && port > 0 && !is_external {
+            checks.push(implied_check(self.readiness(&label, &host, port)));
         }
         PlannedService {
             key: ServiceKey::of(Some(task.as_str()).filter(|task| !task.is_empty()), service),
@@ -169,11 +182,20 @@ impl Planner<'_> {
     fn readiness(&self, label: &str, host: &str, port: u16) -> Probe {
         let label = self.text(label);
         let found = self.ports.iter().find(|port| port.label == label);
-        match (&self.inputs.own_network, found) {
-            (Some((address, namespace)), Some(found)) => {
-                Probe::Port { host: address.to_string(), port: found.task_port, namespace: Some(namespace.clone()) }
-            }
-            _ => Probe::Port { host: host.to_owned(), port, namespace: None },
+        match self.inputs.own_addresses.first() {
+            Some(first) => Probe::Port {
+                // An instance that is published at an IPv6 address need not listen on others.
+                host: self
+                    .inputs
+                    .own_addresses
+                    .iter()
+                    .find(|it| it.is_ipv6() == host.contains(':'))
+                    .unwrap_or(first)
+                    .to_string(),
+                port: found.map_or(port, |found| found.task_port),
+                namespace: Some(self.inputs.namespace.clone()),
+            },
+            None => Probe::Port { host: host.to_owned(), port, namespace: None },
         }
     }
 
@@ -182,7 +204,7 @@ impl Planner<'_> {
         let label = self.text(label);
         let port = self.ports.iter().find(|port| port.label == label);
         let number = label.parse().unwrap_or(0);
-        let of_alloc = self.inputs.own_network.as_ref().map(|(address, _)| address);
+        let of_alloc = self.inputs.own_addresses.iter().find(|address| mode != "alloc_ipv6" || address.is_ipv6());
         let own = self.tasks.first().and_then(|task| self.inputs.task_addresses.get(task)).or(of_alloc);
         match (mode, port) {
             ("driver", port) => {
@@ -197,14 +219,17 @@ impl Planner<'_> {
                 (address.to_string(), port.task_port)
             }
             (_, Some(port)) => (port.host_ip.to_string(), port.host_port),
-            ("alloc" | "alloc_ipv6", None) => (self.inputs.node_address.to_owned(), number),
-            (_, None) if number > 0 => (String::new(), number),
-            (_, None) => (self.inputs.node_address.to_owned(), 0),
+            (_, None) => (self.inputs.node_address.to_owned(), number),
         }
     }
 
     fn check(&self, task: &str, service_name: &str, service: &Service, check: &ServiceCheck) -> PlannedCheck {
-        let label = if check.port_label.is_empty() { &service.port_label } else { &check.port_label };
+        // A sidecar proxy would pass these on to the service.
+        let mut exposed = service.sidecar_proxy().into_iter().flat_map(|proxy| &proxy.expose).flat_map(|it| &it.paths);
+        let is_exposed =
+            service.has_sidecar() && check.expose || exposed.any(|it| it.listener_port == check.port_label);
+        let is_of_service = is_exposed || check.port_label.is_empty() || check.port_label == service.port_label;
+        let label = &if is_of_service { service.published_label() } else { check.port_label.clone() };
         let has_own_address = !service.address.is_empty() && check.address_mode.is_empty();
         let (mut host, port) = self.endpoint(label, &check.address_mode);
         if has_own_address {
@@ -220,7 +245,11 @@ impl Planner<'_> {
             interval: check.interval,
             timeout: check.timeout,
             is_implied: false,
-            initially_passing: check.initial_status == "passing",
+            initial: match check.initial_status.as_str() {
+                "passing" => Verdict::Passing,
+                "warning" => Verdict::Warning,
+                _ => Verdict::Critical,
+            },
             successes: count(check.success_before_passing).max(1),
             failures_before_warning: Some(count(check.failures_before_warning)).filter(|count| *count > 0),
             failures_before_critical: count(check.failures_before_critical).max(1),
@@ -276,7 +305,7 @@ fn implied_check(probe: Probe) -> PlannedCheck {
         interval: Nanos::from_secs(10),
         timeout: CONNECT_TIMEOUT,
         is_implied: true,
-        initially_passing: false,
+        initial: Verdict::Critical,
         successes: 1,
         failures_before_warning: None,
         failures_before_critical: 1,
@@ -324,7 +353,8 @@ mod tests {
             alloc: &alloc,
             node_address: "10.0.0.7",
             task_addresses: &task_addresses,
-            own_network: own.map(|address| (address, "/ns".into())),
+            own_addresses: own.into_iter().collect(),
+            namespace: "/ns".into(),
             variables: &|_| variables.clone(),
         };
         plan_services(&inputs).unwrap_or_default()
@@ -337,7 +367,7 @@ mod tests {
             ("db", "host", "", "10.0.0.7:20001"),
             ("db", "driver", "", "172.17.0.2:5432"),
             ("9000", "driver", "", "172.17.0.2:9000"),
-            ("9000", "auto", "", ":9000"),
+            ("9000", "auto", "", "10.0.0.7:9000"),
             ("", "auto", "", "10.0.0.7:0"),
             ("http", "auto", "lb-${NOMAD_ALLOC_INDEX}.example.org", "lb-3.example.org:20000"),
         ] {

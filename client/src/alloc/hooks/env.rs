@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use orch_driver::{FsIsolation, TaskDirs};
-use orch_model::job::{Task, TaskGroup};
+use orch_model::job::{Service, Task, TaskGroup};
 use orch_model::node::NodeDescription;
 use orch_model::{Allocation, Mhz, NodeId};
 use orch_network::namespace::INTERFACE;
@@ -55,6 +55,7 @@ pub(super) fn build(inputs: &EnvInputs<'_>) -> Variables {
     for (name, value) in inputs.host_env.iter().filter(|(name, _)| is_inherited(inputs, name)) {
         env.entry(name.clone()).or_insert_with(|| value.clone());
     }
+    upstreams(&mut variables, inputs.group);
     let interpolated = |(key, value): (&String, &String)| (variables.interpolate(key), variables.interpolate(value));
     let job_env: Vec<_> = inputs.task.env.iter().map(interpolated).collect();
     variables.env.extend(job_env);
@@ -169,6 +170,18 @@ fn ports(env: &mut BTreeMap<String, String>, inputs: &EnvInputs<'_>) {
             env.insert(format!("NOMAD_ALLOC_INTERFACE_{label}"), INTERFACE.to_owned());
             env.insert(format!("NOMAD_ALLOC_IP_{label}"), address.to_string());
             env.insert(format!("NOMAD_ALLOC_ADDR_{label}"), SocketAddr::new(address, task_port).to_string());
+        }
+    }
+}
+
+fn upstreams(variables: &mut Variables, group: &TaskGroup) {
+    for upstream in group.services.iter().flat_map(Service::upstreams) {
+        let Some(address) = upstream.local_address() else { continue };
+        let name = variables.interpolate(&upstream.destination_name);
+        for name in [sanitize(&name), name] {
+            variables.env.insert(format!("NOMAD_UPSTREAM_IP_{name}"), address.ip().to_string());
+            variables.env.insert(format!("NOMAD_UPSTREAM_PORT_{name}"), address.port().to_string());
+            variables.env.insert(format!("NOMAD_UPSTREAM_ADDR_{name}"), address.to_string());
         }
     }
 }

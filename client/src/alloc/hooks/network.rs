@@ -1,11 +1,13 @@
 //! Sets up the network that the tasks of an allocation share.
 
-use std::net::{IpAddr, SocketAddrV4};
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use orch_driver::{Driver, TaskNetwork};
-use orch_model::job::{NetworkMode, NetworkResource, TaskGroup};
+use orch_model::job::{ConsulUpstream, NetworkMode, NetworkResource, Service, TaskGroup};
+use orch_relay::Destination;
 
 use super::interpolate::Variables;
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
@@ -14,7 +16,7 @@ use crate::networks::NetworkAsk;
 
 /// The network of a group whose tasks do not use that of the host.
 pub(crate) fn own_network(group: &TaskGroup) -> Option<&NetworkResource> {
-    let is_own = |network: &&NetworkResource| matches!(network.mode(), Some(NetworkMode::Bridge | NetworkMode::None));
+    let is_own = |network: &&NetworkResource| network.mode().is_some_and(|mode| mode != NetworkMode::Host);
     group.networks.first().filter(is_own)
 }
 
@@ -46,20 +48,67 @@ impl TaskHook for NetworkHook {
         let mut drivers: Vec<Arc<dyn Driver>> = drivers.collect::<Result<_, _>>()?;
         drivers.sort_by_key(|driver| driver.name());
         drivers.dedup_by_key(|driver| driver.name());
-        let forwarded = |port: LabelledPort| match port.host_ip {
-            IpAddr::V4(address) => Some((SocketAddrV4::new(address, port.host_port), port.task_port)),
-            IpAddr::V6(_) => None,
-        };
+        let (variables, ports) = (super::service_variables(setup), ports_of(&setup.alloc).collect::<Vec<_>>());
+        let upstreams = group.services.iter().flat_map(Service::upstreams);
         let ask = NetworkAsk {
             alloc: setup.alloc.id,
             owner: setup.alloc.job.namespace.clone(),
-            is_connected: network.mode() == Some(NetworkMode::Bridge),
-            hostname: hostname(network, &super::service_variables(setup)),
-            ports: ports_of(&setup.alloc).filter_map(forwarded).collect(),
+            mode: network.mode().unwrap_or(NetworkMode::None),
+            hostname: hostname(network, &variables),
+            ports: ports.iter().map(|port| (SocketAddr::new(port.host_ip, port.host_port), port.task_port)).collect(),
+            local_services: group
+                .services
+                .iter()
+                .filter_map(|service| local_service(service, &ports, &variables))
+                .collect(),
+            upstreams: upstreams
+                .filter_map(|it| Some((it.local_address()?, destination(setup, it, &variables))))
+                .collect(),
+            cni_args: cni_args(setup, network, &variables),
             drivers,
         };
         // Tasks of the group may be prepared at the same time.
-        let _alone = setup.network_turn.lock().await;
-        context.networks.set_up(ask).await.map_err(PrepareError::Setup)
+        let (turn, context) = (Arc::clone(&setup.network_turn).lock_owned().await, Arc::clone(context));
+        // A task that is killed meanwhile must not leave half a network. The runner waits for the turn before it cleans up.
+        let done = tokio::spawn(async move {
+            let _turn = turn;
+            context.networks.set_up(ask).await
+        });
+        done.await.unwrap_or_else(|error| Err(error.to_string())).map_err(PrepareError::Setup)
     }
+}
+
+/// The port of a service with a sidecar, and where its task listens: behind a proxy, that is usually the loopback interface.
+fn local_service(service: &Service, ports: &[LabelledPort], variables: &Variables) -> Option<(u16, SocketAddr)> {
+    let label = variables.interpolate(&service.published_label());
+    let port = ports.iter().find(|port| service.has_sidecar() && port.label == label)?.task_port;
+    let proxy = service.sidecar_proxy();
+    let address = proxy.and_then(|proxy| variables.interpolate(&proxy.local_service_address).parse().ok());
+    let address = address.filter(Ipv4Addr::is_loopback).unwrap_or(Ipv4Addr::LOCALHOST);
+    let local = proxy.and_then(|proxy| u16::try_from(proxy.local_service_port).ok()).filter(|port| *port > 0);
+    Some((port, (address, local.unwrap_or(port)).into()))
+}
+
+fn destination(setup: &TaskSetup, upstream: &ConsulUpstream, variables: &Variables) -> Destination {
+    let named = Some(variables.interpolate(&upstream.destination_namespace)).filter(|name| !name.is_empty());
+    Destination {
+        service: variables.interpolate(&upstream.destination_name).to_ascii_lowercase(),
+        is_exact: named.is_some(),
+        namespace: named.unwrap_or_else(|| setup.alloc.job.namespace.to_string()),
+        datacenter: variables.interpolate(&upstream.datacenter),
+    }
+}
+
+fn cni_args(setup: &TaskSetup, network: &NetworkResource, variables: &Variables) -> BTreeMap<String, String> {
+    let (given, alloc) = (network.cni.iter().flat_map(|cni| &cni.args), &setup.alloc);
+    // Last, and not from the task's environment: plugins may apply policies by them.
+    let own = [
+        ("NOMAD_REGION", setup.context.config.region.clone()),
+        ("NOMAD_NAMESPACE", alloc.job.namespace.to_string()),
+        ("NOMAD_JOB_ID", alloc.job.id.to_string()),
+        ("NOMAD_GROUP_NAME", alloc.group_name().to_owned()),
+        ("NOMAD_ALLOC_ID", alloc.id.to_string()),
+    ];
+    let given = given.map(|(name, value)| (name.clone(), variables.interpolate(value)));
+    given.chain(own.map(|(name, value)| (name.to_owned(), value))).collect()
 }

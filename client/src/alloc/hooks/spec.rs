@@ -1,9 +1,9 @@
 //! The task specification for the driver.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use orch_driver::{LogSpec, Progress, TaskId, TaskLimits, TaskPort, TaskSpec};
+use orch_driver::{FsIsolation, LogSpec, Progress, TaskId, TaskLimits, TaskPort, TaskSpec};
 use orch_model::allocation::EventKind;
 use orch_model::job::{DnsConfig, LogConfig, Task};
 use orch_model::{Allocation, MebiBytes};
@@ -32,10 +32,11 @@ pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpe
     let dns = group.networks.first().and_then(|network| network.dns.as_ref());
     let dns = dns.map(|dns| dns_config(dns, &prepared.variables));
     let network = network::of_task(setup, &prepared.variables)?;
-    let dns = match network.as_ref().filter(|network| network.address.is_some()) {
-        Some(_) => dns_on_bridge(dns, setup.context.networks.name_server()),
-        None => dns,
-    };
+    let provided =
+        if network.is_some() { setup.context.networks.resolver(alloc.id) } else { host_resolver(setup, task)? };
+    // A container may leave the group's network, or name its DNS servers in its own configuration.
+    let has_own_network = network.is_some() && task.config.contains_key("network_mode");
+    let dns = with_defaults(dns, provided.filter(|_| !has_own_network && !task.config.contains_key("dns_servers")));
     let (job, reporter) = (&alloc.job, reporter.clone());
     Ok(TaskSpec {
         id: TaskId { alloc_id: alloc.id, task: task.name.clone(), run: *run },
@@ -96,14 +97,28 @@ fn ports(alloc: &Allocation) -> Vec<TaskPort> {
     ports_of(alloc).map(port).collect()
 }
 
-/// Adds the name server of the agent, unless the job names others.
-fn dns_on_bridge(dns: Option<DnsConfig>, own: Option<Ipv4Addr>) -> Option<DnsConfig> {
-    let Some(own) = own else { return dns };
-    let mut dns = dns.unwrap_or_default();
-    if dns.servers.is_empty() {
-        dns.servers.push(own.to_string());
-    }
-    Some(dns)
+/// The agent's DNS server for an isolated task without a group network, if it listens where resolvers can ask it.
+fn host_resolver(setup: &TaskSetup, task: &Task) -> Result<Option<DnsConfig>, PrepareError> {
+    let isolation = super::driver(&setup.context, task)?.capabilities().fs_isolation;
+    let is_reachable = |ip: IpAddr| match isolation {
+        FsIsolation::None => false,
+        FsIsolation::Chroot => true,
+        FsIsolation::Image => !ip.is_loopback(),
+    };
+    let usable = setup.context.config.dns_addresses.iter().filter(|it| it.port() == 53 && !it.ip().is_unspecified());
+    let found = usable.map(SocketAddr::ip).find(|ip| is_reachable(*ip));
+    Ok(found.map(|ip| DnsConfig { servers: vec![ip.to_string()], ..DnsConfig::default() }))
+}
+
+/// Fills in what the job leaves open.
+fn with_defaults(dns: Option<DnsConfig>, provided: Option<DnsConfig>) -> Option<DnsConfig> {
+    let Some(provided) = provided else { return dns };
+    let (dns, or) = (dns.unwrap_or_default(), |own: Vec<String>, other| if own.is_empty() { other } else { own });
+    Some(DnsConfig {
+        servers: or(dns.servers, provided.servers),
+        searches: or(dns.searches, provided.searches),
+        options: or(dns.options, provided.options),
+    })
 }
 
 fn dns_config(dns: &DnsConfig, variables: &Variables) -> DnsConfig {

@@ -195,7 +195,7 @@ impl AllocRunner {
             return;
         }
         if self.is_new {
-            self.port_conflict = ports::conflict(&self.alloc).map(Into::into);
+            self.port_conflict = ports::conflict(&self.alloc, &self.context.foreign_ports).map(Into::into);
         }
         self.step(AllocInput::Start);
         loop {
@@ -220,6 +220,8 @@ impl AllocRunner {
         for member in self.machine.tasks() {
             hooks::stop(&self.dir, &self.alloc, &member.name).await;
         }
+        self.share_services();
+        let _set_up = self.network_turn.lock().await;
         self.context.networks.remove(&self.context.drivers, self.alloc.id).await;
     }
 
@@ -417,6 +419,7 @@ impl AllocRunner {
         if self.reported.as_ref() == Some(&update) && health.is_none() {
             return;
         }
+        self.share_services();
         let restarts = |update: &AllocUpdate| update.tasks.iter().map(|task| u64::from(task.restarts)).sum::<u64>();
         let before = self.reported.as_ref().map_or_else(|| restarts(&update), restarts);
         metrics::tasks_restarted(restarts(&update).saturating_sub(before));

@@ -30,6 +30,8 @@ pub(super) struct Services {
     pub(super) probes: FuturesUnordered<BoxFuture<'static, ServiceEvent>>,
     /// What the servers were told last.
     reported: Option<Arc<AllocServices>>,
+    /// Names and IDs of the instances, as the catalogue of this node has them.
+    shared: Vec<(String, String)>,
     /// When that last was a turn for the better.
     improved_at: Option<Timestamp>,
     /// When a report that is held back is due.
@@ -97,7 +99,7 @@ impl AllocRunner {
     pub(super) fn plan_services(&mut self) {
         let now = self.context.clock.now();
         let Some(plan) = self.service_plan() else {
-            self.services.monitor = None;
+            (self.services.monitor, self.services.reported) = (None, None);
             return;
         };
         match &mut self.services.monitor {
@@ -117,13 +119,24 @@ impl AllocRunner {
             alloc: &self.alloc,
             node_address: address,
             task_addresses: &self.services.task_addresses,
-            own_network: self
-                .context
-                .networks
-                .address(self.alloc.id)
-                .map(|address| (address, self.context.networks.namespace(self.alloc.id))),
+            own_addresses: self.context.networks.addresses(self.alloc.id),
+            namespace: self.context.networks.namespace(self.alloc.id),
             variables: &|task| hooks::service_variables(&self.setup(task, 0)),
         })
+    }
+
+    /// Updates the catalogue of this node, which must not wait for the servers.
+    pub(super) fn share_services(&mut self) {
+        let reported = self.services.reported.as_deref().filter(|_| !self.machine.is_done());
+        let catalog = &self.context.catalog;
+        let mut gone = std::mem::take(&mut self.services.shared);
+        for instance in self.alloc.instances_in(reported) {
+            let (name, id) = (instance.name(), instance.id());
+            catalog.set_own(&name, &id, Some(instance.report.status));
+            gone.retain(|(_, other)| *other != id);
+            self.services.shared.push((name, id));
+        }
+        gone.iter().for_each(|(name, id)| catalog.set_own(name, id, None));
     }
 
     /// Asks the driver for the address of a task that has just started, if a service needs it.

@@ -23,6 +23,7 @@ use crate::config::Config;
 use crate::context::Context;
 use crate::networks::Networks;
 use crate::node::cores::Cores;
+use crate::node::foreign_ports::ForeignPorts;
 use crate::node::volumes::HostVolumes;
 use crate::probe::Probes;
 use crate::state::LocalState;
@@ -70,6 +71,7 @@ impl Machine {
             vaults: Arc::default(),
             catalog: Arc::default(),
             networks: Networks::open(&config, state.clone(), &stored, false),
+            foreign_ports: ForeignPorts::default(),
             probes: Probes::default(),
             fetcher: orch_artifact::Fetcher::new(config.artifacts.clone()),
             connected: watch::channel(None).1,

@@ -85,6 +85,7 @@ pub(crate) fn describe(config: &Config, identity: &Identity) -> NodeDescription 
             node.attributes.extend(plugins.map(version));
             let (mode, device) = ("bridge".to_owned(), config.bridge.name.clone());
             node.resources.networks.push(NodeNetwork { mode, device, ..NodeNetwork::default() });
+            network::describe_cni(config, &mut node);
         }
         Err(error) => debug!(%error, "this node cannot run groups with bridge networks"),
     }

@@ -7,6 +7,7 @@ use orch_model::node::{NodeAddress, NodeDescription, NodeNetwork};
 use super::host::text;
 use super::interfaces::{Interface, default_interface, interfaces};
 use crate::config::Config;
+use crate::error::chain;
 
 /// Assumed speed of an interface that doesn't report it, in Mbit/s.
 const UNKNOWN_SPEED: u32 = 1_000;
@@ -21,7 +22,9 @@ pub(super) fn describe(config: &Config, node: &mut NodeDescription) {
         Some(address) => vec![address],
         None => own.filter(|address| !is_link_local(*address)).collect(),
     };
-    let Some(first) = usable.iter().find(|address| address.is_ipv4()).or_else(|| usable.first()).copied() else {
+    let Some(first) =
+        usable.iter().find(|address| address.is_ipv6() == config.prefers_ipv6).or_else(|| usable.first()).copied()
+    else {
         tracing::warn!(interface = device, "network interface has no address: jobs with ports cannot run on this node");
         return;
     };
@@ -40,6 +43,7 @@ pub(super) fn describe(config: &Config, node: &mut NodeDescription) {
         addresses.extend(
             all.iter()
                 .filter(on)
+                .filter(|(_, ip)| ip.is_ipv4() || !is_link_local(*ip))
                 .map(|(_, ip)| NodeAddress { reserved_ports: network.reserved_ports.clone(), ..address(ip, name) }),
         );
     }
@@ -51,6 +55,16 @@ pub(super) fn describe(config: &Config, node: &mut NodeDescription) {
         device,
         addresses,
     }];
+}
+
+/// Adds the networks that CNI plugins provide.
+pub(super) fn describe_cni(config: &Config, node: &mut NodeDescription) {
+    let (networks, errors) = orch_network::cni::read_networks(&config.cni.config_dir);
+    for error in errors {
+        tracing::warn!(error = chain(&error), "ignoring a CNI network");
+    }
+    let described = |name| NodeNetwork { mode: format!("cni/{name}"), ..NodeNetwork::default() };
+    node.resources.networks.extend(networks.into_keys().map(described));
 }
 
 /// The interface of the configured address, or of the default route; otherwise the loopback.

@@ -20,8 +20,11 @@ pub(super) fn commands(created: u64) -> Vec<Command> {
         address: "10.0.0.2".into(),
         port: 8080,
     };
-    let services =
-        AllocServices { services: vec![report], variables: [("NOMAD_ALLOC_INDEX".into(), "0".into())].into() };
+    let services = AllocServices {
+        services: vec![report],
+        addresses: Vec::new(),
+        variables: [("NOMAD_ALLOC_INDEX".into(), "0".into())].into(),
+    };
     let mut running = update(70, ClientStatus::Running);
     if let Command::UpdateAllocs(update) = &mut running {
         update.updates[0].1.services = Some(Arc::new(services));

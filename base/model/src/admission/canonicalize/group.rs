@@ -12,6 +12,7 @@ use crate::job::{Job, NetworkResource, Port, ScalingPolicy, Task, TaskGroup, Vol
 pub(super) fn fill(job: &mut Job, index: usize) {
     let mut group = std::mem::take(&mut job.task_groups[index]);
     adopt_task_ports(&mut group);
+    publish_sidecar_ports(&mut group);
     fill_own_blocks(&mut group);
     let owner = BlockOwner { job, group: &group.name.clone(), task: None };
     for service in &mut group.services {
@@ -28,6 +29,17 @@ pub(super) fn fill(job: &mut Job, index: usize) {
         task::fill(task, job, &name);
     }
     job.task_groups[index] = group;
+}
+
+/// Adds a dynamic port for each service that a sidecar proxy would make reachable.
+fn publish_sidecar_ports(group: &mut TaskGroup) {
+    let Some(network) = group.networks.first_mut() else { return };
+    for service in &group.services {
+        let (Some(inside), label) = (service.unpublished_port(), service.published_label()) else { continue };
+        if network.ports().all(|port| port.label != label) {
+            network.dynamic_ports.push(Port { label, to: inside.into(), ..Port::default() });
+        }
+    }
 }
 
 /// Moves ports from `network` blocks of tasks, where old job files have them, to the group.

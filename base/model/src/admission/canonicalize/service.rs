@@ -53,6 +53,10 @@ pub(super) fn fill(service: &mut Service, owner: &BlockOwner<'_>) {
         if check.check_restart.is_none() {
             check.check_restart.clone_from(&restart);
         }
+        check.r#type.make_ascii_lowercase();
+        if check.r#type == "script" {
+            default_text(&mut check.task_name, &service.task_name);
+        }
         fill_check(check, &service.name, &service.on_update, owner);
     }
 }

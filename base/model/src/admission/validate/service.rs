@@ -1,10 +1,11 @@
 //! Rules about services and checks.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 
 use super::Checks;
 use super::text::{is_dns_label, is_interpolated, without_interpolation};
-use crate::job::{NetworkResource, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
+use crate::job::{NetworkMode, NetworkResource, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
 
 /// Rules about a group's own services, and rules that span those of its tasks too.
 pub(super) fn of_group(checks: &mut Checks<'_>, group: &TaskGroup) {
@@ -80,7 +81,9 @@ fn one(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwner<'_>) {
         });
     }
     connect(checks, service, provider, owner);
-    checks.unique("check", service.checks.iter().map(|check| check.name.as_str()));
+    if owner.task.is_some() {
+        checks.unique("check", service.checks.iter().map(|check| check.name.as_str()));
+    }
     checks.each("check", &service.checks, |checks, check| self::check(checks, check, service, provider, owner));
 }
 
@@ -99,7 +102,7 @@ fn address(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwner<'_>)
         "address",
         "is only possible with address_mode auto",
     );
-    let numeric_allowed = mode == "driver" || of_alloc || service.connect.is_some();
+    let numeric_allowed = mode == "driver" || owner.task.is_none();
     port_exists(checks, &service.port_label, owner, numeric_allowed, mode);
 }
 
@@ -137,7 +140,49 @@ fn connect(checks: &mut Checks<'_>, service: &Service, provider: ServiceProvider
         if native_without_task {
             checks.refuse_block("a native service must name its task in `task`");
         }
+        if service.has_sidecar() {
+            sidecar(checks, service, owner.group);
+        }
     });
+}
+
+fn sidecar(checks: &mut Checks<'_>, service: &Service, group: &TaskGroup) {
+    if !matches!(
+        group.networks.first().and_then(NetworkResource::mode),
+        Some(NetworkMode::Bridge | NetworkMode::Cni(_))
+    ) {
+        checks.refuse_block("a sidecar needs a network with mode bridge or cni/NAME");
+    }
+    let Some(proxy) = service.sidecar_proxy() else { return };
+    let address = &proxy.local_service_address;
+    if !address.is_empty()
+        && !is_interpolated(address)
+        && !address.parse().is_ok_and(|ip: Ipv4Addr| ip.is_loopback() || ip.is_unspecified())
+    {
+        checks.refuse_block(format!(
+            "local_service_address must be a loopback address such as 127.0.0.1, not {address:?}"
+        ));
+    }
+    if u16::try_from(proxy.local_service_port).is_err() {
+        checks.refuse_block("local_service_port must be between 1 and 65535");
+    }
+    for upstream in proxy.upstreams.iter().filter(|upstream| upstream.local_bind_socket_path.is_empty()) {
+        let (name, local) = (&upstream.destination_name, upstream.local_address());
+        let mut all = group.services.iter().flat_map(Service::upstreams);
+        if name.is_empty() {
+            checks.refuse_block("an upstream needs a destination_name");
+        } else if local.is_none() {
+            checks.refuse_block(format!(
+                "upstream {name:?} needs a local_bind_port between 1 and 65535, and no other local_bind_address than an IP address"
+            ));
+        } else if let Some(first) = all.find(|other| other.local_address() == local).filter(|first| *first != upstream)
+        {
+            checks.refuse_block(format!(
+                "upstreams {:?} and {name:?} have the same local_bind_port",
+                first.destination_name
+            ));
+        }
+    }
 }
 
 fn check(
@@ -231,9 +276,10 @@ fn restart(checks: &mut Checks<'_>, check: &ServiceCheck, provider: ServiceProvi
 
 fn port(checks: &mut Checks<'_>, check: &ServiceCheck, service: &Service, owner: &ServiceOwner<'_>) {
     checks.choice("address_mode", &check.address_mode, &["", "host", "driver", "alloc", "alloc_ipv6"]);
-    let numeric_allowed = ["driver", "alloc", "alloc_ipv6"].contains(&check.address_mode.as_str());
+    let numeric_allowed =
+        ["driver", "alloc", "alloc_ipv6"].contains(&check.address_mode.as_str()) || owner.task.is_none();
     if check.port_label.is_empty() {
-        if service.port_label.is_empty() {
+        if service.published_label().is_empty() {
             checks.refuse("port", "is required, because the service has no port");
         } else if service.port_label.parse::<u32>().is_ok()
             && !numeric_allowed

@@ -1,0 +1,156 @@
+//! Runs the proxy for ingress and the relay for group networks as children of the supervisor, so that they outlive the agent.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use async_trait::async_trait;
+use orch_api::ingress::IngressSecrets;
+use orch_host::cgroup::Limits;
+use orch_host::signals;
+use orch_ingress::child::Launcher;
+use orch_ingress::{Config, Keeper, REPLACE};
+use orch_supervisor::{CgroupSpec, Handle, LogSpec, SpawnSpec, TaskKey};
+use tokio::sync::watch;
+use tracing::warn;
+
+const LOG_FILES: u32 = 2;
+const LOG_BYTES: u64 = 10 << 20;
+
+/// Keeps the proxy of this configuration running, and stops any other.
+pub(super) async fn keep_ingress(
+    config: Option<Config>,
+    client: orch_client::Handle,
+    supervisor: Handle,
+    state_dir: PathBuf,
+) {
+    let launcher = Box::new(SupervisedProxy::new(orch_ingress::CHILD, supervisor, &state_dir));
+    let Some(config) = config else {
+        if let Err(error) = launcher.stop_others(None).await {
+            warn!(error, "cannot stop the proxy of an earlier configuration");
+        }
+        return;
+    };
+    let (sender, secrets) = watch::channel(IngressSecrets::default());
+    let keeper = Keeper { config, catalog: client.catalog(), secrets, launcher };
+    tokio::join!(keeper.run(), client.follow_ingress_secrets(&sender));
+}
+
+/// Keeps the relay running while allocations need it.
+pub(super) async fn keep_relay(client: orch_client::Handle, supervisor: Handle, state_dir: PathBuf) {
+    client.relay_keeper().run(&SupervisedProxy::new(orch_relay::CHILD, supervisor, &state_dir)).await;
+}
+
+struct SupervisedProxy {
+    /// The first argument of the process.
+    mode: &'static str,
+    /// Begins the key of every such process.
+    prefix: String,
+    supervisor: Handle,
+    dir: PathBuf,
+}
+
+#[async_trait]
+impl Launcher for SupervisedProxy {
+    async fn ensure_running(&self, config: &str) -> Result<PathBuf, String> {
+        let key = self.key_of(config);
+        let socket = self.dir.join(format!("{key}.sock"));
+        let running = self.running().await?;
+        if running.contains(&key) {
+            return Ok(socket);
+        }
+        std::fs::create_dir_all(&self.dir).map_err(|error| format!("cannot create {}: {error}", self.dir.display()))?;
+        let exe = std::env::current_exe().map_err(|error| error.to_string())?;
+        // In a file, because everybody can read the arguments of a process.
+        let file = self.dir.join("proxy.json");
+        write_private(&file, config).map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+        let started = self.supervisor.start(self.spawn_spec(key, exe, [&file, &socket], !running.is_empty())).await;
+        started.map(|_| socket).map_err(|error| crate::terminal::describe(&error.into()))
+    }
+
+    async fn stop_others(&self, config: Option<&str>) -> Result<(), String> {
+        let wanted = config.map(|config| self.key_of(config));
+        let terminate = signals::number("SIGTERM").unwrap_or(15);
+        // They close their ports at once, and end after their last request.
+        for key in self.running().await?.iter().filter(|key| wanted.as_ref() != Some(key)) {
+            self.supervisor.signal(key, terminate).await.map_err(describe)?;
+        }
+        let own = wanted.map(|key| format!("{key}.sock")).unwrap_or_default();
+        for file in std::fs::read_dir(&self.dir).into_iter().flatten().flatten() {
+            let name = file.file_name();
+            if name.to_string_lossy().ends_with(".sock") && name.to_string_lossy() != own {
+                // A stale socket file does no harm.
+                drop(std::fs::remove_file(file.path()));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn describe(error: orch_supervisor::Error) -> String {
+    crate::terminal::describe(&error.into())
+}
+
+/// Writes a file that only this user can read.
+fn write_private(file: &Path, text: &str) -> std::io::Result<()> {
+    let mut file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(file)?;
+    file.write_all(text.as_bytes())
+}
+
+impl SupervisedProxy {
+    fn new(mode: &'static str, supervisor: Handle, state_dir: &Path) -> Self {
+        let name = mode.trim_start_matches('_');
+        Self { mode, prefix: format!("{name}."), supervisor, dir: state_dir.join(name) }
+    }
+
+    /// The proxies that run. Forgets those that have ended.
+    async fn running(&self) -> Result<Vec<TaskKey>, String> {
+        let mut running = Vec::new();
+        for entry in self.supervisor.list().await.map_err(describe)? {
+            if !entry.key.as_str().starts_with(&self.prefix) {
+                continue;
+            }
+            if entry.exit.is_some() {
+                self.supervisor.forget(&entry.key).await.map_err(describe)?;
+            } else {
+                running.push(entry.key);
+            }
+        }
+        Ok(running)
+    }
+
+    /// Names one configuration of one version of the program.
+    fn key_of(&self, config: &str) -> TaskKey {
+        let mut hash = DefaultHasher::new();
+        (crate::VERSION, config).hash(&mut hash);
+        TaskKey::new(&format!("{}{:016x}", self.prefix, hash.finish()))
+    }
+
+    fn spawn_spec(&self, key: TaskKey, exe: PathBuf, files: [&Path; 2], replaces: bool) -> SpawnSpec {
+        let replace = replaces.then(|| REPLACE.to_owned());
+        SpawnSpec {
+            key,
+            command: exe,
+            args: [self.mode.to_owned()]
+                .into_iter()
+                .chain(files.map(|file| file.display().to_string()))
+                .chain(replace)
+                .collect(),
+            env: Vec::new(),
+            work_dir: PathBuf::from("/"),
+            user: None,
+            cgroup: Some(CgroupSpec::Own(Limits::default())),
+            logs: LogSpec {
+                dir: self.dir.clone(),
+                task: "proxy".to_owned(),
+                max_files: LOG_FILES,
+                max_file_bytes: LOG_BYTES,
+                disabled: false,
+            },
+            oom_score_adj: None,
+            network: None,
+            sandbox: None,
+        }
+    }
+}

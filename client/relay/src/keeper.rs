@@ -1,0 +1,167 @@
+//! The agent's side: keeps the relay running while it has listeners, and answers its questions.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orch_api::service::{ChangedServices, ServiceVersion};
+use orch_catalog::{Instances, Interest};
+use orch_dns::Sources;
+use orch_ingress::AddressPolicy;
+use orch_ingress::child::{Launcher, connect};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tracing::{info, warn};
+
+use crate::link::{Instruction, Link, Question};
+use crate::listener::Listener;
+
+/// Pause before a relay that has failed is started again.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The same if it cannot be started.
+const FAILURE_DELAY: Duration = Duration::from_secs(2);
+/// How long a relay without listeners stays, for the allocation that replaces the last one.
+const LINGER: Duration = Duration::from_secs(3);
+
+/// All that the relay should serve.
+#[derive(Debug, Clone, Default)]
+pub struct Duties {
+    /// By an ID that stays the same when the agent restarts.
+    pub listeners: BTreeMap<String, Arc<Listener>>,
+    /// The namespaces of the jobs behind addresses.
+    pub owners: BTreeMap<IpAddr, String>,
+}
+
+/// Keeps the relay of this node.
+#[derive(Debug)]
+pub struct Keeper {
+    pub duties: watch::Receiver<Duties>,
+    pub sources: Sources,
+    pub addresses: AddressPolicy,
+}
+
+impl Keeper {
+    /// Runs until the future is dropped. The relay runs on then.
+    pub async fn run(mut self, launcher: &dyn Launcher) {
+        let mut is_failing = false;
+        loop {
+            if self.is_idle() {
+                if let Err(error) = launcher.stop_others(None).await {
+                    warn!(error, "cannot stop the relay for group networks");
+                }
+                if self.duties.wait_for(|duties| !duties.listeners.is_empty()).await.is_err() {
+                    return;
+                }
+            }
+            match self.start(launcher).await {
+                Ok(session) => {
+                    if std::mem::take(&mut is_failing) {
+                        info!("the relay for group networks works again");
+                    }
+                    if let Err(error) = self.serve(session).await {
+                        warn!(%error, "lost the relay for group networks: restarting it");
+                        tokio::time::sleep(RETRY_DELAY).await;
+                    }
+                }
+                Err(error) => {
+                    if !std::mem::replace(&mut is_failing, true) {
+                        warn!(error, "cannot start the relay: groups with their own network lack DNS and upstreams");
+                    }
+                    tokio::time::sleep(FAILURE_DELAY).await;
+                }
+            }
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.duties.borrow().listeners.is_empty()
+    }
+
+    async fn start(&mut self, launcher: &dyn Launcher) -> Result<Session, String> {
+        let config = serde_json::to_string(&self.addresses).map_err(|error| error.to_string())?;
+        let link = Link::new(connect(&launcher.ensure_running(&config).await?).await?);
+        let mut session = Session { link, listeners: BTreeMap::new(), followed: BTreeMap::new() };
+        let duties = self.duties.borrow_and_update().clone();
+        session.send_duties(duties).await.map_err(|error| error.to_string())?;
+        launcher.stop_others(Some(&config)).await?;
+        Ok(session)
+    }
+
+    /// Returns when the relay is not needed any more.
+    async fn serve(&mut self, mut session: Session) -> io::Result<()> {
+        let mut changes = self.sources.catalog.changes();
+        let mut lookups = JoinSet::new();
+        loop {
+            let is_idle = self.is_idle();
+            tokio::select! {
+                Ok(()) = self.duties.changed() => {
+                    let duties = self.duties.borrow_and_update().clone();
+                    session.send_duties(duties).await?;
+                }
+                Ok(()) = changes.changed(), if !is_idle => session.send_services(&self.sources).await?,
+                Some(found) = lookups.join_next() => {
+                    // Without an answer, the relay's question times out.
+                    if let Ok((name, Ok(address))) = found {
+                        session.link.send(&Instruction::NodeAddress { name, address }, &[]).await?;
+                    }
+                }
+                question = session.link.receive() => match question.ok_or(io::ErrorKind::UnexpectedEof)?.0 {
+                    Question::Follow(names) => {
+                        session.follow(names, &self.sources);
+                        session.send_services(&self.sources).await?;
+                    }
+                    Question::NodeAddress(name) => {
+                        let nodes = Arc::clone(&self.sources.nodes);
+                        lookups.spawn(async move { (name.clone(), nodes.node_address(&name).await) });
+                    }
+                },
+                () = tokio::time::sleep(LINGER), if is_idle => return Ok(()),
+            }
+        }
+    }
+}
+
+/// A connection to the relay, with what was sent over it.
+struct Session {
+    link: Link<Question>,
+    listeners: BTreeMap<String, Arc<Listener>>,
+    followed: BTreeMap<String, (Interest, Option<Instances>)>,
+}
+
+impl Session {
+    async fn send_duties(&mut self, Duties { listeners, owners }: Duties) -> io::Result<()> {
+        self.link.send(&Instruction::Owners(owners), &[]).await?;
+        for (id, listener) in &listeners {
+            if !self.listeners.get(id).is_some_and(|sent| Arc::ptr_eq(sent, listener)) {
+                let listen = Instruction::Listen { id: id.clone(), purpose: listener.purpose.clone() };
+                self.link.send(&listen, &listener.sockets).await?;
+            }
+        }
+        self.listeners = listeners;
+        self.link.send(&Instruction::Retain(self.listeners.keys().cloned().collect()), &[]).await
+    }
+
+    fn follow(&mut self, names: BTreeMap<String, u64>, sources: &Sources) {
+        self.followed.retain(|name, _| names.get(name).is_some_and(|version| *version > 0));
+        for name in names.into_keys() {
+            self.followed.entry(name).or_insert_with_key(|name| (sources.catalog.follow(name), None));
+        }
+    }
+
+    async fn send_services(&mut self, Sources { catalog, .. }: &Sources) -> io::Result<()> {
+        let mut changed = ChangedServices::default();
+        for (name, (_, sent)) in &mut self.followed {
+            let Some(instances) = catalog.look_up(name) else { continue };
+            if !sent.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &instances)) {
+                let is_withdrawn = catalog.is_withdrawn(name);
+                changed
+                    .services
+                    .insert(name.clone(), ServiceVersion { version: 1, instances: instances.to_vec(), is_withdrawn });
+                *sent = Some(instances);
+            }
+        }
+        if changed.services.is_empty() { Ok(()) } else { self.link.send(&Instruction::Services(changed), &[]).await }
+    }
+}

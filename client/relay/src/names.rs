@@ -1,0 +1,43 @@
+//! Nodes and DNS clients, as the relay learns about them from the agent.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use orch_dns::{NodeDirectory, Unavailable};
+use tokio::sync::{broadcast, mpsc, watch};
+
+/// Time for the agent to find the address of a node.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+pub(crate) struct AgentDirectory {
+    /// The namespace of all clients, if they have the same.
+    pub(crate) namespace: Option<String>,
+    pub(crate) owners: watch::Sender<BTreeMap<IpAddr, String>>,
+    /// Names of nodes to ask the agent for.
+    pub(crate) lookups: mpsc::Sender<String>,
+    pub(crate) answers: broadcast::Sender<(String, Option<IpAddr>)>,
+}
+
+#[async_trait]
+impl NodeDirectory for AgentDirectory {
+    async fn node_address(&self, name: &str) -> Result<Option<IpAddr>, Unavailable> {
+        let mut answers = self.answers.subscribe();
+        self.lookups.try_send(name.to_owned()).map_err(|_| Unavailable)?;
+        let own = async {
+            loop {
+                let (node, address) = answers.recv().await.map_err(|_| Unavailable)?;
+                if node == name {
+                    return Ok(address);
+                }
+            }
+        };
+        tokio::time::timeout(TIMEOUT, own).await.map_err(|_| Unavailable)?
+    }
+
+    fn namespace_of(&self, asker: IpAddr) -> Option<String> {
+        self.namespace.clone().or_else(|| self.owners.borrow().get(&asker).cloned())
+    }
+}

@@ -1,0 +1,174 @@
+//! The process of the relay.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orch_catalog::Catalog;
+use orch_dns::{Server, Sources};
+use orch_ingress::{AddressPolicy, child};
+use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{broadcast, mpsc, watch};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+use tracing::{error, warn};
+
+use crate::link::{Instruction, Link, Question};
+use crate::listener::Purpose;
+use crate::names::AgentDirectory;
+use crate::upstream::Upstream;
+
+/// The first argument of a process that has to run [`child_main`]. A file with its configuration follows, and the path of the
+/// socket where the agent connects.
+pub const CHILD: &str = "__relay";
+
+/// Lookups of nodes that wait for the agent.
+const LOOKUPS: usize = 256;
+/// How often the agent learns which services are not needed any more.
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(300);
+/// Pause after a failure to accept a connection, such as too many open files.
+const ACCEPT_DELAY: Duration = Duration::from_millis(50);
+
+/// Runs the relay until it is stopped. Must be called before any thread exists.
+pub fn child_main() -> ExitCode {
+    tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).init();
+    run().inspect_err(|error| error!(%error, "the relay cannot run")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn run() -> io::Result<()> {
+    let argument =
+        |position| std::env::args_os().nth(position).ok_or_else(|| io::Error::other("an argument is missing"));
+    let addresses = serde_json::from_slice(&std::fs::read(argument(2)?)?)?;
+    let control = child::settle(argument(3)?.as_ref()).map_err(io::Error::other)?;
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let (lookups, wanted_nodes) = mpsc::channel(LOOKUPS);
+        let (owners, answers) = (watch::Sender::default(), broadcast::Sender::new(LOOKUPS));
+        let mut relay = Relay {
+            addresses,
+            catalog: Arc::default(),
+            directory: AgentDirectory { namespace: None, owners, lookups, answers },
+            listeners: BTreeMap::new(),
+            tasks: TaskTracker::new(),
+        };
+        let mut terminate = signal(SignalKind::terminate())?;
+        tokio::select! {
+            () = relay.follow_agents(UnixListener::from_std(control)?, wanted_nodes) => {}
+            _ = terminate.recv() => {}
+        }
+        // A newer relay has the ports. Connections have no deadline: they end with their tasks at the latest.
+        relay.listeners.clear();
+        relay.tasks.close();
+        relay.tasks.wait().await;
+        Ok(())
+    })
+}
+
+struct Relay {
+    addresses: AddressPolicy,
+    catalog: Arc<Catalog>,
+    directory: AgentDirectory,
+    listeners: BTreeMap<String, ServedListener>,
+    tasks: TaskTracker,
+}
+
+struct ServedListener {
+    /// Closes the port.
+    _accepting: DropGuard,
+    /// Ends its connections.
+    connections: CancellationToken,
+}
+
+impl Relay {
+    /// Serves what the agent says last. While there is no agent, goes on with that.
+    async fn follow_agents(&mut self, control: UnixListener, mut wanted_nodes: mpsc::Receiver<String>) {
+        loop {
+            match control.accept().await {
+                Ok((stream, _)) => self.follow(Link::new(stream), &mut wanted_nodes).await,
+                Err(_) => tokio::time::sleep(ACCEPT_DELAY).await,
+            }
+        }
+    }
+
+    /// Returns when the agent is gone.
+    async fn follow(&mut self, mut agent: Link<Instruction>, wanted_nodes: &mut mpsc::Receiver<String>) {
+        let catalog = Arc::clone(&self.catalog);
+        let followed = || Question::Follow(catalog.followed().unwrap_or_default().names);
+        let mut ticks = tokio::time::interval(FOLLOW_INTERVAL);
+        loop {
+            let question = tokio::select! {
+                // Instructions first, so that both sides never wait for the other to read.
+                biased;
+                received = agent.receive() => {
+                    let Some((instruction, sockets)) = received else { return };
+                    self.apply(instruction, sockets);
+                    continue;
+                }
+                () = catalog.wants_more() => followed(),
+                _ = ticks.tick() => followed(),
+                Some(name) = wanted_nodes.recv() => Question::NodeAddress(name),
+            };
+            if agent.send(&question, &[]).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn apply(&mut self, instruction: Instruction, sockets: Vec<OwnedFd>) {
+        match instruction {
+            Instruction::Listen { id, purpose } => {
+                if let Err(error) = self.listen(&id, purpose, sockets) {
+                    warn!(%error, id, "cannot serve a listener");
+                }
+            }
+            Instruction::Retain(ids) => {
+                let gone = self.listeners.extract_if(.., |id, _| !ids.contains(id));
+                gone.for_each(|(_, listener)| listener.connections.cancel());
+            }
+            Instruction::Owners(owners) => drop(self.directory.owners.send_replace(owners)),
+            Instruction::Services(changed) => self.catalog.apply(changed),
+            // An error means that the question has timed out.
+            Instruction::NodeAddress { name, address } => drop(self.directory.answers.send((name, address))),
+        }
+    }
+
+    fn listen(&mut self, id: &str, purpose: Purpose, sockets: Vec<OwnedFd>) -> io::Result<()> {
+        let mut sockets = sockets.into_iter();
+        let mut next = || sockets.next().ok_or_else(|| io::Error::other("its socket is missing: too many open files?"));
+        let tcp = TcpListener::from_std(next()?.into())?;
+        let connections = self.listeners.get(id).map(|replaced| replaced.connections.clone()).unwrap_or_default();
+        let (catalog, accepting) = (Arc::clone(&self.catalog), CancellationToken::new());
+        match purpose {
+            Purpose::Dns { namespace } => {
+                let nodes = Arc::new(AgentDirectory { namespace, ..self.directory.clone() });
+                let server = Server::new(vec![(UdpSocket::from_std(next()?.into())?, tcp)], Sources { catalog, nodes });
+                self.tasks.spawn(server.run(accepting.clone()));
+            }
+            Purpose::Upstream(destination) => {
+                let upstream = Arc::new(Upstream::new(destination, catalog, self.addresses.clone()));
+                let (tasks, connections) = (self.tasks.clone(), connections.clone());
+                self.tasks.spawn(accept(tcp, accepting.clone(), move |client| {
+                    tasks.spawn(connections.clone().run_until_cancelled_owned(Arc::clone(&upstream).pass_on(client)));
+                }));
+            }
+        }
+        self.listeners.insert(id.to_owned(), ServedListener { _accepting: accepting.drop_guard(), connections });
+        Ok(())
+    }
+}
+
+async fn accept(listener: TcpListener, stop: CancellationToken, serve: impl Fn(TcpStream)) {
+    while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
+        match accepted {
+            Ok((client, _)) => serve(client),
+            Err(_) => tokio::time::sleep(ACCEPT_DELAY).await,
+        }
+    }
+    // Closing the socket would reset the connections in its backlog.
+    let Ok(listener) = listener.into_std() else { return };
+    let backlog = listener.incoming().map_while(Result::ok);
+    backlog.flat_map(|client| client.set_nonblocking(true).and_then(|()| TcpStream::from_std(client))).for_each(serve);
+}

@@ -1,0 +1,254 @@
+//! Networks of allocations whose group does not use that of the host.
+
+mod listeners;
+mod set_up;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::net::IpAddr;
+use std::os::fd::AsRawFd as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use orch_driver::{Driver, TaskNetwork};
+use orch_model::AllocId;
+use orch_model::job::DnsConfig;
+use orch_network::{Bridge, cni, namespace};
+use orch_relay::Duties;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use self::listeners::Listeners;
+pub(crate) use self::set_up::NetworkAsk;
+use crate::config::{CniConfig, Config};
+use crate::error::chain;
+use crate::state::{LocalState, StoredNetwork, StoredState};
+
+/// How often the rules of the bridge are checked. Other programs may flush them.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of these checks until failed removals are repeated, and firewalls are looked for that were started later.
+const SLOW_ROUNDS: u32 = 30;
+
+type Drivers = BTreeMap<String, Arc<dyn Driver>>;
+
+/// The networks of this node's allocations.
+#[derive(Debug)]
+pub(crate) struct Networks {
+    bridge: Arc<Bridge>,
+    cni: CniConfig,
+    /// Has a file for each namespace, named after its allocation.
+    dir: PathBuf,
+    state: LocalState,
+    /// A copy of the records in `state`.
+    records: watch::Sender<BTreeMap<AllocId, StoredNetwork>>,
+    listeners: Listeners,
+    /// Allocations that ended while the agent was away, or whose network could not be removed.
+    leftovers: Mutex<BTreeSet<AllocId>>,
+    /// Keep the namespaces open for the supervisor. It may not see their files, if it lives in the mount namespace of an
+    /// earlier agent.
+    open: Mutex<BTreeMap<AllocId, File>>,
+}
+
+impl Networks {
+    /// Takes over the networks of an earlier agent. Those of allocations that are gone are removed by [`Self::keep`].
+    pub(crate) fn open(config: &Config, state: LocalState, stored: &StoredState, rebooted: bool) -> Self {
+        let bridge = Bridge::new(config.bridge.name.clone(), config.bridge.subnet).with_ipv6(config.bridge.subnet_ipv6);
+        let dir = config.state_dir.join("networks");
+        let mut records = stored.networks.clone();
+        if rebooted {
+            for (alloc, record) in &mut records {
+                // Nothing is left but what plugins keep on disk, such as leases of addresses.
+                *record = StoredNetwork { cni: record.cni.take(), ..StoredNetwork::default() };
+                state.put_network(*alloc, record);
+            }
+        }
+        let attached = records.iter().filter_map(|(id, record)| Some((id.to_string(), record.bridge.clone()?)));
+        if let Err(error) = bridge.restore(attached.collect()) {
+            warn!(error = chain(&error), "cannot take over the bridge of an earlier agent");
+        }
+        let listeners = Listeners::new(config.bridge.subnet.gateway().into());
+        for (alloc, record) in records.iter().filter(|(_, record)| record.is_complete) {
+            if let Err(error) = listeners.open(*alloc, &dir.join(alloc.to_string()), record) {
+                warn!(alloc_id = %alloc, %error, "an allocation has lost its DNS server or its upstreams");
+            }
+        }
+        let leftovers = allocs_in(&dir).chain(records.keys().copied()).filter(|id| !stored.allocs.contains_key(id));
+        Self {
+            bridge: Arc::new(bridge),
+            cni: config.cni.clone(),
+            leftovers: Mutex::new(leftovers.collect()),
+            dir,
+            state,
+            records: watch::Sender::new(records),
+            listeners,
+            open: Mutex::default(),
+        }
+    }
+
+    fn read<T>(&self, alloc: AllocId, read: impl FnOnce(&StoredNetwork) -> T) -> Option<T> {
+        self.records.borrow().get(&alloc).filter(|record| record.is_complete).map(read)
+    }
+
+    fn write(&self, alloc: AllocId, record: &StoredNetwork) {
+        self.state.put_network(alloc, record);
+        self.records.send_modify(|records| drop(records.insert(alloc, record.clone())));
+    }
+
+    /// The addresses of an allocation in its own network, those of IPv4 first.
+    pub(crate) fn addresses(&self, alloc: AllocId) -> Vec<IpAddr> {
+        self.read(alloc, StoredNetwork::addresses).unwrap_or_default()
+    }
+
+    pub(crate) fn address(&self, alloc: AllocId) -> Option<IpAddr> {
+        self.addresses(alloc).first().copied()
+    }
+
+    /// The network that the tasks of an allocation enter.
+    pub(crate) fn of_tasks(&self, alloc: AllocId, hostname: Option<String>) -> TaskNetwork {
+        let is_bridged = self.read(alloc, |record| record.bridge.is_some()) == Some(true);
+        let gateway = is_bridged.then(|| self.bridge.subnet().gateway().into());
+        TaskNetwork { namespace: self.shared_path(alloc), address: self.address(alloc), gateway, hostname }
+    }
+
+    /// A path of an allocation's network namespace for other processes. It stays valid as long as the network.
+    fn shared_path(&self, alloc: AllocId) -> PathBuf {
+        let (mut open, path) = (self.open.lock(), self.namespace(alloc));
+        let Ok(file) = open.remove(&alloc).map_or_else(|| File::open(&path), Ok) else { return path };
+        format!("/proc/{}/fd/{}", std::process::id(), open.entry(alloc).or_insert(file).as_raw_fd()).into()
+    }
+
+    /// The file of an allocation's network namespace.
+    pub(crate) fn namespace(&self, alloc: AllocId) -> PathBuf {
+        self.dir.join(alloc.to_string())
+    }
+
+    /// The namespace of the job that runs at an address.
+    pub(crate) fn owner(&self, address: IpAddr) -> Option<String> {
+        self.listeners.duties.borrow().owners.get(&address).cloned()
+    }
+
+    /// The resolver settings that an allocation's network provides.
+    pub(crate) fn resolver(&self, alloc: AllocId) -> Option<DnsConfig> {
+        self.read(alloc, |record| {
+            let cni::Resolver { mut nameservers, search, options } =
+                record.cni.as_ref().map(cni::Membership::resolver).unwrap_or_default();
+            nameservers.extend(record.name_server.map(|address| address.to_string()));
+            DnsConfig { servers: nameservers, searches: search, options }
+        })
+    }
+
+    /// The listeners that the relay must serve.
+    pub(crate) fn relay_duties(&self) -> watch::Receiver<Duties> {
+        self.listeners.duties.subscribe()
+    }
+
+    /// Undoes the connection of an allocation's namespace. After an error, its record stays for the next attempt.
+    async fn disconnect(&self, alloc: AllocId) -> Result<(), String> {
+        let Some(record) = self.records.borrow().get(&alloc).cloned() else { return Ok(()) };
+        self.write(alloc, &StoredNetwork { is_complete: false, ..record.clone() });
+        self.listeners.close(alloc, &record);
+        if let Some(member) = &record.cni {
+            member.delete(&self.cni.path, &self.namespace(alloc)).await.map_err(|error| chain(&error))?;
+        }
+        let bridge = Arc::clone(&self.bridge);
+        blocking(move || bridge.detach(&alloc.to_string())).await?;
+        self.state.delete_network(alloc);
+        self.records.send_modify(|records| drop(records.remove(&alloc)));
+        Ok(())
+    }
+
+    /// Removes the network of an allocation, if it has one. [`Self::keep`] repeats what fails.
+    pub(crate) async fn remove(&self, drivers: &Drivers, alloc: AllocId) {
+        let path = self.namespace(alloc);
+        let is_repeated = self.leftovers.lock().remove(&alloc) && !path.exists();
+        if !path.exists() && !self.records.borrow().contains_key(&alloc) {
+            return;
+        }
+        self.open.lock().remove(&alloc);
+        let mut failures = BTreeSet::new();
+        if let Err(error) = self.disconnect(alloc).await {
+            self.leftovers.lock().insert(alloc);
+            failures.insert(error);
+        }
+        failures.extend(blocking(move || namespace::remove(&path)).await.err());
+        for driver in drivers.values() {
+            failures.extend(driver.remove_network(alloc).await.err().map(|error| chain(&error)));
+        }
+        for error in failures.into_iter().filter(|_| !is_repeated) {
+            warn!(alloc_id = %alloc, error, "cannot remove all of an allocation's network");
+        }
+    }
+
+    async fn remove_leftovers(&self, drivers: &Drivers) {
+        let leftovers = self.leftovers.lock().clone();
+        for alloc in leftovers {
+            self.remove(drivers, alloc).await;
+        }
+    }
+
+    /// Removes all networks, for an agent whose tasks end with it.
+    pub(crate) async fn close(&self, drivers: &Drivers) {
+        for alloc in allocs_in(&self.dir) {
+            self.remove(drivers, alloc).await;
+        }
+    }
+
+    /// Removes what is left of allocations that are gone, and keeps the rules of the bridge in place, until `shutdown`.
+    pub(crate) async fn keep(&self, drivers: &Drivers, shutdown: CancellationToken) {
+        let removals = async {
+            loop {
+                self.remove_leftovers(drivers).await;
+                self.pause(REPAIR_INTERVAL * SLOW_ROUNDS).await;
+            }
+        };
+        shutdown.run_until_cancelled(async { tokio::join!(removals, self.repair_bridge()) }).await;
+    }
+
+    /// Sleeps; a node without networks is not woken at all.
+    async fn pause(&self, time: Duration) {
+        drop(self.records.subscribe().wait_for(|records| !records.is_empty()).await);
+        tokio::time::sleep(time).await;
+    }
+
+    async fn repair_bridge(&self) {
+        let mut is_failing = false;
+        for round in 1u32.. {
+            self.pause(REPAIR_INTERVAL).await;
+            let bridge = Arc::clone(&self.bridge);
+            let repaired = blocking(move || {
+                if round.is_multiple_of(SLOW_ROUNDS) {
+                    bridge.pass_firewalls();
+                }
+                bridge.repair()
+            });
+            let repaired = repaired.await;
+            match &repaired {
+                Ok(true) => info!("restored the network of allocations, which another program had changed"),
+                Err(error) if !is_failing => warn!(error, "cannot restore the rules of the bridge"),
+                Ok(false) | Err(_) => {}
+            }
+            is_failing = repaired.is_err();
+        }
+    }
+}
+
+fn allocs_in(dir: &Path) -> impl Iterator<Item = AllocId> {
+    let files = fs::read_dir(dir).into_iter().flatten().flatten();
+    files.filter_map(|file| file.file_name().to_str()?.parse().ok())
+}
+
+/// Runs system calls that may take some time. The error is a message.
+async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, String>
+where
+    T: Send + 'static,
+    E: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
+{
+    match spawn_blocking(work).await {
+        Ok(result) => result.map_err(|error| chain(&*error.into())),
+        Err(error) => Err(error.to_string()),
+    }
+}

@@ -1,0 +1,127 @@
+//! Creates the namespace of an allocation and connects it.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use orch_driver::Driver;
+use orch_model::job::NetworkMode;
+use orch_model::{AllocId, Namespace};
+use orch_network::{PortForward, cni, namespace};
+use orch_relay::Destination;
+
+use super::listeners::PRIVATE_DNS;
+use super::{Networks, blocking};
+use crate::error::chain;
+use crate::state::StoredNetwork;
+
+/// The network that an allocation needs.
+#[derive(Debug)]
+pub(crate) struct NetworkAsk {
+    pub(crate) alloc: AllocId,
+    pub(crate) owner: Namespace,
+    pub(crate) mode: NetworkMode,
+    pub(crate) hostname: Option<String>,
+    /// Pairs of a port of the host and one inside.
+    pub(crate) ports: Vec<(SocketAddr, u16)>,
+    /// Ports inside that lead on to another address there, usually one of the loopback interface.
+    pub(crate) local_services: BTreeMap<u16, SocketAddr>,
+    pub(crate) upstreams: Vec<(SocketAddr, Destination)>,
+    pub(crate) cni_args: BTreeMap<String, String>,
+    /// Those of the allocation's tasks.
+    pub(crate) drivers: Vec<Arc<dyn Driver>>,
+}
+
+impl Networks {
+    /// Sets the network of an allocation up, unless that is done. Must not be cancelled, nor run beside another call for
+    /// this allocation.
+    pub(crate) async fn set_up(&self, ask: NetworkAsk) -> Result<(), String> {
+        let alloc = ask.alloc;
+        if self.create_namespace(&ask).await? {
+            self.open.lock().remove(&alloc);
+        } else if self.read(alloc, |_| ()).is_some() {
+            return Ok(());
+        }
+        self.disconnect(alloc).await?;
+        let mut record = StoredNetwork {
+            owner: ask.owner.to_string(),
+            upstreams: ask.upstreams.clone(),
+            ..StoredNetwork::default()
+        };
+        match &ask.mode {
+            NetworkMode::Host | NetworkMode::None => return Ok(()),
+            NetworkMode::Bridge => {
+                let (bridge, path, ports) = (Arc::clone(&self.bridge), self.namespace(alloc), ask.ports.clone());
+                record.bridge = Some(blocking(move || bridge.attach(&alloc.to_string(), &path, ports)).await?);
+            }
+            NetworkMode::Cni(name) => record.cni = Some(self.join(name, &ask).await?),
+        }
+        record.name_server = self.listeners.name_server_for(&record);
+        self.write(alloc, &record);
+        self.open_ports(&ask, record.clone()).await?;
+        self.write(alloc, &StoredNetwork { is_complete: true, ..record });
+        Ok(())
+    }
+
+    /// Returns false if it is there already.
+    async fn create_namespace(&self, ask: &NetworkAsk) -> Result<bool, String> {
+        let path = self.namespace(ask.alloc);
+        let marker = path.clone();
+        // Whatever follows is removed as long as the file is there.
+        blocking(move || {
+            if !marker.exists() {
+                marker.parent().map_or(Ok(()), fs::create_dir_all)?;
+                File::create(&marker)?;
+            }
+            Ok::<_, std::io::Error>(())
+        })
+        .await?;
+        let mut source = None;
+        for driver in &ask.drivers {
+            let created = driver.create_network(ask.alloc, ask.hostname.as_deref()).await;
+            source = source.or(created.map_err(|error| chain(&error))?);
+        }
+        blocking(move || source.map_or_else(|| namespace::create(&path), |source| namespace::adopt(&path, &source)))
+            .await
+    }
+
+    async fn join(&self, name: &str, ask: &NetworkAsk) -> Result<cni::Membership, String> {
+        let (dir, name) = (self.cni.config_dir.clone(), name.to_owned());
+        let network = blocking(move || {
+            let (mut networks, _) = cni::read_networks(&dir);
+            networks
+                .remove(&name)
+                .ok_or_else(|| format!("no valid file in {} has the CNI network {name:?}", dir.display()))
+        });
+        let mut member = cni::Membership {
+            network: network.await?,
+            container_id: ask.alloc.to_string(),
+            args: ask.cni_args.clone(),
+            ports: ask.ports.clone(),
+            result: serde_json::Value::Null,
+        };
+        // Before the first plugin runs, so that its work is undone after a failure or a crash.
+        self.write(ask.alloc, &StoredNetwork { cni: Some(member.clone()), ..StoredNetwork::default() });
+        member.add(&self.cni.path, &self.namespace(ask.alloc)).await.map_err(|error| chain(&error))?;
+        Ok(member)
+    }
+
+    /// Opens and redirects the ports inside the namespace.
+    async fn open_ports(&self, ask: &NetworkAsk, record: StoredNetwork) -> Result<(), String> {
+        let of_address = |own| {
+            ask.local_services.iter().map(move |(port, to)| PortForward { from: SocketAddr::new(own, *port), to: *to })
+        };
+        let mut redirected: Vec<_> =
+            record.addresses().into_iter().filter(IpAddr::is_ipv4).flat_map(of_address).collect();
+        redirected.extend(Some(PRIVATE_DNS).filter(|dns| record.name_server == Some(dns.from.ip())));
+        let (listeners, alloc, path) = (self.listeners.clone(), ask.alloc, self.namespace(ask.alloc));
+        blocking(move || {
+            if !redirected.is_empty() {
+                namespace::redirect(&path, redirected).map_err(|error| format!("cannot redirect ports: {error}"))?;
+            }
+            listeners.open(alloc, &path, &record)
+        })
+        .await
+    }
+}
