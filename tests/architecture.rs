@@ -25,6 +25,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-http-client", &[]),
     // A client of somebody else's service, which knows nothing of tasks.
     ("orch-vault", &["orch-http-client", "orch-model"]),
+    ("orch-consul-client", &["orch-http-client", "orch-model"]),
     ("base2histogram", &[]),
     ("orch-jobspec", &["orch-model", "orch-hcl"]),
     ("orch-proto", &[]),
@@ -114,6 +115,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-tls",
             // Tasks log in to Vault with their identities.
             "orch-vault",
+            // Services are registered in Consul, too.
+            "orch-consul-client",
             // Health checks are requests to other programs.
             "orch-http-client",
         ],
@@ -139,6 +142,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-template",
             "orch-http",
             "orch-tls",
+            // The keys of the `consul` block.
+            "orch-consul-client",
             // The keys of `keyring` blocks.
             "orch-kms",
             // Settings of the authority for certificates of services.
@@ -181,6 +186,7 @@ const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
 /// Crates, by directory, whose top-level modules must not have dependency cycles.
 const WITHOUT_CYCLES: &[&str] = &[
     "base/audit",
+    "base/consul-client",
     "base/duration",
     "base/hcl",
     "base/histogram",

@@ -29,6 +29,7 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::local_node::{Handle, HandleChannels};
 use crate::networks::Networks;
+use crate::node::consul::ConsulWorkloads;
 use crate::node::cores::Cores;
 use crate::node::foreign_ports::ForeignPorts;
 use crate::node::host_stats::HostMeter;
@@ -39,7 +40,7 @@ use crate::node::{devices, fingerprint};
 use crate::probe::Probes;
 use crate::session::{AgentStatus, ServerContact, Session, Transport};
 use crate::state::LocalState;
-use crate::{metrics, services};
+use crate::{consul, metrics, services};
 
 /// Capacity of the queues between the agent's loop, the session and the handle.
 const QUEUE: usize = 16;
@@ -90,6 +91,7 @@ impl Client {
         let (description, description_receiver) = watch::channel(Arc::new(node));
         let (connected, connected_receiver) = watch::channel(None);
         let (servers, servers_receiver) = watch::channel(config.all_servers(&stored.meta.servers));
+        let (discovered_servers, discovered) = watch::channel(Vec::new());
         let (status, status_receiver) = watch::channel(AgentStatus {
             cluster_id: stored.meta.cluster_id.clone(),
             seen_index: stored.meta.seen_index.0,
@@ -105,6 +107,7 @@ impl Client {
         let registry = Registry::default();
         let networks = Networks::open(&config, state.clone(), &stored, rebooted);
         let context = Arc::new(Context {
+            consul: ConsulWorkloads::new(state.clone(), std::mem::take(&mut stored.consul_tokens)),
             node_id: identity.node_id,
             clock,
             state,
@@ -133,6 +136,7 @@ impl Client {
             description: description_receiver,
             status: status_receiver,
             servers: servers_receiver.clone(),
+            discovered,
             events,
             messages: messages_receiver,
             contact: Arc::clone(&contact),
@@ -156,6 +160,7 @@ impl Client {
         let channels = HandleChannels {
             requests,
             servers: servers_receiver,
+            discovered_servers,
             description: description.clone(),
             task_metrics: task_metrics.subscribe(),
         };
@@ -203,6 +208,7 @@ impl Service {
         others.spawn(services::serve_dns(Arc::clone(&context), stop_others.clone()));
         others.spawn(until(&stop_others, services::keep_on_disk(Arc::clone(&context))));
         others.spawn(until(&stop_others, context.foreign_ports.clone().publish(description.clone())));
+        others.spawn(until(&stop_others, consul::keep(Arc::clone(&context), description.clone())));
         let (keeper, stop) = (Arc::clone(&context), stop_others.clone());
         others.spawn(async move { keeper.networks.keep(&keeper.drivers, stop).await });
         let drivers = context.drivers.clone();

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_consul_client::ConsulClient;
 use orch_model::job::CONTACT_TIMEOUT;
 use orch_model::node::{DrainDeadline, HostNetwork, NodeReserved, PortRange};
 use orch_model::{MebiBytes, Mhz};
@@ -112,6 +113,8 @@ pub struct Config {
     pub templates: TemplateConfig,
     /// The Vault clusters that tasks can use, by name.
     pub vaults: BTreeMap<String, VaultSettings>,
+    /// The Consul agent at which services are registered, too.
+    pub consul: Option<ConsulAgent>,
     /// The network that connects allocations which do not use that of the host.
     pub bridge: BridgeConfig,
     /// Networks with the mode `cni/NAME`.
@@ -156,6 +159,14 @@ impl Default for BridgeConfig {
             subnet_ipv6: None,
         }
     }
+}
+
+/// A Consul agent, with the auth methods at which workloads log in.
+#[derive(Debug, Clone)]
+pub struct ConsulAgent {
+    pub client: ConsulClient,
+    pub service_auth_method: String,
+    pub task_auth_method: String,
 }
 
 /// The files of CNI networks.
@@ -365,6 +376,7 @@ impl Config {
             artifacts,
             templates: TemplateConfig::default(),
             vaults: BTreeMap::new(),
+            consul: None,
             bridge: BridgeConfig::default(),
             cni: CniConfig::default(),
             upstream_addresses: AddressPolicy::default(),

@@ -17,6 +17,7 @@ use tonic::transport::Channel;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::networks::Networks;
+use crate::node::consul::ConsulWorkloads;
 use crate::node::cores::Cores;
 use crate::node::foreign_ports::ForeignPorts;
 use crate::node::vaults::VaultClusters;
@@ -40,6 +41,7 @@ pub(crate) struct Context {
     pub(crate) vaults: Arc<VaultClusters>,
     /// The services that this node follows.
     pub(crate) catalog: Arc<Catalog>,
+    pub(crate) consul: ConsulWorkloads,
     pub(crate) networks: Networks,
     pub(crate) foreign_ports: ForeignPorts,
     /// Runs health checks.

@@ -15,6 +15,7 @@ mod alloc;
 mod client;
 mod clock;
 pub mod config;
+mod consul;
 mod context;
 pub mod error;
 mod ingress_secrets;

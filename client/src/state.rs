@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_consul_client::Token;
 use orch_driver::TaskHandle;
 use orch_model::allocation::{AllocServices, TaskState};
 use orch_model::{AllocId, Allocation, DeploymentId, HostVolumeId, StateIndex, Timestamp, document};
@@ -121,6 +122,9 @@ impl StoredNetwork {
     }
 }
 
+/// The Consul tokens of an allocation, by task or service; `None` for those without an identity.
+pub(crate) type StoredConsulTokens = BTreeMap<String, Option<Token>>;
+
 /// Contents of the local state when the agent starts.
 #[derive(Debug, Default)]
 pub(crate) struct StoredState {
@@ -129,6 +133,7 @@ pub(crate) struct StoredState {
     pub(crate) tasks: BTreeMap<(AllocId, String), StoredTask>,
     pub(crate) volumes: BTreeMap<HostVolumeId, StoredVolume>,
     pub(crate) networks: BTreeMap<AllocId, StoredNetwork>,
+    pub(crate) consul_tokens: BTreeMap<AllocId, StoredConsulTokens>,
 }
 
 /// The journal with the agent's records; cheap to clone.
@@ -220,6 +225,14 @@ impl LocalState {
         self.delete(&network_key(alloc_id));
     }
 
+    pub(crate) fn put_consul_tokens(&self, alloc_id: AllocId, stored: &StoredConsulTokens) {
+        self.put(&consul_key(alloc_id), stored);
+    }
+
+    pub(crate) fn delete_consul_tokens(&self, alloc_id: AllocId) {
+        self.delete(&consul_key(alloc_id));
+    }
+
     /// Deletes the records of an allocation's tasks, services and health check.
     pub(crate) fn delete_tasks(&self, alloc_id: AllocId, tasks: impl IntoIterator<Item = String>) {
         for task in tasks {
@@ -304,6 +317,10 @@ fn network_key(alloc_id: AllocId) -> Vec<u8> {
     format!("network/{alloc_id}").into_bytes()
 }
 
+fn consul_key(alloc_id: AllocId) -> Vec<u8> {
+    format!("consul/{alloc_id}").into_bytes()
+}
+
 fn task_key(alloc_id: AllocId, task: &str) -> Vec<u8> {
     format!("task/{alloc_id}/{task}").into_bytes()
 }
@@ -318,6 +335,7 @@ enum RecordKey {
     Fetched,
     Volume(HostVolumeId),
     Network(AllocId),
+    ConsulTokens(AllocId),
 }
 
 impl RecordKey {
@@ -332,6 +350,7 @@ impl RecordKey {
             ("services", id) => id.parse::<AllocId>().ok().map(|_| Self::Services),
             ("volume", id) => id.parse().ok().map(Self::Volume),
             ("network", id) => id.parse().ok().map(Self::Network),
+            ("consul", id) => id.parse().ok().map(Self::ConsulTokens),
             ("fetched", rest) => rest.split_once('/')?.0.parse::<AllocId>().ok().map(|_| Self::Fetched),
             ("task", rest) => {
                 let (id, task) = rest.split_once('/')?;
@@ -369,6 +388,9 @@ fn read_record(stored: &mut StoredState, key: &[u8], value: &[u8]) -> Result<(),
         RecordKey::Fetched => document::decode::<BTreeSet<u32>>(value).map(drop).map_err(undecodable)?,
         RecordKey::Network(id) => {
             stored.networks.insert(id, document::decode(value).map_err(undecodable)?);
+        }
+        RecordKey::ConsulTokens(id) => {
+            stored.consul_tokens.insert(id, document::decode(value).map_err(undecodable)?);
         }
         RecordKey::Volume(id) => {
             stored.volumes.insert(id, document::decode(value).map_err(undecodable)?);

@@ -343,6 +343,11 @@ impl Server {
         Arc::clone(&self.control_plane) as Arc<dyn ControlPlane>
     }
 
+    /// Takes the RPC addresses of other servers that a registry lists. They are used like those of `retry_join`.
+    pub fn discovered_servers(&self) -> tokio::sync::watch::Sender<Vec<String>> {
+        self.control_plane.discovery.discovered_addrs()
+    }
+
     /// Sets the HTTP API for clients and other servers, which use it through tunnels. Only the first call has an
     /// effect.
     pub fn set_routers(&self, routers: Routers) {

@@ -7,11 +7,46 @@ use serde::{Deserialize, Serialize};
 
 use crate::document::binary;
 use crate::ids::{SigningKeyId, StateIndex};
+use crate::job::{Service, ServiceProvider, Task, TaskGroup, WorkloadIdentity};
 use crate::keyring::Sealed;
 use crate::time::Timestamp;
 
 /// The audience of tokens for the API of the servers.
 pub const API_AUDIENCE: &str = "nomadproject.io";
+
+/// The name of the identity with which a task logs in to Consul.
+const CONSUL_IDENTITY: &str = "consul_default";
+
+/// The identities with which workloads log in to Consul, unless their job defines others.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct ConsulIdentities {
+    pub service: Option<WorkloadIdentity>,
+    pub task: Option<WorkloadIdentity>,
+}
+
+impl ConsulIdentities {
+    /// Whether a task asks for a token of Consul.
+    pub fn is_wanted(group: &TaskGroup, task: &Task) -> bool {
+        group.consul.is_some() || task.consul.is_some() || task.identities.iter().any(|it| it.name == CONSUL_IDENTITY)
+    }
+
+    pub fn of_task(&self, group: &TaskGroup, task: &Task) -> Option<WorkloadIdentity> {
+        let own = task.identities.iter().find(|identity| identity.name == CONSUL_IDENTITY);
+        let identity = own.or(self.task.as_ref()).filter(|_| Self::is_wanted(group, task))?;
+        Some(WorkloadIdentity { name: CONSUL_IDENTITY.to_owned(), ..identity.clone() })
+    }
+
+    /// The identity of a service of `task`, or of the group.
+    pub fn of_service(&self, task: Option<&Task>, service: &Service) -> Option<WorkloadIdentity> {
+        let identity = service.identity.as_ref().or(self.service.as_ref());
+        let identity = identity.filter(|_| service.provider() == Some(ServiceProvider::Consul))?;
+        let task = task.map(|task| format!("{}-", task.name)).unwrap_or_default();
+        Some(WorkloadIdentity {
+            name: format!("consul-service_{task}{}-{}", service.name, service.port_label),
+            ..identity.clone()
+        })
+    }
+}
 
 /// A key pair that signs identities.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -33,7 +33,9 @@ pub(crate) fn addresses(merged: &mut MergedSettings, host: &Host, dev: bool) -> 
     if http.is_empty() {
         http.push(SocketAddr::new(bind, http_port));
     }
-    let dns = of_this_machine(merged, ("ports.dns", "addresses.dns"), Some(DEFAULT_DNS_PORT), bind);
+    // A Consul agent does not start if its port is taken.
+    let dns_port = Some(DEFAULT_DNS_PORT).filter(|_| !merged.has_block("consul"));
+    let dns = of_this_machine(merged, ("ports.dns", "addresses.dns"), dns_port, bind);
     let consul = of_this_machine(merged, ("ports.consul", "addresses.consul"), None, bind);
     let rpc = SocketAddr::new(ip_setting(merged, "addresses.rpc").unwrap_or(bind), rpc_port);
     let http_advertise = advertise(merged, "advertise.http", http[0], host);

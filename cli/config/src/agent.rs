@@ -10,6 +10,7 @@ use orch_tls::RpcFiles;
 use crate::addresses::Addresses;
 use crate::audit::AuditConfig;
 use crate::common::CommonSettings;
+use crate::consul::{self, ConsulConfig};
 use crate::host::Host;
 use crate::http::{self, HttpConfig};
 use crate::logging::{self, LoggingConfig};
@@ -53,6 +54,8 @@ pub struct Agent {
     pub ingress: Option<orch_ingress::Config>,
     /// Where this node answers the read requests of Consul's API.
     pub consul_addresses: Vec<SocketAddr>,
+    /// The Consul agent of this machine; `None` without a `consul` block.
+    pub consul: Option<ConsulConfig>,
     /// The Vault clusters that tasks can use.
     pub vault: VaultConfig,
     /// Configuration of drivers, by their name.
@@ -147,6 +150,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
     if let Some(client) = &client
         && client.servers.is_empty()
         && !is_server
+        && !consul::is_on(merged, "client_auto_join")
     {
         merged.warnings.push(
             "this client has no servers to join and waits: set `servers` in the `client` block, or use -servers"
@@ -177,6 +181,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
         audit,
         ingress,
         consul_addresses: common.addresses.consul,
+        consul: consul::build(merged, host),
         vault,
         plugins,
         driver_allowlist,

@@ -93,14 +93,20 @@ impl FileReader<'_> {
         for block in blocks {
             let mut inner = block.reader();
             match section.contents {
+                SectionContents::Keys(_)
+                    if section.path == "consul" && cluster_name(&block, &mut inner) != "default" =>
+                {
+                    body.warning(
+                        block.span(),
+                        format!("{} has no effect: only the cluster `default` is used", block.title()),
+                    );
+                }
                 SectionContents::Keys(table) => {
                     self.merged.add_block(section.path);
                     let own = matches!(section.label, BlockLabel::Name).then(|| block.label(0).to_owned());
                     let mut label = own.or_else(|| parent.map(str::to_owned));
                     if section.path == "vault" {
-                        let name = inner.opt_string("name").unwrap_or_default();
-                        let named = [block.label(0), &name].into_iter().find(|name| !name.is_empty());
-                        let own = named.unwrap_or("default").to_owned();
+                        let own = cluster_name(&block, &mut inner);
                         self.merged.vaults.entry(own.clone()).or_default();
                         label = Some(own);
                     }
@@ -151,6 +157,12 @@ impl FileReader<'_> {
         }
         body.finish();
     }
+}
+
+/// The cluster that a `vault` or `consul` block is about.
+fn cluster_name(block: &Block<'_>, body: &mut BodyReader<'_>) -> String {
+    let name = body.opt_string("name").unwrap_or_default();
+    [block.label(0), &name].into_iter().find(|name| !name.is_empty()).unwrap_or("default").to_owned()
 }
 
 /// Drivers that have a configuration, and the plugin for GPUs.

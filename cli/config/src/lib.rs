@@ -20,6 +20,7 @@ mod artifacts_and_templates;
 mod audit;
 mod client;
 mod common;
+mod consul;
 mod devices;
 mod file;
 mod host;
@@ -39,6 +40,7 @@ mod vault;
 
 pub use agent::{Agent, Error, load};
 pub use audit::AuditConfig;
+pub use consul::ConsulConfig;
 pub use host::Host;
 pub use http::{ConnectionLimit, HttpConfig};
 pub use https::HttpsConfig;

@@ -22,13 +22,14 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
     let CommonSettings { name, region, datacenter, data_dir, addresses, host, dev } = common;
     let expect = bootstrap_expect(merged, *dev);
     let retry_join = retry_join(merged);
-    if expect > 1 && retry_join.is_empty() {
+    let is_alone = retry_join.is_empty() && !crate::consul::is_on(merged, "server_auto_join");
+    if expect > 1 && is_alone {
         merged.problems.push(format!(
             "this server expects a cluster of {expect} servers but has no addresses of the others: set `retry_join` in \
              `server_join`, or use -retry-join"
         ));
     }
-    if expect == 0 && retry_join.is_empty() {
+    if expect == 0 && is_alone {
         merged.warnings.push(
             "neither `bootstrap_expect` nor `retry_join` is set: this server can only rejoin the cluster in its data directory"
                 .to_owned(),

@@ -4,6 +4,7 @@
 
 mod banner;
 mod consul;
+mod consul_api;
 mod drivers;
 mod expiry;
 mod host;

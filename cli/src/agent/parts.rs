@@ -20,13 +20,14 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
+use super::consul::{AgentPort, ConsulLink};
 use super::drivers::{Drivers, NAMES, OPTIONS, RunningSupervisor};
 use super::http::{self, HttpServer};
 use super::https::Https;
 use super::openness::warn_if_open;
 use super::ports;
 use super::rpc_certificate::RpcCertificate;
-use super::{consul, proxies};
+use super::{consul_api, proxies};
 use crate::VERSION;
 use crate::terminal::describe;
 
@@ -46,6 +47,7 @@ pub(super) struct AgentParts {
     http_addrs: Vec<SocketAddr>,
     https: Option<Arc<Https>>,
     rpc_certificate: Option<Arc<RpcCertificate>>,
+    consul: Option<ConsulLink>,
     /// Tasks that repeat something until the agent stops.
     upkeep: JoinSet<()>,
 }
@@ -79,9 +81,11 @@ impl AgentParts {
             Box::pin(Drivers::start(config, limits))
         )?;
         let rpc = server.as_ref().map(Server::rpc_addr);
+        let mut consul = ConsulLink::open(config);
         let client = match &config.client {
             Some(client) => {
-                let client = orch_client::Config { operator_certificate, ..client.clone() };
+                let consul = consul.as_ref().map(ConsulLink::for_workloads);
+                let client = orch_client::Config { operator_certificate, consul, ..client.clone() };
                 Some(start_client(client, &advertised, rpc, drivers).await?)
             }
             None => None,
@@ -103,7 +107,7 @@ impl AgentParts {
             upkeep.spawn(proxies::keep_ingress(config.ingress.clone(), handle, supervisor, settings.state_dir.clone()));
         }
         if let Some(client) = &client {
-            upkeep.spawn(consul::serve(config.consul_addresses.clone(), client.handle.clone()));
+            upkeep.spawn(consul_api::serve(config.consul_addresses.clone(), client.handle.clone()));
         }
         upkeep.spawn(warn_if_open(config.open_ports.clone(), agent.control.clone(), agent.local.clone()));
         let routers = orch_http::routers(agent);
@@ -130,7 +134,20 @@ impl AgentParts {
         if let Some(certificate) = rpc_certificate.clone() {
             upkeep.spawn(async move { certificate.watch_dates().await });
         }
-        Ok(Self { server, client, http, http_addrs, https, rpc_certificate, upkeep })
+        if let (Some(consul), Some(&bound)) = (&mut consul, http_addrs.first()) {
+            let http = AgentPort { advertised: &advertised, bound };
+            if let (Some(server), Some(settings)) = (&server, &config.server) {
+                consul.add_server(
+                    server,
+                    &http,
+                    &AgentPort { advertised: &settings.rpc_advertise, bound: server.rpc_addr() },
+                );
+            }
+            if let Some(client) = &client {
+                consul.add_client(client.handle.clone(), &http);
+            }
+        }
+        Ok(Self { server, client, http, http_addrs, https, rpc_certificate, consul, upkeep })
     }
 
     pub(super) fn rpc_addr(&self) -> Option<SocketAddr> {
@@ -181,11 +198,14 @@ impl AgentParts {
 
     /// Stops all parts. Tasks keep running, except those of a development agent without a data directory.
     pub(super) async fn stop(self, config: &orch_config::Agent, mode: StopMode) {
-        let Self { server, client, http, http_addrs: _, https: _, rpc_certificate: _, upkeep } = self;
+        let Self { server, client, http, http_addrs: _, https: _, rpc_certificate: _, consul, upkeep } = self;
         match (&client, mode) {
             // This may take long, so the API is still available.
             (Some(client), StopMode::Leave) => client.handle.leave().await,
             (Some(_), StopMode::Stay) | (None, _) => {}
+        }
+        if let Some(consul) = consul {
+            consul.stop().await;
         }
         http.begin_stop();
         // Before the supervisor stops, or its proxies would be started again.
@@ -208,7 +228,7 @@ fn create_data_dir(config: &orch_config::Agent) -> anyhow::Result<()> {
 /// The address that other agents use for the API. A configured port 0 is replaced by the one that the system chose.
 fn advertised((host, port): &(String, u16), bound: &[SocketAddr]) -> String {
     let port = if *port == 0 { bound.first().map_or(0, SocketAddr::port) } else { *port };
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    ports::host_port(host, port)
 }
 
 /// Installs the recorder of metrics, if metrics are enabled.
@@ -267,7 +287,7 @@ async fn start_client(
     http_advertise.clone_into(&mut config.http_addr);
     if let Some(rpc) = rpc {
         // The server in the same process is the nearest.
-        config.servers.insert(0, local_server(rpc).to_string());
+        config.servers.insert(0, ports::local_address(rpc).to_string());
     }
     let Drivers { drivers, supervisor } = drivers;
     let (handle, service) = Client::start(config, drivers).await.context("cannot start the client")?;
@@ -275,19 +295,6 @@ async fn start_client(
     let mut running = JoinSet::new();
     running.spawn(service.run(shutdown.clone()));
     Ok(RunningClient { handle, shutdown, service: running, supervisor })
-}
-
-/// The address at which the client reaches the server in the same process.
-fn local_server(rpc: SocketAddr) -> SocketAddr {
-    let mut addr = rpc;
-    if rpc.ip().is_unspecified() {
-        addr.set_ip(if rpc.is_ipv4() {
-            std::net::Ipv4Addr::LOCALHOST.into()
-        } else {
-            std::net::Ipv6Addr::LOCALHOST.into()
-        });
-    }
-    addr
 }
 
 /// Stops the client, and with `with_tasks` also all tasks and their supervisor.
@@ -352,6 +359,7 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
             drivers: NAMES.to_vec(),
             driver_options: OPTIONS,
             vaults: config.vault.admitted.clone(),
+            consul: config.consul.as_ref().map(|consul| consul.identities.clone()).unwrap_or_default(),
         },
         allowed_hosts: AllowedHosts {
             own_names: config.http.own_names.clone(),

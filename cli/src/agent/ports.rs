@@ -27,6 +27,23 @@ pub(super) fn bind(addr: SocketAddr) -> anyhow::Result<TcpListener> {
     })
 }
 
+/// The address at which this machine reaches a listener.
+pub(super) fn local_address(bound: SocketAddr) -> SocketAddr {
+    let mut addr = bound;
+    if bound.ip().is_unspecified() {
+        addr.set_ip(if bound.is_ipv4() {
+            std::net::Ipv4Addr::LOCALHOST.into()
+        } else {
+            std::net::Ipv6Addr::LOCALHOST.into()
+        });
+    }
+    addr
+}
+
+pub(super) fn host_port(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
 fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     let socket = if addr.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     // Otherwise connections in TIME_WAIT would block a restart of the agent.

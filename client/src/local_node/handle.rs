@@ -45,6 +45,7 @@ pub struct Handle {
 pub(crate) struct HandleChannels {
     pub(crate) requests: mpsc::Sender<AgentRequest>,
     pub(crate) servers: watch::Receiver<Vec<String>>,
+    pub(crate) discovered_servers: watch::Sender<Vec<String>>,
     pub(crate) description: watch::Sender<Arc<NodeDescription>>,
     pub(crate) task_metrics: watch::Receiver<Arc<str>>,
 }
@@ -117,6 +118,11 @@ impl Handle {
     /// Metrics of all running tasks in Prometheus' text format; empty unless `telemetry.allocations` is on.
     pub fn allocation_metrics(&self) -> Arc<str> {
         Arc::clone(&self.channels.task_metrics.borrow())
+    }
+
+    /// Takes the RPC addresses of servers that a registry lists. They are tried beside the configured ones.
+    pub fn discovered_servers(&self) -> watch::Sender<Vec<String>> {
+        self.channels.discovered_servers.clone()
     }
 
     /// Whether the agent has a session with a server.

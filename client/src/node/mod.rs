@@ -1,6 +1,7 @@
 //! The machine as a node of the cluster: identity, fingerprint, CPU cores, devices, host volumes and garbage
 //! collection.
 
+pub(crate) mod consul;
 pub(crate) mod cores;
 pub(crate) mod devices;
 pub(crate) mod fingerprint;

@@ -106,6 +106,8 @@ pub(crate) struct Session {
     pub(crate) status: watch::Receiver<AgentStatus>,
     /// RPC addresses of the servers. The agent's loop updates them.
     pub(crate) servers: watch::Receiver<Vec<String>>,
+    /// Further servers, which a registry such as Consul lists.
+    pub(crate) discovered: watch::Receiver<Vec<String>>,
     /// Events for the agent's loop. While the queue is full, no frames are read.
     pub(crate) events: mpsc::Sender<SessionEvent>,
     pub(crate) messages: mpsc::Receiver<ClientMessage>,
@@ -207,6 +209,9 @@ impl Session {
         shutdown: &CancellationToken,
     ) -> SessionEnd {
         let mut servers = self.servers.borrow_and_update().clone();
+        servers.extend(self.discovered.borrow().iter().cloned());
+        servers.sort();
+        servers.dedup();
         servers.shuffle(&mut rand::rng());
         // The last server may hang, and waiting for its timeout could take longer than the node's heartbeat deadline.
         servers.sort_by_key(|address| Some(address) == last_server.as_ref());

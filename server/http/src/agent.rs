@@ -9,6 +9,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use orch_api::job::JobParseRequest;
 use orch_model::Job;
 use orch_model::admission::{AdmissionContext, VaultCluster};
+use orch_model::identity::ConsulIdentities;
 use serde_json::Value;
 
 use crate::audit::AuditTrail;
@@ -120,6 +121,8 @@ pub struct Admission {
     pub driver_options: &'static [(&'static str, &'static [&'static str])],
     /// The Vault clusters that tasks can use.
     pub vaults: Vec<VaultCluster>,
+    /// The identities with which workloads log in to Consul.
+    pub consul: ConsulIdentities,
 }
 
 impl Default for Admission {
@@ -132,6 +135,7 @@ impl Default for Admission {
             drivers: Vec::new(),
             driver_options: &[],
             vaults: Vec::new(),
+            consul: ConsulIdentities::default(),
         }
     }
 }
@@ -144,7 +148,8 @@ impl AgentInfo {
 
     /// Settings of the agent that admission needs.
     pub(crate) fn admission_context(&self) -> AdmissionContext<'_> {
-        let Admission { default_priority, max_priority, max_count, drivers, driver_options, vaults } = &self.admission;
+        let Admission { default_priority, max_priority, max_count, drivers, driver_options, vaults, consul: _ } =
+            &self.admission;
         let mut context = AdmissionContext::new(drivers);
         if !self.region.is_empty() {
             context.region = &self.region;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use orch_model::job::{Task, WorkloadIdentity};
+use orch_model::job::WorkloadIdentity;
 use orch_model::{AllocId, Allocation, JobId, Namespace, Timestamp};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -29,7 +29,7 @@ pub struct Claims {
     pub extra_claims: BTreeMap<String, String>,
 }
 
-/// The task that a token belongs to.
+/// The task or service that a token belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkloadClaims {
     #[serde(rename = "nomad_namespace")]
@@ -39,8 +39,11 @@ pub struct WorkloadClaims {
     pub job_id: JobId,
     #[serde(rename = "nomad_allocation_id")]
     pub alloc_id: AllocId,
-    #[serde(rename = "nomad_task")]
+    #[serde(rename = "nomad_task", default, skip_serializing_if = "String::is_empty")]
     pub task: String,
+    /// Set in place of the task, in the token of a service.
+    #[serde(rename = "nomad_service", default, skip_serializing_if = "String::is_empty")]
+    pub service: String,
 }
 
 /// Who accepts a token: one name is written as text, several as a list.
@@ -76,16 +79,27 @@ impl Audience {
     }
 }
 
-/// The claims of a task's identity as of `now`.
+/// The part of an allocation that an identity belongs to, by name.
+#[derive(Debug, Clone, Copy)]
+pub enum Holder<'a> {
+    Task(&'a str),
+    Service(&'a str),
+}
+
+/// The claims of an identity as of `now`.
 pub fn claims_of(
     alloc: &Allocation,
-    task: &Task,
+    holder: Holder<'_>,
     identity: &WorkloadIdentity,
     region: &str,
     issuer: Option<&str>,
     now: Timestamp,
 ) -> Claims {
     let job = &alloc.job;
+    let (name, task, service) = match holder {
+        Holder::Task(name) => (name, name, ""),
+        Holder::Service(name) => (name, "", name),
+    };
     let job_id = if job.parent_id.is_empty() { job.id.clone() } else { job.parent_id.as_str().into() };
     let group = alloc.task_group().map_or("", |group| group.name.as_str());
     let now = now.0.div_euclid(1_000_000_000);
@@ -98,12 +112,13 @@ pub fn claims_of(
         iss: issuer.map(str::to_owned),
         jti: Uuid::new_v4(),
         nbf: now,
-        sub: [region, job.namespace.as_str(), job_id.as_str(), group, &task.name, &identity.name].join(":"),
+        sub: [region, job.namespace.as_str(), job_id.as_str(), group, name, &identity.name].join(":"),
         workload: WorkloadClaims {
             namespace: job.namespace.clone(),
             job_id,
             alloc_id: alloc.id,
-            task: task.name.clone(),
+            task: task.to_owned(),
+            service: service.to_owned(),
         },
         extra_claims: BTreeMap::new(),
     }

@@ -12,7 +12,7 @@ mod extra_claims;
 mod keys;
 mod tokens;
 
-pub use claims::{Claims, WorkloadClaims, claims_of};
+pub use claims::{Claims, Holder, WorkloadClaims, claims_of};
 pub use extra_claims::{Workload, extra_claims};
 pub use keys::{KeyError, KeyPair, key_set};
 pub use tokens::{InvalidToken, Signer, looks_like_token, verify};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use orch_proto::v1::peers_client::PeersClient;
 use orch_proto::v1::{BlankPeer, StatusReply, StatusRequest};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::consensus::Member;
@@ -22,13 +23,23 @@ pub struct Discovery {
     blank: Mutex<BTreeMap<u64, String>>,
     /// Addresses from `orch server join`, in addition to `retry_join`.
     added_addrs: Mutex<BTreeSet<String>>,
+    /// Addresses that a registry such as Consul lists now.
+    discovered_addrs: watch::Sender<Vec<String>>,
     problem: Mutex<Option<String>>,
 }
 
 impl Discovery {
     pub fn new(own: Member, raft_id: u64, bootstrap_expect: u32) -> Self {
         let blank = Mutex::new(BTreeMap::from([(raft_id, own.rpc_addr.clone())]));
-        Self { own, raft_id, bootstrap_expect, blank, added_addrs: Mutex::default(), problem: Mutex::default() }
+        Self {
+            own,
+            raft_id,
+            bootstrap_expect,
+            blank,
+            added_addrs: Mutex::default(),
+            discovered_addrs: watch::Sender::default(),
+            problem: Mutex::default(),
+        }
     }
 
     /// Adds the address of a server to contact.
@@ -36,8 +47,13 @@ impl Discovery {
         self.added_addrs.lock().insert(addr);
     }
 
+    pub fn discovered_addrs(&self) -> watch::Sender<Vec<String>> {
+        self.discovered_addrs.clone()
+    }
+
+    /// The addresses that were added or discovered.
     pub fn added_addrs(&self) -> BTreeSet<String> {
-        self.added_addrs.lock().clone()
+        self.added_addrs.lock().iter().chain(&*self.discovered_addrs.borrow()).cloned().collect()
     }
 
     /// Description of this server for the others.

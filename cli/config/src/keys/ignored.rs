@@ -2,37 +2,6 @@
 
 use super::{BlockLabel, Section, SectionContents, unbuilt};
 
-const CONSUL: &[&str] = &[
-    "name",
-    "address",
-    "token",
-    "auth",
-    "ssl",
-    "verify_ssl",
-    "share_ssl",
-    "ca_file",
-    "cert_file",
-    "key_file",
-    "namespace",
-    "grpc_address",
-    "grpc_ca_file",
-    "auto_advertise",
-    "server_service_name",
-    "client_service_name",
-    "server_auto_join",
-    "client_auto_join",
-    "checks_use_advertise",
-    "tags",
-    "timeout",
-    "service_auth_method",
-    "task_auth_method",
-    "service_identity",
-    "task_identity",
-    "server_http_check_name",
-    "server_serf_check_name",
-    "server_rpc_check_name",
-    "client_http_check_name",
-];
 const RPC: &[&str] = &[
     "accept_backlog",
     "keep_alive_interval",
@@ -61,7 +30,6 @@ pub(super) const SECTIONS: &[Section] = &[
         ),
     },
     unbuilt("rpc", BlockLabel::None, "the timeouts of connections between agents are fixed", RPC),
-    unbuilt("consul", BlockLabel::OptionalName, "Consul is not supported", CONSUL),
     unbuilt(
         "ui",
         BlockLabel::None,

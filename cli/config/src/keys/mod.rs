@@ -4,6 +4,7 @@ mod agent;
 mod artifacts_and_templates;
 mod audit;
 mod client;
+mod consul;
 mod ignored;
 mod ingress;
 mod keyring;
@@ -97,6 +98,7 @@ pub fn sections() -> impl Iterator<Item = &'static Section> {
         .chain(server::SECTIONS)
         .chain(keyring::SECTIONS)
         .chain(vault::SECTIONS)
+        .chain(consul::SECTIONS)
         .chain(audit::SECTIONS)
         .chain(client::SECTIONS)
         .chain(ingress::SECTIONS)

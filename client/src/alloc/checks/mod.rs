@@ -3,6 +3,7 @@
 //! [`plan`] replaces the variables in the job's services, [`monitor`] decides when checks run and what follows from their
 //! results.
 
+pub(crate) mod consul;
 pub(crate) mod monitor;
 pub(crate) mod plan;
 

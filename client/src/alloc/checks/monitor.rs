@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use orch_api::service::CheckResult;
-use orch_model::allocation::{AllocServices, ServiceReport, ServiceStatus};
+use orch_model::allocation::{AllocServices, ServiceKey, ServiceReport, ServiceStatus};
 use orch_model::seed::Seed;
 use orch_model::{AllocId, Nanos, Timestamp};
 
@@ -236,6 +236,12 @@ impl ServiceMonitor {
         } else {
             ChecksState::Failing { names, task: provider.unwrap_or(0) }
         }
+    }
+
+    /// A service with the verdicts of its checks; `None` unless one of its tasks runs.
+    pub(crate) fn running(&self, key: ServiceKey) -> Option<(&PlannedService, Vec<Verdict>)> {
+        let service = self.services.iter().find(|service| service.plan.key == key && service.is_up())?;
+        Some((&service.plan, service.checks.iter().map(|check| check.verdict).collect()))
     }
 
     /// The latest results of all checks.

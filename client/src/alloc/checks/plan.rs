@@ -39,6 +39,7 @@ pub(crate) struct PlannedService {
     pub(crate) tasks: Vec<usize>,
     pub(crate) address: String,
     pub(crate) port: u16,
+    pub(crate) tagged_addresses: BTreeMap<String, String>,
     pub(crate) checks: Vec<PlannedCheck>,
 }
 
@@ -174,6 +175,7 @@ impl Planner<'_> {
             tasks: self.tasks.to_vec(),
             address: if own_address.is_empty() { host } else { own_address },
             port,
+            tagged_addresses: service.tagged_addresses.iter().map(|(tag, it)| (tag.clone(), self.text(it))).collect(),
             checks,
         }
     }

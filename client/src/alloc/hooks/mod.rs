@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 mod artifacts;
+mod consul;
 mod devices;
 mod effects;
 mod env;
@@ -39,6 +40,7 @@ pub(crate) use self::report::{TaskReport, TaskReporter};
 pub(crate) use self::vault::{TaskVault, revoke_token as revoke_vault_token};
 
 use self::artifacts::ArtifactsHook;
+use self::consul::ConsulHook;
 use self::devices::DevicesHook;
 use self::env::EnvInputs;
 use self::identity::IdentityHook;
@@ -128,7 +130,7 @@ trait TaskHook: Send + Sync {
     }
 }
 
-const HOOKS: [&dyn TaskHook; 12] = [
+const HOOKS: [&dyn TaskHook; 13] = [
     &NetworkHook,
     &EnvironmentHook,
     &DevicesHook,
@@ -136,6 +138,7 @@ const HOOKS: [&dyn TaskHook; 12] = [
     &DirectoriesHook,
     &IdentityHook,
     &VaultHook,
+    &ConsulHook,
     &PayloadHook,
     &VolumesHook,
     &ArtifactsHook,
@@ -176,6 +179,7 @@ async fn prepared_before(setup: &TaskSetup) -> Result<PreparedTask, PrepareError
     let mut prepared = PreparedTask::default();
     let secrets = setup.identity.secrets();
     prepare_environment(setup, &mut prepared, secrets).await?;
+    consul::add_env(setup, &mut prepared)?;
     // The task may run on although a device has failed.
     if let Err(error) = DevicesHook.prestart(setup, &mut prepared).await {
         warn!(alloc_id = %setup.alloc.id, error = error.into_message(), "devices of a running task are not available");

@@ -199,6 +199,7 @@ impl AllocRunner {
         }
         self.step(AllocInput::Start);
         loop {
+            self.share_with_consul();
             self.report().await;
             if self.machine.is_done() && self.io.is_empty() {
                 break;

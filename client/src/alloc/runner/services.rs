@@ -14,7 +14,7 @@ use orch_model::{Nanos, Timestamp};
 use super::machine::{AllocInput, TaskInput};
 use super::{AllocRunner, ChecksState, hooks};
 use crate::alloc::checks::plan::PlanInputs;
-use crate::alloc::checks::{CheckRun, ServiceMonitor, ServicePlan, TaskRun, plan_services};
+use crate::alloc::checks::{CheckRun, ServiceMonitor, ServicePlan, TaskRun, consul, plan_services};
 use crate::probe::{Outcome, Probe};
 
 /// Turns for the better are reported no more often, so that a flapping check does not burden the servers.
@@ -139,6 +139,15 @@ impl AllocRunner {
         gone.iter().for_each(|(name, id)| catalog.set_own(name, id, None));
     }
 
+    /// Updates what should be registered in Consul.
+    pub(super) fn share_with_consul(&self) {
+        if self.context.config.consul.is_some() {
+            let monitor = self.services.monitor.as_ref().filter(|_| !self.machine.is_stopping());
+            let services = monitor.map(|monitor| consul::registrations(&self.alloc, monitor)).unwrap_or_default();
+            self.context.consul.set(self.alloc.id, (!self.machine.is_done()).then_some(services));
+        }
+    }
+
     /// Asks the driver for the address of a task that has just started, if a service needs it.
     pub(super) fn find_task_address(&mut self, index: usize) {
         if self.context.networks.address(self.alloc.id).is_some() {
@@ -181,9 +190,12 @@ impl AllocRunner {
     /// Tells the services about the tasks' states, and starts the checks that are due.
     pub(super) fn follow_services(&mut self, now: Timestamp) {
         let Some(monitor) = &mut self.services.monitor else { return };
+        // Servers know of the stops that they have asked for. Of others, they must learn before `shutdown_delay` begins.
+        let is_leaving = self.machine.is_stopping() && !self.alloc.is_terminal();
         let tasks = self.machine.tasks().iter().map(|member| {
             let machine = &member.machine;
-            TaskRun { is_up: machine.running().is_some() || machine.is_recovering(), run: machine.run() }
+            let runs = machine.running().is_some() || machine.is_recovering();
+            TaskRun { is_up: runs && !is_leaving && !machine.is_restarting(), run: machine.run() }
         });
         monitor.observe(now, &tasks.collect::<Vec<_>>());
         let (unhealthy, due) = (monitor.unhealthy(now), monitor.due(now));

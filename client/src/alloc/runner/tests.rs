@@ -22,6 +22,7 @@ use crate::clock::Clock;
 use crate::config::Config;
 use crate::context::Context;
 use crate::networks::Networks;
+use crate::node::consul::ConsulWorkloads;
 use crate::node::cores::Cores;
 use crate::node::foreign_ports::ForeignPorts;
 use crate::node::volumes::HostVolumes;
@@ -63,6 +64,7 @@ impl Machine {
         let driver: Arc<dyn Driver> = Arc::new(self.driver.clone());
         let (sender, description) = watch::channel(Arc::new(NodeDescription::default()));
         let context = Arc::new(Context {
+            consul: ConsulWorkloads::new(state.clone(), std::mem::take(&mut stored.consul_tokens)),
             node_id: NodeId::default(),
             clock: self.clock,
             cores: Cores::new(vec![0, 1]),

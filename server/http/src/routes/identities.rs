@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use orch_api::identity::IdentityToken;
-use orch_identity::{Claims, Workload, claims_of, extra_claims, key_set};
-use orch_model::Timestamp;
+use orch_identity::{Claims, Holder, Workload, claims_of, extra_claims, key_set};
+use orch_model::allocation::ServiceKey;
 use orch_model::identity::{API_AUDIENCE, SigningAlgorithm};
 use orch_model::ids::Secret;
 use orch_model::job::{Task, WorkloadIdentity};
+use orch_model::{Allocation, Timestamp};
 use orch_state::RULES_WITH_KEYRING;
 use serde_json::{Value, json};
 
@@ -41,13 +42,15 @@ pub(crate) fn routes_for_clients() -> Vec<Route> {
         Route::get(
             "/v1/internal/allocation/{alloc_id}/identities",
             Access::NodeSecret,
-            "New tokens for a task of an allocation",
+            "New tokens for a task or service of an allocation",
             tokens,
         )
         .params(&[
             text("node_id", "The node that asks"),
             text("task", "Name of the task"),
             text("names", "Names of the identities, with commas in between"),
+            text("service", "Key of a service, in place of a task"),
+            text("consul", "If `true`, the identity for a login to Consul in place of `names`, if there is one"),
         ])
         .answers::<Vec<IdentityToken>>(),
     ]
@@ -62,6 +65,37 @@ fn identity_of<'a>(task: &'a Task, name: &str) -> Option<&'a WorkloadIdentity> {
     task.identity.iter().chain(&task.identities).find(|identity| identity.name == name)
 }
 
+/// The tokens that a client asks for.
+struct Wanted<'a> {
+    /// For a service of a group, its first task: extra claims may refer to one.
+    task: &'a Task,
+    /// The name of the service, if they are for one.
+    service: Option<String>,
+    identities: Vec<WorkloadIdentity>,
+}
+
+fn wanted<'a>(call: &Call, alloc: &'a Allocation) -> Result<Wanted<'a>, Error> {
+    let missing = |what: &str, name: &str| Error::not_found(format!("the allocation has no {what} {name:?}"));
+    let group = alloc.task_group().ok_or_else(|| missing("group", alloc.group_name()))?;
+    let (consul, key, name) = (&call.agent.info.admission.consul, call.params.get("service"), call.params.get("task"));
+    if !key.is_empty() {
+        // Its name may have variables, which the client reports.
+        let instance = alloc.service_instances().find(|it| key.parse().map(ServiceKey) == Ok(it.report.key));
+        let instance = instance.ok_or_else(|| missing("service", key))?;
+        let task = instance.task.or(group.tasks.first()).ok_or_else(|| missing("task", name))?;
+        let identities = consul.of_service(instance.task, instance.service).into_iter().collect();
+        return Ok(Wanted { task, service: Some(instance.name()), identities });
+    }
+    let task = group.task(name).ok_or_else(|| missing("task", name))?;
+    let identities = if call.params.get("consul") == "true" {
+        consul.of_task(group, task).into_iter().collect()
+    } else {
+        let named = |name| identity_of(task, name).cloned().ok_or_else(|| missing("identity", name));
+        call.params.get("names").split(',').map(named).collect::<Result<_, _>>()?
+    };
+    Ok(Wanted { task, service: None, identities })
+}
+
 async fn tokens(call: Call, id: String) -> Result<Response, Error> {
     let call = match to_keyring(call).await? {
         Answerer::Here(call) => call,
@@ -71,20 +105,18 @@ async fn tokens(call: Call, id: String) -> Result<Response, Error> {
     let control = call.agent.control()?;
     let id = ids::parse(&id, "alloc not found")?;
     let alloc = permitted_alloc(&call, &control.view(Consistency::Linearizable).await?, id)?;
-    let wanted = call.params.get("task");
-    let task = alloc.task_group().and_then(|group| group.tasks.iter().find(|task| task.name == wanted));
-    let task = task.ok_or_else(|| Error::not_found(format!("the allocation has no task {wanted:?}")))?;
+    let Wanted { task, service, identities } = wanted(&call, &alloc)?;
+    let holder = service.as_deref().map_or(Holder::Task(&task.name), Holder::Service);
     let view = control.view(Consistency::Stale).await?;
     let node = view.node(&alloc.node_id).map(Arc::as_ref);
     let info = &call.agent.info;
     let workload = Workload { alloc: &alloc, task, node, region: &info.region };
     let namespace = view.namespace(&alloc.job.namespace).map(Arc::clone).unwrap_or_default();
     let mut tokens = Vec::new();
-    for name in call.params.get("names").split(',') {
-        let identity = identity_of(task, name);
-        let identity = identity.ok_or_else(|| Error::not_found(format!("the task has no identity {name:?}")))?;
+    for identity in &identities {
+        let name = identity.name.as_str();
         let signer = call.signers.signer(&**control, algorithm(identity)).await?;
-        let mut claims = claims_of(&alloc, task, identity, &info.region, info.oidc_issuer.as_deref(), now());
+        let mut claims = claims_of(&alloc, holder, identity, &info.region, info.oidc_issuer.as_deref(), now());
         claims.extra_claims = extra_claims(&namespace, identity, &workload);
         let vault = info.admission.vaults.iter().filter(|vault| vault.identity_name() == name);
         let vault_claims = vault.flat_map(|vault| &vault.extra_claims);

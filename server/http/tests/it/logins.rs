@@ -28,7 +28,14 @@ fn foreign_token() -> (String, String) {
     };
     let since = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap();
     let now = Timestamp(i64::try_from(since.as_nanos()).unwrap());
-    let claims = claims_of(&alloc, &alloc.job.task_groups[0].tasks[0], &identity, "global", None, now);
+    let claims = claims_of(
+        &alloc,
+        orch_identity::Holder::Task(&alloc.job.task_groups[0].tasks[0].name),
+        &identity,
+        "global",
+        None,
+        now,
+    );
     (pem, signer.sign(&claims).unwrap())
 }
 

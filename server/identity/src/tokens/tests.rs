@@ -38,7 +38,14 @@ fn claims(audience: &[&str], ttl: i64, at: Timestamp) -> Claims {
         ttl: Nanos::from_secs(ttl),
         ..WorkloadIdentity::default()
     };
-    claims_of(&alloc, &alloc.job.task_groups[0].tasks[0], &identity, "global", Some("https://orch"), at)
+    claims_of(
+        &alloc,
+        crate::Holder::Task(&alloc.job.task_groups[0].tasks[0].name),
+        &identity,
+        "global",
+        Some("https://orch"),
+        at,
+    )
 }
 
 #[test]

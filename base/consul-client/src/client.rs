@@ -1,0 +1,152 @@
+//! Requests to the API.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Method, StatusCode};
+use orch_http_client::{Endpoint, InvalidSettings, TlsSettings, cause};
+use orch_model::ids::Secret;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+/// The longest message of Consul that is repeated.
+const MAX_MESSAGE: usize = 400;
+
+/// The secret of an ACL token.
+pub type Token = Secret<String>;
+
+/// How to reach a Consul agent.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ConsulSettings {
+    /// URL of its API without `/v1`, or `unix://` and the path of a socket.
+    pub address: String,
+    pub token: Option<Token>,
+    /// `user:password`, for a proxy in front of it.
+    pub auth: Option<Secret<String>>,
+    pub tls: TlsSettings,
+    pub timeout: Duration,
+}
+
+/// A request has failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ConsulError {
+    #[error("cannot reach Consul at {address}: {reason}")]
+    Unreachable { address: String, reason: String },
+    #[error("Consul answers {path} with {status}: {message}")]
+    Refused { path: String, status: StatusCode, message: String },
+}
+
+/// An instance in Consul's catalogue.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CatalogEntry {
+    pub service_address: String,
+    pub service_port: u16,
+    pub service_meta: Option<BTreeMap<String, String>>,
+}
+
+/// Name and datacenter of a Consul agent.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct AgentFacts {
+    pub node_name: String,
+    pub datacenter: String,
+}
+
+/// A client of one Consul agent; cheap to clone.
+#[derive(Debug, Clone)]
+pub struct ConsulClient {
+    endpoint: Arc<Endpoint>,
+    settings: Arc<ConsulSettings>,
+}
+
+impl ConsulClient {
+    /// Checks `settings` and reads the files that they name. Sends nothing.
+    pub fn open(settings: ConsulSettings) -> Result<Self, InvalidSettings> {
+        let ConsulSettings { address, tls, timeout, .. } = &settings;
+        let endpoint = match address.strip_prefix("unix://") {
+            Some(path) => orch_http_client::connect_with("http://localhost", tls, *timeout, |it| it.unix_socket(path))?,
+            None => orch_http_client::connect(address, tls, *timeout)?,
+        };
+        Ok(Self { endpoint: Arc::new(endpoint), settings: Arc::new(settings) })
+    }
+
+    pub async fn agent(&self) -> Result<AgentFacts, ConsulError> {
+        let answer = self.get(&["agent", "self"]).await?;
+        self.parse(&answer["Config"])
+    }
+
+    /// All instances of a service in the agent's datacenter, whatever their health.
+    pub async fn instances(&self, service: &str) -> Result<Vec<CatalogEntry>, ConsulError> {
+        self.parse(&self.get(&["catalog", "service", service]).await?)
+    }
+
+    /// Exchanges a workload identity for a token.
+    pub async fn log_in(&self, method: &str, identity: &Secret<String>, alloc: &str) -> Result<Token, ConsulError> {
+        let body = json!({ "AuthMethod": method, "BearerToken": identity, "Meta": { "alloc_id": alloc } });
+        // A login must have no token, not even the agent's.
+        let answer = self.call(Method::POST, &["acl", "login"], None, Some(&Token::default()), Some(body)).await?;
+        self.parse(&answer["SecretID"])
+    }
+
+    /// Destroys the token of a login. Succeeds if Consul does not know it.
+    pub async fn log_out(&self, token: &Token) -> Result<(), ConsulError> {
+        match self.call(Method::POST, &["acl", "logout"], None, Some(token), None).await {
+            Err(ConsulError::Refused { status, .. }) if status.is_client_error() => Ok(()),
+            answer => answer.map(drop),
+        }
+    }
+
+    pub(crate) async fn get(&self, path: &[&str]) -> Result<Value, ConsulError> {
+        self.call(Method::GET, path, None, None, None).await
+    }
+
+    /// Sends a request with `token`, or else with the agent's. The parts of `path` follow `/v1`, and are escaped.
+    pub(crate) async fn call(
+        &self,
+        method: Method,
+        path: &[&str],
+        query: Option<&str>,
+        token: Option<&Token>,
+        body: Option<Value>,
+    ) -> Result<Value, ConsulError> {
+        let mut url = self.endpoint.url.clone();
+        if let Ok(mut segments) = url.path_segments_mut() {
+            segments.pop_if_empty().push("v1").extend(path);
+        }
+        url.set_query(query);
+        let path = url.path().to_owned();
+        let mut request = self.endpoint.http.request(method, url).headers(self.endpoint.headers.clone());
+        if let Some(token) = token.or(self.settings.token.as_ref()).filter(|token| !token.reveal().is_empty()) {
+            request = request.header("x-consul-token", token.reveal());
+        }
+        if let Some(auth) = self.settings.auth.as_ref().map(Secret::reveal) {
+            let (user, password) = auth.split_once(':').unwrap_or((auth, ""));
+            request = request.basic_auth(user, Some(password));
+        }
+        if let Some(body) = body {
+            request = request.header(http::header::CONTENT_TYPE, "application/json").body(body.to_string());
+        }
+        let response = request.send().await.map_err(|error| self.unreachable(cause(&error)))?;
+        let status = response.status();
+        let text = response.text().await.map_err(|error| self.unreachable(cause(&error)))?;
+        if !status.is_success() {
+            return Err(ConsulError::Refused {
+                path,
+                status,
+                message: text.trim().chars().take(MAX_MESSAGE).collect(),
+            });
+        }
+        Ok(serde_json::from_str(&text).unwrap_or_default())
+    }
+
+    fn parse<T: DeserializeOwned>(&self, answer: &Value) -> Result<T, ConsulError> {
+        T::deserialize(answer).map_err(|_| self.unreachable("the program there does not answer like Consul".to_owned()))
+    }
+
+    fn unreachable(&self, reason: String) -> ConsulError {
+        ConsulError::Unreachable { address: self.settings.address.clone(), reason }
+    }
+}

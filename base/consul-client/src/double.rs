@@ -1,0 +1,112 @@
+//! A double of a Consul agent, for tests. It runs no checks.
+
+#![allow(clippy::unwrap_used, reason = "only tests use it")]
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+
+use axum::extract::{Path, State};
+use axum::{Json, Router};
+use http::{HeaderMap, Method, StatusCode};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+/// Serves until the process ends.
+#[derive(Debug)]
+pub struct ConsulDouble {
+    address: SocketAddr,
+    records: Arc<Mutex<Records>>,
+}
+
+#[derive(Debug, Default)]
+struct Records {
+    services: BTreeMap<String, Value>,
+    logins: BTreeMap<String, Value>,
+    issued: u32,
+}
+
+impl ConsulDouble {
+    pub fn start() -> Self {
+        let (listener, records) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::default());
+        let address = listener.local_addr().unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let router = Router::new().route("/v1/{*path}", axum::routing::any(answer)).with_state(Arc::clone(&records));
+        std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(async { axum::serve(tokio::net::TcpListener::from_std(listener).unwrap(), router).await })
+        });
+        Self { address, records }
+    }
+
+    pub fn address(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    /// The registrations with this name, each with the `Token` that it was made with.
+    pub fn services(&self, name: &str) -> Vec<Value> {
+        self.records.lock().services.values().filter(|service| service["Name"] == name).cloned().collect()
+    }
+
+    /// The requests of the logins whose tokens are valid, by token.
+    pub fn logins(&self) -> BTreeMap<String, Value> {
+        self.records.lock().logins.clone()
+    }
+
+    /// Behaves like an agent that has lost its data directory.
+    pub fn lose_services(&self) {
+        self.records.lock().services.clear();
+    }
+}
+
+async fn answer(
+    State(records): State<Arc<Mutex<Records>>>,
+    method: Method,
+    Path(path): Path<String>,
+    headers: HeaderMap,
+    body: String,
+) -> Result<Json<Value>, StatusCode> {
+    let (mut records, mut body) = (records.lock(), serde_json::from_str::<Value>(&body).unwrap_or_default());
+    let token = headers.get("x-consul-token").map_or("", |token| token.to_str().unwrap());
+    if !token.is_empty() && !records.logins.contains_key(token) {
+        return Err(StatusCode::FORBIDDEN);
+    }
+    Ok(Json(match (method.as_str(), &path.splitn(4, '/').collect::<Vec<_>>()[..]) {
+        ("GET", ["agent", "self"]) => json!({ "Config": { "NodeName": "double", "Datacenter": "lab" } }),
+        ("GET", ["agent", "services"]) => json!(records.services),
+        ("GET", ["catalog", "service", name]) => {
+            let entry = |it: &Value| json!({ "ServiceAddress": it["Address"], "ServicePort": it["Port"], "ServiceMeta": it["Meta"] });
+            records.services.values().filter(|service| service["Name"] == *name).map(entry).collect()
+        }
+        ("PUT", ["agent", "service", "register"]) => {
+            for check in body["Checks"].as_array_mut().unwrap() {
+                if let Some(known) = records.check(check["CheckID"].as_str().unwrap()) {
+                    check["Status"] = known["Status"].clone();
+                }
+            }
+            body["Token"] = token.into();
+            records.services.insert(body["ID"].as_str().unwrap().to_owned(), body);
+            Value::Null
+        }
+        ("PUT", ["agent", "service", "deregister", id]) => records.services.remove(*id).ok_or(StatusCode::NOT_FOUND)?,
+        ("PUT", ["agent", "check", "update", id]) => {
+            records.check(id).ok_or(StatusCode::NOT_FOUND)?["Status"] = body["Status"].take();
+            Value::Null
+        }
+        ("POST", ["acl", "login"]) if token.is_empty() => {
+            records.issued += 1;
+            let token = format!("consul-token-{}", records.issued);
+            records.logins.insert(token.clone(), body);
+            json!({ "SecretID": token })
+        }
+        ("POST", ["acl", "logout"]) => records.logins.remove(token).is_some().into(),
+        _ => return Err(StatusCode::NOT_FOUND),
+    }))
+}
+
+impl Records {
+    fn check(&mut self, id: &str) -> Option<&mut Value> {
+        let mut checks = self.services.values_mut().flat_map(|service| service["Checks"].as_array_mut().unwrap());
+        checks.find(|check| check["CheckID"] == id)
+    }
+}

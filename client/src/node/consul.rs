@@ -1,0 +1,79 @@
+//! The registrations that this node's allocations want in Consul, and the tokens that they have got there.
+
+use std::collections::BTreeMap;
+
+use orch_consul_client::{Registration, Token};
+use orch_model::AllocId;
+use orch_model::allocation::ServiceKey;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::state::{LocalState, StoredConsulTokens};
+
+/// The part of an allocation that logs in.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum TokenHolder<'a> {
+    Task(&'a str),
+    Service(ServiceKey),
+}
+
+impl TokenHolder<'_> {
+    /// Names it in requests to servers, and in the local state.
+    pub(crate) fn query(self) -> String {
+        match self {
+            Self::Task(name) => form_urlencoded::Serializer::new(String::new()).append_pair("task", name).finish(),
+            Self::Service(key) => format!("service={}", key.0),
+        }
+    }
+}
+
+pub(crate) type Registrations = Vec<(ServiceKey, Registration)>;
+
+#[derive(Debug)]
+pub(crate) struct ConsulWorkloads {
+    state: LocalState,
+    /// Has an entry for each allocation that has not ended.
+    pub(crate) wanted: watch::Sender<BTreeMap<AllocId, Registrations>>,
+    tokens: Mutex<BTreeMap<AllocId, StoredConsulTokens>>,
+}
+
+impl ConsulWorkloads {
+    pub(crate) fn new(state: LocalState, tokens: BTreeMap<AllocId, StoredConsulTokens>) -> Self {
+        Self { state, wanted: watch::Sender::default(), tokens: Mutex::new(tokens) }
+    }
+
+    /// Sets the registrations of an allocation; `None` once it has ended.
+    pub(crate) fn set(&self, alloc: AllocId, services: Option<Registrations>) {
+        self.wanted.send_if_modified(|wanted| {
+            let former = match services {
+                Some(services) => wanted.insert(alloc, services),
+                None => wanted.remove(&alloc),
+            };
+            former.as_ref() != wanted.get(&alloc)
+        });
+    }
+
+    /// `None` before the login, `Some(None)` for a holder without an identity.
+    pub(crate) fn token(&self, alloc: AllocId, holder: TokenHolder<'_>) -> Option<Option<Token>> {
+        self.tokens.lock().get(&alloc)?.get(&holder.query()).cloned()
+    }
+
+    pub(crate) fn keep_token(&self, alloc: AllocId, holder: TokenHolder<'_>, token: Option<Token>) {
+        let mut tokens = self.tokens.lock();
+        let own = tokens.entry(alloc).or_default();
+        own.insert(holder.query(), token);
+        self.state.put_consul_tokens(alloc, own);
+    }
+
+    /// The tokens of allocations that have ended.
+    pub(crate) fn unused_tokens(&self) -> Vec<(AllocId, Vec<Token>)> {
+        let (wanted, tokens) = (self.wanted.borrow(), self.tokens.lock());
+        let ended = tokens.iter().filter(|(alloc, _)| !wanted.contains_key(alloc));
+        ended.map(|(alloc, tokens)| (*alloc, tokens.values().flatten().cloned().collect())).collect()
+    }
+
+    pub(crate) fn forget_tokens(&self, alloc: AllocId) {
+        self.tokens.lock().remove(&alloc);
+        self.state.delete_consul_tokens(alloc);
+    }
+}
