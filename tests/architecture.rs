@@ -52,6 +52,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-state",
             "orch-client-api",
             "orch-tls",
+            // Whether another job has the same route.
+            "orch-routes",
             // Requests are recorded where they arrive.
             "orch-audit",
         ],
@@ -90,7 +92,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-dns", &["orch-catalog", "orch-model"]),
     // Answers what others would ask Consul.
     ("orch-consul", &["orch-catalog", "orch-model"]),
-    ("orch-ingress", &["orch-api", "orch-catalog", "orch-model", "orch-routes"]),
+    ("orch-ingress", &["orch-api", "orch-catalog", "orch-model", "orch-routes", "orch-tls"]),
     // Chooses instances, and is started, like the proxy for ingress.
     ("orch-relay", &["orch-api", "orch-catalog", "orch-dns", "orch-ingress", "orch-model"]),
     // Knows namespaces, addresses and ports, not allocations.

@@ -29,6 +29,8 @@ document! {
         pub job_id: String,
         /// Version of its job.
         pub job_version: u64,
+        /// Index of the creation of its job.
+        pub job_create_index: u64,
         /// ID of its allocation.
         #[serde(rename = "AllocID")]
         pub alloc_id: String,
@@ -86,6 +88,7 @@ impl ServiceRegistration {
             datacenter: String::new(),
             job_id: alloc.job.id.to_string(),
             job_version: alloc.job.version,
+            job_create_index: alloc.job.create_index.0,
             alloc_id: alloc.id.to_string(),
             tags: instance.tags(),
             meta: instance.meta(),

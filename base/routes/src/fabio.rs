@@ -20,6 +20,7 @@ pub(crate) fn read(service: &str, text: &str) -> Result<Router, String> {
             router
         }
     };
+    router.rule_text = format!("urlprefix-{prefix}");
     let is_tcp = router.kind != RouterKind::Http;
     for option in words {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
@@ -41,6 +42,9 @@ pub(crate) fn read(service: &str, text: &str) -> Result<Router, String> {
             ("proto", "tcp") if is_tcp => {}
             ("proto", "http") | ("host", "") if !is_tcp => {}
             ("proto", "grpc") if !is_tcp => router.target.scheme = Scheme::H2c,
+            ("proto", "https" | "grpcs") if !is_tcp => router.target.scheme = Scheme::Https,
+            ("tlsskipverify", "true") => {}
+            ("host", "dst") if !is_tcp => router.target.replaces_host = true,
             ("pxyproto", "true") if is_tcp => router.target.proxy_protocol = Some(1),
             _ => router.unsupported = Some(format!("its option {option:?} is not supported")),
         }

@@ -33,7 +33,7 @@ pub struct Router {
     /// Names of entry points; all if it is empty.
     pub entry_points: Vec<String>,
     pub rule: Rule,
-    /// The rule as it is written; empty for those of fabio.
+    /// The rule as it is written.
     pub rule_text: String,
     /// Higher ones are asked first.
     pub priority: usize,
@@ -48,6 +48,16 @@ pub struct Router {
 }
 
 impl Router {
+    /// Whether both claim the same requests, so that only one gets them.
+    pub fn collides_with(&self, other: &Self) -> bool {
+        let (own, others) = (&self.entry_points, &other.entry_points);
+        let share_entry_point = own.is_empty() || others.is_empty() || own.iter().any(|name| others.contains(name));
+        !self.rule_text.is_empty()
+            && self.rule_text == other.rule_text
+            && self.priority == other.priority
+            && share_entry_point
+    }
+
     /// A route without settings.
     pub(crate) fn plain(name: &str, rule: Rule, priority: usize) -> Self {
         Self {
@@ -111,6 +121,8 @@ pub enum Scheme {
     Http,
     /// HTTP/2 without encryption.
     H2c,
+    /// Encrypted. The certificate is not verified: instances are known by their addresses, not by names.
+    Https,
 }
 
 /// Settings for all services, which the operator of a proxy makes.
@@ -163,6 +175,11 @@ pub fn ask_for_ingress<'a>(tags: impl IntoIterator<Item = &'a String>) -> bool {
 /// Reads the routes of a service for a proxy with these settings.
 pub fn read(service: &str, tags: &[String], operator: &Operator) -> Declared {
     traefik::read(service, tags, Some(operator))
+}
+
+/// The routes of a service, as far as they do not depend on the settings of a proxy.
+pub fn declared(service: &str, tags: &[String]) -> Vec<Router> {
+    if ask_for_ingress(tags) { traefik::read(service, tags, None).routers } else { Vec::new() }
 }
 
 /// Mistakes in the tags of a service, as far as they do not depend on the settings of a proxy.

@@ -237,6 +237,7 @@ fn set(target: &mut Target, setting: &str, value: &str) -> Result<(), String> {
             target.port = Some(port.parse().map_err(|_| format!("{port:?} is not a port"))?);
         }
         ("server.scheme", "h2c") => target.scheme = Scheme::H2c,
+        ("server.scheme", "https") => target.scheme = Scheme::Https,
         ("server.scheme", "http") => {}
         ("passhostheader", _) => target.replaces_host = !is_set,
         ("proxyprotocol", _) => target.proxy_protocol = is_set.then_some(2),

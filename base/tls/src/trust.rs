@@ -31,17 +31,25 @@ pub struct ClientFiles {
     pub skip_verify: bool,
 }
 
+/// Settings for connections that are encrypted, and accept any certificate.
+pub fn unverified() -> ClientConfig {
+    builder(None).with_no_client_auth()
+}
+
+fn builder(trust: Option<Trust>) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
+    let provider = crate::provider();
+    let verifier = ServerVerifier { rules: trust, algorithms: provider.signature_verification_algorithms };
+    ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(MinVersion::Tls12.versions())
+        .expect("the provider has suites of both versions")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+}
+
 impl ClientFiles {
     /// Reads the files.
     pub fn load(&self) -> Result<ClientConfig, FileError> {
-        let provider = crate::provider();
-        let trust = if self.skip_verify { None } else { Some(self.trust()?) };
-        let verifier = ServerVerifier { rules: trust, algorithms: provider.signature_verification_algorithms };
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(MinVersion::Tls12.versions())
-            .expect("the provider has suites of both versions")
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
+        let builder = builder(if self.skip_verify { None } else { Some(self.trust()?) });
         let Some((certificate, key)) = &self.identity else { return Ok(builder.with_no_client_auth()) };
         let identity = CertifiedIdentity::load(certificate, key)?;
         identity.check_validity(Timestamp::now())?;

@@ -20,6 +20,8 @@ pub(crate) struct TableBuilder {
     config: Arc<Config>,
     operator: Operator,
     services: BTreeMap<ServiceKey, KnownService>,
+    /// The namespace of each host name.
+    host_owners: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,7 +59,7 @@ struct DeclaredRoute {
 
 impl TableBuilder {
     pub(crate) fn new(config: Arc<Config>) -> Self {
-        Self { operator: config.operator(), config, services: BTreeMap::new() }
+        Self { operator: config.operator(), config, services: BTreeMap::new(), host_owners: BTreeMap::new() }
     }
 
     /// Replaces the instances of these services, and without `is_complete` leaves all others as they are.
@@ -93,7 +95,7 @@ impl TableBuilder {
         let now = Instant::now();
         self.services.retain(|_, it| !it.is_gone || it.idle_since.is_some_and(|since| now < since + PATIENCE));
         let mut routes: Vec<_> = self.services.values().flat_map(|service| &service.routes).cloned().collect();
-        let mut warnings: BTreeSet<_> = remove_foreign_hosts(&mut routes).into_iter().collect();
+        let mut warnings: BTreeSet<_> = remove_foreign_hosts(&mut routes, &mut self.host_owners).into_iter().collect();
         warnings.extend(duplicates(&routes));
         for (key, service) in &self.services {
             warnings.extend(service.warnings.iter().map(|warning| format!("service {:?}: {warning}", key.name)));
@@ -141,7 +143,8 @@ impl KnownService {
         now: Instant,
     ) {
         self.is_gone = instances.is_empty();
-        let oldest = instances.iter().map(|instance| instance.create_index).min();
+        // By jobs: allocations are replaced, so that a proxy that starts later would decide otherwise.
+        let oldest = instances.iter().map(|instance| instance.job_create_index).min();
         self.create_index = self.create_index.or(oldest);
         let used: Vec<_> = usable(instances).collect();
         // One definition counts: that of the newest version with an instance that works. Canaries must be promoted first.

@@ -10,6 +10,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
+use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -45,7 +46,8 @@ pub(crate) struct Proxy {
     traffic: Arc<Traffic>,
     steps: Arc<Steps>,
     http1: Arc<Pool>,
-    http2: Client<HttpConnector, RequestBody>,
+    https: Arc<Pool>,
+    http2: Client<HttpsConnector<HttpConnector>, RequestBody>,
     waiting: Semaphore,
 }
 
@@ -60,6 +62,9 @@ impl Proxy {
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        connector.enforce_http(false);
+        let mut tls = orch_tls::trust::unverified();
+        tls.alpn_protocols = vec![b"h2".to_vec()];
         let mut http2 = Client::builder(TokioExecutor::new());
         http2.pool_timer(TokioTimer::new()).http2_only(true).timer(TokioTimer::new());
         // A node that is gone ends no connection.
@@ -71,7 +76,8 @@ impl Proxy {
             certificates,
             traffic,
             http1: Arc::default(),
-            http2: http2.build(connector),
+            https: Arc::new(Pool::encrypted()),
+            http2: http2.build((connector, tls).into()),
             waiting: Semaphore::new(MAX_WAITING),
         }
     }
@@ -189,7 +195,7 @@ impl Proxy {
         let Some(outgoing) = prepared.request(request, &route.service, &backend.address, is_http2) else {
             return Attempt::Broken;
         };
-        let (mut response, connection) = match self.send(outgoing, backend, is_http2).await {
+        let (mut response, connection) = match self.send(outgoing, backend, target.scheme, is_http2).await {
             Ok(answered) => answered,
             Err(Failure::Refused(_)) => return Attempt::Refused,
             Err(error) => {
@@ -229,10 +235,12 @@ impl Proxy {
         &self,
         request: Request<RequestBody>,
         backend: &Backend,
+        scheme: Scheme,
         is_http2: bool,
     ) -> Result<(Response<Incoming>, Option<Borrowed>), Failure> {
         if !is_http2 {
-            return self.http1.send(&backend.address, request).await.map(|(response, it)| (response, Some(it)));
+            let pool = if scheme == Scheme::Https { &self.https } else { &self.http1 };
+            return pool.send(&backend.address, request).await.map(|(response, it)| (response, Some(it)));
         }
         match self.http2.request(request).await {
             Ok(response) => Ok((response, None)),

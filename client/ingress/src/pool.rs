@@ -11,9 +11,12 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use rustls::ClientConfig;
 use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
+use tokio_rustls::TlsConnector;
 
 use crate::body::RequestBody;
 
@@ -26,7 +29,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// By address of the instance.
 #[derive(Debug, Default)]
-pub(crate) struct Pool(Mutex<Connections>);
+pub(crate) struct Pool {
+    connections: Mutex<Connections>,
+    tls: Option<Arc<ClientConfig>>,
+}
 
 #[derive(Debug, Default)]
 struct Connections {
@@ -73,6 +79,18 @@ impl Drop for Borrowed {
 }
 
 impl Pool {
+    /// A pool for instances that speak HTTPS.
+    pub(crate) fn encrypted() -> Self {
+        Self { connections: Mutex::default(), tls: Some(Arc::new(orch_tls::trust::unverified())) }
+    }
+
+    async fn connect(&self, address: &str) -> io::Result<SendRequest<RequestBody>> {
+        let stream = open(address).await?;
+        let Some(tls) = self.tls.clone() else { return handshake(stream).await };
+        let encrypted = TlsConnector::from(tls).connect(stream.peer_addr()?.ip().into(), stream);
+        handshake(timeout(CONNECT_TIMEOUT, encrypted).await??).await
+    }
+
     /// Sends a request. A connection that the instance has just closed is replaced by a new one.
     pub(crate) async fn send(
         self: &Arc<Self>,
@@ -82,7 +100,7 @@ impl Pool {
         loop {
             let (mut sender, is_new) = match self.take(address) {
                 Some(sender) => (sender, false),
-                None => (connect(address).await.map_err(Failure::Refused)?, true),
+                None => (Box::pin(self.connect(address)).await.map_err(Failure::Refused)?, true),
             };
             match sender.try_send_request(request).await {
                 Ok(response) => {
@@ -100,7 +118,7 @@ impl Pool {
 
     /// The connection that was used last, of those that are ready. Some have just begun to end their last response.
     fn take(&self, address: &str) -> Option<SendRequest<RequestBody>> {
-        let mut connections = self.0.lock();
+        let mut connections = self.connections.lock();
         let idle = connections.idle.get_mut(address)?;
         let position = idle.iter().rposition(|idle| idle.sender.is_ready())?;
         Some(idle.remove(position)).filter(|idle| idle.since.elapsed() < IDLE_TIMEOUT).map(|idle| idle.sender)
@@ -108,7 +126,7 @@ impl Pool {
 
     fn put(&self, address: String, sender: SendRequest<RequestBody>) {
         let now = Instant::now();
-        let mut connections = self.0.lock();
+        let mut connections = self.connections.lock();
         if connections.last_cleaning.is_none_or(|last| now - last > IDLE_TIMEOUT) {
             connections.last_cleaning = Some(now);
             connections.idle.retain(|_, idle| {
@@ -126,8 +144,9 @@ pub(crate) async fn open(address: &str) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-async fn connect(address: &str) -> io::Result<SendRequest<RequestBody>> {
-    let stream = open(address).await?;
+async fn handshake(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> io::Result<SendRequest<RequestBody>> {
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     // Its errors arrive with the response.
     tokio::spawn(connection.with_upgrades().map(drop));

@@ -210,7 +210,13 @@ impl Outgoing {
     ) -> Option<Request<RequestBody>> {
         let path = self.path.clone();
         let uri = if is_http2 {
-            Uri::builder().scheme(Scheme::HTTP).authority(address).path_and_query(path).build().ok()?
+            let is_https = service.target.scheme == orch_routes::Scheme::Https;
+            Uri::builder()
+                .scheme(if is_https { Scheme::HTTPS } else { Scheme::HTTP })
+                .authority(address)
+                .path_and_query(path)
+                .build()
+                .ok()?
         } else {
             path.into()
         };

@@ -141,20 +141,21 @@ impl Table {
 }
 
 /// A host name belongs to the namespace that has used it for longest: others could take its requests away.
-pub(crate) fn remove_foreign_hosts(routes: &mut Vec<Route>) -> Vec<String> {
-    let mut owners: BTreeMap<String, (u64, Arc<RouteName>)> = BTreeMap::new();
+///
+/// `owners` has the namespace of each host. One keeps it as long as it uses it; a free one goes to that of the oldest job.
+pub(crate) fn remove_foreign_hosts(routes: &mut Vec<Route>, owners: &mut BTreeMap<String, String>) -> Vec<String> {
+    let mut claims = Vec::new();
     for Route { router, service, name, .. } in &*routes {
         for host in router.rule.hosts().into_iter().filter(|host| *host != "*") {
-            match owners.get_mut(host) {
-                Some((since, _)) if *since <= service.create_index => {}
-                Some(owner) => *owner = (service.create_index, Arc::clone(name)),
-                None => drop(owners.insert(host.to_owned(), (service.create_index, Arc::clone(name)))),
-            }
+            claims.push((host, owners.get(host) != Some(&name.namespace), service.create_index, &name.namespace));
         }
     }
+    claims.sort_unstable();
+    claims.dedup_by_key(|(host, ..)| *host);
+    *owners = claims.into_iter().map(|(host, .., namespace)| (host.to_owned(), namespace.clone())).collect();
     let mut warnings = Vec::new();
     routes.retain(|Route { router, name, .. }| {
-        let is_foreign = |host: &&str| owners.get(*host).is_some_and(|(_, owner)| owner.namespace != name.namespace);
+        let is_foreign = |host: &&str| owners.get(*host).is_some_and(|owner| *owner != name.namespace);
         let foreign = router.rule.hosts().into_iter().find(is_foreign);
         warnings.extend(foreign.map(|host| {
             let service = &name.service;

@@ -35,6 +35,7 @@ mod reasons;
 #[cfg(test)]
 mod reference;
 mod route;
+mod route_claims;
 mod router;
 mod routes;
 mod signing;

@@ -74,7 +74,11 @@ pub(super) const SECTIONS: &[Section] = &[
         &[
             supported("http", Kind::Int, "Port of the HTTP API; default `4646`"),
             supported("rpc", Kind::Int, "Port on which servers talk to clients and to each other; default `4647`"),
-            supported("dns", Kind::Int, "Port on which clients answer DNS questions; default `8600`, none with `-1`"),
+            supported(
+                "dns",
+                Kind::Int,
+                "Port on which clients answer DNS questions; default `8600` unless there is a `consul` block, none with `-1`",
+            ),
             supported(
                 "consul",
                 Kind::Int,

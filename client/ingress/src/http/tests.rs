@@ -263,3 +263,29 @@ async fn redirects_keep_path_and_method() {
         assert!(answer.contains(status) && answer.contains("https://a.b/x?y"), "{answer}");
     }
 }
+
+#[tokio::test]
+async fn instances_can_speak_https() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut proxy = TestProxy::start().await;
+    proxy.serve(
+        &[(1, listener.local_addr().unwrap())],
+        &[RULE, "traefik.http.services.a.loadbalancer.server.scheme=https"],
+    );
+    let acceptor = tokio_rustls::TlsAcceptor::from(crate::tls::config("web", Arc::default()).unwrap());
+    tokio::spawn(async move {
+        loop {
+            let stream = TokioIo::new(acceptor.accept(listener.accept().await.unwrap().0).await.unwrap());
+            let version = async |request: Request<Incoming>| {
+                Ok::<_, Infallible>(Response::new(format!("by {:?}", request.version())))
+            };
+            tokio::spawn(Builder::new(TokioExecutor::new()).serve_connection(stream, service_fn(version)).into_owned());
+        }
+    });
+    for (kind, expected) in [("text/plain", "by HTTP/1.1"), ("application/grpc", "by HTTP/2.0")] {
+        let answer = proxy
+            .ask(&format!("GET / HTTP/1.1\r\nhost: a.b\r\ncontent-type: {kind}\r\nconnection: close\r\n\r\n"))
+            .await;
+        assert!(answer.contains(expected), "{answer}");
+    }
+}

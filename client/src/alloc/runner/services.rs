@@ -195,7 +195,7 @@ impl AllocRunner {
         let tasks = self.machine.tasks().iter().map(|member| {
             let machine = &member.machine;
             let runs = machine.running().is_some() || machine.is_recovering();
-            TaskRun { is_up: runs && !is_leaving && !machine.is_restarting(), run: machine.run() }
+            TaskRun { is_up: runs && !is_leaving, run: machine.run() }
         });
         monitor.observe(now, &tasks.collect::<Vec<_>>());
         let (unhealthy, due) = (monitor.unhealthy(now), monitor.due(now));

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::machine::{AllocInput, KillReason, TaskAction, TaskInput};
-use super::{AllocRunner, IoResult, LEAVE_TIME, RunningTask};
+use super::{AllocRunner, IoResult, RunningTask, shutdown_delay};
 use crate::alloc::hooks::interpolate::Variables;
 use crate::alloc::hooks::{self, Changed, Effects, PrepareError, TaskSetup};
 use crate::error::chain;
@@ -81,7 +81,8 @@ impl AllocRunner {
                     self.machine.tasks().get(index).is_some_and(|member| member.machine.is_restarting());
                 let has_services = self.alloc.task_group().is_some_and(TaskGroup::has_services);
                 // Its services are critical from now on: time for others to use another instance.
-                let leave_time = if is_restarting && has_services { LEAVE_TIME } else { Nanos::ZERO };
+                let delay = shutdown_delay(&self.alloc).max(task.shutdown_delay);
+                let leave_time = if is_restarting && has_services { delay } else { Nanos::ZERO };
                 Box::pin(async move {
                     tokio::time::sleep(leave_time.to_std()).await;
                     done(match driver.stop(&id, signal.as_deref(), timeout.to_std()).await {

@@ -1,0 +1,56 @@
+//! Finds the routes in a job's tags that another job claims, too.
+
+use orch_acl::{Acl, NamespaceCapability};
+use orch_model::Job;
+use orch_model::job::{Service, TaskGroup};
+use orch_routes::{Router, declared};
+
+use crate::control::View;
+
+/// One warning for each such route. Jobs that `acl` does not let the caller see are not named.
+pub(crate) fn warnings(view: &View, job: &Job, acl: &Acl) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for service in services(job) {
+        // Variables may make equal texts differ.
+        for router in declared(&service.name, &service.tags).iter().filter(|it| !it.rule_text.contains("${")) {
+            let others = view
+                .jobs()
+                .map(|row| &row.job)
+                .filter(|it| !it.stop && (&it.namespace, &it.id) != (&job.namespace, &job.id));
+            let rivals = others.filter(|other| competes(router, service, job, other));
+            let Some(rival) = rivals.min_by_key(|other| other.create_index) else { continue };
+            let name = if acl.allows(rival.namespace.as_str(), &[NamespaceCapability::ReadJob]) {
+                format!("job {:?} in namespace {:?}", rival.id.as_str(), rival.namespace.as_str())
+            } else {
+                "another job".to_owned()
+            };
+            let outcome = if rival.namespace != job.namespace {
+                "a host name belongs to the namespace that used it first"
+            } else if view.job(&job.key()).is_some_and(|stored| stored.create_index < rival.create_index) {
+                "this job is older and gets the requests"
+            } else {
+                "that job is older and keeps the requests"
+            };
+            warnings.push(format!("service {:?}: {name} claims {}, too: {outcome}", service.name, router.rule_text));
+        }
+    }
+    warnings.dedup();
+    warnings
+}
+
+fn services(job: &Job) -> impl Iterator<Item = &Service> {
+    job.task_groups.iter().flat_map(TaskGroup::all_services).map(|(_, service)| service)
+}
+
+fn competes(router: &Router, service: &Service, job: &Job, other: &Job) -> bool {
+    let is_foreign = job.namespace != other.namespace;
+    let hosts: Vec<_> =
+        if is_foreign { router.rule.hosts().into_iter().filter(|host| *host != "*").collect() } else { Vec::new() };
+    // Reading routes compiles regular expressions, so most services are ruled out by their text.
+    let may_compete = |tag: &String| tag.contains(&router.rule_text) || hosts.iter().any(|host| tag.contains(host));
+    // Jobs of one namespace can provide one service together.
+    let candidates =
+        services(other).filter(|it| (is_foreign || it.name != service.name) && it.tags.iter().any(may_compete));
+    let mut routers = candidates.flat_map(|service| declared(&service.name, &service.tags));
+    routers.any(|it| it.collides_with(router) || it.rule.hosts().iter().any(|host| hosts.contains(host)))
+}
