@@ -13,6 +13,7 @@ pub mod cluster;
 pub mod agent;
 
 pub mod address;
+pub mod lan;
 
 pub mod api;
 pub mod http;

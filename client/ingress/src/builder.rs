@@ -276,6 +276,7 @@ mod tests {
             service_name: "shop".into(),
             namespace: namespace.into(),
             create_index: index,
+            job_create_index: index,
             tags: vec![format!("traefik.http.routers.a.rule={rule}")],
             address: "10.0.0.1".into(),
             port: 80,
@@ -312,6 +313,17 @@ mod tests {
         let subject = Subject { host, path, query: "", method: "GET", headers: &headers, client: [10, 0, 0, 9].into() };
         let route = table.find(entry_point, false, &subject)?;
         Some(route.service.backends.iter().map(|backend| backend.id.clone()).collect())
+    }
+
+    #[tokio::test]
+    async fn an_older_job_of_another_namespace_gets_a_host_only_when_it_is_free() {
+        let of = |id, namespace, index, rule| instance(id, namespace, index, ServiceStatus::Passing, rule);
+        let mut builder = builder(&["web"]);
+        build(&mut builder, &[of("first", "a", 9, "Host(`x`)")]);
+        for (rule, expected) in [("Host(`x`)", "first"), ("Host(`y`)", "older")] {
+            let (table, _) = build(&mut builder, &[of("first", "a", 9, rule), of("older", "b", 1, "Host(`x`)")]);
+            assert_eq!(found(&table, "x", "/").unwrap(), [expected]);
+        }
     }
 
     #[tokio::test(start_paused = true)]

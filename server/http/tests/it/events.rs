@@ -68,3 +68,17 @@ async fn topics_need_their_permission() {
     assert_eq!(ask(&router, "GET", "/v1/event/stream?topic=Job", "", "").await.status, 403, "without a token");
     assert_eq!(ask(&router, "GET", "/v1/event/stream?topic=Jobs", &token, "").await.status, 400);
 }
+
+/// CVE-2025-0937.
+#[tokio::test(start_paused = true)]
+async fn a_stream_of_all_namespaces_shows_only_the_permitted_ones() {
+    let servers = small_cluster();
+    let open = router(Some(servers.clone()), None);
+    assert_eq!(ask(&open, "POST", "/v1/namespace/apps", "", r#"{"Name":"apps"}"#).await.status, 200);
+    let token = token_for(&servers, r#"namespace "apps" { policy = "read" }"#);
+    let request = http::Request::get("/v1/event/stream?topic=Job&namespace=*&index=1").header("x-nomad-token", token);
+    let response = super::access::router(&servers).oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
+    servers.register(job("hidden"), 77);
+    servers.register(orch_model::Job { namespace: "apps".into(), ..job("shown") }, 78);
+    assert_eq!(events(&lines(&mut response.into_body()).await), ["Job JobRegistered shown"]);
+}

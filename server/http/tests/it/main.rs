@@ -21,6 +21,7 @@ mod malformed;
 mod operator;
 mod partitions;
 mod reads;
+mod route_claims;
 mod routing;
 mod scaling;
 mod servers;

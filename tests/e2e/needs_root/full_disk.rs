@@ -8,7 +8,7 @@ use nix::mount::{MsFlags, mount};
 use orch_tests::{Agent, Cluster, Role, address, jobs, wait_for};
 use serde_json::json;
 
-use super::SOON;
+use crate::SOON;
 
 /// Too small for all jobs of the test.
 const SMALL: &str = "size=96m";

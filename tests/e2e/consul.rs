@@ -1,0 +1,97 @@
+//! Agents whose configuration names a Consul agent, which is a double here.
+
+use anyhow::{Context as _, ensure};
+use base64::Engine as _;
+use orch_consul_client::ConsulDouble;
+use orch_tests::api::text;
+use orch_tests::{Cluster, Role, address, jobs, wait_for};
+use serde_json::{Value, json};
+
+use super::SOON;
+
+const GROUP: &str = r#"
+consul {}
+network {
+  port "http" {}
+}
+service {
+  name = "shop-${NOMAD_ALLOC_INDEX}"
+  port = "http"
+  task = "main"
+  tags = ["v1"]
+  check {
+    type     = "http"
+    path     = "/"
+    interval = "5s"
+    timeout  = "2s"
+  }
+  check {
+    type     = "script"
+    command  = "true"
+    interval = "5s"
+    timeout  = "5s"
+  }
+}
+"#;
+
+const SCRIPT: &str = "echo $CONSUL_TOKEN $(cat secrets/consul_token); exec python3 -m http.server $NOMAD_PORT_http --bind $NOMAD_IP_http";
+
+/// The claims of the identity that a token was given for.
+fn claims(consul: &ConsulDouble, token: &str) -> Value {
+    let identity = text(&consul.logins()[token]["BearerToken"]);
+    let payload = base64::prelude::BASE64_URL_SAFE_NO_PAD.decode(identity.split('.').nth(1).unwrap());
+    serde_json::from_slice(&payload.unwrap()).unwrap()
+}
+
+#[test]
+fn agents_find_each_other_in_consul_and_register_services_with_their_own_tokens() {
+    let (consul, mut cluster) = (ConsulDouble::start(), Cluster::empty());
+    for name in ["s1", "s2", "s3"] {
+        let server = cluster.agent(name, address::claim(), Role::Server { expect: 3, join: Vec::new() }, "");
+        cluster.servers.push(server);
+    }
+    let client = cluster.agent("c1", address::claim(), Role::Client { servers: Vec::new() }, "");
+    cluster.clients.push(client);
+    for agent in cluster.clients.iter_mut().chain(&mut cluster.servers) {
+        agent.configure(&format!(
+            "consul {{\n address = {:?}\n service_identity {{}}\n task_identity {{}}\n}}\n",
+            consul.address()
+        ));
+        agent.start();
+    }
+    cluster.wait_leader();
+    cluster.api().wait_nodes(1, SOON);
+    cluster.run_job(&jobs::shell("shop", 1, SCRIPT, GROUP));
+    let alloc = cluster.api().wait_running("shop", 1, SOON).remove(0);
+    let registered = || {
+        wait_for("the service passes in Consul", SOON, || {
+            let service = consul.services("shop-0").pop().context("it is not registered")?;
+            ensure!([0, 1].iter().all(|check| service["Checks"][check]["Status"] == "passing"), "{service}");
+            Ok(service)
+        })
+    };
+    let service = registered();
+    assert_eq!(service["Tags"], json!(["v1"]));
+    assert_eq!(service["Checks"][0]["HTTP"], format!("http://{}/", cluster.api().port(&alloc.id, "http").unwrap()));
+    let of_service = claims(&consul, &text(&service["Token"]));
+    assert_eq!(
+        [&of_service["aud"], &of_service["nomad_service"], &of_service["nomad_task"]],
+        [&json!("consul.io"), &json!("shop-0"), &Value::Null]
+    );
+    let output = cluster.api().stdout(&alloc.id, "main").unwrap();
+    let tokens: Vec<_> = output.split_whitespace().collect();
+    assert_eq!((tokens[0], &claims(&consul, tokens[0])["nomad_task"]), (tokens[1], &json!("main")));
+
+    cluster.clients[0].terminate();
+    assert_eq!((consul.services("nomad-client").len(), consul.services("shop-0").len()), (0, 1));
+    consul.lose_services();
+    cluster.clients[0].start();
+    assert_eq!((registered(), consul.logins().len()), (service, 2), "a restarted agent keeps its tokens");
+
+    cluster.cli().ok(["job", "stop", "shop"]);
+    wait_for("service and tokens are gone", SOON, || {
+        ensure!(consul.services("shop-0").is_empty() && consul.logins().is_empty());
+        Ok(())
+    });
+    assert!(!cluster.clients[0].log().contains("consul-token"));
+}

@@ -1,0 +1,6 @@
+//! Tests that mount file systems or create networks.
+
+mod full_disk;
+mod networks;
+mod outages;
+mod site;

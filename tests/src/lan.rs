@@ -1,0 +1,82 @@
+//! Several machines on one: network namespaces on a switch. Nothing of them is seen outside, or outlives the test.
+
+use std::fs::File;
+use std::net::Ipv4Addr;
+use std::os::fd::AsRawFd as _;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use nix::sched::{CloneFlags, setns, unshare};
+
+/// The switch. The thread that has created it is a machine on it, with [`Lan::ADDRESS`] and `fd77::1`.
+#[derive(Debug)]
+pub struct Lan(());
+
+/// A machine with the addresses `10.77.0.N` and `fd77::N`.
+#[derive(Debug)]
+pub struct Machine {
+    pub ip: Ipv4Addr,
+    namespace: File,
+}
+
+impl Lan {
+    pub const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
+
+    /// Moves this thread, and all that it starts, into a new network.
+    pub fn enter() -> Result<Self> {
+        unshare(CloneFlags::CLONE_NEWNET)?;
+        shell(&format!("ip link add lan address 02:00:00:00:00:01 type bridge; {}", configuration(1)))?;
+        Ok(Self(()))
+    }
+
+    /// Connects a machine, with a number from 2 to 9.
+    pub fn machine(&self, number: u8) -> Result<Machine> {
+        let created = std::thread::spawn(|| {
+            unshare(CloneFlags::CLONE_NEWNET)?;
+            own_namespace()
+        });
+        let machine = Machine { ip: Ipv4Addr::new(10, 77, 0, number), namespace: created.join().expect("no panic")? };
+        let path = format!("/proc/{}/fd/{}", std::process::id(), machine.namespace.as_raw_fd());
+        shell(&format!("ip link add port{number} up master lan type veth peer name lan netns {path}"))?;
+        machine.shell(&format!("{}; ip route add default via {}", configuration(number), Self::ADDRESS))?;
+        Ok(machine)
+    }
+}
+
+impl Machine {
+    /// Runs `work` on this machine. Processes that it starts and sockets that it opens stay there.
+    pub fn within<T>(&self, work: impl FnOnce() -> T) -> T {
+        let before = own_namespace().expect("a thread has a namespace");
+        setns(&self.namespace, CloneFlags::CLONE_NEWNET).expect("root can enter a namespace");
+        let result = work();
+        setns(before, CloneFlags::CLONE_NEWNET).expect("root can enter a namespace");
+        result
+    }
+
+    pub fn shell(&self, script: &str) -> Result<String> {
+        self.within(|| shell(script))
+    }
+
+    /// Pulls its cable.
+    pub fn unplug(&self) -> Result<()> {
+        shell(&format!("ip link set port{} nomaster", self.ip.octets()[3])).map(drop)
+    }
+}
+
+fn own_namespace() -> Result<File> {
+    Ok(File::open("/proc/thread-self/ns/net")?)
+}
+
+fn configuration(number: u8) -> String {
+    format!(
+        "ip address add 10.77.0.{number}/24 dev lan; ip address add fd77::{number}/64 dev lan nodad; \
+         ip link set lan up; ip link set lo up"
+    )
+}
+
+/// Runs a script up to its first error, and returns its trimmed output.
+pub fn shell(script: &str) -> Result<String> {
+    let output = Command::new("sh").args(["-ec", script]).output()?;
+    ensure!(output.status.success(), "{script}: {}: {}", output.status, String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
