@@ -104,7 +104,7 @@ fn a_service_gets_a_certificate_by_http_and_by_tls() {
             Ok(())
         });
         let stored = agent.cli().ok(["var", "list", "ingress/"]);
-        assert!(stored.contains(&format!("ingress/certificates/{HOST}")), "{stored}");
+        agent.cli().ok(["var", "get", "ingress/certificates/shop_example_com"]);
         assert!(!stored.contains("ingress/orders/"), "{stored}");
     }
 }

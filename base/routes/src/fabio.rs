@@ -5,16 +5,16 @@ use crate::rule::{Matcher, Rule};
 use crate::{IpNet, Router, RouterKind, Scheme};
 
 /// Reads what follows `urlprefix-`.
-pub(crate) fn read(service: &str, text: &str) -> Result<Router, String> {
+pub(crate) fn read(text: &str) -> Result<Router, String> {
     let mut words = text.split_whitespace();
     let prefix = words.next().unwrap_or_default();
     let mut router = match prefix.split_once('/') {
-        Some((host, path)) => with_path(service, host, path),
+        Some((host, path)) => with_path(prefix, host, path)?,
         None => {
             let port = prefix.strip_prefix(':').and_then(|port| port.parse::<u16>().ok());
             let port = port.ok_or("expected HOST/PATH, or :PORT with proto=tcp")?;
             // The entry point is the one with this port.
-            let mut router = Router::plain(service, Rule::Is(Matcher::Host(vec!["*".to_owned()])), 0);
+            let mut router = Router::plain(prefix, Rule::Is(Matcher::Host(vec!["*".to_owned()])), 0);
             router.entry_points = vec![format!(":{port}")];
             router.kind = RouterKind::Tcp { passthrough: false };
             router
@@ -56,12 +56,20 @@ fn network(text: &str) -> Result<IpNet, &str> {
     text.parse().or_else(|_| text.parse().map(|address: std::net::IpAddr| address.into())).map_err(|_| text)
 }
 
-fn with_path(service: &str, host: &str, path: &str) -> Router {
-    let path = format!("/{path}");
-    let priority = path.len() + if host.is_empty() { 0 } else { 1000 };
-    let mut rules = vec![Rule::Is(Matcher::PathPrefix(vec![path]))];
-    if !host.is_empty() {
-        rules.push(Rule::Is(Matcher::Host(vec![host.to_ascii_lowercase()])));
-    }
-    Router::plain(service, Rule::All(rules), priority)
+fn with_path(name: &str, host: &str, path: &str) -> Result<Router, String> {
+    let (host, port) = host.rsplit_once(':').map_or((host, None), |(host, port)| (host, Some(port)));
+    let (host, path) = (host.to_ascii_lowercase(), format!("/{path}"));
+    // The more exact host comes first, then the longer path.
+    let (matcher, rank) = if host.contains('*') {
+        let pattern = format!("^{}$", regex::escape(&host).replace(r"\*", ".*"));
+        (Some(Matcher::HostRegexp(vec![pattern.parse().map_err(|_| "the host is not a valid pattern")?])), 500)
+    } else if host.is_empty() {
+        (None, 0)
+    } else {
+        (Some(Matcher::Host(vec![host])), 1000)
+    };
+    let priority = rank + port.map_or(0, |_| 250) + path.len();
+    let rules = [Matcher::PathPrefix(vec![path])].into_iter().chain(matcher).map(Rule::Is);
+    let entry_points = port.map(|port| format!(":{port}")).into_iter().collect();
+    Ok(Router { entry_points, ..Router::plain(name, Rule::All(rules.collect()), priority) })
 }

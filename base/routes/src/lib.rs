@@ -28,7 +28,7 @@ pub struct Declared {
 /// A route to a service.
 #[derive(Debug, Clone)]
 pub struct Router {
-    /// As in its tags; the service's name for routes without one.
+    /// As in its tags; the service's name for Traefik's routes without one, the prefix for fabio's.
     pub name: String,
     /// Names of entry points; all if it is empty.
     pub entry_points: Vec<String>,
@@ -48,6 +48,13 @@ pub struct Router {
 }
 
 impl Router {
+    /// Whether both are one route, as two instances of a service declare it.
+    pub fn is_version_of(&self, other: &Self) -> bool {
+        let has_same_rule =
+            (&self.rule_text, self.is_tls, &self.entry_points) == (&other.rule_text, other.is_tls, &other.entry_points);
+        self.kind == other.kind && (self.name == other.name || has_same_rule)
+    }
+
     /// Whether both claim the same requests, so that only one gets them.
     pub fn collides_with(&self, other: &Self) -> bool {
         let (own, others) = (&self.entry_points, &other.entry_points);
@@ -126,12 +133,27 @@ pub enum Scheme {
 }
 
 /// Settings for all services, which the operator of a proxy makes.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Operator {
     /// The rule of services without one. `{{ .Name }}` stands for the service's name.
     pub default_rule: Option<String>,
-    /// Middlewares by name. Their settings have the form of tags, without `traefik.http.middlewares.NAME.`.
-    pub middlewares: BTreeMap<String, Vec<String>>,
+    pub middlewares: Middlewares,
+    /// Those in the tags of other services. The operator's come first.
+    pub shared: Middlewares,
+}
+
+/// Middlewares by name. Their settings have the form of tags, without `traefik.http.middlewares.NAME.`.
+pub type Middlewares = BTreeMap<String, Vec<String>>;
+
+/// The middlewares that tags define.
+pub fn middlewares_in(tags: &[String]) -> Middlewares {
+    let mut found = Middlewares::new();
+    for (key, value) in Settings::of_tags(tags).below("http.middlewares.") {
+        if let Some((name, option)) = key.split_once('.') {
+            found.entry(name.to_owned()).or_default().push(format!("{option}={value}"));
+        }
+    }
+    found
 }
 
 impl Operator {
@@ -163,7 +185,7 @@ pub fn ask_for_ingress<'a>(tags: impl IntoIterator<Item = &'a String>) -> bool {
         let lower = tag.to_ascii_lowercase();
         let (key, value) = lower.split_once('=').unwrap_or((&lower, ""));
         match (key.trim(), value.trim()) {
-            ("traefik.enable", "true") => asks = true,
+            ("traefik.enable", "true" | "t" | "1") => asks = true,
             ("traefik.enable", _) => return false,
             ("traefik.frontend.rule", _) => asks = true,
             (key, _) => asks |= key.starts_with("urlprefix-") || key.contains(".routers.") && key.ends_with(".rule"),
@@ -179,14 +201,61 @@ pub fn read(service: &str, tags: &[String], operator: &Operator) -> Declared {
 
 /// The routes of a service, as far as they do not depend on the settings of a proxy.
 pub fn declared(service: &str, tags: &[String]) -> Vec<Router> {
-    if ask_for_ingress(tags) { traefik::read(service, tags, None).routers } else { Vec::new() }
+    traefik::read(service, tags, None).routers
 }
 
 /// Mistakes in the tags of a service, as far as they do not depend on the settings of a proxy.
 pub fn check(service: &str, tags: &[String]) -> Vec<String> {
     let Declared { routers, mut warnings } = traefik::read(service, tags, None);
-    for Router { name, unsupported, .. } in routers {
+    for Router { name, unsupported, entry_points, .. } in routers {
+        let is_usual =
+            |name: &String| name.starts_with(':') || ["web", "http", "websecure", "https"].contains(&name.as_str());
+        if !entry_points.is_empty() && !entry_points.iter().any(is_usual) {
+            warnings.push(format!(
+                "the route {name:?} is only served where `ingress` has an entry point {}",
+                entry_points.join(" or ")
+            ));
+        }
         warnings.extend(unsupported.map(|step| format!("the route {name:?} answers 503: {step}")));
     }
     warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mistakes_are_named_also_where_they_keep_a_service_private() {
+        const ON: &str = "traefik.enable=1";
+        for (tags, expected) in [
+            (&["traefik.enabled=true"][..], "traefik.enabled is not known"),
+            (&["traefik.http.router.a.rule=Host(`a`)"], "is not known"),
+            (&["traefik.enable=yes"], "must be true or false"),
+            (&[ON, "traefik.http.routers.a.middleware=auth"], "answers 503"),
+            (&[ON, "traefik.frontend.auth.basic=a:b"], "answers 503"),
+            (&[ON, "traefik.http.routers.a.entrypoints=web-secure"], "entry point web-secure"),
+            (&[ON, "traefik.frontend.rule=Host:a;PathPrefixStrip:/b"], ""),
+            (&["traefik.enable=false", "traefik.other=1"], ""),
+        ] {
+            let found = check("shop", &tags.iter().map(ToString::to_string).collect::<Vec<_>>()).join("\n");
+            assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{tags:?}: {found}");
+        }
+    }
+
+    #[test]
+    fn hosts_of_fabio_can_have_a_wildcard_or_a_port() {
+        let routers =
+            declared("shop", &["urlprefix-*.b.c/", "urlprefix-a.b.c/", "urlprefix-a.b.c:80/"].map(String::from));
+        let headers = ::http::HeaderMap::new();
+        let subject =
+            Subject { host: "a.b.c", path: "/", query: "", method: "GET", headers: &headers, client: [0; 4].into() };
+        assert!(
+            routers
+                .iter()
+                .all(|it| it.rule.matches(&subject) && !it.rule.matches(&Subject { host: "a.bxc", ..subject }))
+        );
+        assert!(routers.is_sorted_by(|less, more| less.priority < more.priority));
+        assert_eq!(routers[2].entry_points, [":80"]);
+    }
 }

@@ -130,7 +130,9 @@ fn chain(
     let Some(own) = own.filter(|own| !own.is_empty()) else {
         let unknown = || Error::Unknown(reference.clone());
         let name = reference.split('@').next().unwrap_or_default();
-        let defined = operator.and_then(|operator| operator.middlewares.get(name)).ok_or_else(unknown)?;
+        let operator_or_shared =
+            operator.and_then(|it| it.middlewares.get(name).or_else(|| it.shared.get(own_name(&reference)?)));
+        let defined = operator_or_shared.ok_or_else(unknown)?;
         if depth >= MAX_DEPTH {
             return Err(unsupported("names itself"));
         }
@@ -313,7 +315,8 @@ impl Options<'_> {
     }
 
     fn forward_auth(&self) -> Result<Action, String> {
-        self.only(&["address", "authresponseheaders"])?;
+        // Forwarded headers are those of this proxy, or of one that it trusts.
+        self.only(&["address", "authresponseheaders", "trustforwardheader"])?;
         let address = self.text("address");
         if !address.starts_with("http://") {
             return Err(format!("has the address {address:?}: only http:// is supported"));

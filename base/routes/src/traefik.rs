@@ -12,6 +12,9 @@ const ANY_RULE: &str = "PathPrefix(`/`)";
 /// Settings of a router, apart from those below `tls.`.
 const ROUTER_KEYS: [&str; 7] = ["rule", "rulesyntax", "entrypoints", "priority", "middlewares", "service", "tls"];
 
+/// In rules of version 1: a prefix that instances do not get.
+const STRIP: &str = "PathPrefixStrip:";
+
 /// The rule of a service without its own.
 pub(crate) fn default_rule(template: &str, service: &str) -> Result<Rule, String> {
     let mut text = template.to_owned();
@@ -24,24 +27,23 @@ pub(crate) fn default_rule(template: &str, service: &str) -> Result<Rule, String
 /// Reads the routes of a service. Without an `operator`, nothing is known about the settings of the proxy.
 pub(crate) fn read(service: &str, tags: &[String], operator: Option<&Operator>) -> Declared {
     let mut declared = Declared::default();
+    let reader = Reader { service, settings: Settings::of_tags(tags), operator };
+    match reader.settings.get("enable").map(str::to_ascii_lowercase).as_deref() {
+        Some("false" | "f" | "0") => return declared,
+        Some("true" | "t" | "1") | None => {}
+        Some(other) => declared.warnings.push(format!("the tag traefik.enable must be true or false, not {other:?}")),
+    }
+    reader.warn_of_unknown_keys(&mut declared.warnings);
     if !ask_for_ingress(tags) {
         return declared;
     }
-    let mut settings = BTreeMap::new();
-    for tag in tags.iter().map(|tag| tag.trim()) {
-        if let Some(prefix) = tag.strip_prefix("urlprefix-") {
-            match fabio::read(service, prefix) {
-                Ok(router) => declared.routers.push(router),
-                Err(problem) => declared.warnings.push(format!("tag {tag:?}: {problem}")),
-            }
-        } else if let Some((key, value)) = tag.split_once('=')
-            && let Some(key) = key.trim().to_ascii_lowercase().strip_prefix("traefik.")
-        {
-            settings.insert(key.to_owned(), value.trim().to_owned());
+    for tag in tags {
+        match tag.trim().strip_prefix("urlprefix-").map(fabio::read) {
+            Some(Ok(router)) => declared.routers.push(router),
+            Some(Err(problem)) => declared.warnings.push(format!("tag {tag:?}: {problem}")),
+            None => {}
         }
     }
-    let reader = Reader { service, settings: Settings(settings), operator };
-    reader.warn_of_unknown_keys(&mut declared.warnings);
     let mut has_routers = tags.iter().any(|tag| tag.trim().starts_with("urlprefix-"));
     for (protocol, kind) in
         [("tcp", RouterKind::Tcp { passthrough: false }), ("udp", RouterKind::Udp), ("http", RouterKind::Http)]
@@ -68,6 +70,14 @@ pub(crate) fn read(service: &str, tags: &[String], operator: Option<&Operator>) 
 pub(crate) struct Settings(BTreeMap<String, String>);
 
 impl Settings {
+    pub(crate) fn of_tags(tags: &[String]) -> Self {
+        let setting = |tag: &String| {
+            let (key, value) = tag.split_once('=')?;
+            Some((key.trim().to_ascii_lowercase().strip_prefix("traefik.")?.to_owned(), value.trim().to_owned()))
+        };
+        Self(tags.iter().filter_map(setting).collect())
+    }
+
     /// Those of a middleware that the operator defines.
     pub(crate) fn of_middleware(name: &str, settings: &[String]) -> Self {
         let pair = |setting: &String| {
@@ -118,7 +128,7 @@ impl Reader<'_> {
         for key in self.settings.0.keys() {
             let parts: Vec<&str> = key.splitn(4, '.').collect();
             let problem = match parts[..] {
-                ["enable" | "port" | "tags"] | ["frontend", ..] => continue,
+                ["enable" | "port" | "tags"] | ["frontend", "rule" | "entrypoints"] => continue,
                 ["nomad" | "consulcatalog", "canary"] => continue,
                 ["http" | "tcp", "routers", _, setting]
                     if ROUTER_KEYS.contains(&setting) || setting.starts_with("tls.") =>
@@ -150,11 +160,20 @@ impl Reader<'_> {
     /// The route of a service that only asks for ingress, or states a rule in the form of version 1.
     fn implicit_router(&self) -> Result<Router, String> {
         let (rule, length) = match self.settings.get("frontend.rule") {
-            Some(text) => (Rule::parse_version_1(text)?, text.len()),
+            Some(text) => (Rule::parse_version_1(&text.replace(STRIP, "PathPrefix:"))?, text.len()),
             None => self.default_rule()?,
         };
         let mut router = Router::plain(self.service, rule, length);
         router.entry_points = list(self.settings.get("frontend.entrypoints").unwrap_or_default()).collect();
+        let parts = self.settings.get("frontend.rule").unwrap_or_default().split(';');
+        let stripped = parts.filter_map(|part| part.trim().strip_prefix(STRIP));
+        router.actions.extend(stripped.map(|prefixes| middleware::Action::StripPrefix(list(prefixes).collect())));
+        let guard = self
+            .settings
+            .below("frontend.")
+            .into_keys()
+            .find(|key| key.starts_with("auth") || key.starts_with("whitelist"));
+        router.unsupported = guard.map(|key| format!("traefik.frontend.{key} is not supported: use a middleware"));
         self.set_target(&mut router, "http", None);
         Ok(router)
     }
@@ -187,6 +206,13 @@ impl Reader<'_> {
         if let Some(options) = tls.get("options").filter(|options| **options != "default") {
             // They may ask clients for certificates.
             router.unsupported = Some(format!("the TLS options {options:?} are not supported"));
+        }
+        // A misspelt `middlewares` or `entrypoints` must not publish what they were meant to protect.
+        let is_known = |setting: &&str| {
+            ROUTER_KEYS.contains(setting) || setting.starts_with("tls.") || setting.starts_with("observability.")
+        };
+        if let Some(setting) = self.settings.below(&key("")).into_keys().find(|setting| !is_known(setting)) {
+            router.unsupported = Some(format!("its setting {setting:?} is not known"));
         }
         for middleware in list(get("middlewares").unwrap_or_default()) {
             match middleware::read(&self.settings, protocol, &middleware, self.operator) {
@@ -270,6 +296,7 @@ mod tests {
     fn read_all(tags: &[&str]) -> Declared {
         let tags: Vec<_> = tags.iter().map(|tag| (*tag).to_owned()).collect();
         let operator = Operator {
+            shared: BTreeMap::new(),
             default_rule: Some("Host(`{{ .Name }}.example.com`)".to_owned()),
             middlewares: [("auth".to_owned(), vec!["basicauth.users=ann:$apr1$x$y".to_owned()])].into(),
         };

@@ -71,6 +71,8 @@ fn filter(level: LogLevel) -> EnvFilter {
     };
     let bollard = if level == LogLevel::Off { "off" } else { "error" };
     directives.push_str(&format!(",openraft={openraft},bollard={bollard}"));
+    // It logs each certificate that it refuses, such as in every run of a health check. Callers report the error.
+    directives.push_str(",rustls_platform_verifier=off");
     EnvFilter::new(directives)
 }
 

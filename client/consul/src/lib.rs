@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query, Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
@@ -62,13 +62,25 @@ fn router(catalog: Arc<Catalog>, node: NodeFacts) -> Router {
         .route("/v1/catalog/service/{name}", get(catalog_entries))
         .route("/v1/health/service/{name}", get(health_entries))
         .route("/v1/health/state/{state}", get(checks))
+        .route("/v1/health/checks/{name}", get(checks_of_service))
         .fallback(unknown)
+        .layer(axum::middleware::map_request(refuse_filters))
         .with_state(Arc::new(Shared { catalog, node }))
 }
 
 async fn unknown() -> Response {
     let text = "this agent answers questions about services only; key-value pairs are variables in orch\n";
     (StatusCode::NOT_FOUND, text).into_response()
+}
+
+/// Ignoring a filter would send the caller's traffic to instances that it has excluded.
+async fn refuse_filters(Query(query): Parameters, request: Request) -> Result<Request, (StatusCode, String)> {
+    match ["filter", "node-meta"].into_iter().find(|name| query.get(*name).is_some_and(|value| !value.is_empty())) {
+        Some(name) => {
+            Err((StatusCode::BAD_REQUEST, format!("`{name}` is not supported: use `tag`, `dc` or `passing`\n")))
+        }
+        None => Ok(request),
+    }
 }
 
 async fn agent(State(shared): State<Arc<Shared>>) -> Response {
@@ -148,6 +160,9 @@ async fn instances(catalog: &Catalog, name: &str, query: &BTreeMap<String, Strin
     if let Some(tag) = query.get("tag") {
         found.retain(|instance| instance.tags.contains(tag));
     }
+    if let Some(datacenter) = query.get("dc").filter(|name| !name.is_empty()) {
+        found.retain(|instance| instance.datacenter == *datacenter);
+    }
     found.sort_by(|a, b| a.id.cmp(&b.id));
     found
 }
@@ -170,6 +185,15 @@ async fn health_entries(
     let index = wait(&shared.catalog, &query).await;
     let found = instances(&shared.catalog, &name, &query).await;
     answer(index, found.iter().map(HealthEntry::of).collect::<Vec<_>>())
+}
+
+async fn checks_of_service(
+    State(shared): State<Arc<Shared>>,
+    Path(name): Path<String>,
+    Query(query): Parameters,
+) -> Response {
+    let index = wait(&shared.catalog, &query).await;
+    answer(index, instances(&shared.catalog, &name, &query).await.iter().map(HealthCheck::of).collect::<Vec<_>>())
 }
 
 async fn checks(State(shared): State<Arc<Shared>>, Path(state): Path<String>, Query(query): Parameters) -> Response {

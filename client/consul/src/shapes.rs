@@ -121,7 +121,7 @@ impl<'a> HealthEntry<'a> {
             port: instance.port,
             tags: &instance.tags,
             meta: &instance.meta,
-            weights: Weights { passing: 1, warning: 1 },
+            weights: Weights { passing: instance.weight.into(), warning: instance.weight.into() },
         };
         Self { node, service, checks: [HealthCheck::of(instance)] }
     }

@@ -9,7 +9,7 @@ pub(crate) enum Subject {
     Node(String),
     /// An address in hexadecimal digits, as the targets of SRV records have them.
     Address(IpAddr),
-    /// The zone itself.
+    /// The zone itself, or a name that only has others below it.
     Zone,
     /// A name that cannot exist.
     Nothing,
@@ -26,10 +26,12 @@ pub(crate) struct ServiceName {
 /// Reads a name, whose labels are in lower case. `None` if it is not in our zones.
 pub(crate) fn parse(labels: &[String]) -> Option<Subject> {
     let (zone, rest) = labels.split_last()?;
+    // Resolvers that ask label by label give up at a name that does not exist.
+    let is_branch = rest.is_empty() || matches!(rest, [kind] if ["service", "node", "addr"].contains(&kind.as_str()));
     match zone.as_str() {
-        "consul" if rest.is_empty() => Some(Subject::Zone),
+        "consul" if is_branch => Some(Subject::Zone),
         "consul" => Some(in_consul(rest).unwrap_or(Subject::Nothing)),
-        "nomad" if rest.is_empty() => Some(Subject::Zone),
+        "nomad" if is_branch => Some(Subject::Zone),
         "nomad" => Some(in_nomad(rest).unwrap_or(Subject::Nothing)),
         _ => None,
     }
@@ -148,7 +150,7 @@ mod tests {
             assert_eq!(read(of_address(address).trim_end_matches('.')), Some(Subject::Address(address)));
         }
         assert_eq!(read("consul"), Some(Subject::Zone));
-        for nothing in ["x.consul", "service.consul", "x.addr.consul", "a.b.c.service.nomad"] {
+        for nothing in ["x.consul", "x.addr.consul", "a.b.c.service.nomad"] {
             assert_eq!(read(nothing), Some(Subject::Nothing), "{nothing}");
         }
         assert_eq!(read("example.org"), None);

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_model::service::{ServiceRegistration, usable};
-use orch_routes::{Declared, Operator, Router, Target};
+use orch_model::service::ServiceRegistration;
+use orch_routes::Operator;
 use tokio::time::Instant;
 
 use crate::Config;
-use crate::backend::Backend;
-use crate::table::{EntryPoints, PATIENCE, Route, RouteName, Service, Table, remove_foreign_hosts};
+use crate::service::{KnownService, ServiceKey};
+use crate::table::{PATIENCE, Route, Table, remove_foreign_hosts};
 
 /// Tags that make canaries a service of their own.
 const SEPARATE_CANARY: [&str; 2] = ["traefik.nomad.canary=true", "traefik.consulcatalog.canary=true"];
@@ -18,48 +18,16 @@ const SEPARATE_CANARY: [&str; 2] = ["traefik.nomad.canary=true", "traefik.consul
 #[derive(Debug)]
 pub(crate) struct TableBuilder {
     config: Arc<Config>,
-    operator: Operator,
+    /// The settings for each namespace, with the middlewares that its services share.
+    operators: BTreeMap<String, Operator>,
     services: BTreeMap<ServiceKey, KnownService>,
     /// The namespace of each host name.
     host_owners: BTreeMap<String, String>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct ServiceKey {
-    name: String,
-    namespace: String,
-    /// Whether these are canaries that do not share the routes of the others.
-    is_separate: bool,
-}
-
-#[derive(Debug, Default)]
-struct KnownService {
-    /// The tags of the newest version that has worked, and the routes that they declare.
-    tags: Option<Vec<String>>,
-    declared: Vec<DeclaredRoute>,
-    tag_warnings: Vec<String>,
-    routes: Vec<Route>,
-    warnings: Vec<String>,
-    /// By instance and address.
-    backends: BTreeMap<(String, String), Arc<Backend>>,
-    create_index: Option<u64>,
-    /// Since when no instance is usable.
-    idle_since: Option<Instant>,
-    /// Whether it has no instances at all. It may be about to get the next one.
-    is_gone: bool,
-}
-
-/// A route without the instances behind it.
-#[derive(Debug)]
-struct DeclaredRoute {
-    router: Arc<Router>,
-    name: Arc<RouteName>,
-    entry_points: EntryPoints,
-}
-
 impl TableBuilder {
     pub(crate) fn new(config: Arc<Config>) -> Self {
-        Self { operator: config.operator(), config, services: BTreeMap::new(), host_owners: BTreeMap::new() }
+        Self { operators: BTreeMap::new(), config, services: BTreeMap::new(), host_owners: BTreeMap::new() }
     }
 
     /// Replaces the instances of these services, and without `is_complete` leaves all others as they are.
@@ -79,10 +47,36 @@ impl TableBuilder {
             };
             found.entry(key).or_default().push(instance);
         }
+        let changed: BTreeSet<_> = found.keys().cloned().collect();
         for (key, instances) in found {
-            let service = self.services.entry(key.clone()).or_default();
-            service.update(&key, &instances, &self.config, &self.operator, now);
+            self.services.entry(key).or_default().set_instances(instances);
         }
+        let stale = self.share_middlewares();
+        for (key, service) in &mut self.services {
+            if stale.contains(&key.namespace) {
+                service.forget_declarations();
+            } else if !changed.contains(key) {
+                continue;
+            }
+            service.update_routes(key, &self.config, &self.operators[&key.namespace], now);
+        }
+    }
+
+    /// Collects the middlewares in the tags of each namespace. Returns the namespaces in which they have changed.
+    fn share_middlewares(&mut self) -> BTreeSet<String> {
+        let mut operators = BTreeMap::new();
+        let mut services: Vec<_> = self.services.iter().collect();
+        services.sort_by_key(|(key, service)| (key.is_separate, service.create_index));
+        for (key, service) in services {
+            let operator: &mut Operator =
+                operators.entry(key.namespace.clone()).or_insert_with(|| self.config.operator());
+            for (name, options) in &service.middlewares {
+                operator.shared.entry(name.clone()).or_insert_with(|| options.clone());
+            }
+        }
+        let former = std::mem::replace(&mut self.operators, operators);
+        let changed = self.operators.iter().filter(|(namespace, it)| former.get(*namespace) != Some(it));
+        changed.map(|(namespace, _)| namespace.clone()).collect()
     }
 
     /// Forgets services that will get no instances any more, so that no request waits for them.
@@ -131,134 +125,6 @@ fn duplicates(routes: &[Route]) -> Vec<String> {
         }
     }
     warnings
-}
-
-impl KnownService {
-    fn update(
-        &mut self,
-        key: &ServiceKey,
-        instances: &[ServiceRegistration],
-        config: &Config,
-        operator: &Operator,
-        now: Instant,
-    ) {
-        self.is_gone = instances.is_empty();
-        // By jobs: allocations are replaced, so that a proxy that starts later would decide otherwise.
-        let oldest = instances.iter().map(|instance| instance.job_create_index).min();
-        self.create_index = self.create_index.or(oldest);
-        let used: Vec<_> = usable(instances).collect();
-        // One definition counts: that of the newest version with an instance that works. Canaries must be promoted first.
-        let newest = used.iter().max_by_key(|instance| (!instance.canary, instance.create_index)).copied();
-        let first = || instances.iter().max_by_key(|instance| instance.create_index);
-        let defining = newest.or_else(|| first().filter(|_| self.tags.is_none()));
-        if let Some(instance) = defining.filter(|instance| self.tags.as_ref() != Some(&instance.tags)) {
-            self.declare(key, &instance.tags, config, operator);
-        }
-        self.warnings.clone_from(&self.tag_warnings);
-        let mut known = std::mem::take(&mut self.backends);
-        let mut services: BTreeMap<Target, Arc<Service>> = BTreeMap::new();
-        let targets: BTreeSet<Target> = self.declared.iter().map(|route| route.router.target.clone()).collect();
-        let of_target: Vec<_> = targets
-            .into_iter()
-            .map(|target| {
-                let backends = self.backends_of(&target, &used, &mut known, config);
-                (target, backends)
-            })
-            .collect();
-        let is_idle = of_target.iter().all(|(_, backends)| backends.is_empty());
-        self.idle_since = if is_idle { self.idle_since.or(Some(now)) } else { None };
-        for (target, backends) in of_target {
-            let service = Service {
-                target: target.clone(),
-                backends,
-                idle_since: self.idle_since,
-                create_index: self.create_index.unwrap_or(0),
-            };
-            services.insert(target, Arc::new(service));
-        }
-        self.routes.clear();
-        for DeclaredRoute { router, name, entry_points } in &self.declared {
-            let Some(service) = services.get(&router.target) else { continue };
-            let (router, name, service) = (Arc::clone(router), Arc::clone(name), Arc::clone(service));
-            self.routes.push(Route { router, name, service, entry_points: *entry_points });
-        }
-    }
-
-    /// Reads the routes in the tags.
-    fn declare(&mut self, key: &ServiceKey, tags: &[String], config: &Config, operator: &Operator) {
-        let Declared { routers, warnings } = orch_routes::read(&key.name, tags, operator);
-        self.tags = Some(tags.to_vec());
-        self.tag_warnings = warnings;
-        self.declared.clear();
-        for router in routers {
-            if let Some(step) = &router.unsupported {
-                self.tag_warnings.push(format!("the route {:?} answers 503, because {step}", router.name));
-            }
-            let entry_points = config.entry_points_of(&router);
-            if entry_points == EntryPoints(0) {
-                let (route, names) = (&router.name, router.entry_points.join(", "));
-                self.tag_warnings
-                    .push(format!("the route {route:?} is not served here: no entry point is named {names}"));
-            }
-            let (namespace, service) = (key.namespace.clone(), key.name.clone());
-            let name = Arc::new(RouteName { namespace, service, route: router.name.clone() });
-            self.declared.push(DeclaredRoute { router: Arc::new(router), name, entry_points });
-        }
-    }
-
-    /// The instances as they are reached for this target. Those that are `known` keep their state.
-    fn backends_of(
-        &mut self,
-        target: &Target,
-        used: &[&ServiceRegistration],
-        known: &mut BTreeMap<(String, String), Arc<Backend>>,
-        config: &Config,
-    ) -> Vec<Arc<Backend>> {
-        let mut backends = Vec::new();
-        for instance in used {
-            let port = target.port.unwrap_or(instance.port);
-            let address = match config.addresses.address_of(&instance.address, port) {
-                Ok(address) => address.to_string(),
-                Err(problem) => {
-                    self.warnings.push(format!("an instance gets no requests, because {problem}"));
-                    continue;
-                }
-            };
-            let key = (instance.id.clone(), address.clone());
-            // Canaries change their share when they are promoted.
-            let new = Backend::new(instance, address);
-            let backend = known.remove(&key).filter(|backend| backend.is_like(&new)).unwrap_or_else(|| Arc::new(new));
-            let backend = Arc::clone(self.backends.entry(key).or_insert(backend));
-            backends.push(backend);
-        }
-        backends
-    }
-}
-
-impl Config {
-    /// The entry points that a route names; all if it names none.
-    fn entry_points_of(&self, router: &Router) -> EntryPoints {
-        if router.entry_points.is_empty() {
-            return EntryPoints::ALL;
-        }
-        let is_named = |entry_point: &crate::EntryPoint| {
-            router.entry_points.iter().any(|name| match name.strip_prefix(':') {
-                Some(port) => port.parse() == Ok(entry_point.address.port()),
-                None => canonical(name) == canonical(&entry_point.name),
-            })
-        };
-        let named = self.entry_points.iter().enumerate().filter(|(_, entry_point)| is_named(entry_point));
-        EntryPoints(named.fold(0, |bits, (position, _)| bits | 1 << position))
-    }
-}
-
-/// Two pairs of names are used for the same.
-fn canonical(entry_point: &str) -> &str {
-    match entry_point {
-        "http" => "web",
-        "https" => "websecure",
-        other => other,
-    }
 }
 
 #[cfg(test)]
@@ -313,6 +179,59 @@ mod tests {
         let subject = Subject { host, path, query: "", method: "GET", headers: &headers, client: [10, 0, 0, 9].into() };
         let route = table.find(entry_point, false, &subject)?;
         Some(route.service.backends.iter().map(|backend| backend.id.clone()).collect())
+    }
+
+    fn tagged(id: &str, tags: &[&str]) -> ServiceRegistration {
+        let tags = tags.iter().map(|tag| format!("traefik.http.{tag}")).collect();
+        ServiceRegistration { tags, ..instance(id, "default", 1, ServiceStatus::Passing, "") }
+    }
+
+    fn encrypted<'t>(table: &'t Table, host: &str) -> &'t Route {
+        let headers = HeaderMap::new();
+        table
+            .find(
+                0,
+                true,
+                &Subject { host, path: "/", query: "", method: "GET", headers: &headers, client: [0; 4].into() },
+            )
+            .unwrap()
+    }
+
+    #[tokio::test]
+    async fn instances_can_have_routes_and_ports_of_their_own() {
+        let first = tagged(
+            "1",
+            &["routers.all.rule=Host(`all`)", "routers.a.rule=Host(`a`)", "services.s.loadbalancer.server.port=81"],
+        );
+        let second = tagged(
+            "2",
+            &["routers.all.rule=Host(`all`)", "routers.b.rule=Host(`b`)", "services.s.loadbalancer.server.port=82"],
+        );
+        let (table, _) = build(&mut builder(&["web"]), &[first, second]);
+        let addresses =
+            |host| encrypted(&table, host).service.backends.iter().map(|it| it.address.as_str()).collect::<Vec<_>>();
+        assert_eq!(
+            ["a", "b", "all"].map(|host| addresses(host).join(" ")),
+            ["10.0.0.1:81", "10.0.0.1:82", "10.0.0.1:81 10.0.0.1:82"]
+        );
+    }
+
+    #[tokio::test]
+    async fn an_encrypted_request_takes_the_route_with_tls() {
+        let both = tagged("1", &["routers.a.rule=Host(`x`)", "routers.z.rule=Host(`x`)", "routers.z.tls=true"]);
+        assert_eq!(encrypted(&build(&mut builder(&["web"]), &[both]).0, "x").name.route, "z");
+    }
+
+    #[tokio::test]
+    async fn services_of_one_namespace_share_middlewares() {
+        let mut builder = builder(&["web"]);
+        build(&mut builder, &[tagged("1", &["routers.a.rule=Host(`x`)", "routers.a.middlewares=m@consulcatalog"])]);
+        for (namespace, is_found) in [("other", false), ("default", true)] {
+            let defining = tagged("2", &["routers.b.rule=Host(`y`)", "middlewares.m.addprefix.prefix=/m"]);
+            let defining = ServiceRegistration { service_name: "auth".into(), namespace: namespace.into(), ..defining };
+            builder.update([("auth".to_owned(), vec![defining])].into(), false);
+            assert_eq!(encrypted(&builder.build().0, "x").router.unsupported.is_none(), is_found);
+        }
     }
 
     #[tokio::test]

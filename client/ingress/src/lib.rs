@@ -19,11 +19,13 @@ mod http;
 mod keeper;
 mod metrics;
 mod passwords;
+mod path;
 mod pool;
 mod process;
 mod proxy_protocol;
 mod request;
 mod response;
+mod service;
 mod steps;
 mod stream;
 mod table;
@@ -88,7 +90,11 @@ impl Config {
     }
 
     fn operator(&self) -> Operator {
-        Operator { default_rule: self.default_rule.clone(), middlewares: self.middlewares.clone() }
+        Operator {
+            default_rule: self.default_rule.clone(),
+            middlewares: self.middlewares.clone(),
+            shared: BTreeMap::new(),
+        }
     }
 
     fn trusts(&self, address: IpAddr) -> bool {

@@ -301,7 +301,11 @@ async fn serve_connection(
         return stream::pass_on(table, &from, &host, stream).await;
     }
     match tls {
-        Some(tls) => {
+        Some(mut tls) => {
+            if kind != Kind::Http {
+                // The instance may not speak it.
+                Arc::make_mut(&mut tls).alpn_protocols.retain(|protocol| protocol != b"h2");
+            }
             let accepted = TlsAcceptor::from(tls).accept(stream);
             // Clients that do not agree on encryption are none.
             let Ok(Ok(stream)) = tokio::time::timeout(HEADER_TIMEOUT, accepted).await else { return };

@@ -10,10 +10,10 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use orch_routes::Subject;
 
-use crate::Config;
 use crate::backend::Backend;
 use crate::body::RequestBody;
 use crate::table::{Route, Service, Table};
+use crate::{Config, path};
 
 /// Headers that concern one connection, apart from `te`.
 const HOP_BY_HOP: [HeaderName; 6] = [
@@ -62,7 +62,11 @@ pub(crate) struct Pending {
 
 impl Pending {
     pub(crate) fn new(mut request: Request<Incoming>, from: &Connection, config: &Config) -> Result<Self, StatusCode> {
-        let upgrade = request.headers().contains_key(UPGRADE).then(|| hyper::upgrade::on(&mut request));
+        // Requests on a connection that has changed to HTTP/2 would reach the instance without any route.
+        let is_h2c =
+            |protocols: &HeaderValue| protocols.as_bytes().windows(3).any(|it| it.eq_ignore_ascii_case(b"h2c"));
+        let upgrade =
+            request.headers().get(UPGRADE).is_some_and(|it| !is_h2c(it)).then(|| hyper::upgrade::on(&mut request));
         let (parts, body) = request.into_parts();
         let mut headers = parts.headers;
         let hosts = headers.get_all(HOST).iter().count();
@@ -75,7 +79,11 @@ impl Pending {
         }
         let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         let path = parts.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
+        let path = path::normalize(path).ok_or(StatusCode::BAD_REQUEST)?;
         let host = host_name(host);
+        if parts.version == Version::HTTP_2 {
+            join_cookies(&mut headers);
+        }
         let client = from.client.ip().to_canonical();
         let scheme = if from.is_tls { "https" } else { "http" };
         let mut pending =
@@ -124,7 +132,7 @@ impl Pending {
     pub(crate) fn route<'t>(&self, table: &'t Table, from: &Connection) -> Option<&'t Route> {
         let subject = Subject {
             host: &self.host,
-            path: self.path.path(),
+            path: &path::decoded(self.path.path()),
             query: self.path.query().unwrap_or_default(),
             method: self.method.as_str(),
             headers: &self.headers,
@@ -145,6 +153,16 @@ impl Pending {
     /// Whether sending the request twice does no harm.
     pub(crate) fn is_repeatable(&self) -> bool {
         self.method.is_idempotent() && self.body.is_empty()
+    }
+}
+
+/// HTTP/2 may have a header for each cookie, HTTP/1.1 has one for all.
+fn join_cookies(headers: &mut HeaderMap) {
+    let cookies: Vec<_> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
+    if cookies.len() > 1
+        && let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))
+    {
+        headers.insert(COOKIE, joined);
     }
 }
 
@@ -243,7 +261,10 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
         if !is_usual || headers.get_all(CONNECTION).iter().count() > 1 {
             let values = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
             let names = values.flat_map(|names| names.split(',')).filter_map(|name| name.trim().parse().ok());
-            let names: Vec<HeaderName> = names.collect();
+            // A client must not remove what the proxy says about it (CVE-2024-45410).
+            let is_own =
+                |name: &HeaderName| name == HOST || name == X_REAL_IP || name.as_str().starts_with("x-forwarded-");
+            let names: Vec<HeaderName> = names.filter(|name| !is_own(name)).collect();
             names.into_iter().for_each(|name| drop(headers.remove(name)));
         }
     }

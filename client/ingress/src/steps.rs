@@ -162,10 +162,7 @@ impl Steps {
     ) -> Result<(), Box<Reply>> {
         let failed = || refusal(StatusCode::INTERNAL_SERVER_ERROR);
         let uri: Uri = address.parse().map_err(|_| failed())?;
-        if let Err(problem) = self.config.check_authority(&uri) {
-            tracing::debug!(address, problem, "not asked about a request");
-            return Err(failed());
-        }
+        self.config.check_authority(&uri).map_err(|_| failed())?;
         let mut question = Request::new(Empty::new());
         *question.uri_mut() = uri;
         let headers = question.headers_mut();
@@ -297,7 +294,7 @@ fn redirect(request: &Pending, action: &Action) -> Option<Box<Reply>> {
 
 impl Config {
     /// Refuses servers that only this machine reaches: jobs can name any.
-    fn check_authority(&self, uri: &Uri) -> Result<(), String> {
+    pub(crate) fn check_authority(&self, uri: &Uri) -> Result<(), String> {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let port = uri.port_u16().unwrap_or(80);
         // Names are checked when they are resolved.

@@ -73,8 +73,9 @@ impl Service {
 
 impl Table {
     pub(crate) fn new(mut routes: Vec<Route>) -> Self {
-        // Of equal rules, the older service keeps its own.
-        routes.sort_by_key(|route| (Reverse(route.router.priority), route.service.create_index));
+        // Routes with TLS first: one without must not get encrypted requests past their middlewares. Of equal rules, the
+        // older service keeps its own.
+        routes.sort_by_key(|route| (!route.router.is_tls, Reverse(route.router.priority), route.service.create_index));
         let mut of_host: HashMap<String, Vec<usize>> = HashMap::new();
         let mut of_any_host = Vec::new();
         for (position, route) in routes.iter().enumerate() {

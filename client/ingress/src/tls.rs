@@ -22,8 +22,8 @@ pub(crate) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
 /// All certificates, by what clients ask for.
 #[derive(Debug, Default)]
 pub(crate) struct CertificateStore {
-    /// By host name, also `*.example.com`.
-    of_host: HashMap<String, Arc<CertifiedKey>>,
+    /// By host name, also `*.example.com`, with the end of their validity. Of several for a name, the last to expire is used.
+    of_host: HashMap<String, (i64, Arc<CertifiedKey>)>,
     /// Of the configuration, for names without a certificate.
     of_entry_point: BTreeMap<String, Arc<CertifiedKey>>,
     /// Answers to certificate authorities, by token.
@@ -50,22 +50,33 @@ impl CertificateStore {
         };
         for certificate in &certificates.secrets.certificates {
             if let Some(key) = read("a certificate of the servers cannot be used", certificate) {
-                names(&key).into_iter().for_each(|name| drop(store.of_host.insert(name, Arc::clone(&key))));
+                store.add(&key);
             }
         }
         for (entry_point, certificate) in &certificates.entry_points {
             if let Some(key) = read(&format!("the certificate of {entry_point:?} cannot be used"), certificate) {
-                // What the operator has configured comes first.
-                names(&key).into_iter().for_each(|name| drop(store.of_host.insert(name, Arc::clone(&key))));
+                store.add(&key);
                 store.of_entry_point.insert(entry_point.clone(), key);
             }
         }
         (store, problems)
     }
 
+    fn add(&mut self, key: &Arc<CertifiedKey>) {
+        let Some((_, certificate)) = key.cert.first().and_then(|first| X509Certificate::from_der(first).ok()) else {
+            return;
+        };
+        let expires = certificate.validity().not_after.timestamp();
+        for name in names(&certificate) {
+            if self.of_host.get(&name).is_none_or(|(other, _)| *other <= expires) {
+                self.of_host.insert(name, (expires, Arc::clone(key)));
+            }
+        }
+    }
+
     fn of_name(&self, name: &str) -> Option<&Arc<CertifiedKey>> {
-        let wildcard = || self.of_host.get(&format!("*.{}", name.split_once('.')?.1));
-        self.of_host.get(name).or_else(wildcard)
+        let wildcard = name.split_once('.').and_then(|(_, domain)| self.of_host.get(&format!("*.{domain}")));
+        wildcard.into_iter().chain(self.of_host.get(name)).max_by_key(|(expires, _)| expires).map(|(_, key)| key)
     }
 }
 
@@ -122,9 +133,7 @@ fn load_unchecked(Certificate { certificate, key }: &Certificate) -> Result<Cert
 }
 
 /// The host names that a certificate is for, in lower case.
-fn names(key: &CertifiedKey) -> Vec<String> {
-    let Some(first) = key.cert.first() else { return Vec::new() };
-    let Ok((_, certificate)) = X509Certificate::from_der(first) else { return Vec::new() };
+fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.iter().flat_map(|names| &names.value.general_names);
     let dns = names.filter_map(|name| if let GeneralName::DNSName(name) = name { Some(*name) } else { None });
@@ -147,6 +156,23 @@ mod tests {
         let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
         let rcgen::CertifiedKey { cert, signing_key } = rcgen::generate_simple_self_signed(names).unwrap();
         Certificate { certificate: cert.pem(), key: signing_key.serialize_pem() }
+    }
+
+    #[test]
+    fn an_expired_certificate_does_not_hide_a_valid_one() {
+        let (mut parameters, key) =
+            (CertificateParams::new(["a.example".to_owned()]).unwrap(), KeyPair::generate().unwrap());
+        parameters.not_after = rcgen::date_time_ymd(2001, 1, 1);
+        let expired =
+            Certificate { certificate: parameters.self_signed(&key).unwrap().pem(), key: key.serialize_pem() };
+        for valid in [certificate(&["a.example"]), certificate(&["*.example"])] {
+            let mut certificates = Certificates::default();
+            certificates.secrets.certificates = vec![expired.clone(), valid.clone(), expired.clone()];
+            assert_eq!(
+                CertificateStore::load(&certificates).0.of_name("a.example").unwrap().cert,
+                load(&valid).unwrap().cert
+            );
+        }
     }
 
     #[test]

@@ -83,6 +83,9 @@ pub struct ServiceReport {
     pub address: String,
     /// 0 if the service has none.
     pub port: u16,
+    /// Whether it is critical because its task has stopped, or is about to, and it was not ready since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restarting: bool,
 }
 
 /// What a client reports about the services of an allocation.
@@ -157,9 +160,9 @@ impl<'a> ServiceInstance<'a> {
 
     /// Whether the allocation has shown that it works: its deployment found it healthy, or it has none.
     ///
-    /// Only such instances are used while all of a service are critical.
+    /// Only such instances are used while all of a service are critical. A restarted task must show it again.
     pub fn is_proven(&self) -> bool {
-        self.alloc.deployment_id.is_none() || self.alloc.is_healthy()
+        !self.report.is_restarting && (self.alloc.deployment_id.is_none() || self.alloc.is_healthy())
     }
 }
 

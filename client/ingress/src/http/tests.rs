@@ -289,3 +289,30 @@ async fn instances_can_speak_https() {
         assert!(answer.contains(expected), "{answer}");
     }
 }
+
+#[tokio::test]
+async fn a_client_cannot_get_around_a_route_or_its_headers() {
+    let mut proxy = TestProxy::start().await;
+    let admin =
+        ["traefik.http.routers.b.rule=Host(`a.b`) && PathPrefix(`/admin`)", "traefik.http.routers.b.middlewares=m"];
+    proxy.serve(
+        &[(1, instance(ECHO).await)],
+        &[RULE, admin[0], admin[1], "traefik.http.middlewares.m.ipallowlist.sourcerange=10.0.0.1"],
+    );
+    let refused = proxy.ask("GET /x/..//%61dmin HTTP/1.1\r\nhost: a.b\r\nconnection: close\r\n\r\n").await;
+    assert!(refused.starts_with("HTTP/1.1 403"), "{refused}");
+    let seen =
+        proxy.ask("GET / HTTP/1.1\r\nhost: a.b\r\nupgrade: h2c\r\nconnection: close, upgrade, x-real-ip\r\n\r\n").await;
+    assert!(seen.contains("x-real-ip: 127.0.0.1") && !seen.contains("h2c"), "{seen}");
+}
+
+#[tokio::test]
+async fn cookies_of_http2_arrive_in_one_header() {
+    let mut proxy = TestProxy::start().await;
+    proxy.serve(&[(1, instance(ECHO).await)], &["urlprefix-/"]);
+    let client = Client::builder(TokioExecutor::new()).http2_only(true).build_http();
+    let request = Request::get(format!("http://{}/", proxy.address)).header("cookie", "a=1").header("cookie", "b=2");
+    let response = client.request(request.body(String::new()).unwrap()).await.unwrap();
+    let seen = http_body_util::BodyExt::collect(response.into_body()).await.unwrap().to_bytes();
+    assert!(String::from_utf8_lossy(&seen).contains("cookie: a=1; b=2\r\n"), "{seen:?}");
+}

@@ -27,6 +27,8 @@ const START_FRACTION: i64 = 10;
 pub(crate) struct TaskRun {
     /// Whether it is running, or has yet to be recovered after a restart of the agent.
     pub(crate) is_up: bool,
+    /// Whether it is about to get its signal. Any task of a group may be the one behind the port.
+    pub(crate) is_draining: bool,
     pub(crate) run: u32,
 }
 
@@ -65,6 +67,8 @@ struct MonitoredService {
     generation: u32,
     /// Whether it was ready since the start of the allocation.
     was_ready: bool,
+    /// Whether it was down since it was last ready.
+    was_down: bool,
     checks: Vec<MonitoredCheck>,
 }
 
@@ -99,6 +103,7 @@ impl ServiceMonitor {
                 runs: Vec::new(),
                 changed: now,
                 generation: 0,
+                was_down: reported.is_some_and(|report| report.is_restarting),
                 was_ready: status != ServiceStatus::Starting,
             }
         });
@@ -168,6 +173,7 @@ impl ServiceMonitor {
         let pause = check.pause(now, changed);
         check.next = pause.map(|pause| now.plus(pause));
         service.was_ready |= was_ready || service.is_ready();
+        service.was_down &= !service.is_ready();
     }
 
     /// Tasks to restart now, according to `check_restart`.
@@ -205,6 +211,7 @@ impl ServiceMonitor {
             status: service.status(),
             address: service.plan.address.clone(),
             port: service.plan.port,
+            is_restarting: service.was_down && service.status() == ServiceStatus::Critical,
         };
         AllocServices {
             services: self.services.iter().map(report).collect(),
@@ -258,7 +265,7 @@ impl ServiceMonitor {
 
 impl MonitoredService {
     fn is_up(&self) -> bool {
-        self.runs.iter().any(|run| run.is_up)
+        self.runs.iter().any(|run| run.is_up) && !self.runs.iter().any(|run| run.is_draining)
     }
 
     fn is_ready(&self) -> bool {
@@ -283,6 +290,7 @@ impl MonitoredService {
         }
         self.changed = now;
         self.generation += 1;
+        self.was_down |= !self.is_up();
         for check in &mut self.checks {
             check.is_running = false;
             check.next = Some(now);
@@ -366,6 +374,10 @@ impl MonitoredCheck {
         if self.verdict != Verdict::Critical {
             return (!self.plan.is_implied).then_some(self.plan.interval);
         }
+        if self.successes > 0 {
+            // `success_before_passing` asks for results over some time.
+            return Some(self.plan.interval);
+        }
         let is_script = matches!(*self.plan.probe, Probe::Script { .. });
         let first = if is_script { FIRST_SCRIPT_INTERVAL } else { FIRST_INTERVAL };
         Some(Nanos(now.since(started).0 / START_FRACTION).max(first).min(self.plan.interval))
@@ -406,5 +418,66 @@ impl MonitoredCheck {
             service: service.into(),
             check: self.plan.name.clone(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_model::job::{Service, ServiceCheck};
+    use orch_model::testing;
+
+    use super::super::plan::{PlanInputs, plan_services};
+    use super::*;
+
+    const UP: TaskRun = TaskRun { is_up: true, is_draining: false, run: 0 };
+
+    /// A group of two tasks, whose service has one check.
+    fn monitor(check: ServiceCheck) -> ServiceMonitor {
+        let mut job = testing::job("web", 1);
+        let group = &mut job.task_groups[0];
+        group.tasks.push(group.tasks[0].clone());
+        group.services = vec![Service { checks: vec![check], ..Service::default() }];
+        let alloc = testing::alloc(1, &Arc::new(job));
+        let plan = plan_services(&PlanInputs {
+            alloc: &alloc,
+            node_address: "10.0.0.7",
+            task_addresses: &BTreeMap::new(),
+            own_addresses: Vec::new(),
+            namespace: "/ns".into(),
+            variables: &|_| Default::default(),
+        });
+        ServiceMonitor::new(plan.unwrap(), None, alloc.id, Timestamp(1))
+    }
+
+    fn after(monitor: &mut ServiceMonitor, first_task: TaskRun, exit_code: i32) -> (ServiceStatus, bool) {
+        monitor.observe(Timestamp(1), &[first_task, UP]);
+        for run in monitor.due(Timestamp(1)) {
+            monitor.finish(Timestamp(1), run, Outcome::of_script(exit_code, b""));
+        }
+        let report = monitor.report().services.remove(0);
+        (report.status, report.is_restarting)
+    }
+
+    #[test]
+    fn the_restart_of_one_task_takes_an_instance_out_of_use_until_it_passes_again() {
+        let mut monitor = monitor(ServiceCheck::default());
+        let restarted = TaskRun { run: 1, ..UP };
+        for (task, exit_code, expected) in [
+            (UP, 0, (ServiceStatus::Passing, false)),
+            (TaskRun { is_up: false, is_draining: true, run: 0 }, 0, (ServiceStatus::Critical, true)),
+            (restarted, 2, (ServiceStatus::Critical, true)),
+            (restarted, 0, (ServiceStatus::Passing, false)),
+            (restarted, 2, (ServiceStatus::Critical, false)),
+        ] {
+            assert_eq!(after(&mut monitor, task, exit_code), expected, "{task:?} {exit_code}");
+        }
+    }
+
+    #[test]
+    fn a_flapping_check_changes_the_status_only_at_its_thresholds() {
+        let mut monitor =
+            monitor(ServiceCheck { success_before_passing: 2, failures_before_critical: 2, ..Default::default() });
+        let ready = [0, 2, 0, 0, 2, 0, 2, 2, 0].map(|exit_code| after(&mut monitor, UP, exit_code).0.is_ready());
+        assert_eq!(ready, [false, false, false, true, true, true, true, false, false]);
     }
 }

@@ -8,7 +8,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use orch_api::service::CheckResult;
-use orch_model::allocation::AllocServices;
+use orch_model::allocation::{AllocServices, ServiceStatus};
 use orch_model::{Nanos, Timestamp};
 
 use super::machine::{AllocInput, TaskInput};
@@ -132,7 +132,9 @@ impl AllocRunner {
         let mut gone = std::mem::take(&mut self.services.shared);
         for instance in self.alloc.instances_in(reported) {
             let (name, id) = (instance.name(), instance.id());
-            catalog.set_own(&name, &id, Some(instance.report.status));
+            // A critical instance would still be used as the last resort.
+            let status = if instance.report.is_restarting { ServiceStatus::Starting } else { instance.report.status };
+            catalog.set_own(&name, &id, Some(status));
             gone.retain(|(_, other)| *other != id);
             self.services.shared.push((name, id));
         }
@@ -195,7 +197,7 @@ impl AllocRunner {
         let tasks = self.machine.tasks().iter().map(|member| {
             let machine = &member.machine;
             let runs = machine.running().is_some() || machine.is_recovering();
-            TaskRun { is_up: runs && !is_leaving, run: machine.run() }
+            TaskRun { is_up: runs, is_draining: is_leaving || machine.is_restarting(), run: machine.run() }
         });
         monitor.observe(now, &tasks.collect::<Vec<_>>());
         let (unhealthy, due) = (monitor.unhealthy(now), monitor.due(now));

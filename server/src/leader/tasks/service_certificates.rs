@@ -10,7 +10,7 @@ use orch_acme::{ChallengeKind, Client, Order, Settings};
 use orch_api::ingress::{CERTIFICATES, Certificate, ORDERS};
 use orch_model::variable::{Items, Variable};
 use orch_model::{Namespace, StateIndex};
-use orch_routes::{Operator, RouterKind};
+use orch_routes::RouterKind;
 use orch_state::commands::{ChangeVariable, VariableChange};
 use orch_state::{Command, RULES_WITH_KEYRING, State, Table};
 use tracing::{info, warn};
@@ -168,7 +168,14 @@ fn number(items: &Items, name: &str) -> i64 {
 
 /// The part of a variable's path that stands for a certificate.
 fn path_of(names: &[String]) -> String {
-    names.first().map(|name| name.replace('*', "_")).unwrap_or_default()
+    const LONGEST: usize = 90;
+    // Paths have no dots.
+    let first = names.first().map(|name| name.replace('.', "_").replace('*', "~")).unwrap_or_default();
+    if names.len() == 1 && first.len() <= LONGEST {
+        return first;
+    }
+    // Certificates with one path would replace each other without end.
+    format!("{first:.LONGEST$}~{:08x}", crc32fast::hash(names.join(",").as_bytes()))
 }
 
 /// Names of the certificates that the routes of services ask for.
@@ -185,7 +192,7 @@ fn wanted(state: &State, settings: &Settings) -> BTreeSet<Vec<String>> {
     }
     let mut wanted = BTreeSet::new();
     for (service, tags) in tags.into_keys() {
-        for router in orch_routes::read(&service, &tags, &Operator::default()).routers {
+        for router in orch_routes::declared(&service, &tags) {
             if !router.is_tls || router.unsupported.is_some() || router.kind == (RouterKind::Tcp { passthrough: true })
             {
                 continue;
@@ -298,5 +305,15 @@ mod tests {
         }
         settings.challenge = ChallengeKind::Dns { hook: "/hook".into() };
         assert!(is_served("*.example.com", &settings));
+    }
+
+    #[test]
+    fn each_set_of_names_has_a_valid_path_of_its_own() {
+        let long = "x.".repeat(120) + "org";
+        let sets: [&[&str]; 4] = [&["a.b"], &["a.b", "c.d"], &["*.a.b"], &[&long]];
+        let paths =
+            BTreeSet::from(sets.map(|names| path_of(&names.iter().map(ToString::to_string).collect::<Vec<_>>())));
+        assert_eq!(paths.len(), sets.len());
+        paths.iter().for_each(|path| orch_model::variable::check_path(&format!("{CERTIFICATES}{path}")).unwrap());
     }
 }

@@ -15,6 +15,7 @@ pub(super) fn commands(created: u64) -> Vec<Command> {
     let mut placing = placement(70, 2);
     (placing.index, placing.usage) = (0, Usage::default());
     let report = ServiceReport {
+        is_restarting: false,
         key: ServiceKey::of(None, &service),
         status: ServiceStatus::Passing,
         address: "10.0.0.2".into(),

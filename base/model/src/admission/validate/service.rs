@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use super::Checks;
 use super::text::{is_dns_label, is_interpolated, without_interpolation};
+use crate::interpolation::replace_variables;
 use crate::job::{NetworkMode, NetworkResource, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
 
 /// Rules about a group's own services, and rules that span those of its tasks too.
@@ -57,10 +58,8 @@ fn one(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwner<'_>) {
         checks.refuse("provider", format!("{:?} is not one of {}", service.provider, ServiceProvider::choices()));
         return;
     };
-    let tags: Vec<_> = service.tags.iter().map(|tag| without_interpolation(tag)).collect();
-    for problem in orch_routes::check(&service.name, &tags) {
-        checks.warn_of("tags", &problem);
-    }
+    routes(checks, "tags", &service.name, &service.tags);
+    routes(checks, "canary_tags", &service.name, &service.canary_tags);
     address(checks, service, owner);
     checks.choice("on_update", &service.on_update, &["require_healthy", "ignore_warnings", "ignore"]);
     let kinds = ["", "api-gateway", "ingress-gateway", "mesh-gateway", "terminating-gateway"];
@@ -85,6 +84,16 @@ fn one(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwner<'_>) {
         checks.unique("check", service.checks.iter().map(|check| check.name.as_str()));
     }
     checks.each("check", &service.checks, |checks, check| self::check(checks, check, service, provider, owner));
+}
+
+fn routes(checks: &mut Checks<'_>, attribute: &'static str, service: &str, tags: &[String]) {
+    // Valid in names and as a port.
+    const ANY_VALUE: &str = "65431";
+    let known = tags.iter().filter(|tag| !tag.starts_with("traefik.enable=${"));
+    let tags: Vec<_> = known.map(|tag| replace_variables(tag, |_| Some(ANY_VALUE))).collect();
+    for problem in orch_routes::check(service, &tags) {
+        checks.warn_of(attribute, &problem.replace(ANY_VALUE, "${…}"));
+    }
 }
 
 fn address(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwner<'_>) {
