@@ -26,6 +26,10 @@ job "web" {
       artifact {
         source = "https://example.org/a.tgz"
       }
+      resources {
+        cores = 1
+        numa { affinity = "require" }
+      }
     }
   }
 }

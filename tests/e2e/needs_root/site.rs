@@ -16,6 +16,7 @@ const SERVER: &str = r#"
 import http.server, os, socket, sys
 class Handler(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    wbufsize = -1  # One packet: no proxy can repeat a response that is cut after its head.
     def do_GET(self):
         body = self.client_address[0].removeprefix("::ffff:").encode()
         self.send_response(500 if self.path == "/health" and os.path.exists("local/sick") else 200)

@@ -215,7 +215,7 @@ async fn another_server_can_decide_about_requests() {
     let allows = instance("HTTP/1.1 200 OK\r\nx-user: ann\r\nconnection: close\r\n\r\n").await;
     let refuses = instance("HTTP/1.1 403 Forbidden\r\nconnection: close\r\n\r\n").await;
     let only_this_machine = "169.254.1.1:80".parse().unwrap();
-    for (authority, expected) in [(allows, "200"), (refuses, "403"), (only_this_machine, "500")] {
+    for (authority, expected) in [(allows, "200"), (refuses, "403"), (only_this_machine, "503")] {
         let tags = [
             RULE,
             "traefik.http.routers.a.middlewares=m",

@@ -90,7 +90,11 @@ fn wanted<'a>(call: &Call, alloc: &'a Allocation) -> Result<Wanted<'a>, Error> {
     let identities = if call.params.get("consul") == "true" {
         consul.of_task(group, task).into_iter().collect()
     } else {
-        let named = |name| identity_of(task, name).cloned().ok_or_else(|| missing("identity", name));
+        let named = |name| {
+            identity_of(task, name)
+                .cloned()
+                .ok_or_else(|| Error::not_found(format!("the task has no identity {name:?}")))
+        };
         call.params.get("names").split(',').map(named).collect::<Result<_, _>>()?
     };
     Ok(Wanted { task, service: None, identities })

@@ -106,7 +106,10 @@ impl Tx<'_> {
         let grew = old.as_ref().is_none_or(|old| !node.capacity().fits_in(old.capacity()));
         let has_other_volumes =
             old.as_ref().is_some_and(|old| old.described.host_volumes != node.described.host_volumes);
-        if node.is_ready() && (!had || grew || has_other_volumes) {
+        // Clients reserve the ports of other programs until those end.
+        let has_other_ports =
+            old.as_ref().is_some_and(|old| old.described.reserved.ports != node.described.reserved.ports);
+        if node.is_ready() && (!had || grew || has_other_volumes || has_other_ports) {
             self.changes.freed.insert(node.id, node.computed_class);
         }
         self.state.usage.put_node(&node);

@@ -1,0 +1,37 @@
+//! Sidecars and route tags.
+
+use serde_json::json;
+
+use super::*;
+
+fn sidecar(mode: &str, proxy: Value) -> Value {
+    let service = json!({"Name": "db", "PortLabel": "9001", "Connect": {"SidecarService": {"Proxy": proxy}}});
+    with("service", &[("g/Networks", json!([{"Mode": mode}])), ("g/Services", json!([service]))])
+}
+
+#[test]
+fn a_sidecar_needs_a_network_and_plain_upstreams() {
+    let to = |name: &str, port: u32| json!({"DestinationName": name, "LocalBindPort": port});
+    let upstreams = |all: Value| sidecar("bridge", json!({"Upstreams": all}));
+    judge(vec![
+        ("plain", upstreams(json!([to("a", 1), to("b", 2)])), Accepted),
+        ("host network", sidecar("host", json!({})), Refused("mode bridge")),
+        ("one port twice", upstreams(json!([to("a", 1), to("b", 1)])), Refused("the same local_bind_port")),
+        ("no port", upstreams(json!([to("a", 0)])), Refused("needs a local_bind_port")),
+        ("other machine", sidecar("bridge", json!({"LocalServiceAddress": "10.0.0.1"})), Refused("loopback")),
+    ]);
+}
+
+#[test]
+fn a_sidecar_gets_one_port_however_often_its_job_is_submitted() {
+    let job = canonical(json!(canonical(sidecar("bridge", json!({})))));
+    let ports: Vec<_> = job.task_groups[0].networks[0].ports().map(|port| (port.label.as_str(), port.to)).collect();
+    assert_eq!(ports, [("connect_9001", 9001)]);
+}
+
+#[test]
+fn a_variable_in_a_tag_may_be_a_port() {
+    let tags = ["traefik.enable=true", "traefik.http.services.a.loadbalancer.server.port=${NOMAD_PORT_http}"];
+    let job = canonical(with("service", &[("g/Services", json!([{"Tags": tags}]))]));
+    assert_eq!(validate(&job, None, &ctx()), Report::default());
+}
