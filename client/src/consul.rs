@@ -13,7 +13,7 @@ use tracing::warn;
 
 use crate::config::ConsulAgent;
 use crate::context::Context;
-use crate::node::consul::TokenHolder;
+use crate::node::consul::{ConsulStep, TokenHolder};
 use crate::server_request::{self, RequestError};
 
 /// Time for a server to sign an identity, and the size limit of its answer.
@@ -72,6 +72,11 @@ async fn register(context: &Context, consul: &ConsulAgent) {
                 log_out(context, consul, &registrar).await;
             }
         }
+        let wanted = context.consul.wanted.borrow();
+        let refused = wanted.iter().filter_map(|(alloc, services)| {
+            Some((*alloc, services.iter().find_map(|(_, service)| registrar.refusal(&service.id))?.to_string()))
+        });
+        context.consul.set_refusals(ConsulStep::Registration, refused);
     }
 }
 
@@ -106,14 +111,15 @@ async fn log_services_in(context: &Context) {
             holders.extend(services.iter().map(|(key, _)| (*alloc, TokenHolder::Service(*key))));
         }
         holders.retain(|(alloc, holder)| context.consul.token(*alloc, *holder).is_none());
-        let mut failure = None;
+        let mut failures = Vec::new();
         for (alloc, holder) in holders {
             match token(context, alloc, holder).await {
                 Ok(_) => context.consul.wanted.send_modify(|_| {}),
-                Err(error) => failure = Some((alloc, error)),
+                Err(error) => failures.push((alloc, error)),
             }
         }
-        let Some((alloc, error)) = failure else {
+        context.consul.set_refusals(ConsulStep::Login, failures.clone());
+        let Some((alloc, error)) = failures.pop() else {
             (delay, logged) = (FIRST_RETRY_DELAY, None);
             drop(changes.changed().await);
             continue;

@@ -1,4 +1,4 @@
-//! The `/etc/resolv.conf` of tasks that do not resolve names as the host does.
+//! The `/etc/resolv.conf` and `/etc/hosts` of tasks that do not resolve names as the host does.
 
 use std::fmt::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt};
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use orch_model::job::DnsConfig;
 
 use crate::error::Error;
-use crate::spec::TaskDirs;
+use crate::spec::{TaskDirs, TaskSpec};
 
 /// The path of the resolver's configuration, on the host and in tasks.
 pub const FILE: &str = "/etc/resolv.conf";
@@ -18,6 +18,17 @@ pub fn write(dns: &DnsConfig, dirs: &TaskDirs) -> Result<PathBuf, Error> {
     // If the file is missing, the host has no name servers to inherit.
     let host = std::fs::read_to_string(FILE).unwrap_or_default();
     write_private("resolv.conf", &text(dns, &host), dirs)
+}
+
+/// The path of the table of host names, on the host and in tasks.
+pub const HOSTS: &str = "/etc/hosts";
+
+/// Writes the host's table with the `hostname` of a task's network added; `None` without such a name. Blocks on the disk.
+pub fn write_hosts(spec: &TaskSpec) -> Result<Option<PathBuf>, Error> {
+    let own = spec.network.as_ref().and_then(|network| Some((network.own_address(), network.hostname.as_ref()?)));
+    let Some((address, name)) = own else { return Ok(None) };
+    let host = std::fs::read_to_string(HOSTS).unwrap_or_default();
+    write_private("hosts", &format!("{host}\n{address} {name}\n"), &spec.dirs).map(Some)
 }
 
 /// Writes a file that the task can read, but not change.

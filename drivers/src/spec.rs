@@ -119,6 +119,13 @@ pub struct TaskNetwork {
     pub hostname: Option<String>,
 }
 
+impl TaskNetwork {
+    /// The address that the tasks' own host name stands for.
+    pub fn own_address(&self) -> IpAddr {
+        self.address.unwrap_or(IpAddr::from([127, 0, 0, 1]))
+    }
+}
+
 /// Passes messages about slow preparations of a task to the agent, for example an image download.
 #[derive(Clone, Default)]
 pub struct Progress(Option<std::sync::Arc<dyn Fn(String) + Send + Sync>>);

@@ -88,6 +88,15 @@ fn agents_find_each_other_in_consul_and_register_services_with_their_own_tokens(
     cluster.clients[0].start();
     assert_eq!((registered(), consul.logins().len()), (service, 2), "a restarted agent keeps its tokens");
 
+    // Consul reserves such keys.
+    let refused = GROUP.replace("tags =", "meta = { consul-x = 1 }\ntags =") + "update {\n min_healthy_time = \"4s\"\n healthy_deadline = \"6s\"\n}";
+    cluster.run_job(&jobs::shell("shop", 1, SCRIPT, &refused));
+    wait_for("a version that Consul refuses is unhealthy", SOON, || {
+        let allocs = cluster.api().get_text("/v1/job/shop/allocations")?;
+        ensure!(allocs.contains("400 Bad Request"), "{allocs}");
+        Ok(())
+    });
+
     cluster.cli().ok(["job", "stop", "shop"]);
     wait_for("service and tokens are gone", SOON, || {
         ensure!(consul.services("shop-0").is_empty() && consul.logins().is_empty());

@@ -57,6 +57,10 @@ impl Machine {
         self.within(|| shell(script))
     }
 
+    pub fn plug_in(&self) -> Result<()> {
+        shell(&format!("ip link set port{} master lan", self.ip.octets()[3])).map(drop)
+    }
+
     /// Pulls its cable.
     pub fn unplug(&self) -> Result<()> {
         shell(&format!("ip link set port{} nomaster", self.ip.octets()[3])).map(drop)

@@ -74,11 +74,21 @@ async fn answer(
     Ok(Json(match (method.as_str(), &path.splitn(4, '/').collect::<Vec<_>>()[..]) {
         ("GET", ["agent", "self"]) => json!({ "Config": { "NodeName": "double", "Datacenter": "lab" } }),
         ("GET", ["agent", "services"]) => json!(records.services),
+        ("GET", ["agent", "checks"]) => {
+            let checks = records.services.values().flat_map(|service| service["Checks"].as_array().unwrap());
+            checks.map(|check| (check["CheckID"].as_str().unwrap(), check.clone())).collect()
+        }
         ("GET", ["catalog", "service", name]) => {
-            let entry = |it: &Value| json!({ "ServiceAddress": it["Address"], "ServicePort": it["Port"], "ServiceMeta": it["Meta"] });
+            let entry = |it: &Value| {
+                let (address, port, meta) = (&it["Address"], &it["Port"], &it["Meta"]);
+                json!({ "ServiceAddress": address, "ServicePort": port, "ServiceMeta": meta })
+            };
             records.services.values().filter(|service| service["Name"] == *name).map(entry).collect()
         }
         ("PUT", ["agent", "service", "register"]) => {
+            if body["Meta"].as_object().unwrap().keys().any(|key| key.starts_with("consul-")) {
+                return Err(StatusCode::BAD_REQUEST);
+            }
             for check in body["Checks"].as_array_mut().unwrap() {
                 if let Some(known) = records.check(check["CheckID"].as_str().unwrap()) {
                     check["Status"] = known["Status"].clone();

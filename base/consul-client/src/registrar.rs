@@ -23,8 +23,9 @@ pub struct Registrar {
     owner: String,
     /// By ID.
     registered: BTreeMap<String, Registered>,
-    /// The errors that were logged.
-    errors: BTreeSet<String>,
+    /// Why Consul has refused changes, by ID.
+    refusals: BTreeMap<String, ConsulError>,
+    is_unreachable: bool,
 }
 
 #[derive(Debug, Default)]
@@ -39,36 +40,59 @@ struct Registered {
 impl Registrar {
     /// `owner` must be the same after a restart, and differ from that of all others at this Consul agent.
     pub fn new(client: ConsulClient, owner: String) -> Self {
-        Self { client, owner, registered: BTreeMap::new(), errors: BTreeSet::new() }
+        Self { client, owner, registered: BTreeMap::new(), refusals: BTreeMap::new(), is_unreachable: false }
     }
 
     /// Sends the changes since the last call.
     pub async fn update(&mut self, wanted: &[Registration]) {
-        let errors = self.send_changes(wanted).await;
-        self.log(errors);
+        let ids: BTreeSet<_> = wanted.iter().map(|service| &service.id).collect();
+        self.refusals.retain(|id, _| ids.contains(id) || self.registered.contains_key(id));
+        // Removals first: their tasks are about to end.
+        let mut changes: Vec<_> = self.registered.keys().filter(|id| !ids.contains(id)).map(|id| (id.clone(), None)).collect();
+        changes.extend(wanted.iter().map(|service| (service.id.clone(), Some(service))));
+        for (id, service) in changes {
+            let sent = match service {
+                Some(service) => self.keep_registered(service).await,
+                None => self.deregister(&id).await,
+            };
+            match sent {
+                Ok(()) => drop(self.refusals.remove(&id)),
+                Err(error @ ConsulError::Unreachable { .. }) => return self.lost_contact(&error),
+                Err(error @ ConsulError::Refused { .. }) => {
+                    if self.refusals.get(&id) != Some(&error) {
+                        warn!(service_id = id, %error, "cannot update a service in Consul: retrying");
+                        self.refusals.insert(id, error);
+                    }
+                }
+            }
+        }
     }
 
     /// Also restores what Consul has lost, removes what an earlier run has left, and renews TTL checks.
     pub async fn repair(&mut self, wanted: &[Registration]) {
-        let listed = match self.client.get(&["agent", "services"]).await {
+        let listed = tokio::try_join!(self.client.get(&["agent", "services"]), self.client.get(&["agent", "checks"]));
+        let (services, checks) = match listed {
             Ok(listed) => listed,
-            Err(error) => return self.log(vec![error]),
+            Err(error) => return self.lost_contact(&error),
         };
+        if std::mem::take(&mut self.is_unreachable) {
+            info!("Consul answers again");
+        }
         // Those that are not wanted stay, to be removed with their own token: ours may not even see them.
-        for lost in wanted.iter().filter(|service| listed.get(&service.id).is_none()) {
+        let is_lost = |it: &&Registration| services.get(&it.id).is_none() || it.checks.iter().any(|it| checks.get(&it.id).is_none());
+        for lost in wanted.iter().filter(is_lost) {
             self.registered.remove(&lost.id);
         }
-        for (id, _) in listed.as_object().into_iter().flatten().filter(|(_, it)| it["Meta"][OWNER] == *self.owner) {
-            self.registered
-                .entry(id.clone())
-                .or_insert_with(|| Registered { was_ready: true, ..Registered::default() })
-                .is_due = true;
+        for (id, _) in services.as_object().into_iter().flatten().filter(|(_, it)| it["Meta"][OWNER] == *self.owner) {
+            let of_earlier_run = || Registered { was_ready: true, ..Registered::default() };
+            self.registered.entry(id.clone()).or_insert_with(of_earlier_run).is_due = true;
         }
-        let errors = self.send_changes(wanted).await;
-        if errors.is_empty() && !std::mem::take(&mut self.errors).is_empty() {
-            info!("services in Consul are current again");
-        }
-        self.log(errors);
+        self.update(wanted).await;
+    }
+
+    /// Why Consul does not take a service, if that is so.
+    pub fn refusal(&self, id: &str) -> Option<&ConsulError> {
+        self.refusals.get(id)
     }
 
     /// Whether a registered service depends on the token.
@@ -76,30 +100,10 @@ impl Registrar {
         self.registered.values().any(|it| it.sent.token.as_ref() == Some(token))
     }
 
-    fn log(&mut self, errors: Vec<ConsulError>) {
-        for error in errors.iter().filter(|error| self.errors.insert(error.to_string())) {
+    fn lost_contact(&mut self, error: &ConsulError) {
+        if !std::mem::replace(&mut self.is_unreachable, true) {
             warn!(%error, "cannot update services in Consul: retrying");
         }
-    }
-
-    async fn send_changes(&mut self, wanted: &[Registration]) -> Vec<ConsulError> {
-        let ids: BTreeSet<_> = wanted.iter().map(|service| &service.id).collect();
-        // Removals first: their tasks are about to end.
-        let mut changes: Vec<_> =
-            self.registered.keys().filter(|id| !ids.contains(id)).map(|id| (id.clone(), None)).collect();
-        changes.extend(wanted.iter().map(|service| (service.id.clone(), Some(service))));
-        let mut errors = Vec::new();
-        for (id, service) in changes {
-            let sent = match service {
-                Some(service) => self.keep_registered(service).await,
-                None => self.deregister(&id).await,
-            };
-            errors.extend(sent.err());
-            if let Some(ConsulError::Unreachable { .. }) = errors.last() {
-                break;
-            }
-        }
-        errors
     }
 
     async fn keep_registered(&mut self, service: &Registration) -> Result<(), ConsulError> {
@@ -121,7 +125,7 @@ impl Registrar {
         let was_ready = service.is_ready() || known.is_some_and(|known| known.was_ready);
         self.registered.insert(service.id.clone(), Registered { sent: service.clone(), was_ready, is_due: false });
         for check in service.checks.iter().filter(|check| check.ttl.is_some()) {
-            let (path, body) = (["agent", "check", "update", &check.id], json!({ "Status": check.status }));
+            let (path, body) = (["agent", "check", "update", &check.id], json!({ "Status": check.status, "Output": check.output }));
             self.client.call(Method::PUT, &path, None, service.token.as_ref(), Some(body)).await?;
         }
         Ok(())

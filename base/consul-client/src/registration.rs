@@ -47,6 +47,9 @@ pub struct Check {
     pub notes: String,
     /// Counts until Consul has run the check itself.
     pub status: CheckStatus,
+    /// Reported with the status of a TTL check.
+    #[serde(skip)]
+    pub output: String,
     #[serde(rename = "HTTP")]
     pub http: String,
     pub method: String,
@@ -95,10 +98,10 @@ impl Registration {
         self.checks.iter().all(|check| check.status != CheckStatus::Critical)
     }
 
-    /// Whether both are the same but for the status of their checks.
+    /// Whether both are the same but for the results of their checks.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         let definition = |registration: &Self| {
-            let checks = registration.checks.iter().map(|it| Check { status: CheckStatus::Critical, ..it.clone() });
+            let checks = registration.checks.iter().map(|it| Check { status: CheckStatus::Critical, output: String::new(), ..it.clone() });
             Self { checks: checks.collect(), ..registration.clone() }
         };
         self == other || definition(self) == definition(other)

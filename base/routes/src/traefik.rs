@@ -130,6 +130,7 @@ impl Reader<'_> {
             let problem = match parts[..] {
                 ["enable" | "port" | "tags"] | ["frontend", "rule" | "entrypoints"] => continue,
                 ["nomad" | "consulcatalog", "canary"] => continue,
+                ["consulcatalog", "connect"] => "has no effect: there is no mesh",
                 ["http" | "tcp", "routers", _, setting]
                     if ROUTER_KEYS.contains(&setting) || setting.starts_with("tls.") =>
                 {

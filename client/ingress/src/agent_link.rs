@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use orch_api::ingress::IngressSecrets;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
-use tracing::warn;
 
 use crate::builder::TableBuilder;
 use crate::control::{self, Report, Update};
@@ -61,6 +61,7 @@ pub(crate) async fn follow(
     traffic: &Traffic,
 ) {
     let mut agent = None;
+    let (mut secrets, mut certificate_problems) = (IngressSecrets::default(), Vec::new());
     let mut reported: Option<BTreeSet<String>> = None;
     let mut next_report = Instant::now() + REPORT_INTERVAL;
     loop {
@@ -75,9 +76,13 @@ pub(crate) async fn follow(
             },
             update = next_update(&mut agent) => match update {
                 Some(update) => {
-                    if let Some(given) = &update.certificates {
-                        let (store, problems) = CertificateStore::load(given);
-                        problems.iter().for_each(|problem| warn!("{problem}"));
+                    if let Some(mut given) = update.certificates {
+                        // An agent that has restarted has none until a server answers.
+                        if given.secrets.version == 0 {
+                            given.secrets = secrets;
+                        }
+                        let (store, problems) = CertificateStore::load(&given);
+                        (secrets, certificate_problems) = (given.secrets, problems);
                         certificates.store(Arc::new(store));
                     }
                     builder.update(update.services, update.is_complete);
@@ -98,7 +103,8 @@ pub(crate) async fn follow(
                 continue;
             }
         }
-        let (table, warnings) = builder.build();
+        let (table, mut warnings) = builder.build();
+        warnings.extend(certificate_problems.iter().cloned());
         tables.send_replace(Arc::new(table));
         if agent.is_some() && reported.as_ref() != Some(&warnings) {
             let changed = Report { warnings: Some(warnings.clone()), traffic: Vec::new() };

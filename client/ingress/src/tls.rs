@@ -116,7 +116,11 @@ fn load(certificate: &Certificate) -> Result<CertifiedKey, String> {
     let loaded = load_unchecked(certificate)?;
     match loaded.keys_match() {
         Ok(()) | Err(rustls::Error::InconsistentKeys(InconsistentKeys::Unknown)) => Ok(loaded),
-        Err(error) => Err(error.to_string()),
+        Err(error) => {
+            let parsed = loaded.cert.first().and_then(|first| X509Certificate::from_der(first).ok());
+            let names = parsed.map(|(_, certificate)| names(&certificate)).unwrap_or_default();
+            Err(format!("that for {} does not fit its key: {error}", names.join(", ")))
+        }
     }
 }
 

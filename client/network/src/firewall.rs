@@ -22,9 +22,13 @@ pub(crate) fn admit(bridge: &str, network: IpNet) {
 
 /// Removes the rules again.
 pub(crate) fn withdraw(bridge: &str, network: IpNet) {
-    let Some(chain) = chain(network) else { return };
-    for rule in rules(bridge) {
-        drop(iptables(network, &[&["-D", chain][..], &rule].concat()));
+    // The firewall may have changed since they were added.
+    let Some(listed) = iptables(network, &["-S"]) else { return };
+    let listed = String::from_utf8_lossy(&listed.stdout);
+    for chain in [DOCKER, "FORWARD"].into_iter().filter(|chain| listed.contains(&format!("-A {chain} -i {bridge} "))) {
+        for rule in rules(bridge) {
+            drop(iptables(network, &[&["-D", chain][..], &rule].concat()));
+        }
     }
 }
 
@@ -36,11 +40,9 @@ fn rules(bridge: &str) -> [Vec<&str>; 2] {
 
 /// The chain for rules of others; `None` if nothing is dropped.
 fn chain(network: IpNet) -> Option<&'static str> {
-    if iptables(network, &["-n", "-L", DOCKER])?.status.success() {
-        return Some(DOCKER);
-    }
     let listed = iptables(network, &["-S", "FORWARD"])?;
-    String::from_utf8_lossy(&listed.stdout).contains("-P FORWARD DROP").then_some("FORWARD")
+    let listed = String::from_utf8_lossy(&listed.stdout);
+    if listed.contains(DOCKER) { Some(DOCKER) } else { listed.contains("-P FORWARD DROP").then_some("FORWARD") }
 }
 
 /// Runs the program for the network's family; `None` if it is missing.

@@ -1,8 +1,8 @@
 //! Networks of allocations: namespaces that a bridge connects with each other, the host and the outside.
 //!
-//! The bridge needs no programs: [`namespace`] and links are made by netlink, ports are forwarded by one packet filter table. Addresses
-//! and ports come from the caller's records, from which [`Bridge::restore`] builds everything anew. [`cni`] connects a namespace
-//! with plugins instead.
+//! The bridge needs no programs: [`namespace`] and links are made by netlink, ports are forwarded by one packet filter
+//! table. Addresses and ports come from the caller's records, from which [`Bridge::restore`] builds everything anew.
+//! [`cni`] connects a namespace with plugins instead.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
@@ -137,6 +137,8 @@ struct State {
     attached: BTreeMap<String, Attachment>,
     /// Number of the address that was given last, so that addresses are not used again soon.
     last: u32,
+    /// That of the packet filter, when firewalls were last looked at.
+    generation: Option<u32>,
 }
 
 impl Bridge {
@@ -216,7 +218,7 @@ impl Bridge {
         };
         create().map_err(failed(format!("create the bridge {}", self.name)))?;
         self.rebuild(state)?;
-        self.gateways().for_each(|network| firewall::admit(&self.name, network));
+        self.admit();
         state.is_up = true;
         Ok(())
     }
@@ -256,6 +258,10 @@ impl Bridge {
         if !state.is_up {
             return Ok(false);
         }
+        let generation = table::generation();
+        if std::mem::replace(&mut state.generation, generation) != generation {
+            self.admit();
+        }
         let is_complete = Netlink::netfilter().and_then(|mut netlink| self.table().is_complete(&mut netlink));
         let is_complete = is_complete.map_err(failed(format!("read the packet filter table {}", self.name)))?;
         let forwards = self.gateways().all(|gateway| sysctl::is_on(sysctl::forwarding(gateway.addr())));
@@ -266,11 +272,16 @@ impl Bridge {
         Ok(true)
     }
 
-    /// Lets packets pass a firewall that was started after the bridge.
+    /// Lets packets pass a firewall whose changes [`Self::repair`] does not notice.
     pub fn pass_firewalls(&self) {
-        if self.state.lock().is_up {
-            self.gateways().for_each(|network| firewall::admit(&self.name, network));
+        let state = self.state.lock();
+        if state.is_up {
+            self.admit();
         }
+    }
+
+    fn admit(&self) {
+        self.gateways().for_each(|network| firewall::admit(&self.name, network));
     }
 
     fn rebuild(&self, state: &State) -> Result<(), Error> {
@@ -405,7 +416,14 @@ mod tests {
             fs::write(sysctl::forwarding(Ipv4Addr::LOCALHOST.into()), "0").unwrap();
             assert!(bridge.repair().unwrap());
             assert!(!bridge.repair().unwrap());
+            let iptables = |args: &[&str]| std::process::Command::new("iptables-nft").args(args).output().unwrap().stdout;
+            let is_admitted = || String::from_utf8(iptables(&["-S"])).unwrap().contains("orch");
+            iptables(&["-P", "FORWARD", "DROP"]);
+            bridge.repair().unwrap();
+            assert!(is_admitted());
+            iptables(&["-P", "FORWARD", "ACCEPT"]);
             bridge.detach("a").unwrap();
+            assert!(!is_admitted());
             assert_eq!(links::index("orch").unwrap(), None);
             namespace::remove(&path).unwrap();
         }

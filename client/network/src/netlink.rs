@@ -84,7 +84,8 @@ impl Netlink {
     {
         self.sequence += 1;
         let mut header = NetlinkHeader::default();
-        header.flags = NLM_F_REQUEST | NLM_F_DUMP;
+        // A question that has one answer ends with the acknowledgement.
+        header.flags = NLM_F_REQUEST | NLM_F_DUMP | NLM_F_ACK;
         header.sequence_number = self.sequence;
         let mut message = NetlinkMessage::new(header, NetlinkPayload::InnerMessage(question));
         message.finalize();
@@ -97,6 +98,7 @@ impl Netlink {
                 None
             }
             NetlinkPayload::Done(_) => Some(Ok(())),
+            NetlinkPayload::Error(error) if error.code.is_none() => Some(Ok(())),
             NetlinkPayload::Error(error) => Some(Err(error.to_io())),
             _ => None,
         })

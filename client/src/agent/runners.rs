@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use orch_model::allocation::AllocUpdate;
+use orch_model::allocation::{AllocPort, AllocUpdate};
 use orch_model::{AllocId, Allocation};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
@@ -101,17 +101,21 @@ impl Agent {
         self.context.cores.set_reserved(running.flat_map(|entry| entry.alloc.cores.iter().copied()).collect());
     }
 
-    /// Whether an allocation must wait, because one that it replaces or preempted is still stopping.
+    /// Whether an allocation must wait, because one that it replaces, has preempted or shares a port with is still stopping.
     fn waits_for_previous(&self, alloc: &Allocation) -> bool {
         let mut previous = alloc.predecessors().filter_map(|previous| self.allocs.get(&previous));
         let is_stopping = |previous: &AllocEntry| previous.alloc.desired.is_stop() || previous.alloc.handed_over;
-        !alloc.is_terminal() && previous.any(|previous| previous.runner.is_some() && is_stopping(previous))
+        // Servers count the ports of lost and purged allocations as free.
+        let holds_port = |other: &AllocEntry| other.runner.is_some() && (other.removed || other.alloc.is_terminal()) && share_port(alloc, &other.alloc);
+        !alloc.is_terminal() && (previous.any(|previous| previous.runner.is_some() && is_stopping(previous)) || !alloc.ports.is_empty() && self.allocs.values().any(holds_port))
     }
 
     /// Starts the allocations that waited for the end of `previous`.
     fn start_replacements(&mut self, previous: AllocId) {
+        let ended = self.allocs.get(&previous).map(|entry| &entry.alloc);
+        let follows = |alloc: &Allocation| alloc.predecessors().any(|id| id == previous) || ended.is_some_and(|ended| share_port(alloc, ended));
         let replaces = |id: &&AllocId| {
-            self.allocs.get(id).is_some_and(|entry| entry.alloc.predecessors().any(|id| id == previous))
+            self.allocs.get(id).is_some_and(|entry| follows(&entry.alloc))
         };
         for id in self.waiting.iter().filter(replaces).copied().collect::<Vec<_>>() {
             self.start(id);
@@ -129,4 +133,9 @@ impl Agent {
             None => disk.migrate.then_some(PreviousAlloc::Remote(previous)),
         }
     }
+}
+
+fn share_port(alloc: &Allocation, other: &Allocation) -> bool {
+    let is_held = |port: &AllocPort| other.ports.iter().any(|held| (held.address, held.value) == (port.address, port.value));
+    alloc.ports.iter().any(|port| !port.ignore_collision && is_held(port))
 }

@@ -30,7 +30,7 @@ use crate::state::{LocalState, StoredNetwork, StoredState};
 
 /// How often the rules of the bridge are checked. Other programs may flush them.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of these checks until failed removals are repeated, and firewalls are looked for that were started later.
+/// Number of these checks until failed removals are repeated, and legacy firewalls are looked at.
 const SLOW_ROUNDS: u32 = 30;
 
 type Drivers = BTreeMap<String, Arc<dyn Driver>>;

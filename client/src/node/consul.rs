@@ -27,6 +27,13 @@ impl TokenHolder<'_> {
     }
 }
 
+/// A step of bringing a service into Consul.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ConsulStep {
+    Login,
+    Registration,
+}
+
 pub(crate) type Registrations = Vec<(ServiceKey, Registration)>;
 
 #[derive(Debug)]
@@ -34,12 +41,14 @@ pub(crate) struct ConsulWorkloads {
     state: LocalState,
     /// Has an entry for each allocation that has not ended.
     pub(crate) wanted: watch::Sender<BTreeMap<AllocId, Registrations>>,
+    /// Why services of allocations are missing in Consul.
+    pub(crate) refusals: watch::Sender<BTreeMap<(AllocId, ConsulStep), String>>,
     tokens: Mutex<BTreeMap<AllocId, StoredConsulTokens>>,
 }
 
 impl ConsulWorkloads {
     pub(crate) fn new(state: LocalState, tokens: BTreeMap<AllocId, StoredConsulTokens>) -> Self {
-        Self { state, wanted: watch::Sender::default(), tokens: Mutex::new(tokens) }
+        Self { state, wanted: watch::Sender::default(), refusals: watch::Sender::default(), tokens: Mutex::new(tokens) }
     }
 
     /// Sets the registrations of an allocation; `None` once it has ended.
@@ -51,6 +60,20 @@ impl ConsulWorkloads {
             };
             former.as_ref() != wanted.get(&alloc)
         });
+    }
+
+    /// Replaces the refusals of one step.
+    pub(crate) fn set_refusals(&self, step: ConsulStep, current: impl IntoIterator<Item = (AllocId, String)>) {
+        self.refusals.send_if_modified(|refusals| {
+            let former = refusals.clone();
+            refusals.retain(|(_, other), _| *other != step);
+            refusals.extend(current.into_iter().map(|(alloc, reason)| ((alloc, step), reason)));
+            *refusals != former
+        });
+    }
+
+    pub(crate) fn refusal(&self, alloc: AllocId) -> Option<String> {
+        self.refusals.borrow().iter().find(|((other, _), _)| *other == alloc).map(|(_, reason)| reason.clone())
     }
 
     /// `None` before the login, `Some(None)` for a holder without an identity.

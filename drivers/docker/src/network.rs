@@ -174,12 +174,8 @@ pub(crate) fn mount_names(plan: &mut ContainerPlan, spec: &TaskSpec, task: &Netw
     };
     let dns = spec.dns.clone().or_else(|| (own != DnsConfig::default()).then_some(own));
     let resolver = dns.map(|dns| resolver::write(&dns, &spec.dirs)).transpose()?;
-    let hosts = if task.extra_hosts.is_empty() {
-        None
-    } else {
-        let hostname = network.hostname.clone().unwrap_or_else(|| spec.id.alloc_id.short());
-        Some(resolver::write_private("hosts", &hosts(network, &hostname, &task.extra_hosts), &spec.dirs)?)
-    };
+    let hostname = network.hostname.clone().unwrap_or_else(|| spec.id.alloc_id.short());
+    let hosts = resolver::write_private("hosts", &hosts(network, &hostname, &task.extra_hosts), &spec.dirs)?;
     let mount = |source: PathBuf, target: &str| Mount {
         target: Some(target.to_owned()),
         source: Some(source.display().to_string()),
@@ -188,8 +184,13 @@ pub(crate) fn mount_names(plan: &mut ContainerPlan, spec: &TaskSpec, task: &Netw
         ..Mount::default()
     };
     let mounts = resolver.map(|file| mount(file, resolver::FILE)).into_iter();
-    let mounts = mounts.chain(hosts.map(|file| mount(file, "/etc/hosts")));
+    // Writable, like the one of the engine: some images add lines at their start.
+    let mounts = mounts.chain([Mount { read_only: None, ..mount(hosts, resolver::HOSTS) }]);
     let container = plan.body.host_config.get_or_insert_default();
+    // The job may mount its own, and the engine refuses a second mount at one path.
+    let bound = container.binds.iter().flatten().filter_map(|bind| bind.split(':').nth(1));
+    let taken: Vec<_> = container.mounts.iter().flatten().map(|it| it.target.as_deref()).chain(bound.map(Some)).collect();
+    let mounts: Vec<_> = mounts.filter(|mount| !taken.contains(&mount.target.as_deref())).collect();
     container.mounts.get_or_insert_default().extend(mounts);
     Ok(())
 }
@@ -197,7 +198,7 @@ pub(crate) fn mount_names(plan: &mut ContainerPlan, spec: &TaskSpec, task: &Netw
 /// The lines of `/etc/hosts`. `extra` has entries such as `name:address`.
 fn hosts(network: &TaskNetwork, hostname: &str, extra: &[String]) -> String {
     let mut text = "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n".to_owned();
-    let own = network.address.map(|address| (hostname, address.to_string()));
+    let own = [(hostname, network.own_address().to_string())];
     let gateway = network.gateway.map(|address| address.to_string()).unwrap_or_default();
     let extra = extra.iter().filter_map(|entry| entry.split_once(['=', ':'])).map(|(name, address)| {
         (name, if address == "host-gateway" { gateway.clone() } else { address.trim_matches(['[', ']']).to_owned() })

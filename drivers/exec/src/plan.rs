@@ -22,7 +22,7 @@ use crate::{host, image, mountpoints, resolver, upper};
 const DEFAULT_USER: &str = "nobody";
 
 /// Plans the process of `spec`. Blocks on the disk.
-pub(crate) fn make(spec: TaskSpec, node: &Config) -> Result<PlannedTask, Error> {
+pub(crate) fn make(mut spec: TaskSpec, node: &Config) -> Result<PlannedTask, Error> {
     let task = TaskConfig::read(&spec.config, node)?;
     let denied = Denied { uids: &node.denied_host_uids, gids: &node.denied_host_gids };
     let user = spec.user.as_deref().filter(|user| !user.is_empty()).unwrap_or(DEFAULT_USER);
@@ -33,6 +33,10 @@ pub(crate) fn make(spec: TaskSpec, node: &Config) -> Result<PlannedTask, Error> 
         return Err(Error::permanent(format_args!(
             "cap_add names {missing}, which this host does not let its tasks have"
         )));
+    }
+    if let Some(host_path) = orch_driver::resolver::write_hosts(&spec)? {
+        let (task_path, propagation) = (orch_driver::resolver::HOSTS.into(), orch_driver::Propagation::Private);
+        spec.mounts.insert(0, TaskMount { host_path, task_path, read_only: true, propagation });
     }
     let mounts =
         spec.mounts.iter().map(|mount| Ok((mount.clone(), is_dir(mount)?))).collect::<Result<Vec<_>, Error>>()?;

@@ -76,7 +76,7 @@ fn the_bytes_of_version_5_do_not_change() {
         pids_max: Some(50),
         swap: false,
     };
-    let network = NetworkSpec { namespace: "/ns".into(), hostname: Some("web".to_owned()), resolv_conf: None };
+    let network = NetworkSpec { namespace: "/ns".into(), hostname: Some("web".to_owned()), etc_files: Vec::new() };
     let spec = SpawnSpec {
         key: TaskKey::new("exec.web"),
         command: "sh".into(),

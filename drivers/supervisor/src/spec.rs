@@ -69,22 +69,23 @@ pub struct NetworkSpec {
     pub namespace: PathBuf,
     /// The name that the task sees as that of its machine.
     pub hostname: Option<String>,
-    /// Takes the place of `/etc/resolv.conf`, for tasks that see the host's files.
-    pub resolv_conf: Option<PathBuf>,
+    /// Take the place of the files with their names in `/etc`, for tasks that see the host's files.
+    pub etc_files: Vec<PathBuf>,
 }
 
 impl NetworkSpec {
     /// The network of a task with a sandbox, which has files of its own.
     pub fn of_sandbox(network: &orch_driver::TaskNetwork) -> Self {
         let orch_driver::TaskNetwork { namespace, hostname, address: _, gateway: _ } = network.clone();
-        Self { namespace, hostname, resolv_conf: None }
+        Self { namespace, hostname, etc_files: Vec::new() }
     }
 
     /// The network of a task that sees the host's files, if it has its own. Blocks on the disk.
     pub fn of_task(spec: &orch_driver::TaskSpec) -> Result<Option<Self>, orch_driver::Error> {
         let Some(network) = &spec.network else { return Ok(None) };
         let resolv_conf = spec.dns.as_ref().map(|dns| orch_driver::resolver::write(dns, &spec.dirs)).transpose()?;
-        Ok(Some(Self { resolv_conf, ..Self::of_sandbox(network) }))
+        let etc_files = resolv_conf.into_iter().chain(orch_driver::resolver::write_hosts(spec)?).collect();
+        Ok(Some(Self { etc_files, ..Self::of_sandbox(network) }))
     }
 }
 

@@ -43,6 +43,13 @@ job "shop" {{
         destination = "local/index.html"
       }}
     }}
+    task "isolated" {{
+      driver = "exec"
+      config {{
+        command = "sleep"
+        args    = ["100000"]
+      }}
+    }}
     task "beside" {{
       driver = "raw_exec"
       config {{
@@ -86,6 +93,11 @@ fn tasks_of_a_group_share_a_network_and_reach_others_by_name() {
     let allocs = api.wait_running("shop", 2, SOON);
     let of = |group: &str| allocs.iter().find(|alloc| alloc.name.contains(group)).unwrap().id.clone();
     let (front, customer) = (of("front"), of("customer"));
+    wait_for("all tasks run", SOON, || {
+        let states = api.get(&format!("/v1/allocation/{front}"))?["TaskStates"].take();
+        ensure!(["page", "beside", "isolated"].iter().all(|task| states[task]["State"] == "running"), "{states}");
+        Ok(())
+    });
     let page = || http::get(api.port(&front, "http")?, "/", SOON);
     wait_for_page(&agent, &page);
 
@@ -97,6 +109,10 @@ fn tasks_of_a_group_share_a_network_and_reach_others_by_name() {
     assert_eq!(inside(&front, "beside", &["hostname"]), "front\n");
     assert_eq!(inside(&front, "page", &["hostname"]), "front\n");
     assert!(inside(&front, "page", &["cat", "/etc/hosts"]).contains("192.0.2.7 stock\n"));
+    for (alloc, task) in [(&front, "page"), (&front, "beside"), (&front, "isolated"), (&customer, "main")] {
+        let own = inside(alloc, task, &["hostname", "-i"]);
+        assert!(own.starts_with("172.26.64."), "{task}: {own}");
+    }
     wait_for("the service is ready", SOON, || {
         let found = api.get("/v1/service/inside")?;
         ensure!(found[0]["Status"] == "passing", "{found}");

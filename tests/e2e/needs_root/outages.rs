@@ -4,10 +4,11 @@ use std::fs;
 use std::net::TcpListener;
 
 use anyhow::ensure;
+use orch_tests::lan::shell;
 use orch_tests::steady_load::SteadyLoad;
 use orch_tests::{http, wait_for};
 
-use super::site::{Site, wait_for_output};
+use super::site::{CURL, Site, wait_for_output};
 use crate::SOON;
 
 const SHOP: &str = r#"
@@ -57,13 +58,18 @@ fn an_edge_node_serves_on_without_its_server_and_without_another_machine() {
     site.add_client("ingress {}\n");
     site.add_client("");
     let near = site.run("near", "c2", ":: 8000", SHOP);
-    site.run("far", "c3", ":: 8000", SHOP);
+    let far = site.run("far", "c3", ":: 8000", SHOP);
     wait_for_addresses(&site, "10.77.0.2 10.77.0.3");
     let (edge, data) = ((site.machines[0].ip, 80).into(), site.cluster.clients[0].data_dir());
     wait_for("the proxy answers", SOON, || http::get(edge, "/", SOON));
     wait_for_output("2", || {
         Ok(fs::read_to_string(data.join("client/services.json"))?.matches("passing").count().to_string())
     });
+    let dir = site.cluster.dir().display();
+    shell(&format!("cd {dir}; openssl req -x509 -newkey ed25519 -nodes -keyout k -out c -subj /CN=own -addext subjectAltName=DNS:a.test")).unwrap();
+    site.cluster.cli().ok(["var", "put", "ingress/certificates/a_test", &format!("certificate=@{dir}/c"), &format!("key=@{dir}/k")]);
+    let by_https = format!("{CURL} --cacert {dir}/c --resolve a.test:443:10.77.0.2 https://a.test/");
+    wait_for("the certificate is in use", SOON, || shell(&by_https));
     let load = SteadyLoad::start(edge, "/", 100, 8);
 
     site.cluster.servers[0].kill();
@@ -78,6 +84,7 @@ fn an_edge_node_serves_on_without_its_server_and_without_another_machine() {
     fs::remove_file(&sick).unwrap();
     wait_for_addresses(&site, "10.77.0.2 10.77.0.3");
     assert_no_request_fails(&load);
+    shell(&by_https).expect("the proxy keeps its certificates");
 
     site.machines[1].unplug().unwrap();
     assert_no_request_fails(&load);
@@ -85,6 +92,12 @@ fn an_edge_node_serves_on_without_its_server_and_without_another_machine() {
     wait_for_addresses(&site, "10.77.0.2");
     assert_no_request_fails(&load);
     load.finish();
+
+    // The replacement waits for the port that the lost allocation still has.
+    site.machines[1].plug_in().unwrap();
+    wait_for_addresses(&site, "10.77.0.2 10.77.0.3");
+    let allocs = site.cluster.api().allocs("far").unwrap();
+    assert!(allocs.iter().all(|alloc| alloc.id == far.id || alloc.runs()), "{allocs:?}");
 }
 
 #[test]

@@ -23,16 +23,16 @@ pub(crate) fn registrations(alloc: &Allocation, monitor: &ServiceMonitor) -> Reg
 }
 
 fn registration(instance: &ServiceInstance<'_>, monitor: &ServiceMonitor) -> Option<Registration> {
-    let (plan, verdicts) = monitor.running(instance.report.key)?;
+    let (plan, results) = monitor.running(instance.report.key)?;
     // Without checks, it passes in Consul as soon as it is there.
     if instance.service.checks.is_empty() && !instance.report.status.is_ready() {
         return None;
     }
     let checks =
-        instance.service.checks.iter().zip(&plan.checks).zip(verdicts).map(|((written, planned), verdict)| Check {
+        instance.service.checks.iter().zip(&plan.checks).zip(results).map(|((written, planned), result)| Check {
             id: format!("_nomad-check-{}-{}", planned.id, plan.port),
             notes: written.notes.clone(),
-            ..check(planned, verdict)
+            ..check(planned, result)
         });
     let tagged = |text: &String| match text.parse::<SocketAddr>() {
         Ok(address) => TaggedAddress { address: address.ip().to_string(), port: address.port() },
@@ -53,7 +53,7 @@ fn registration(instance: &ServiceInstance<'_>, monitor: &ServiceMonitor) -> Opt
     })
 }
 
-fn check(planned: &PlannedCheck, verdict: Verdict) -> Check {
+fn check(planned: &PlannedCheck, (verdict, output): (Verdict, &str)) -> Check {
     let status = match verdict {
         Verdict::Passing => CheckStatus::Passing,
         Verdict::Warning => CheckStatus::Warning,
@@ -69,7 +69,7 @@ fn check(planned: &PlannedCheck, verdict: Verdict) -> Check {
         ..named.clone()
     };
     match &*planned.probe {
-        Probe::Script { .. } => Check { ttl: Some(duration(planned.interval.to_std() + REPAIR_INTERVAL * 3)), ..named },
+        Probe::Script { .. } => Check { ttl: Some(duration(planned.interval.to_std() + REPAIR_INTERVAL * 3)), output: output.to_owned(), ..named },
         Probe::Tcp { host, port } | Probe::Port { host, port, .. } => Check { tcp: authority(host, *port), ..check },
         Probe::Grpc { is_tls, host, port, service, skips_verification, server_name } => Check {
             grpc: format!("{}/{service}", authority(host, *port)),

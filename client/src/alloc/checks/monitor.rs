@@ -245,10 +245,10 @@ impl ServiceMonitor {
         }
     }
 
-    /// A service with the verdicts of its checks; `None` unless one of its tasks runs.
-    pub(crate) fn running(&self, key: ServiceKey) -> Option<(&PlannedService, Vec<Verdict>)> {
+    /// A service with verdict and output of each check; `None` unless one of its tasks runs.
+    pub(crate) fn running(&self, key: ServiceKey) -> Option<(&PlannedService, Vec<(Verdict, &str)>)> {
         let service = self.services.iter().find(|service| service.plan.key == key && service.is_up())?;
-        Some((&service.plan, service.checks.iter().map(|check| check.verdict).collect()))
+        Some((&service.plan, service.checks.iter().map(|check| (check.verdict, check.last.as_ref().map_or("", |(_, last)| &last.output))).collect()))
     }
 
     /// The latest results of all checks.
@@ -332,8 +332,11 @@ impl MonitoredCheck {
         (self.accepted_since, self.unhealthy_since, self.last) = (None, None, None);
     }
 
-    fn apply(&mut self, now: Timestamp, outcome: Outcome) {
+    fn apply(&mut self, now: Timestamp, mut outcome: Outcome) {
         let plan = &self.plan;
+        if plan.warns_if_busy && outcome.status_code == 429 {
+            outcome.verdict = Verdict::Warning;
+        }
         match outcome.verdict {
             Verdict::Passing => {
                 (self.successes, self.failures) = (self.successes.saturating_add(1), 0);

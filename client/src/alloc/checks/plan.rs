@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use orch_model::allocation::ServiceKey;
 use orch_model::interpolation::replace_variables;
-use orch_model::job::{CheckRestart, LifecycleKind, Service, ServiceCheck, Task, TaskGroup};
+use orch_model::job::{CheckRestart, LifecycleKind, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
 use orch_model::{Allocation, Nanos};
 use sha2::{Digest as _, Sha256};
 
@@ -62,6 +62,8 @@ pub(crate) struct PlannedCheck {
     pub(crate) failures_before_warning: Option<u32>,
     /// Consecutive failures until it is critical; at least 1.
     pub(crate) failures_before_critical: u32,
+    /// Whether HTTP status 429 is a warning, as in Consul.
+    pub(crate) warns_if_busy: bool,
     pub(crate) on_update: OnUpdate,
     /// When failures restart the tasks.
     pub(crate) restart: Option<CheckRestart>,
@@ -255,6 +257,7 @@ impl Planner<'_> {
             successes: count(check.success_before_passing).max(1),
             failures_before_warning: Some(count(check.failures_before_warning)).filter(|count| *count > 0),
             failures_before_critical: count(check.failures_before_critical).max(1),
+            warns_if_busy: service.provider() == Some(ServiceProvider::Consul),
             on_update: match check.on_update.as_str() {
                 "ignore" => OnUpdate::Ignore,
                 "ignore_warnings" => OnUpdate::IgnoreWarnings,
@@ -311,6 +314,7 @@ fn implied_check(probe: Probe) -> PlannedCheck {
         successes: 1,
         failures_before_warning: None,
         failures_before_critical: 1,
+        warns_if_busy: false,
         on_update: OnUpdate::RequireHealthy,
         restart: None,
     }

@@ -198,6 +198,7 @@ impl AllocRunner {
             self.port_conflict = ports::conflict(&self.alloc, &self.context.foreign_ports).map(Into::into);
         }
         self.step(AllocInput::Start);
+        let mut refusals = self.context.consul.refusals.subscribe();
         loop {
             self.share_with_consul();
             self.report().await;
@@ -212,6 +213,7 @@ impl AllocRunner {
                 Some(command) = self.commands.recv() => self.execute(*command),
                 Some((index, report)) = self.hook_reports.recv() => self.apply_report(index, report),
                 Some(result) = self.io.next(), if !self.io.is_empty() => self.complete(result),
+                Ok(()) = refusals.changed() => self.check_health(self.context.clock.now()),
                 event = self.services.next() => self.apply_service_event(event),
                 () = tokio::time::sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
                     self.step(AllocInput::Timer);
@@ -318,7 +320,9 @@ impl AllocRunner {
 
     fn check_health(&mut self, now: Timestamp) {
         let Some(health) = &mut self.health else { return };
-        let checks = self.services.health();
+        // Programs that ask Consul would lose one instance after the other.
+        let refusal = self.context.consul.refusal(self.alloc.id);
+        let checks = refusal.map_or_else(|| self.services.health(), |reason| ChecksState::Failing { names: vec![reason], task: 0 });
         if !health.check(now, self.machine.tasks().iter().filter_map(TaskHealth::of), &checks) {
             return;
         }

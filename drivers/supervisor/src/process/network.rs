@@ -1,32 +1,31 @@
 //! Entering the network of a task between fork and exec.
 
-use std::ffi::{CStr, CString};
+use std::ffi::CString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use crate::spec::NetworkSpec;
 use crate::sys;
 
-/// The file that tasks without a sandbox get an own version of.
-const RESOLV_CONF: &CStr = c"/etc/resolv.conf";
-
 /// A network with all strings in the form that the kernel needs, because nothing can be allocated after the fork.
 pub(super) struct PreparedNetwork {
     namespace: CString,
     hostname: Option<CString>,
-    resolv_conf: Option<CString>,
+    /// Pairs of source and target.
+    etc_files: Vec<(CString, CString)>,
 }
 
 impl PreparedNetwork {
     /// Fails with a description of the string that contains a zero byte.
     pub(super) fn new(network: &NetworkSpec) -> Result<Self, String> {
-        let NetworkSpec { namespace, hostname, resolv_conf } = network;
+        let NetworkSpec { namespace, hostname, etc_files } = network;
         let text = |what: &str, bytes: &[u8]| CString::new(bytes).map_err(|_| what.to_owned());
         let path = |path: &Path| text("a path of the network", path.as_os_str().as_bytes());
+        let mount = |file: &Path| Ok((path(file)?, path(&Path::new("/etc").join(file.file_name().unwrap_or_default()))?));
         Ok(Self {
             namespace: path(namespace)?,
             hostname: hostname.as_ref().map(|name| text("the host name", name.as_bytes())).transpose()?,
-            resolv_conf: resolv_conf.as_deref().map(path).transpose()?,
+            etc_files: etc_files.iter().map(|file| mount(file)).collect::<Result<_, String>>()?,
         })
     }
 
@@ -42,13 +41,14 @@ impl PreparedNetwork {
                 check(libc::unshare(libc::CLONE_NEWUTS))?;
                 check(libc::sethostname(name.as_ptr(), name.as_bytes().len()))?;
             }
-            if let Some(file) = &self.resolv_conf {
+            if !self.etc_files.is_empty() {
                 check(libc::unshare(libc::CLONE_NEWNS))?;
                 // The host must not see the mount, but the task later ones of the host.
                 sys::set_attributes(libc::AT_FDCWD, c"/", true, 0, libc::MS_SLAVE)?;
+}
+for (file, target) in &self.etc_files {
                 let none = std::ptr::null();
-                let target = RESOLV_CONF.as_ptr();
-                match check(libc::mount(file.as_ptr(), target, none, libc::MS_BIND, none.cast())) {
+                match check(libc::mount(file.as_ptr(), target.as_ptr(), none, libc::MS_BIND, none.cast())) {
                     // A host without the file has no resolver to configure.
                     Ok(()) | Err(libc::ENOENT) => {}
                     failed => return failed,
