@@ -89,7 +89,8 @@ fn agents_find_each_other_in_consul_and_register_services_with_their_own_tokens(
     assert_eq!((registered(), consul.logins().len()), (service, 2), "a restarted agent keeps its tokens");
 
     // Consul reserves such keys.
-    let refused = GROUP.replace("tags =", "meta = { consul-x = 1 }\ntags =") + "update {\n min_healthy_time = \"4s\"\n healthy_deadline = \"6s\"\n}";
+    let refused = GROUP.replace("tags =", "meta = { consul-x = 1 }\ntags =")
+        + "update {\n min_healthy_time = \"4s\"\n healthy_deadline = \"6s\"\n}";
     cluster.run_job(&jobs::shell("shop", 1, SCRIPT, &refused));
     wait_for("a version that Consul refuses is unhealthy", SOON, || {
         let allocs = cluster.api().get_text("/v1/job/shop/allocations")?;

@@ -48,7 +48,8 @@ impl Registrar {
         let ids: BTreeSet<_> = wanted.iter().map(|service| &service.id).collect();
         self.refusals.retain(|id, _| ids.contains(id) || self.registered.contains_key(id));
         // Removals first: their tasks are about to end.
-        let mut changes: Vec<_> = self.registered.keys().filter(|id| !ids.contains(id)).map(|id| (id.clone(), None)).collect();
+        let mut changes: Vec<_> =
+            self.registered.keys().filter(|id| !ids.contains(id)).map(|id| (id.clone(), None)).collect();
         changes.extend(wanted.iter().map(|service| (service.id.clone(), Some(service))));
         for (id, service) in changes {
             let sent = match service {
@@ -79,7 +80,9 @@ impl Registrar {
             info!("Consul answers again");
         }
         // Those that are not wanted stay, to be removed with their own token: ours may not even see them.
-        let is_lost = |it: &&Registration| services.get(&it.id).is_none() || it.checks.iter().any(|it| checks.get(&it.id).is_none());
+        let is_lost = |it: &&Registration| {
+            services.get(&it.id).is_none() || it.checks.iter().any(|it| checks.get(&it.id).is_none())
+        };
         for lost in wanted.iter().filter(is_lost) {
             self.registered.remove(&lost.id);
         }
@@ -125,7 +128,8 @@ impl Registrar {
         let was_ready = service.is_ready() || known.is_some_and(|known| known.was_ready);
         self.registered.insert(service.id.clone(), Registered { sent: service.clone(), was_ready, is_due: false });
         for check in service.checks.iter().filter(|check| check.ttl.is_some()) {
-            let (path, body) = (["agent", "check", "update", &check.id], json!({ "Status": check.status, "Output": check.output }));
+            let (path, body) =
+                (["agent", "check", "update", &check.id], json!({ "Status": check.status, "Output": check.output }));
             self.client.call(Method::PUT, &path, None, service.token.as_ref(), Some(body)).await?;
         }
         Ok(())

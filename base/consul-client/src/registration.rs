@@ -101,7 +101,11 @@ impl Registration {
     /// Whether both are the same but for the results of their checks.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         let definition = |registration: &Self| {
-            let checks = registration.checks.iter().map(|it| Check { status: CheckStatus::Critical, output: String::new(), ..it.clone() });
+            let checks = registration.checks.iter().map(|it| Check {
+                status: CheckStatus::Critical,
+                output: String::new(),
+                ..it.clone()
+            });
             Self { checks: checks.collect(), ..registration.clone() }
         };
         self == other || definition(self) == definition(other)

@@ -142,12 +142,18 @@ impl Catalog {
         let mut known = self.known.lock();
         known.index = known.index.max(index);
         let is_changed = list.is_some() || !services.is_empty();
-        for (name, ServiceVersion { version, mut instances, is_withdrawn }) in services {
+        for (name, ServiceVersion { version, mut instances, unchanged, is_withdrawn }) in services {
             for instance in &mut instances {
                 instance.status = known.own.get(&instance.id).copied().unwrap_or(instance.status);
             }
             // It may be forgotten by now.
             if let Some(entry) = known.names.get_mut(&name) {
+                let Some(instances) = merged(entry.instances.as_deref().unwrap_or_default(), &unchanged, instances)
+                else {
+                    // Such as after a backup was restored: the next question asks for all.
+                    entry.version = 0;
+                    continue;
+                };
                 entry.version = version;
                 entry.is_withdrawn = is_withdrawn;
                 entry.instances = Some(instances.into());
@@ -191,7 +197,7 @@ impl Catalog {
         // Lookups must not wait for the copies.
         drop(known);
         let service = |(name, instances, is_withdrawn): (String, Instances, bool)| {
-            (name, ServiceVersion { version: 0, instances: instances.to_vec(), is_withdrawn })
+            (name, ServiceVersion { unchanged: Vec::new(), version: 0, instances: instances.to_vec(), is_withdrawn })
         };
         ChangedServices {
             services: answered.into_iter().map(service).collect(),
@@ -206,6 +212,25 @@ impl Catalog {
         snapshot.list = snapshot.list.filter(|_| self.list().is_none());
         self.apply(snapshot);
     }
+}
+
+/// The `changed` instances, and those of `known` that belong to `unchanged` allocations; `None` if one of these is missing.
+fn merged(
+    known: &[ServiceRegistration],
+    unchanged: &[(String, u64)],
+    mut changed: Vec<ServiceRegistration>,
+) -> Option<Vec<ServiceRegistration>> {
+    let mut found: BTreeMap<_, _> = unchanged.iter().map(|(alloc, index)| ((alloc, *index), false)).collect();
+    changed.reserve(known.len());
+    for instance in known {
+        if let Some(is_found) = found.get_mut(&(&instance.alloc_id, instance.modify_index)) {
+            *is_found = true;
+            changed.push(instance.clone());
+        }
+    }
+    // The order must not depend on which have changed, or templates would.
+    changed.sort_by(|one, other| (&one.namespace, &one.alloc_id).cmp(&(&other.namespace, &other.alloc_id)));
+    found.into_values().all(|is_found| is_found).then_some(changed)
 }
 
 /// The instances that a name without a namespace means: those of the `own` namespace, else of `default`, else of the one
@@ -228,7 +253,12 @@ mod tests {
     fn answer(name: &str, version: u64) -> ChangedServices {
         let services = [(
             name.to_owned(),
-            ServiceVersion { version, instances: vec![instance("default", 1)], is_withdrawn: false },
+            ServiceVersion {
+                unchanged: Vec::new(),
+                version,
+                instances: vec![instance("default", 1)],
+                is_withdrawn: false,
+            },
         )]
         .into();
         ChangedServices { services, list: None, index: version }
@@ -249,6 +279,24 @@ mod tests {
         assert!(catalog.followed().is_some());
         drop(interest);
         assert!(catalog.followed().is_none());
+    }
+
+    #[test]
+    fn an_answer_can_leave_out_the_instances_that_the_node_has() {
+        let catalog = Catalog::default();
+        assert_eq!(catalog.look_up("db"), None);
+        for (version, sent, unchanged, expected) in
+            [(1, "abc", "", ("abc", 1)), (2, "d", "ac", ("acd", 2)), (3, "", "ab", ("acd", 0))]
+        {
+            let instances =
+                sent.chars().map(|id| ServiceRegistration { alloc_id: id.into(), ..Default::default() }).collect();
+            let unchanged = unchanged.chars().map(|id| (id.into(), 0)).collect();
+            let services =
+                [("db".to_owned(), ServiceVersion { version, instances, unchanged, is_withdrawn: false })].into();
+            catalog.apply(ChangedServices { services, list: None, index: version });
+            let known: String = catalog.look_up("db").unwrap().iter().map(|it| it.alloc_id.as_str()).collect();
+            assert_eq!((known.as_str(), catalog.followed().unwrap().names["db"]), expected);
+        }
     }
 
     #[test]

@@ -242,7 +242,11 @@ mod tests {
         let web = ServiceStub { service_name: "web".into(), tags: vec!["new".into(), "old".into()] };
         let namespaces = vec![NamespaceServices { namespace: "default".into(), services: vec![web] }];
         catalog.apply(ChangedServices {
-            services: [("web".to_owned(), ServiceVersion { version, instances, is_withdrawn: false })].into(),
+            services: [(
+                "web".to_owned(),
+                ServiceVersion { unchanged: Vec::new(), version, instances, is_withdrawn: false },
+            )]
+            .into(),
             list: Some(ServiceList { version, namespaces }),
             index: version,
         });

@@ -342,8 +342,11 @@ mod tests {
             status: ServiceStatus::Passing,
             ..ServiceRegistration::default()
         };
-        let services =
-            [("web".to_owned(), ServiceVersion { version: 1, instances: vec![instance], is_withdrawn: false })].into();
+        let services = [(
+            "web".to_owned(),
+            ServiceVersion { unchanged: Vec::new(), version: 1, instances: vec![instance], is_withdrawn: false },
+        )]
+        .into();
         catalog.apply(ChangedServices { services, ..ChangedServices::default() });
         assert_eq!(asked.await.unwrap(), (ResponseCode::NoError, vec!["10.0.0.7".to_owned()]));
         assert_eq!(ask(server, "web.service.dc9.consul.").await.0, ResponseCode::NXDomain);

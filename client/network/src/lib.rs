@@ -416,7 +416,8 @@ mod tests {
             fs::write(sysctl::forwarding(Ipv4Addr::LOCALHOST.into()), "0").unwrap();
             assert!(bridge.repair().unwrap());
             assert!(!bridge.repair().unwrap());
-            let iptables = |args: &[&str]| std::process::Command::new("iptables-nft").args(args).output().unwrap().stdout;
+            let iptables =
+                |args: &[&str]| std::process::Command::new("iptables-nft").args(args).output().unwrap().stdout;
             let is_admitted = || String::from_utf8(iptables(&["-S"])).unwrap().contains("orch");
             iptables(&["-P", "FORWARD", "DROP"]);
             bridge.repair().unwrap();

@@ -9,10 +9,10 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 use netlink_packet_core::{DefaultNla, NLM_F_APPEND, NLM_F_CREATE};
 use netlink_packet_netfilter::nftables::{
-    Bitwise, ChainAttribute, ChainMessage, Cmp, DataAttribute, Expressions, GenAttribute, GenMessage, Hook, Immediate, InetHookNumber,
-    ListAttribute, Lookup, Meta, MetaKey, NfTablesMessage, Operator, Payload, Register, RuleAttribute, RuleMessage,
-    SetAttribute, SetElementAttribute, SetElementList, SetElementMessage, SetFlags, SetMessage, TableAttribute,
-    TableMessage, Verdict, VerdictAttribute,
+    Bitwise, ChainAttribute, ChainMessage, Cmp, DataAttribute, Expressions, GenAttribute, GenMessage, Hook, Immediate,
+    InetHookNumber, ListAttribute, Lookup, Meta, MetaKey, NfTablesMessage, Operator, Payload, Register, RuleAttribute,
+    RuleMessage, SetAttribute, SetElementAttribute, SetElementList, SetElementMessage, SetFlags, SetMessage,
+    TableAttribute, TableMessage, Verdict, VerdictAttribute,
 };
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
@@ -275,7 +275,8 @@ pub(crate) fn generation() -> Option<u32> {
     let (question, mut found) = (message(NfTablesMessage::GetGen(GenMessage { attributes: Vec::new() }), 0).0, None);
     let listed = Netlink::netfilter().ok()?.list(question, |answer| {
         if let NetfilterMessageInner::NfTables(NfTablesMessage::NewGen(answer)) = answer.inner {
-            found = answer.attributes.iter().find_map(|it| if let GenAttribute::Id(id) = it { Some(*id) } else { None });
+            found =
+                answer.attributes.iter().find_map(|it| if let GenAttribute::Id(id) = it { Some(*id) } else { None });
         }
     });
     listed.ok().and(found)

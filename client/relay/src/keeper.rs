@@ -156,9 +156,10 @@ impl Session {
             let Some(instances) = catalog.look_up(name) else { continue };
             if !sent.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &instances)) {
                 let is_withdrawn = catalog.is_withdrawn(name);
-                changed
-                    .services
-                    .insert(name.clone(), ServiceVersion { version: 1, instances: instances.to_vec(), is_withdrawn });
+                changed.services.insert(
+                    name.clone(),
+                    ServiceVersion { unchanged: Vec::new(), version: 1, instances: instances.to_vec(), is_withdrawn },
+                );
                 *sent = Some(instances);
             }
         }

@@ -106,17 +106,21 @@ impl Agent {
         let mut previous = alloc.predecessors().filter_map(|previous| self.allocs.get(&previous));
         let is_stopping = |previous: &AllocEntry| previous.alloc.desired.is_stop() || previous.alloc.handed_over;
         // Servers count the ports of lost and purged allocations as free.
-        let holds_port = |other: &AllocEntry| other.runner.is_some() && (other.removed || other.alloc.is_terminal()) && share_port(alloc, &other.alloc);
-        !alloc.is_terminal() && (previous.any(|previous| previous.runner.is_some() && is_stopping(previous)) || !alloc.ports.is_empty() && self.allocs.values().any(holds_port))
+        let holds_port = |other: &AllocEntry| {
+            other.runner.is_some() && (other.removed || other.alloc.is_terminal()) && share_port(alloc, &other.alloc)
+        };
+        !alloc.is_terminal()
+            && (previous.any(|previous| previous.runner.is_some() && is_stopping(previous))
+                || !alloc.ports.is_empty() && self.allocs.values().any(holds_port))
     }
 
     /// Starts the allocations that waited for the end of `previous`.
     fn start_replacements(&mut self, previous: AllocId) {
         let ended = self.allocs.get(&previous).map(|entry| &entry.alloc);
-        let follows = |alloc: &Allocation| alloc.predecessors().any(|id| id == previous) || ended.is_some_and(|ended| share_port(alloc, ended));
-        let replaces = |id: &&AllocId| {
-            self.allocs.get(id).is_some_and(|entry| follows(&entry.alloc))
+        let follows = |alloc: &Allocation| {
+            alloc.predecessors().any(|id| id == previous) || ended.is_some_and(|ended| share_port(alloc, ended))
         };
+        let replaces = |id: &&AllocId| self.allocs.get(id).is_some_and(|entry| follows(&entry.alloc));
         for id in self.waiting.iter().filter(replaces).copied().collect::<Vec<_>>() {
             self.start(id);
         }
@@ -136,6 +140,7 @@ impl Agent {
 }
 
 fn share_port(alloc: &Allocation, other: &Allocation) -> bool {
-    let is_held = |port: &AllocPort| other.ports.iter().any(|held| (held.address, held.value) == (port.address, port.value));
+    let is_held =
+        |port: &AllocPort| other.ports.iter().any(|held| (held.address, held.value) == (port.address, port.value));
     alloc.ports.iter().any(|port| !port.ignore_collision && is_held(port))
 }

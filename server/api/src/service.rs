@@ -67,6 +67,8 @@ pub struct ServiceVersion {
     /// Changes with the instances.
     pub version: u64,
     pub instances: Vec<ServiceRegistration>,
+    /// Allocations whose instances are left out because the node has them, with their modify index.
+    pub unchanged: Vec<(String, u64)>,
     /// Whether no job has the service any more, so that it will get no instances.
     pub is_withdrawn: bool,
 }

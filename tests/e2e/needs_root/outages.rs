@@ -67,7 +67,13 @@ fn an_edge_node_serves_on_without_its_server_and_without_another_machine() {
     });
     let dir = site.cluster.dir().display();
     shell(&format!("cd {dir}; openssl req -x509 -newkey ed25519 -nodes -keyout k -out c -subj /CN=own -addext subjectAltName=DNS:a.test")).unwrap();
-    site.cluster.cli().ok(["var", "put", "ingress/certificates/a_test", &format!("certificate=@{dir}/c"), &format!("key=@{dir}/k")]);
+    site.cluster.cli().ok([
+        "var",
+        "put",
+        "ingress/certificates/a_test",
+        &format!("certificate=@{dir}/c"),
+        &format!("key=@{dir}/k"),
+    ]);
     let by_https = format!("{CURL} --cacert {dir}/c --resolve a.test:443:10.77.0.2 https://a.test/");
     wait_for("the certificate is in use", SOON, || shell(&by_https));
     let load = SteadyLoad::start(edge, "/", 100, 8);

@@ -69,7 +69,11 @@ fn check(planned: &PlannedCheck, (verdict, output): (Verdict, &str)) -> Check {
         ..named.clone()
     };
     match &*planned.probe {
-        Probe::Script { .. } => Check { ttl: Some(duration(planned.interval.to_std() + REPAIR_INTERVAL * 3)), output: output.to_owned(), ..named },
+        Probe::Script { .. } => Check {
+            ttl: Some(duration(planned.interval.to_std() + REPAIR_INTERVAL * 3)),
+            output: output.to_owned(),
+            ..named
+        },
         Probe::Tcp { host, port } | Probe::Port { host, port, .. } => Check { tcp: authority(host, *port), ..check },
         Probe::Grpc { is_tls, host, port, service, skips_verification, server_name } => Check {
             grpc: format!("{}/{service}", authority(host, *port)),

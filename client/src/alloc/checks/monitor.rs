@@ -248,7 +248,14 @@ impl ServiceMonitor {
     /// A service with verdict and output of each check; `None` unless one of its tasks runs.
     pub(crate) fn running(&self, key: ServiceKey) -> Option<(&PlannedService, Vec<(Verdict, &str)>)> {
         let service = self.services.iter().find(|service| service.plan.key == key && service.is_up())?;
-        Some((&service.plan, service.checks.iter().map(|check| (check.verdict, check.last.as_ref().map_or("", |(_, last)| &last.output))).collect()))
+        Some((
+            &service.plan,
+            service
+                .checks
+                .iter()
+                .map(|check| (check.verdict, check.last.as_ref().map_or("", |(_, last)| &last.output)))
+                .collect(),
+        ))
     }
 
     /// The latest results of all checks.

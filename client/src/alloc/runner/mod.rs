@@ -322,7 +322,8 @@ impl AllocRunner {
         let Some(health) = &mut self.health else { return };
         // Programs that ask Consul would lose one instance after the other.
         let refusal = self.context.consul.refusal(self.alloc.id);
-        let checks = refusal.map_or_else(|| self.services.health(), |reason| ChecksState::Failing { names: vec![reason], task: 0 });
+        let checks = refusal
+            .map_or_else(|| self.services.health(), |reason| ChecksState::Failing { names: vec![reason], task: 0 });
         if !health.check(now, self.machine.tasks().iter().filter_map(TaskHealth::of), &checks) {
             return;
         }

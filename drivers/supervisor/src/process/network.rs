@@ -21,7 +21,8 @@ impl PreparedNetwork {
         let NetworkSpec { namespace, hostname, etc_files } = network;
         let text = |what: &str, bytes: &[u8]| CString::new(bytes).map_err(|_| what.to_owned());
         let path = |path: &Path| text("a path of the network", path.as_os_str().as_bytes());
-        let mount = |file: &Path| Ok((path(file)?, path(&Path::new("/etc").join(file.file_name().unwrap_or_default()))?));
+        let mount =
+            |file: &Path| Ok((path(file)?, path(&Path::new("/etc").join(file.file_name().unwrap_or_default()))?));
         Ok(Self {
             namespace: path(namespace)?,
             hostname: hostname.as_ref().map(|name| text("the host name", name.as_bytes())).transpose()?,
@@ -45,8 +46,8 @@ impl PreparedNetwork {
                 check(libc::unshare(libc::CLONE_NEWNS))?;
                 // The host must not see the mount, but the task later ones of the host.
                 sys::set_attributes(libc::AT_FDCWD, c"/", true, 0, libc::MS_SLAVE)?;
-}
-for (file, target) in &self.etc_files {
+            }
+            for (file, target) in &self.etc_files {
                 let none = std::ptr::null();
                 match check(libc::mount(file.as_ptr(), target.as_ptr(), none, libc::MS_BIND, none.cast())) {
                     // A host without the file has no resolver to configure.

@@ -268,10 +268,17 @@ fn changed(view: &View, followed: &FollowedServices) -> ChangedServices {
         // 0 is that of a node which has not asked yet, and wants to know that there are no instances.
         let version = version.max(1);
         if version != *known {
-            let instances = namespaces.iter().flat_map(|namespace| instances_of(view, namespace, name));
-            let instances: Vec<_> = instances.map(|instance| registration(view, &instance)).collect();
-            let is_withdrawn = instances.is_empty() && !is_offered(view, name);
-            changed.services.insert(name.clone(), ServiceVersion { version, instances, is_withdrawn });
+            let allocs = namespaces.iter().flat_map(|namespace| view.allocs_of_service(namespace, name));
+            let (old, new): (Vec<_>, Vec<_>) =
+                allocs.partition(|alloc| *known != 0 && alloc.services_index.0 <= followed.index);
+            let is_withdrawn = old.is_empty() && new.is_empty() && !is_offered(view, name);
+            let instances = new
+                .iter()
+                .flat_map(|alloc| alloc.service_instances())
+                .filter(|it| it.name().eq_ignore_ascii_case(name));
+            let instances = instances.map(|instance| registration(view, &instance)).collect();
+            let unchanged = old.iter().map(|alloc| (alloc.id.to_string(), alloc.services_index.0)).collect();
+            changed.services.insert(name.clone(), ServiceVersion { version, instances, unchanged, is_withdrawn });
         }
     }
     let version = view.table_index(Table::Services).0.max(1);
