@@ -16,6 +16,10 @@ use crate::pool;
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
+/// Time after which a stream to an instance that takes no data is given up. Unlike a request it cannot be repeated, and a busy
+/// database may stop reading for a while.
+const STREAM_LOST_AFTER: Duration = Duration::from_secs(300);
+
 /// The key in `canary_meta` that sets the share of requests of canaries, such as `10%`.
 const SPLIT: &str = "orch_split";
 
@@ -68,7 +72,7 @@ impl Backend {
 
     /// Opens a connection. An instance that refuses it is left out for a while.
     pub async fn connect(&self) -> Option<TcpStream> {
-        let connected = pool::open(&self.address).await;
+        let connected = pool::open(&self.address, STREAM_LOST_AFTER).await;
         connected.inspect(|_| self.is_well()).inspect_err(|_| self.pause()).ok()
     }
 

@@ -85,7 +85,7 @@ impl Pool {
     }
 
     async fn connect(&self, address: &str) -> io::Result<SendRequest<RequestBody>> {
-        let stream = open(address).await?;
+        let stream = open(address, LOST_AFTER).await?;
         let Some(tls) = self.tls.clone() else { return handshake(stream).await };
         let encrypted = TlsConnector::from(tls).connect(stream.peer_addr()?.ip().into(), stream);
         handshake(timeout(CONNECT_TIMEOUT, encrypted).await??).await
@@ -138,9 +138,10 @@ impl Pool {
     }
 }
 
-pub(crate) async fn open(address: &str) -> io::Result<TcpStream> {
+/// Connects to an instance, which counts as lost when it takes no data for `lost_after`.
+pub(crate) async fn open(address: &str, lost_after: Duration) -> io::Result<TcpStream> {
     let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
-    set_options(&stream)?;
+    set_options(&stream, lost_after)?;
     Ok(stream)
 }
 
@@ -154,10 +155,10 @@ async fn handshake(
 }
 
 /// A node that is gone ends no connection: without these, requests to it would wait for ever.
-fn set_options(stream: &TcpStream) -> io::Result<()> {
+fn set_options(stream: &TcpStream, lost_after: Duration) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_nodelay(true)?;
-    socket.set_tcp_user_timeout(Some(LOST_AFTER))?;
-    let keepalive = TcpKeepalive::new().with_time(LOST_AFTER / 3).with_interval(LOST_AFTER / 3).with_retries(2);
+    socket.set_tcp_user_timeout(Some(lost_after))?;
+    let keepalive = TcpKeepalive::new().with_time(lost_after / 3).with_interval(lost_after / 3).with_retries(2);
     socket.set_tcp_keepalive(&keepalive)
 }

@@ -15,6 +15,9 @@ const IDENTITY: &[Key] = &[
     supported("ttl", Kind::Duration, "Servers: how long these are valid; default `1h`"),
     ignored("env", Kind::Bool, LOGIN_ONLY),
     ignored("file", Kind::Bool, LOGIN_ONLY),
+    ignored("filepath", Kind::Text, LOGIN_ONLY),
+    ignored("name", Kind::Text, "the name follows from the task or service"),
+    ignored("extra_claims", Kind::Map, "set them in the namespace"),
 ];
 
 pub(super) const SECTIONS: &[Section] = &[
