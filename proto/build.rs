@@ -4,7 +4,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = ["orch/v1/common.proto", "orch/v1/peers.proto", "orch/v1/clients.proto"];
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(files, ["proto"])?;
-    // `Bytes` instead of `Vec`: one job document is sent to many nodes without copying it.
-    tonic_prost_build::configure().bytes("orch.v1.Allocs.jobs").compile_fds(descriptors)?;
+    // `Bytes` instead of `Vec`: one document is sent to many nodes without copying it.
+    let shared = ["orch.v1.Allocs.jobs", "orch.v1.ServiceChange.instances", "orch.v1.ServiceChanges.list"];
+    let builder = shared.into_iter().fold(tonic_prost_build::configure(), tonic_prost_build::Builder::bytes);
+    builder.compile_fds(descriptors)?;
     Ok(())
 }

@@ -88,13 +88,13 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-artifact", &["orch-host"]),
     ("orch-template", &["orch-model", "orch-regexp"]),
     // The services that a node follows, for its templates and its DNS server.
-    ("orch-catalog", &["orch-model", "orch-api"]),
+    ("orch-catalog", &["orch-model"]),
     ("orch-dns", &["orch-catalog", "orch-model"]),
     // Answers what others would ask Consul.
     ("orch-consul", &["orch-catalog", "orch-model"]),
     ("orch-ingress", &["orch-api", "orch-catalog", "orch-model", "orch-routes", "orch-tls"]),
     // Chooses instances, and is started, like the proxy for ingress.
-    ("orch-relay", &["orch-api", "orch-catalog", "orch-dns", "orch-ingress", "orch-model"]),
+    ("orch-relay", &["orch-catalog", "orch-dns", "orch-ingress", "orch-model"]),
     // Knows namespaces, addresses and ports, not allocations.
     ("orch-network", &[]),
     (

@@ -141,6 +141,7 @@ impl Client {
             messages: messages_receiver,
             contact: Arc::clone(&contact),
             connected,
+            catalog: Arc::clone(&context.catalog),
             router: Arc::clone(&router),
             requires_tokens: Arc::clone(&context.requires_tokens),
             streams: context.streams.clone(),
@@ -204,7 +205,6 @@ impl Service {
         let (devices, publisher) = (context.devices.clone(), description.clone());
         others.spawn(devices::watch(devices, interval, publisher, stop_others.clone()));
         others.spawn(fingerprint::vault::watch(Arc::clone(&context.vaults), description.clone(), stop_others.clone()));
-        others.spawn(services::follow(Arc::clone(&context), stop_others.clone()));
         others.spawn(services::serve_dns(Arc::clone(&context), stop_others.clone()));
         others.spawn(until(&stop_others, services::keep_on_disk(Arc::clone(&context))));
         others.spawn(until(&stop_others, context.foreign_ports.clone().publish(description.clone())));

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, StatusCode};
 use orch_model::AllocId;
-use serde::Serialize;
 
 use crate::context::Context;
 use crate::session::tunnel;
@@ -35,7 +34,7 @@ pub(crate) async fn get(
     timeout: Duration,
 ) -> Result<(HeaderMap, Bytes), RequestError> {
     let path = format!("allocation/{alloc}/{what}?node_id={}&{query}", context.node_id);
-    send(context, Method::GET, &path, Body::empty(), limit, timeout).await
+    send(context, &path, limit, timeout).await
 }
 
 /// Sends a GET request of the node itself.
@@ -47,27 +46,12 @@ pub(crate) async fn get_own(
     timeout: Duration,
 ) -> Result<Bytes, RequestError> {
     let path = format!("{what}?node_id={}&{query}", context.node_id);
-    send(context, Method::GET, &path, Body::empty(), limit, timeout).await.map(|(_, body)| body)
-}
-
-/// Sends a request of the node itself, with a body in JSON.
-pub(crate) async fn put<T: Serialize>(
-    context: &Context,
-    what: &str,
-    body: &T,
-    limit: usize,
-    timeout: Duration,
-) -> Result<Bytes, RequestError> {
-    let body = Body::from(serde_json::to_vec(body).map_err(failed)?);
-    let path = format!("{what}?node_id={}", context.node_id);
-    send(context, Method::PUT, &path, body, limit, timeout).await.map(|(_, body)| body)
+    send(context, &path, limit, timeout).await.map(|(_, body)| body)
 }
 
 async fn send(
     context: &Context,
-    method: Method,
     path: &str,
-    body: Body,
     limit: usize,
     timeout: Duration,
 ) -> Result<(HeaderMap, Bytes), RequestError> {
@@ -76,11 +60,10 @@ async fn send(
     let channel = channel.ok_or_else(|| failed("this client has no connection to a server"))?;
     let secret = context.description.borrow().secret_id.clone();
     let request = http::Request::builder()
-        .method(method)
         .uri(format!("/v1/internal/{path}"))
         .header("host", "orch")
         .header("x-orch-node-secret", secret.reveal())
-        .body(body)
+        .body(Body::empty())
         .map_err(failed)?;
     let answer = async {
         let (head, body) = tunnel(channel, request, &context.streams).await.map_err(failed)?.into_parts();

@@ -1,62 +1,18 @@
-//! Keeps the catalogue of services current, and answers questions about it by DNS.
+//! Keeps the catalogue of services on disk, and answers questions about it by DNS.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use orch_api::service::{ChangedServices, FollowedServices, NodeAddress};
+use orch_api::service::NodeAddress;
 use orch_dns::{NodeDirectory, Server, Sources, Unavailable};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::context::Context;
 use crate::error::chain;
-use crate::server_request::{self, RequestError};
-
-/// The servers answer within this time, even if nothing has changed.
-const TIMEOUT: Duration = Duration::from_secs(330);
-
-/// Pause before the servers are asked again after a failure.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
-
-/// Size limit of an answer: about 100,000 instances.
-const MAX_BYTES: usize = 64 << 20;
-
-/// Asks the servers for changes in the services that this node follows, until `shutdown`.
-pub(crate) async fn follow(context: Arc<Context>, shutdown: CancellationToken) {
-    let mut is_failing = false;
-    loop {
-        let answer = async {
-            let Some(followed) = context.catalog.followed() else { return std::future::pending().await };
-            let changed = ask(&context, &followed).await?;
-            context.catalog.apply(changed);
-            Ok::<_, RequestError>(())
-        };
-        let answer = tokio::select! {
-            answer = answer => answer,
-            () = context.catalog.wants_more() => continue,
-            () = shutdown.cancelled() => return,
-        };
-        let has_failed = answer.is_err();
-        match answer {
-            Ok(()) if is_failing => info!("services are current again"),
-            Ok(()) => {}
-            Err(error) => {
-                if !is_failing {
-                    warn!(%error, "cannot follow services: the last known instances stay in use");
-                }
-                tokio::time::sleep(RETRY_DELAY).await;
-            }
-        }
-        is_failing = has_failed;
-    }
-}
-
-async fn ask(context: &Context, followed: &FollowedServices) -> Result<ChangedServices, RequestError> {
-    let body = server_request::put(context, "services", followed, MAX_BYTES, TIMEOUT).await?;
-    serde_json::from_slice(&body).map_err(|error| RequestError::Failed(error.to_string()))
-}
+use crate::server_request;
 
 /// How long a starting agent waits for a server before it uses the services on its disk. They may be old, and a template that
 /// is rendered with them would restart its task twice.

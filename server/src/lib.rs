@@ -12,7 +12,7 @@
 //! 5. [`keyring`]: encrypts the secrets in the replicated state.
 //! 6. [`cluster`]: forming, joining and leaving a cluster.
 //! 7. [`enrolment`]: certificates of agents, and what they permit.
-//! 8. [`sessions`]: connected clients, their heartbeats and updates.
+//! 8. [`sessions`]: connected clients, their heartbeats and updates, and the services that they follow.
 //! 9. [`leader`]: scheduling, failure detection and housekeeping.
 //! 10. [`rpc`], [`control_plane`]: requests of clients and other servers, and of the HTTP API.
 //! 11. [`server`]: starts and stops the parts.

@@ -41,6 +41,7 @@ use crate::sessions::alloc_updates::AllocUpdateQueue;
 use crate::sessions::heartbeats::HeartbeatReceiver;
 use crate::sessions::reporter::SilenceReporter;
 use crate::sessions::reports::SilenceReports;
+use crate::sessions::services::ServiceFeed;
 use crate::transport::channels::{Channels, MAX_MESSAGE};
 use crate::transport::listener::{RpcConnection, accept, listen};
 use crate::transport::{OpenConnections, Refusals};
@@ -180,6 +181,7 @@ impl Server {
             store: Arc::clone(self.node.store()),
             sessions: Arc::clone(&self.sessions),
             updates,
+            services: ServiceFeed::default(),
             routers: Arc::clone(&self.routers),
             job_documents: JobDocuments::default(),
             beat_interval: self.config.detection.beat_interval(),
@@ -193,6 +195,8 @@ impl Server {
         let (sessions, store, serving) =
             (Arc::clone(&self.sessions), Arc::clone(self.node.store()), self.serving.clone());
         self.tasks.spawn(async move { sessions.follow_changes(&store, serving).await });
+        let (context, serving) = (Arc::clone(&session_context), self.serving.clone());
+        self.tasks.spawn(async move { serving.run_until_cancelled(context.services.run(&context.store)).await });
         let membership = ClusterMembership {
             config: Arc::clone(&self.config),
             identity: Arc::clone(&self.identity),

@@ -231,3 +231,28 @@ fn services_stay_in_use_while_their_agent_restarts() {
     });
     assert_eq!(shops(&api).unwrap(), [before]);
 }
+
+#[test]
+fn nodes_follow_a_service_while_one_server_after_the_other_fails() {
+    let mut cluster = Cluster::builder().servers(3).clients(2).start();
+    let ips: Vec<_> = cluster.clients.iter().map(|client| client.ip).collect();
+    let resolves = |ip, version: usize| {
+        let (_, addresses) = ask(ip, &format!("v{version}.shop.service.consul."), RecordType::A)?;
+        ensure!(addresses.len() == 1, "{addresses:?}");
+        Ok(())
+    };
+    let with_tag = |version: usize| shop(CHECK).replace("v${NOMAD_META_version}", &format!("v{version}"));
+    cluster.run_job(&with_tag(0));
+    ips.iter().for_each(|ip| wait_for("the shop is found", SOON, || resolves(*ip, 0)));
+    // The leader first. With all three, each client loses its server at least once.
+    let leader = cluster.wait_leader();
+    for version in 1..=3 {
+        let failing = (leader + version - 1) % 3;
+        cluster.servers[failing].kill();
+        ips.iter().for_each(|ip| resolves(*ip, version - 1).expect("the last known instances stay in use"));
+        cluster.run_job_on(&cluster.servers[cluster.wait_leader()], &with_tag(version));
+        ips.iter().for_each(|ip| wait_for("the change arrives", SOON, || resolves(*ip, version)));
+        cluster.servers[failing].start();
+        cluster.wait_all_up_to_date();
+    }
+}

@@ -258,6 +258,7 @@ impl Node {
             ServerMessage::Close(_) => Ok(None),
             ServerMessage::Draining(_)
             | ServerMessage::Security(_)
+            | ServerMessage::Services(_)
             | ServerMessage::Open(_)
             | ServerMessage::Servers(_)
             | ServerMessage::Beat(_) => Ok(Some(Vec::new())),

@@ -1,21 +1,29 @@
 //! The services of the cluster as a node sees them: those that its templates and DNS clients have asked for.
 //!
-//! Looking a service up follows it: the agent then asks the servers for its instances, and for each change. Templates hold
-//! an [`Interest`]; other lookups keep a service followed for ten minutes. While no server answers, the last known
-//! instances stay; those of this node follow their checks even then.
+//! Looking a service up follows it: the servers then send its instances, and each change. Templates hold an
+//! [`Interest`]; other lookups keep a service followed for ten minutes. While no server answers, the last known instances
+//! stay; those of this node follow their checks even then. Case does not matter in names.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+mod changes;
+mod entry;
+mod namespaces;
+
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_api::service::{ChangedServices, FollowedServices, ServiceList, ServiceVersion};
 use orch_model::allocation::ServiceStatus;
 use orch_model::service::{NamespaceServices, ServiceRegistration};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+
+pub use self::changes::{ChangedServices, FollowedServices, ServiceChange};
+use self::entry::Entry;
+pub use self::namespaces::{in_namespace, in_nearest_namespace};
 
 /// How long a service is followed after it was looked up.
 const FOLLOWED: Duration = Duration::from_secs(600);
@@ -23,8 +31,11 @@ const FOLLOWED: Duration = Duration::from_secs(600);
 /// Names that lookups alone may follow, so that a client of the DNS server cannot exhaust the memory.
 const MAX_NAMES: usize = 10_000;
 
-/// The instances of a service, in all namespaces.
-pub type Instances = Arc<[ServiceRegistration]>;
+/// Length in bytes of the longest name that lookups alone may follow: the limit of DNS.
+const MAX_NAME_BYTES: usize = 255;
+
+/// The instances of a service, in all namespaces, by namespace and ID. They never change while they are held.
+pub type Instances = Arc<Vec<ServiceRegistration>>;
 
 /// The services that this node follows.
 #[derive(Debug, Default)]
@@ -36,28 +47,13 @@ pub struct Catalog {
 
 #[derive(Debug, Default)]
 struct Known {
+    /// In lower case.
     names: BTreeMap<String, Entry>,
-    list: Option<ListEntry>,
+    follows_list: bool,
+    /// `None` until the servers have answered.
+    list: Option<Arc<[NamespaceServices]>>,
     /// The status of this node's instances, by ID. It is newer than that from the servers.
     own: BTreeMap<String, ServiceStatus>,
-    /// Index of the newest answer of the servers.
-    index: u64,
-}
-
-#[derive(Debug)]
-struct Entry {
-    /// `None` until the servers have answered.
-    instances: Option<Instances>,
-    is_withdrawn: bool,
-    version: u64,
-    looked_up: Instant,
-    interests: usize,
-}
-
-#[derive(Debug, Default)]
-struct ListEntry {
-    version: u64,
-    namespaces: Option<Arc<[NamespaceServices]>>,
 }
 
 /// Keeps a service followed.
@@ -78,43 +74,41 @@ impl Drop for Interest {
 impl Catalog {
     /// The instances of a service in all namespaces; `None` until the servers have answered for the first time.
     pub fn look_up(&self, name: &str) -> Option<Instances> {
-        self.entry(name, |entry| entry.instances.clone()).flatten()
+        let (name, mut known) = (lower_case(name), self.known.lock());
+        if let Some(entry) = known.names.get_mut(&*name) {
+            entry.looked_up = Instant::now();
+            return entry.instances.clone();
+        }
+        if known.names.len() < MAX_NAMES && name.len() <= MAX_NAME_BYTES {
+            known.names.insert(name.into_owned(), Entry::new());
+            self.wants_more.notify_one();
+        }
+        None
     }
 
     /// Follows a service as long as the result lives.
     pub fn follow(self: &Arc<Self>, name: &str) -> Interest {
-        self.entry(name, |entry| entry.interests += 1);
-        Interest { catalog: Arc::clone(self), name: name.to_owned() }
+        let name = name.to_ascii_lowercase();
+        let new = || {
+            self.wants_more.notify_one();
+            Entry::new()
+        };
+        self.known.lock().names.entry(name.clone()).or_insert_with(new).interests += 1;
+        Interest { catalog: Arc::clone(self), name }
     }
 
     /// Whether no job has the service any more. `false` if it is not followed.
     pub fn is_withdrawn(&self, name: &str) -> bool {
-        self.known.lock().names.get(name).is_some_and(|entry| entry.is_withdrawn)
-    }
-
-    fn entry<T>(&self, name: &str, read: impl FnOnce(&mut Entry) -> T) -> Option<T> {
-        let mut known = self.known.lock();
-        if !known.names.contains_key(name) {
-            if known.names.len() >= MAX_NAMES {
-                return None;
-            }
-            let entry =
-                Entry { instances: None, is_withdrawn: false, version: 0, looked_up: Instant::now(), interests: 0 };
-            known.names.insert(name.to_owned(), entry);
-            self.wants_more.notify_one();
-        }
-        let entry = known.names.get_mut(name)?;
-        entry.looked_up = Instant::now();
-        Some(read(entry))
+        self.known.lock().names.get(&*lower_case(name)).is_some_and(|entry| entry.is_withdrawn)
     }
 
     /// All services of the cluster; `None` until the servers have answered for the first time.
     pub fn list(&self) -> Option<Arc<[NamespaceServices]>> {
         let mut known = self.known.lock();
-        if known.list.is_none() {
+        if !std::mem::replace(&mut known.follows_list, true) {
             self.wants_more.notify_one();
         }
-        known.list.get_or_insert_default().namespaces.clone()
+        known.list.clone()
     }
 
     /// A counter that is incremented with each change.
@@ -127,40 +121,29 @@ impl Catalog {
         self.wants_more.notified().await;
     }
 
-    /// What to ask the servers for; `None` if this node follows nothing. Forgets what was not looked up for long.
-    pub fn followed(&self) -> Option<FollowedServices> {
-        let mut known = self.known.lock();
-        known.names.retain(|_, entry| entry.interests > 0 || entry.looked_up.elapsed() < FOLLOWED);
-        let names: BTreeMap<_, _> = known.names.iter().map(|(name, entry)| (name.clone(), entry.version)).collect();
-        let list = known.list.as_ref().map(|list| list.version);
-        (!names.is_empty() || list.is_some()).then_some(FollowedServices { names, list, index: known.index })
+    /// What to ask the servers for. Forgets what was not looked up for long.
+    pub fn followed(&self) -> FollowedServices {
+        let (mut known, now) = (self.known.lock(), Instant::now());
+        known.names.retain(|_, entry| entry.interests > 0 || now - entry.looked_up < FOLLOWED);
+        let names = known.names.iter().map(|(name, entry)| (name.clone(), entry.version)).collect();
+        FollowedServices { names, list: known.follows_list }
     }
 
-    /// Applies an answer of the servers.
-    pub fn apply(&self, changed: ChangedServices) {
-        let ChangedServices { services, list, index } = changed;
+    /// Applies changes that the servers have sent.
+    pub fn apply(&self, ChangedServices { services, list }: ChangedServices) {
         let mut known = self.known.lock();
-        known.index = known.index.max(index);
+        // Each new session begins with the list.
+        let list = list.filter(|list| known.list.as_deref() != Some(list));
         let is_changed = list.is_some() || !services.is_empty();
-        for (name, ServiceVersion { version, mut instances, unchanged, is_withdrawn }) in services {
-            for instance in &mut instances {
-                instance.status = known.own.get(&instance.id).copied().unwrap_or(instance.status);
-            }
+        let Known { names, own, .. } = &mut *known;
+        for (name, change) in services {
             // It may be forgotten by now.
-            if let Some(entry) = known.names.get_mut(&name) {
-                let Some(instances) = merged(entry.instances.as_deref().unwrap_or_default(), &unchanged, instances)
-                else {
-                    // Such as after a backup was restored: the next question asks for all.
-                    entry.version = 0;
-                    continue;
-                };
-                entry.version = version;
-                entry.is_withdrawn = is_withdrawn;
-                entry.instances = Some(instances.into());
+            if let Some(entry) = names.get_mut(&name) {
+                entry.apply(change, own);
             }
         }
-        if let Some(ServiceList { version, namespaces }) = list {
-            known.list = Some(ListEntry { version, namespaces: Some(namespaces.into()) });
+        if let Some(list) = list {
+            known.list = Some(list.into());
         }
         drop(known);
         if is_changed {
@@ -175,15 +158,8 @@ impl Catalog {
             Some(status) => known.own.insert(id.to_owned(), status),
             None => known.own.remove(id),
         };
-        let entries = known.names.iter_mut().filter(|(name, _)| name.eq_ignore_ascii_case(service));
-        for instances in entries.filter_map(|(_, entry)| entry.instances.as_mut()) {
-            if instances.iter().any(|it| it.id == id && Some(it.status) != status) {
-                let updated = |it: &ServiceRegistration| {
-                    Some(ServiceRegistration { status: if it.id == id { status? } else { it.status }, ..it.clone() })
-                };
-                *instances = instances.iter().filter_map(updated).collect();
-                self.changes.send_modify(|count| *count += 1);
-            }
+        if known.names.get_mut(&*lower_case(service)).is_some_and(|entry| entry.set_own(id, status)) {
+            self.changes.send_modify(|count| *count += 1);
         }
     }
 
@@ -192,111 +168,97 @@ impl Catalog {
         let known = self.known.lock();
         let answered =
             known.names.iter().filter_map(|(name, it)| Some((name.clone(), it.instances.clone()?, it.is_withdrawn)));
-        let answered: Vec<_> = answered.collect();
-        let list = known.list.as_ref().and_then(|list| list.namespaces.clone());
+        let (answered, list): (Vec<_>, _) = (answered.collect(), known.list.clone());
         // Lookups must not wait for the copies.
         drop(known);
         let service = |(name, instances, is_withdrawn): (String, Instances, bool)| {
-            (name, ServiceVersion { unchanged: Vec::new(), version: 0, instances: instances.to_vec(), is_withdrawn })
+            (name, ServiceChange { instances: instances.to_vec(), is_withdrawn, ..ServiceChange::default() })
         };
-        ChangedServices {
-            services: answered.into_iter().map(service).collect(),
-            list: list.map(|namespaces| ServiceList { version: 0, namespaces: namespaces.to_vec() }),
-            index: 0,
-        }
+        ChangedServices { services: answered.into_iter().map(service).collect(), list: list.map(|list| list.to_vec()) }
     }
 
     /// Follows the services of a snapshot, and uses its instances until the servers answer.
-    pub fn restore(&self, mut snapshot: ChangedServices) {
-        snapshot.services.retain(|name, _| self.look_up(name).is_none());
-        snapshot.list = snapshot.list.filter(|_| self.list().is_none());
-        self.apply(snapshot);
-    }
-}
-
-/// The `changed` instances, and those of `known` that belong to `unchanged` allocations; `None` if one of these is missing.
-fn merged(
-    known: &[ServiceRegistration],
-    unchanged: &[(String, u64)],
-    mut changed: Vec<ServiceRegistration>,
-) -> Option<Vec<ServiceRegistration>> {
-    let mut found: BTreeMap<_, _> = unchanged.iter().map(|(alloc, index)| ((alloc, *index), false)).collect();
-    changed.reserve(known.len());
-    for instance in known {
-        if let Some(is_found) = found.get_mut(&(&instance.alloc_id, instance.modify_index)) {
-            *is_found = true;
-            changed.push(instance.clone());
+    pub fn restore(&self, ChangedServices { services, list }: ChangedServices) {
+        // Under one lock: the servers send only differences, so nothing of theirs may be replaced.
+        let mut known = self.known.lock();
+        let Known { names, own, .. } = &mut *known;
+        for (name, saved) in services {
+            let entry = names.entry(name).or_insert_with(Entry::new);
+            if entry.instances.is_none() {
+                entry.apply(saved, own);
+            }
         }
+        known.follows_list |= list.is_some();
+        known.list = known.list.take().or(list.map(Arc::from));
+        drop(known);
+        self.wants_more.notify_one();
+        self.changes.send_modify(|count| *count += 1);
     }
-    // The order must not depend on which have changed, or templates would.
-    changed.sort_by(|one, other| (&one.namespace, &one.alloc_id).cmp(&(&other.namespace, &other.alloc_id)));
-    found.into_values().all(|is_found| is_found).then_some(changed)
 }
 
-/// The instances that a name without a namespace means: those of the `own` namespace, else of `default`, else of the one
-/// whose instances are the oldest. Never those of several.
-pub fn in_nearest_namespace(instances: &[ServiceRegistration], own: &str) -> Vec<ServiceRegistration> {
-    let has = |namespace: &str| instances.iter().any(|instance| instance.namespace == namespace);
-    let oldest = || instances.iter().min_by_key(|instance| instance.create_index).map(|it| it.namespace.as_str());
-    let nearest = [own, "default"].into_iter().find(|namespace| has(namespace)).or_else(oldest);
-    instances.iter().filter(|instance| Some(instance.namespace.as_str()) == nearest).cloned().collect()
+fn lower_case(name: &str) -> Cow<'_, str> {
+    if name.bytes().any(|byte| byte.is_ascii_uppercase()) { name.to_ascii_lowercase().into() } else { name.into() }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn instance(namespace: &str, create_index: u64) -> ServiceRegistration {
-        ServiceRegistration { namespace: namespace.into(), create_index, ..ServiceRegistration::default() }
+    /// One instance for each letter, which is the ID of the instance and of its allocation.
+    fn instances(ids: &str) -> Vec<ServiceRegistration> {
+        ids.chars().map(|id| ServiceRegistration { id: id.into(), alloc_id: id.into(), ..Default::default() }).collect()
     }
 
     fn answer(name: &str, version: u64) -> ChangedServices {
-        let services = [(
-            name.to_owned(),
-            ServiceVersion {
-                unchanged: Vec::new(),
-                version,
-                instances: vec![instance("default", 1)],
-                is_withdrawn: false,
-            },
-        )]
-        .into();
-        ChangedServices { services, list: None, index: version }
+        ChangedServices::of(name, version, instances("a"))
+    }
+
+    fn difference(replaced: &str, added: &str) -> ChangedServices {
+        let mut changed = ChangedServices::of("db", 9, instances(added));
+        changed.services.get_mut("db").unwrap().replaced_allocs = Some(replaced.chars().map(String::from).collect());
+        changed
+    }
+
+    fn ids(catalog: &Catalog) -> Option<String> {
+        Some(catalog.look_up("db")?.iter().map(|instance| instance.id.as_str()).collect())
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_service_is_followed_while_something_needs_it() {
         let catalog = Arc::new(Catalog::default());
-        assert_eq!((catalog.followed(), catalog.look_up("db")), (None, None));
+        assert_eq!((catalog.followed(), catalog.look_up("DB")), (FollowedServices::default(), None));
         catalog.wants_more().await;
-        let asked = catalog.followed().unwrap();
-        assert_eq!(asked.names, [("db".to_owned(), 0)].into());
+        assert_eq!(catalog.followed().names, [("db".to_owned(), 0)].into());
         catalog.apply(answer("db", 7));
         assert_eq!(catalog.look_up("db").unwrap().len(), 1);
-        assert_eq!(catalog.followed().unwrap().names["db"], 7);
-        let interest = catalog.follow("db");
+        let interest = catalog.follow("Db");
         tokio::time::advance(FOLLOWED).await;
-        assert!(catalog.followed().is_some());
+        assert_eq!(catalog.followed().names, [("db".to_owned(), 7)].into());
         drop(interest);
-        assert!(catalog.followed().is_none());
+        assert_eq!(catalog.followed(), FollowedServices::default());
     }
 
     #[test]
-    fn an_answer_can_leave_out_the_instances_that_the_node_has() {
+    fn lookups_of_many_names_keep_no_template_from_its_service() {
+        let catalog = Arc::new(Catalog::default());
+        (0..=MAX_NAMES).for_each(|number| drop(catalog.look_up(&number.to_string())));
+        let _interest = catalog.follow("db");
+        assert_eq!(catalog.followed().names.len(), MAX_NAMES + 1);
+        catalog.apply(answer("db", 7));
+        assert_eq!(ids(&catalog).unwrap(), "a");
+    }
+
+    #[test]
+    fn a_difference_changes_the_instances_but_not_those_that_a_reader_has() {
         let catalog = Catalog::default();
-        assert_eq!(catalog.look_up("db"), None);
-        for (version, sent, unchanged, expected) in
-            [(1, "abc", "", ("abc", 1)), (2, "d", "ac", ("acd", 2)), (3, "", "ab", ("acd", 0))]
-        {
-            let instances =
-                sent.chars().map(|id| ServiceRegistration { alloc_id: id.into(), ..Default::default() }).collect();
-            let unchanged = unchanged.chars().map(|id| (id.into(), 0)).collect();
-            let services =
-                [("db".to_owned(), ServiceVersion { version, instances, unchanged, is_withdrawn: false })].into();
-            catalog.apply(ChangedServices { services, list: None, index: version });
-            let known: String = catalog.look_up("db").unwrap().iter().map(|it| it.alloc_id.as_str()).collect();
-            assert_eq!((known.as_str(), catalog.followed().unwrap().names["db"]), expected);
-        }
+        assert_eq!(ids(&catalog), None);
+        catalog.apply(difference("", "x"));
+        assert_eq!(ids(&catalog), None, "of a subscription that has ended");
+        catalog.apply(ChangedServices::of("db", 1, instances("cbd")));
+        let read = catalog.look_up("db").unwrap();
+        catalog.apply(difference("bc", "ca"));
+        assert_eq!(ids(&catalog).unwrap(), "acd");
+        assert_eq!(*read, instances("bcd"));
     }
 
     #[test]
@@ -305,12 +267,18 @@ mod tests {
         let statuses = || catalog.look_up("db").unwrap_or_default().iter().map(|it| it.status).collect::<Vec<_>>();
         assert_eq!(statuses(), []);
         catalog.apply(answer("db", 7));
-        catalog.set_own("DB", "", Some(ServiceStatus::Critical));
+        catalog.set_own("DB", "a", Some(ServiceStatus::Critical));
         assert_eq!(statuses(), [ServiceStatus::Critical]);
         catalog.apply(answer("db", 8));
         assert_eq!(statuses(), [ServiceStatus::Critical], "an answer that was under way");
-        catalog.set_own("db", "", None);
+        catalog.set_own("db", "a", None);
         assert_eq!(statuses(), []);
+        catalog.set_own("db", "a", Some(ServiceStatus::Passing));
+        assert_eq!(statuses(), [ServiceStatus::Passing], "the servers have not seen that it was gone");
+        catalog.set_own("db", "a", None);
+        catalog.apply(difference("a", ""));
+        catalog.set_own("db", "a", Some(ServiceStatus::Passing));
+        assert_eq!(statuses(), [], "now they have");
     }
 
     #[test]
@@ -323,18 +291,6 @@ mod tests {
         restarted.apply(answer("web", 9));
         restarted.restore(catalog.snapshot());
         assert_eq!(restarted.look_up("db").unwrap().len(), 1);
-        assert_eq!(restarted.followed().unwrap().names, [("db".to_owned(), 0), ("web".to_owned(), 9)].into());
-    }
-
-    #[test]
-    fn a_name_without_a_namespace_means_the_nearest_one() {
-        let all = [instance("a", 5), instance("b", 3), instance("default", 9)];
-        let found = |own: &str, all: &[ServiceRegistration]| {
-            in_nearest_namespace(all, own).into_iter().map(|it| it.namespace).collect::<Vec<_>>()
-        };
-        assert_eq!(found("a", &all), ["a"]);
-        assert_eq!(found("c", &all), ["default"]);
-        assert_eq!(found("c", &all[..2]), ["b"]);
-        assert!(found("c", &[]).is_empty());
+        assert_eq!(restarted.followed().names, [("db".to_owned(), 0), ("web".to_owned(), 9)].into());
     }
 }

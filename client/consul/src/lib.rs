@@ -153,17 +153,15 @@ async fn known<T>(catalog: &Catalog, ask: impl Fn(&Catalog) -> Option<T>) -> Opt
 /// The instances of a service, by ID: two lists of them must have one order.
 async fn instances(catalog: &Catalog, name: &str, query: &BTreeMap<String, String>) -> Vec<ServiceRegistration> {
     let found = known(catalog, |catalog| catalog.look_up(name)).await;
-    let mut found = in_nearest_namespace(found.as_deref().unwrap_or_default(), "default");
-    if query.contains_key("passing") {
-        found = usable(&found).cloned().collect();
-    }
+    let found = found.unwrap_or_default();
+    let found = in_nearest_namespace(&found, "default");
+    let mut found = if query.contains_key("passing") { usable(found).cloned().collect() } else { found.to_vec() };
     if let Some(tag) = query.get("tag") {
         found.retain(|instance| instance.tags.contains(tag));
     }
     if let Some(datacenter) = query.get("dc").filter(|name| !name.is_empty()) {
         found.retain(|instance| instance.datacenter == *datacenter);
     }
-    found.sort_by(|a, b| a.id.cmp(&b.id));
     found
 }
 
@@ -210,7 +208,7 @@ async fn checks(State(shared): State<Arc<Shared>>, Path(state): Path<String>, Qu
 #[cfg(test)]
 mod tests {
     use http_body_util::BodyExt as _;
-    use orch_api::service::{ChangedServices, ServiceList, ServiceVersion};
+    use orch_catalog::ChangedServices;
     use orch_model::allocation::ServiceStatus;
     use orch_model::service::{NamespaceServices, ServiceStub};
     use serde_json::Value;
@@ -241,15 +239,7 @@ mod tests {
         let instances = vec![instance("b", second, "new"), instance("a", ServiceStatus::Passing, "old")];
         let web = ServiceStub { service_name: "web".into(), tags: vec!["new".into(), "old".into()] };
         let namespaces = vec![NamespaceServices { namespace: "default".into(), services: vec![web] }];
-        catalog.apply(ChangedServices {
-            services: [(
-                "web".to_owned(),
-                ServiceVersion { unchanged: Vec::new(), version, instances, is_withdrawn: false },
-            )]
-            .into(),
-            list: Some(ServiceList { version, namespaces }),
-            index: version,
-        });
+        catalog.apply(ChangedServices { list: Some(namespaces), ..ChangedServices::of("web", version, instances) });
     }
 
     async fn ask(catalog: &Arc<Catalog>, uri: &str) -> (u64, Value) {

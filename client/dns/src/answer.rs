@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use hickory_proto::op::{Edns, Message, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, SOA, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use orch_catalog::in_nearest_namespace;
+use orch_catalog::{in_namespace, in_nearest_namespace};
 use orch_model::service::{ServiceRegistration, usable};
 use rand::seq::SliceRandom;
 
@@ -37,10 +37,10 @@ pub(crate) fn of_service(
     own_namespace: &str,
 ) -> Answer {
     let instances = match &wanted.namespace {
-        Some(namespace) => instances.iter().filter(|instance| instance.namespace == *namespace).cloned().collect(),
+        Some(namespace) => in_namespace(instances, namespace),
         None => in_nearest_namespace(instances, own_namespace),
     };
-    let mut found: Vec<_> = usable(&instances).filter(|instance| fits(instance, wanted)).collect();
+    let mut found: Vec<_> = usable(instances).filter(|instance| fits(instance, wanted)).collect();
     found.shuffle(&mut rand::rng());
     let mut answer = Answer { exists: !found.is_empty(), ..Answer::default() };
     for instance in found {

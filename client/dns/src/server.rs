@@ -286,8 +286,7 @@ fn failure(request: &Message) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use async_trait::async_trait;
-    use orch_api::service::{ChangedServices, ServiceVersion};
-    use orch_catalog::Catalog;
+    use orch_catalog::{Catalog, ChangedServices};
     use orch_model::allocation::ServiceStatus;
     use orch_model::service::ServiceRegistration;
 
@@ -342,12 +341,7 @@ mod tests {
             status: ServiceStatus::Passing,
             ..ServiceRegistration::default()
         };
-        let services = [(
-            "web".to_owned(),
-            ServiceVersion { unchanged: Vec::new(), version: 1, instances: vec![instance], is_withdrawn: false },
-        )]
-        .into();
-        catalog.apply(ChangedServices { services, ..ChangedServices::default() });
+        catalog.apply(ChangedServices::of("web", 1, vec![instance]));
         assert_eq!(asked.await.unwrap(), (ResponseCode::NoError, vec!["10.0.0.7".to_owned()]));
         assert_eq!(ask(server, "web.service.dc9.consul.").await.0, ResponseCode::NXDomain);
     }

@@ -6,8 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_api::service::{ChangedServices, ServiceVersion};
-use orch_catalog::{Instances, Interest};
+use orch_catalog::{ChangedServices, Instances, Interest, ServiceChange};
 use orch_dns::Sources;
 use orch_ingress::AddressPolicy;
 use orch_ingress::child::{Launcher, connect};
@@ -158,7 +157,7 @@ impl Session {
                 let is_withdrawn = catalog.is_withdrawn(name);
                 changed.services.insert(
                     name.clone(),
-                    ServiceVersion { unchanged: Vec::new(), version: 1, instances: instances.to_vec(), is_withdrawn },
+                    ServiceChange { replaced_allocs: None, version: 1, instances: instances.to_vec(), is_withdrawn },
                 );
                 *sent = Some(instances);
             }

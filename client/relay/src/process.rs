@@ -96,7 +96,7 @@ impl Relay {
     /// Returns when the agent is gone.
     async fn follow(&mut self, mut agent: Link<Instruction>, wanted_nodes: &mut mpsc::Receiver<String>) {
         let catalog = Arc::clone(&self.catalog);
-        let followed = || Question::Follow(catalog.followed().unwrap_or_default().names);
+        let followed = || Question::Follow(catalog.followed().names);
         let mut ticks = tokio::time::interval(FOLLOW_INTERVAL);
         loop {
             let question = tokio::select! {

@@ -75,7 +75,7 @@ impl Upstream {
 
 fn candidates(destination: &Destination, instances: &[ServiceRegistration]) -> Vec<ServiceRegistration> {
     let Destination { service: _, namespace, is_exact, datacenter } = destination;
-    let mut found = in_nearest_namespace(instances, namespace);
+    let mut found = in_nearest_namespace(instances, namespace).to_vec();
     found.retain(|it| {
         (!is_exact || it.namespace == *namespace) && (datacenter.is_empty() || it.datacenter == *datacenter)
     });

@@ -112,13 +112,13 @@ pub(super) fn delta(frame: &v1::Allocs) -> SessionEvent {
     })
 }
 
-fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+pub(super) fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     document::decode(bytes)
         .inspect_err(|failure| error!(error = chain(failure), "cannot decode a message from the server"))
         .ok()
 }
 
-fn alloc_id(bytes: &[u8]) -> Option<AllocId> {
+pub(super) fn alloc_id(bytes: &[u8]) -> Option<AllocId> {
     match Uuid::from_slice(bytes) {
         Ok(id) => Some(AllocId::from_uuid(id)),
         Err(error) => {

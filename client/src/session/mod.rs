@@ -1,7 +1,7 @@
 //! The session: the client's connection to one of the servers.
 //!
 //! The client opens it, so it works from behind NAT. It carries registration, heartbeats and status updates to the
-//! server, changes of allocations to the client, and byte streams in both directions.
+//! server, changes of allocations and services to the client, and byte streams in both directions.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
+use orch_catalog::Catalog;
 use orch_model::NodeId;
 use orch_model::node::NodeDescription;
 use orch_proto::heartbeat::Preamble;
@@ -31,6 +32,7 @@ mod contact;
 mod frames;
 mod grpc_io;
 mod heartbeat;
+mod services;
 mod streams;
 mod transport;
 
@@ -42,6 +44,7 @@ pub(crate) use self::transport::Transport;
 use self::backoff::Backoff;
 use self::contact::SentAt;
 use self::heartbeat::Heartbeat;
+use self::services::Subscription;
 use self::transport::ConnectError;
 use crate::error::chain;
 use crate::metrics;
@@ -115,6 +118,8 @@ pub(crate) struct Session {
     pub(crate) contact: Arc<ServerContact>,
     /// Publishes the connection for other requests to the server.
     pub(crate) connected: watch::Sender<Option<Channel>>,
+    /// Gets the services that it follows.
+    pub(crate) catalog: Arc<Catalog>,
     /// Publishes whether the servers ask for tokens.
     pub(crate) requires_tokens: Arc<AtomicBool>,
     /// The HTTP API of this agent, once it is set.
@@ -349,6 +354,7 @@ impl Session {
         let mut beat_sent: Option<SentAt> = None;
         let transport = self.transport.clone();
         let mut renewed = std::pin::pin!(transport.renewed(address));
+        let mut services = Subscription::new(Arc::clone(&self.catalog));
         loop {
             let frame = tokio::select! {
                 () = &mut renewed => {
@@ -363,7 +369,7 @@ impl Session {
                             beat_sent.take().into_iter().for_each(|sent| self.contact.answered(sent));
                         }
                         Ok(Some(v1::ServerFrame { frame: Some(frame) })) => {
-                            match self.receive(frame, &connection.channel) {
+                            match self.receive(frame, &connection.channel, &mut services) {
                                 Ok(event) => events.extend(event),
                                 Err(end) => return end,
                             }
@@ -386,6 +392,7 @@ impl Session {
                     None
                 }
                 Some(message) = self.messages.recv() => Some(message.into_frame()),
+                request = services.next_request() => Some(ClientFrame::Follow(request)),
                 Ok(()) = self.description.changed() => {
                     let description = frames::encode(&**self.description.borrow_and_update());
                     description.map(ClientFrame::Description)
@@ -421,13 +428,22 @@ impl Session {
     }
 
     /// Handles a frame. Returns the event for the agent, if there is one.
-    fn receive(&self, frame: ServerFrame, channel: &Channel) -> Result<Option<SessionEvent>, SessionEnd> {
+    fn receive(
+        &self,
+        frame: ServerFrame,
+        channel: &Channel,
+        services: &mut Subscription,
+    ) -> Result<Option<SessionEvent>, SessionEnd> {
         Ok(match frame {
             ServerFrame::Inventory(inventory) => Some(frames::inventory(&inventory)),
             ServerFrame::Allocs(allocs) => Some(frames::delta(&allocs)),
             ServerFrame::Acked(sequence) => Some(SessionEvent::Committed(sequence)),
             ServerFrame::Servers(servers) => Some(SessionEvent::Servers(servers.addrs)),
             ServerFrame::Draining(_) => Some(SessionEvent::Draining),
+            ServerFrame::Services(changes) => {
+                services.receive(changes);
+                None
+            }
             ServerFrame::Open(id) => {
                 self.streams.spawn(streams::serve(channel.clone(), id, Arc::clone(&self.router)));
                 None

@@ -1,4 +1,4 @@
-//! Serves one open client session: stores what the client reports, and sends it changed allocations.
+//! Serves one open client session: stores what the client reports, and sends it changed allocations and services.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,6 +21,7 @@ use tracing::{debug, info, warn};
 use uuid::Uuid;
 
 use super::clients_service::SessionContext;
+use crate::sessions::services::Follower;
 use crate::sessions::{Session, Sessions, UnsentChanges};
 
 /// Received frames that wait to be processed; when full, reading pauses.
@@ -81,8 +82,9 @@ impl ServedSession<'_> {
             withheld_until: opened.withheld_until,
             security: opened.is_certified.then(|| context.security.subscribe()),
         };
+        let services = Follower::new(&context.services);
         let read = async {
-            read(incoming, &context.sessions, session, queue).await;
+            read(incoming, &context.sessions, session, &services, queue).await;
             // Frames that were queued before the client closed its stream are still processed.
             std::future::pending::<()>().await;
         };
@@ -91,6 +93,7 @@ impl ServedSession<'_> {
             biased;
             () = open.process_frames() => return,
             () = read => return,
+            () = send_services(&services, session) => return,
             () = session.ended.cancelled() => "the session was replaced, or this server cannot reach the leader",
             () = context.shutdown.cancelled() => "this server is stopping",
         };
@@ -132,7 +135,10 @@ impl ServedSession<'_> {
             client_frame::Frame::Description(bytes) => self.store_description(&bytes).await,
             client_frame::Frame::Leaving(_) => self.mark_left().await,
             client_frame::Frame::Drain(drain) => self.drain_node(drain).await,
-            client_frame::Frame::Restarting(_) | client_frame::Frame::Beat(_) | client_frame::Frame::Hello(_) => true,
+            client_frame::Frame::Restarting(_)
+            | client_frame::Frame::Beat(_)
+            | client_frame::Frame::Follow(_)
+            | client_frame::Frame::Hello(_) => true,
         }
     }
 
@@ -357,11 +363,12 @@ fn alloc_id(bytes: &[u8]) -> Option<AllocId> {
     Uuid::from_slice(bytes).ok().map(AllocId::from_uuid)
 }
 
-/// Queues frames until the client closes its stream. Heartbeats are answered immediately.
+/// Queues frames until the client closes its stream. Those that need no commit take effect immediately.
 async fn read(
     mut incoming: Streaming<ClientFrame>,
     sessions: &Sessions,
     session: &Session,
+    services: &Follower<'_>,
     queue: mpsc::Sender<client_frame::Frame>,
 ) {
     while let Ok(Some(frame)) = incoming.message().await {
@@ -376,10 +383,24 @@ async fn read(
                 sessions.record_restart(session);
                 true
             }
+            client_frame::Frame::Follow(request) => {
+                services.follow(request);
+                true
+            }
             other => queue.send(other).await.is_ok(),
         };
         if !is_open {
             return;
+        }
+    }
+}
+
+/// Sends changes of the followed services. Never returns: frames that the client has sent are processed even if its
+/// connection is closed.
+async fn send_services(services: &Follower<'_>, session: &Session) {
+    loop {
+        for frame in services.next_frames().await {
+            session.send(Frame::Services(frame)).await;
         }
     }
 }
@@ -425,6 +446,7 @@ mod tests {
     use crate::rpc::clients_service::ClientsService;
     use crate::rpc::job_documents::JobDocuments;
     use crate::sessions::alloc_updates::AllocUpdateQueue;
+    use crate::sessions::services::ServiceFeed;
 
     /// Starts a server for clients. Returns its address and sessions.
     async fn start_server(consensus: Arc<SoleServer>, dir: &std::path::Path) -> (String, Arc<Sessions>) {
@@ -439,6 +461,7 @@ mod tests {
             consensus,
             sessions: Arc::clone(&sessions),
             updates,
+            services: ServiceFeed::default(),
             job_documents: JobDocuments::default(),
             routers: Arc::new(OnceCell::new()),
             beat_interval: Duration::from_secs(3),

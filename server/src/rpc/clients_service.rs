@@ -30,6 +30,7 @@ use crate::consensus::{Consensus, ConsensusError, Store};
 use crate::data_dir::Identity;
 use crate::enrolment::SecurityAnnouncement;
 use crate::sessions::alloc_updates::AllocUpdateQueue;
+use crate::sessions::services::ServiceFeed;
 use crate::sessions::{Session, Sessions};
 use crate::transport::{byte_stream, http_tunnel};
 
@@ -52,6 +53,7 @@ pub struct SessionContext {
     pub store: Arc<Store>,
     pub sessions: Arc<Sessions>,
     pub updates: AllocUpdateQueue,
+    pub services: ServiceFeed,
     pub job_documents: JobDocuments,
     /// HTTP API of this agent, served through tunnels. Empty until the agent has started completely.
     pub routers: Arc<OnceCell<Routers>>,

@@ -23,6 +23,7 @@ pub mod alloc_updates;
 pub mod heartbeats;
 pub mod reporter;
 pub mod reports;
+pub mod services;
 
 const CLOCK_TICK: Duration = Duration::from_secs(1);
 

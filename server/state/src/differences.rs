@@ -8,9 +8,9 @@ use imbl::ordmap::DiffItem;
 use orch_model::acl::{AclPolicy, AclRole, AclToken};
 use orch_model::partition::NodePool;
 use orch_model::variable::Variable;
-use orch_model::{Allocation, Deployment, Evaluation, HostVolume, Node};
+use orch_model::{Allocation, Deployment, Evaluation, HostVolume, Namespace, Node};
 
-use crate::row::JobRow;
+use crate::row::{JobRow, ServiceRow};
 use crate::state::State;
 
 /// An object as it was and as it is. One of them is missing if it was created or deleted.
@@ -31,7 +31,24 @@ fn between<'a, K: Ord + Clone + Debug, T: PartialEq>(
     })
 }
 
+/// The catalogue of services at one time. Unlike a whole state, it keeps no old allocations in memory.
+#[derive(Debug, Clone, Default)]
+pub struct ServiceTable(OrdMap<(Namespace, String), Arc<ServiceRow>>);
+
+impl ServiceTable {
+    /// Namespaces and lower-case names of the services whose instances differ from those in `old`.
+    pub fn changed_since<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = &'a (Namespace, String)> {
+        old.0.diff(&self.0).map(|difference| match difference {
+            DiffItem::Add(key, _) | DiffItem::Update { new: (key, _), .. } | DiffItem::Remove(key, _) => key,
+        })
+    }
+}
+
 impl State {
+    pub fn service_table(&self) -> ServiceTable {
+        ServiceTable(self.services.clone())
+    }
+
     /// Jobs that differ from those in `old`.
     pub fn changed_jobs<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, JobRow>> {
         between(&old.jobs, &self.jobs)

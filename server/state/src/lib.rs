@@ -45,5 +45,6 @@ pub use rules::{
 pub use scope::{Scope, Table};
 pub use state::{Meta, State};
 pub use tables::nodes::must_register_again;
+pub use tables::services::by_namespace;
 pub use tx::Changes;
 pub use usage::{NodeRow, RowId, UsageView};

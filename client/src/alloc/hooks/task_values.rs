@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use orch_catalog::{Catalog, Instances, Interest, in_nearest_namespace};
+use orch_catalog::{Catalog, Instances, Interest, in_namespace, in_nearest_namespace};
 use orch_model::AllocId;
 use orch_model::service::{ServiceRegistration, ServiceStub};
 use orch_template::{DataSource, Lookup, ServiceScope, Variable, VariablePath, VaultRequest};
@@ -167,8 +167,8 @@ impl DataSource for TaskValues {
         let Some(found) = found else { return Lookup::Missing };
         let own = &self.reader.namespace;
         Lookup::Found(match scope {
-            ServiceScope::OwnNamespace => found.iter().filter(|it| it.namespace == *own).cloned().collect(),
-            ServiceScope::NearestNamespace => in_nearest_namespace(&found, own),
+            ServiceScope::OwnNamespace => in_namespace(&found, own).to_vec(),
+            ServiceScope::NearestNamespace => in_nearest_namespace(&found, own).to_vec(),
         })
     }
 

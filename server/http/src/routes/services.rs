@@ -1,13 +1,11 @@
 //! The catalogue of services.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use orch_api::service::{ChangedServices, CheckResult, FollowedServices, NodeAddress, ServiceList, ServiceVersion};
-use orch_model::allocation::ServiceInstance;
-use orch_model::job::Service;
-use orch_model::service::{NamespaceServices, ServiceRegistration, ServiceStub, choose};
-use orch_model::{AllocId, Allocation, Namespace, StateIndex};
-use tokio::time::Instant;
+use orch_api::service::{CheckResult, NodeAddress};
+use orch_model::service::{NamespaceServices, ServiceRegistration, choose};
+use orch_model::{AllocId, Allocation};
+use orch_state::by_namespace;
 
 use super::allocations::{self, MISSING};
 use super::workload::permitted_node;
@@ -18,7 +16,6 @@ use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
 use crate::ids;
 use crate::lenient::field_names;
-use crate::limits;
 use crate::list::{Key, Page, Rows, page, to_value};
 use crate::params::Read;
 use crate::query;
@@ -61,15 +58,6 @@ pub(crate) fn routes() -> Vec<Route> {
 
 pub(crate) fn routes_for_clients() -> Vec<Route> {
     vec![
-        Route::put(
-            "/v1/internal/services",
-            Access::NodeSecret,
-            "Changes in the services that a node follows, once there are any",
-            changes,
-        )
-        .params(&[text("node_id", "The node that asks")])
-        .takes::<FollowedServices>()
-        .answers::<ChangedServices>(),
         Route::get("/v1/internal/node-address", Access::NodeSecret, "The address of a node", node_address)
             .params(&[text("node_id", "The node that asks"), text("name", "Name of the other node")])
             .answers::<NodeAddress>(),
@@ -82,9 +70,10 @@ async fn all(call: Call) -> Result<Response, Error> {
         None => Scope::Table(Table::Services),
     };
     query::list::<NamespaceServices>(&call, &[scope], |view, read| {
+        let services = view.services().filter(|(namespace, _)| read.is_in(namespace));
         page(
             read,
-            list(view, |namespace| read.is_in(namespace)),
+            by_namespace(services.map(|(namespace, name)| (namespace, view.service_stubs(namespace, name)))),
             &Rows {
                 key: &|services: &NamespaceServices| Key::Text(services.namespace.clone()),
                 full: &to_value,
@@ -94,41 +83,6 @@ async fn all(call: Call) -> Result<Response, Error> {
         )
     })
     .await
-}
-
-/// The services of the namespaces that `is_wanted` accepts.
-fn list(view: &View, is_wanted: impl Fn(&Namespace) -> bool) -> Vec<NamespaceServices> {
-    let mut found: Vec<NamespaceServices> = Vec::new();
-    for (namespace, name) in view.services().filter(|(namespace, _)| is_wanted(namespace)) {
-        // Names that differ in case alone are one service in DNS, and two here.
-        let mut tags: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-        for instance in instances_of(view, namespace, name) {
-            tags.entry(instance.name()).or_default().extend(instance.tags());
-        }
-        let services = tags
-            .into_iter()
-            .map(|(service_name, tags)| ServiceStub { service_name, tags: tags.into_iter().collect() })
-            .collect();
-        match found.last_mut().filter(|last| last.namespace == namespace.as_str()) {
-            Some(last) => last.services.extend::<Vec<_>>(services),
-            None => found.push(NamespaceServices { namespace: namespace.to_string(), services }),
-        }
-    }
-    found
-}
-
-fn instances_of<'a>(view: &'a View, namespace: &Namespace, name: &'a str) -> impl Iterator<Item = ServiceInstance<'a>> {
-    let instances = view.allocs_of_service(namespace, name).flat_map(|alloc| alloc.service_instances());
-    instances.filter(move |instance| instance.name().eq_ignore_ascii_case(name))
-}
-
-fn registration(view: &View, instance: &ServiceInstance<'_>) -> ServiceRegistration {
-    let mut registration = ServiceRegistration::of(instance);
-    if let Some(node) = view.node(&instance.alloc.node_id) {
-        registration.node_name.clone_from(&node.described.name);
-        registration.datacenter.clone_from(&node.described.datacenter);
-    }
-    registration
 }
 
 async fn instances(call: Call, name: String) -> Result<Response, Error> {
@@ -141,7 +95,7 @@ async fn instances(call: Call, name: String) -> Result<Response, Error> {
             )?),
         };
     query::list(&call, &[Scope::service(&namespace, &name)], |view, read| {
-        let mut found: Vec<_> = instances_of(view, &namespace, &name).map(|it| registration(view, &it)).collect();
+        let mut found: Vec<_> = view.instances_of_service(&namespace, &name).map(|it| view.registration(&it)).collect();
         if let Some((count, key)) = chosen {
             found = choose(found, count, key);
         }
@@ -172,7 +126,7 @@ fn of_allocs<'a>(
     allocs: impl IntoIterator<Item = &'a Allocation>,
 ) -> Result<Page<ServiceRegistration>, Error> {
     let instances = allocs.into_iter().flat_map(Allocation::service_instances);
-    rows(read, instances.map(|instance| registration(view, &instance)).collect())
+    rows(read, instances.map(|instance| view.registration(&instance)).collect())
 }
 
 fn rows(read: &Read, mut instances: Vec<ServiceRegistration>) -> Result<Page<ServiceRegistration>, Error> {
@@ -193,7 +147,7 @@ async fn delete(call: Call, name_and_id: String) -> Result<Response, Error> {
     let (name, id) = name_and_id.split_once('/').unwrap_or((&name_and_id, ""));
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
     let namespace = call.params.namespace();
-    let mut found = instances_of(&view, &namespace, name);
+    let mut found = view.instances_of_service(&namespace, name);
     let found =
         found.find(|instance| instance.id() == id).ok_or_else(|| Error::not_found("service registration not found"))?;
     let alloc = found.alloc.id;
@@ -210,80 +164,4 @@ async fn node_address(call: Call) -> Result<Response, Error> {
     let node = view.nodes().find(|node| node.described.name.eq_ignore_ascii_case(name));
     let address = node.and_then(|node| node.described.attributes.get("unique.network.ip-address")?.parse().ok());
     call.answer(&NodeAddress { address })
-}
-
-/// Answers once something has changed, or the time for blocking queries has passed.
-async fn changes(mut call: Call) -> Result<Response, Error> {
-    let followed: FollowedServices = call.json().await?;
-    let control = call.agent.control()?;
-    let deadline = Instant::now() + limits::DEFAULT_WAIT;
-    let mut view = control.view(Consistency::Stale).await?;
-    if view.last_index() < StateIndex(followed.index) {
-        // The node was connected to a server that is ahead of this one.
-        view = control.view(Consistency::Linearizable).await?;
-    }
-    loop {
-        permitted_node(&call, &view)?;
-        let changed = changed(&view, &followed);
-        if !changed.services.is_empty() || changed.list.is_some() || Instant::now() >= deadline {
-            return call.answer(&changed);
-        }
-        let mut scopes = vec![Scope::Table(Table::Namespaces)];
-        if followed.list.is_some() {
-            scopes.push(Scope::Table(Table::Services));
-        }
-        for namespace in namespaces(&view) {
-            scopes.extend(followed.names.keys().map(|name| Scope::service(&namespace, name)));
-        }
-        let newest = view.newest(&scopes);
-        drop(view);
-        control.wait(&scopes, newest, deadline).await;
-        view = control.view(Consistency::Stale).await?;
-    }
-}
-
-fn namespaces(view: &View) -> Vec<Namespace> {
-    view.namespaces().map(|namespace| namespace.name.clone()).collect()
-}
-
-/// Whether a job that was not stopped has the service, so that it may get instances.
-fn is_offered(view: &View, name: &str) -> bool {
-    let is_named = |service: &Service| match service.name.split_once("${") {
-        // What follows depends on the allocation.
-        Some((before, _)) => name.get(..before.len()).is_some_and(|start| start.eq_ignore_ascii_case(before)),
-        None => service.name.eq_ignore_ascii_case(name),
-    };
-    let jobs = view.jobs().map(|row| &row.job).filter(|job| !job.stop);
-    let mut groups = jobs.flat_map(|job| &job.task_groups).filter(|group| group.count > 0);
-    groups.any(|group| group.all_services().any(|(_, service)| is_named(service)))
-}
-
-fn changed(view: &View, followed: &FollowedServices) -> ChangedServices {
-    let namespaces = namespaces(view);
-    let mut changed = ChangedServices { index: view.last_index().0, ..ChangedServices::default() };
-    for (name, known) in &followed.names {
-        let indexes = namespaces.iter().map(|namespace| view.service_index(namespace, name).map_or(0, |index| index.0));
-        // Instances can move from one namespace to another without a higher index in any.
-        let version = indexes.fold(0, |hash: u64, index| hash.wrapping_mul(0x0000_0100_0000_01b3).wrapping_add(index));
-        // 0 is that of a node which has not asked yet, and wants to know that there are no instances.
-        let version = version.max(1);
-        if version != *known {
-            let allocs = namespaces.iter().flat_map(|namespace| view.allocs_of_service(namespace, name));
-            let (old, new): (Vec<_>, Vec<_>) =
-                allocs.partition(|alloc| *known != 0 && alloc.services_index.0 <= followed.index);
-            let is_withdrawn = old.is_empty() && new.is_empty() && !is_offered(view, name);
-            let instances = new
-                .iter()
-                .flat_map(|alloc| alloc.service_instances())
-                .filter(|it| it.name().eq_ignore_ascii_case(name));
-            let instances = instances.map(|instance| registration(view, &instance)).collect();
-            let unchanged = old.iter().map(|alloc| (alloc.id.to_string(), alloc.services_index.0)).collect();
-            changed.services.insert(name.clone(), ServiceVersion { version, instances, unchanged, is_withdrawn });
-        }
-    }
-    let version = view.table_index(Table::Services).0.max(1);
-    if followed.list.is_some_and(|known| known != version) {
-        changed.list = Some(ServiceList { version, namespaces: list(view, |_| true) });
-    }
-    changed
 }

@@ -1,10 +1,12 @@
 //! The catalogue of services. It has no records of its own: instances follow from allocations and their job versions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::sync::Arc;
 
-use orch_model::allocation::ClientStatus;
+use orch_model::allocation::{ClientStatus, ServiceInstance};
+use orch_model::job::Service;
+use orch_model::service::{NamespaceServices, ServiceRegistration, ServiceStub};
 use orch_model::{Allocation, Namespace, StateIndex};
 
 use super::SnapshotLoader;
@@ -31,6 +33,62 @@ impl State {
     pub fn service_index(&self, namespace: &Namespace, name: &str) -> Option<StateIndex> {
         self.services.get(&(namespace.clone(), name.to_ascii_lowercase())).map(|row| row.index)
     }
+
+    /// The instances of a service, by allocation.
+    pub fn instances_of_service<'a>(
+        &'a self,
+        namespace: &Namespace,
+        name: &'a str,
+    ) -> impl Iterator<Item = ServiceInstance<'a>> {
+        let instances = self.allocs_of_service(namespace, name).flat_map(|alloc| alloc.service_instances());
+        instances.filter(move |instance| instance.name().eq_ignore_ascii_case(name))
+    }
+
+    /// An instance as the API and nodes get it.
+    pub fn registration(&self, instance: &ServiceInstance<'_>) -> ServiceRegistration {
+        let mut registration = ServiceRegistration::of(instance);
+        if let Some(node) = self.node(&instance.alloc.node_id) {
+            registration.node_name.clone_from(&node.described.name);
+            registration.datacenter.clone_from(&node.described.datacenter);
+        }
+        registration
+    }
+
+    /// A service with the tags of all its instances. Names that differ in case alone are one service in DNS, and several
+    /// here.
+    pub fn service_stubs(&self, namespace: &Namespace, name: &str) -> Vec<ServiceStub> {
+        let mut tags: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for instance in self.instances_of_service(namespace, name) {
+            tags.entry(instance.name()).or_default().extend(instance.tags());
+        }
+        let stub =
+            |(service_name, tags): (_, BTreeSet<_>)| ServiceStub { service_name, tags: tags.into_iter().collect() };
+        tags.into_iter().map(stub).collect()
+    }
+
+    /// Whether a job that was not stopped has the service, so that it may get instances.
+    pub fn offers_service(&self, name: &str) -> bool {
+        let is_named = |service: &Service| match service.name.split_once("${") {
+            // What follows depends on the allocation.
+            Some((before, _)) => name.get(..before.len()).is_some_and(|start| start.eq_ignore_ascii_case(before)),
+            None => service.name.eq_ignore_ascii_case(name),
+        };
+        let jobs = self.jobs().map(|row| &row.job).filter(|job| !job.stop);
+        let mut groups = jobs.flat_map(|job| &job.task_groups).filter(|group| group.count > 0);
+        groups.any(|group| group.all_services().any(|(_, service)| is_named(service)))
+    }
+}
+
+/// Groups services, which are ordered by namespace, as the API lists them.
+pub fn by_namespace<'a>(services: impl Iterator<Item = (&'a Namespace, Vec<ServiceStub>)>) -> Vec<NamespaceServices> {
+    let mut found: Vec<NamespaceServices> = Vec::new();
+    for (namespace, services) in services {
+        match found.last_mut().filter(|last| last.namespace == namespace.as_str()) {
+            Some(last) => last.services.extend(services),
+            None => found.push(NamespaceServices { namespace: namespace.to_string(), services }),
+        }
+    }
+    found
 }
 
 impl Tx<'_> {

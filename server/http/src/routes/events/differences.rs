@@ -150,17 +150,8 @@ fn services(old: &State, new: &State, acl: &Acl, emit: Emit<'_>) {
             continue;
         }
         let instances = |state: &State, alloc: Option<&Arc<orch_model::Allocation>>| {
-            let node = alloc.and_then(|alloc| state.node(&alloc.node_id));
             let all = alloc.into_iter().flat_map(|alloc| alloc.service_instances());
-            let registrations = all.map(|instance| {
-                let mut registration = ServiceRegistration::of(&instance);
-                if let Some(node) = node {
-                    registration.node_name.clone_from(&node.described.name);
-                    registration.datacenter.clone_from(&node.described.datacenter);
-                }
-                (registration.id.clone(), registration)
-            });
-            registrations.collect::<BTreeMap<_, _>>()
+            all.map(|instance| (instance.id(), state.registration(&instance))).collect::<BTreeMap<_, _>>()
         };
         let (mut before, now) = (instances(old, difference.old), instances(new, difference.new));
         let mut send = |happened, service: ServiceRegistration, index| {

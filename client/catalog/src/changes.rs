@@ -1,0 +1,47 @@
+//! What a catalogue asks for, and what it is told.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orch_model::service::{NamespaceServices, ServiceRegistration};
+use serde::{Deserialize, Serialize};
+
+/// The services that a node follows.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct FollowedServices {
+    /// By name in lower case, with the [version](ServiceChange::version) that the node has; 0 for none.
+    pub names: BTreeMap<String, u64>,
+    /// Whether it follows the list of all services.
+    pub list: bool,
+}
+
+/// Changes in the services that a node follows.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ChangedServices {
+    /// By name in lower case.
+    pub services: BTreeMap<String, ServiceChange>,
+    /// The list of all services, if that has changed.
+    pub list: Option<Vec<NamespaceServices>>,
+}
+
+/// A change of the services with one name, in all namespaces.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceChange {
+    /// Changes with the instances.
+    pub version: u64,
+    /// IDs of the allocations whose instances have changed or ended; `None` if all instances are replaced.
+    pub replaced_allocs: Option<BTreeSet<String>>,
+    /// New instances.
+    pub instances: Vec<ServiceRegistration>,
+    /// Whether no job has the service any more, so that it will get no instances.
+    pub is_withdrawn: bool,
+}
+
+impl ChangedServices {
+    /// Replaces all instances of one service.
+    pub fn of(name: &str, version: u64, instances: Vec<ServiceRegistration>) -> Self {
+        let change = ServiceChange { version, instances, ..ServiceChange::default() };
+        Self { services: [(name.to_owned(), change)].into(), list: None }
+    }
+}

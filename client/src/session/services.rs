@@ -1,0 +1,108 @@
+//! The services that the server sends in one session.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orch_catalog::{Catalog, ChangedServices, FollowedServices};
+use orch_model::service::ServiceRegistration;
+use orch_proto::v1;
+use tokio::time::Instant;
+
+use super::frames::{alloc_id, decode};
+
+/// How often services that nothing has looked up for long are given up.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Asks the server for what the catalogue follows, and applies what it sends.
+#[derive(Debug)]
+pub(super) struct Subscription {
+    catalog: Arc<Catalog>,
+    /// What the server was asked for.
+    names: BTreeSet<String>,
+    list: bool,
+    /// When to compare that with the catalogue next, unless it follows more before.
+    next_comparison: Instant,
+    /// The frames of a change that is not complete yet.
+    received: ChangedServices,
+}
+
+impl Subscription {
+    pub(super) fn new(catalog: Arc<Catalog>) -> Self {
+        let (names, received) = (BTreeSet::new(), ChangedServices::default());
+        Self { catalog, names, list: false, next_comparison: Instant::now(), received }
+    }
+
+    /// Waits until the catalogue follows other services than the server was asked for. Cancel safe.
+    pub(super) async fn next_request(&mut self) -> v1::FollowServices {
+        loop {
+            drop(tokio::time::timeout_at(self.next_comparison, self.catalog.wants_more()).await);
+            self.next_comparison = Instant::now() + EXPIRY_INTERVAL;
+            let FollowedServices { mut names, list } = self.catalog.followed();
+            let removed: Vec<_> = self.names.extract_if(.., |name| names.remove(name).is_none()).collect();
+            self.names.extend(names.keys().cloned());
+            if std::mem::replace(&mut self.list, list) != list || !names.is_empty() || !removed.is_empty() {
+                return v1::FollowServices { added: names.into_iter().collect(), removed, list };
+            }
+        }
+    }
+
+    pub(super) fn receive(&mut self, v1::ServiceChanges { services, list, continued }: v1::ServiceChanges) {
+        for v1::ServiceChange { name, version, complete, replaced_allocs, instances, withdrawn } in services {
+            let change = self.received.services.entry(name).or_default();
+            (change.version, change.is_withdrawn) = (version, withdrawn);
+            if !complete {
+                let ids = replaced_allocs.iter().filter_map(|bytes| Some(alloc_id(bytes)?.to_string()));
+                change.replaced_allocs.get_or_insert_default().extend(ids);
+            }
+            let of_allocs = instances.iter().filter_map(|bytes| decode::<Vec<ServiceRegistration>>(bytes));
+            change.instances.extend(of_allocs.flatten());
+        }
+        if let Some(list) = list {
+            self.received.list = decode(&list);
+        }
+        if !continued {
+            self.catalog.apply(std::mem::take(&mut self.received));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_model::document;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_server_is_told_what_the_catalogue_follows_and_gives_up() {
+        let catalog = Arc::<Catalog>::default();
+        let _interest = catalog.follow("db");
+        catalog.apply(ChangedServices::of("db", 7, Vec::new()));
+        // An earlier session has used the notification up.
+        catalog.wants_more().await;
+        let mut subscription = Subscription::new(Arc::clone(&catalog));
+        let request = |added: &[(&str, u64)], removed: &[&str], list| v1::FollowServices {
+            added: added.iter().map(|(name, version)| ((*name).to_owned(), *version)).collect(),
+            removed: removed.iter().map(|name| (*name).to_owned()).collect(),
+            list,
+        };
+        assert_eq!(subscription.next_request().await, request(&[("db", 7)], &[], false));
+        assert_eq!((catalog.look_up("web"), catalog.list()), (None, None));
+        assert_eq!(subscription.next_request().await, request(&[("web", 0)], &[], true));
+        assert_eq!(subscription.next_request().await, request(&[], &["web"], true));
+    }
+
+    #[tokio::test]
+    async fn a_change_in_several_frames_takes_effect_with_the_last() {
+        let catalog = Arc::<Catalog>::default();
+        let _interest = catalog.follow("db");
+        let mut subscription = Subscription::new(Arc::clone(&catalog));
+        for (id, continued, expected) in [("a", true, None), ("b", false, Some(2))] {
+            let instances = [ServiceRegistration { id: id.into(), ..ServiceRegistration::default() }];
+            let instances = vec![document::encode(&instances[..]).unwrap().into()];
+            let change = v1::ServiceChange { name: "db".into(), complete: true, instances, ..Default::default() };
+            subscription.receive(v1::ServiceChanges { services: vec![change], list: None, continued });
+            assert_eq!(catalog.look_up("db").map(|instances| instances.len()), expected);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The services that one client follows, and what it has got of them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use orch_proto::v1::{FollowServices, ServiceChanges};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::ServiceFeed;
+use super::revision::{FrameBuilder, Revision};
+use super::topics::Request;
+
+/// Services that one client may follow; further ones get no answer.
+const MAX_NAMES: usize = 100_000;
+
+/// The newest revisions that a follower has not taken yet.
+#[derive(Debug, Default)]
+pub(super) struct Mailbox {
+    unsent: Mutex<Unsent>,
+    filled: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Unsent {
+    services: BTreeMap<String, Revision>,
+    list: Option<Bytes>,
+}
+
+impl Mailbox {
+    pub(super) fn put(&self, name: &str, revision: &Revision) {
+        self.unsent.lock().services.insert(name.to_owned(), revision.clone());
+        self.filled.notify_one();
+    }
+
+    pub(super) fn put_list(&self, list: &Bytes) {
+        self.unsent.lock().list = Some(list.clone());
+        self.filled.notify_one();
+    }
+}
+
+/// What a client has of a service.
+#[derive(Debug)]
+enum Sent {
+    /// The version from an earlier session; 0 for none.
+    Version(u64),
+    Revision(Revision),
+}
+
+/// One client's view of the feed. Dropping it ends its subscriptions.
+#[derive(Debug)]
+pub struct Follower<'a> {
+    feed: &'a ServiceFeed,
+    mailbox: Arc<Mailbox>,
+    sent: Mutex<BTreeMap<String, Sent>>,
+}
+
+impl<'a> Follower<'a> {
+    /// A client that follows nothing yet.
+    pub fn new(feed: &'a ServiceFeed) -> Self {
+        Self { feed, mailbox: Arc::default(), sent: Mutex::default() }
+    }
+
+    /// Changes what the client follows.
+    pub fn follow(&self, FollowServices { added, removed, list }: FollowServices) {
+        let mut sent = self.sent.lock();
+        removed.iter().for_each(|name| drop(sent.remove(name)));
+        let room = MAX_NAMES.saturating_sub(sent.len());
+        let added: Vec<_> = added.into_iter().take(room).collect();
+        sent.extend(added.iter().map(|(name, version)| (name.clone(), Sent::Version(*version))));
+        let added = added.into_iter().map(|(name, _)| name).collect();
+        self.feed.request(Request { mailbox: Arc::clone(&self.mailbox), removed, added, follows_list: list });
+    }
+
+    /// Waits for changes, and returns their frames: none if the client has them already.
+    pub async fn next_frames(&self) -> Vec<ServiceChanges> {
+        self.mailbox.filled.notified().await;
+        let Unsent { services, list } = std::mem::take(&mut *self.mailbox.unsent.lock());
+        let (mut frames, mut sent) = (FrameBuilder::default(), self.sent.lock());
+        for (name, new) in services {
+            let Some(sent) = sent.get_mut(&name) else { continue };
+            match sent {
+                Sent::Version(version) if *version == new.version => {}
+                Sent::Version(_) => frames.add(&name, None, &new),
+                Sent::Revision(old) => frames.add(&name, Some(old), &new),
+            }
+            *sent = Sent::Revision(new);
+        }
+        list.into_iter().for_each(|list| frames.set_list(list));
+        frames.finish()
+    }
+}
+
+impl Drop for Follower<'_> {
+    fn drop(&mut self) {
+        let removed = std::mem::take(self.sent.get_mut()).into_keys().collect();
+        let mailbox = Arc::clone(&self.mailbox);
+        self.feed.request(Request { mailbox, removed, added: Vec::new(), follows_list: false });
+    }
+}

@@ -1,0 +1,64 @@
+//! Pushes changes of services to the clients that follow them.
+//!
+//! One task per server keeps a `Revision` of each followed service, and hands each new one to its followers. A follower
+//! sends the difference from the revision that it sent last. So nothing queues up for a slow client: it skips revisions.
+
+use std::time::{Duration, Instant};
+
+use orch_state::{Scope, Table};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+pub use self::follower::Follower;
+use self::topics::{Request, Topics};
+use crate::consensus::Store;
+
+mod follower;
+mod revision;
+#[cfg(test)]
+mod tests;
+mod topics;
+
+/// Pause after changes were passed on, in which further ones gather.
+const BATCH_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Longest wait for a change. Nothing depends on it, but the store needs a deadline.
+const IDLE_WAIT: Duration = Duration::from_secs(3600);
+
+/// The services that the clients of this server follow.
+#[derive(Debug, Default)]
+pub struct ServiceFeed {
+    requests: Mutex<Vec<Request>>,
+    /// Notified when `requests` is extended.
+    requested: Notify,
+}
+
+impl ServiceFeed {
+    fn request(&self, request: Request) {
+        self.requests.lock().push(request);
+        self.requested.notify_one();
+    }
+
+    /// Serves followers until the future is dropped.
+    pub async fn run(&self, store: &Store) {
+        let scope = Scope::Table(Table::Services);
+        let mut topics = Topics::default();
+        loop {
+            // Before the state is read: a client that comes from another server must not get older instances than it has.
+            let requests = std::mem::take(&mut *self.requests.lock());
+            let (state, began) = (store.snapshot(), Instant::now());
+            let has_changes = topics.refresh(&state);
+            requests.into_iter().for_each(|request| topics.apply(request, &state));
+            let index = state.scope_index(&scope);
+            drop(state);
+            if has_changes {
+                // Large services that change all the time get half of a core at most.
+                tokio::time::sleep(BATCH_INTERVAL.max(began.elapsed())).await;
+            }
+            tokio::select! {
+                () = store.wait(std::slice::from_ref(&scope), index, Instant::now() + IDLE_WAIT), if !topics.is_empty() => {}
+                () = self.requested.notified() => {}
+            }
+        }
+    }
+}

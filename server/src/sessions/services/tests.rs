@@ -1,0 +1,240 @@
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use orch_model::allocation::{AllocServices, AllocUpdate, ClientStatus, ServiceKey, ServiceReport, ServiceStatus};
+use orch_model::ids::PlanId;
+use orch_model::job::Service;
+use orch_model::plan::{Placement, Plan};
+use orch_model::service::{NamespaceServices, ServiceRegistration};
+use orch_model::{AllocId, EvalId, Job, RaftId, Timestamp, document, testing};
+use orch_proto::v1::{FollowServices, ServiceChanges};
+use orch_state::commands::{ApplyPlans, RaiseVersion, RegisterJob, RegisterNode, UpdateAllocs};
+use orch_state::{Command, Entry, RULES, Reply, State, apply};
+use proptest::prelude::*;
+use uuid::Uuid;
+
+use super::*;
+
+/// A state with one node and the job `shop`, and a feed that is stepped by hand.
+struct World {
+    state: State,
+    job: Arc<Job>,
+    topics: Topics,
+}
+
+impl World {
+    fn new(tag: &str) -> Self {
+        let mut world = Self { state: State::default(), job: Arc::default(), topics: Topics::default() };
+        world.write(Command::RaiseVersion(RaiseVersion { version: RULES }));
+        let (node_id, description) = (testing::node(1).build().id, Arc::new(testing::node(1).description()));
+        world.write(Command::RegisterNode(RegisterNode { node_id, description, server: RaftId(1), seed: 1 }));
+        let mut job = testing::job("shop", 1000);
+        job.task_groups[0].services =
+            vec![Service { name: "Shop".into(), tags: vec![tag.into()], ..Service::default() }];
+        let key = job.key();
+        world.write(Command::RegisterJob(Box::new(RegisterJob::new(job, EvalId::default()))));
+        world.job = Arc::clone(world.state.job(&key).unwrap());
+        world
+    }
+
+    fn write(&mut self, command: Command) {
+        let index = self.state.last_index().0 + 1;
+        let reply = apply(&mut self.state, index, &Entry { rules: RULES, stamp: Timestamp(1), command }).reply;
+        assert!(!matches!(reply, Reply::Rejected(_)), "{reply:?}");
+    }
+
+    fn place(&mut self, number: u32) {
+        let like = testing::alloc(number.into(), &self.job);
+        let placement = Placement {
+            alloc_id: like.id,
+            group: 0,
+            index: number,
+            node_id: like.node_id,
+            usage: Default::default(),
+            ports: like.ports,
+            cores: like.cores,
+            devices: like.devices,
+            previous: None,
+            deployment: None,
+            preempts: Vec::new(),
+            canary: false,
+            version_of: None,
+            reschedules: Arc::default(),
+            oversubscribed: false,
+            scores: Arc::default(),
+        };
+        let placed = self.state.job_row(&self.job.key()).unwrap().placed_index;
+        let plan = Plan::new(PlanId::from_uuid(Uuid::new_v4()), EvalId::default(), self.job.version_key(), placed);
+        self.write(Command::ApplyPlans(ApplyPlans { plans: vec![Plan { placements: vec![placement], ..plan }] }));
+        assert!(self.state.alloc(&like.id).is_some());
+    }
+
+    /// Has the client report the status of an instance, or that it has ended.
+    fn report(&mut self, number: u32, status: Option<ServiceStatus>) {
+        let id = AllocId::from_uuid(Uuid::from_u128(number.into()));
+        if self.state.alloc(&id).is_none() {
+            self.place(number);
+        }
+        let key = ServiceKey::of(None, &self.job.task_groups[0].services[0]);
+        let services = status.map(|status| {
+            let services = vec![ServiceReport { key, status, ..ServiceReport::default() }];
+            Arc::new(AllocServices { services, ..AllocServices::default() })
+        });
+        let client_status = if status.is_some() { ClientStatus::Running } else { ClientStatus::Complete };
+        let update = AllocUpdate { id, client_status, tasks: Arc::default(), health: None, services };
+        self.write(Command::UpdateAllocs(UpdateAllocs {
+            updates: vec![(testing::node(1).build().id, update)],
+            seed: 1,
+        }));
+    }
+
+    fn step(&mut self, feed: &ServiceFeed) {
+        self.topics.refresh(&self.state);
+        let requests = std::mem::take(&mut *feed.requests.lock());
+        requests.into_iter().for_each(|request| self.topics.apply(request, &self.state));
+    }
+
+    /// The frames that a follower sends after the next step.
+    fn frames(&mut self, feed: &ServiceFeed, follower: &Follower<'_>) -> Vec<ServiceChanges> {
+        self.step(feed);
+        follower.next_frames().now_or_never().unwrap_or_default()
+    }
+
+    fn instances(&self) -> Vec<ServiceRegistration> {
+        let instances = self.state.instances_of_service(&self.job.namespace, "shop");
+        instances.map(|instance| self.state.registration(&instance)).collect()
+    }
+}
+
+fn following<'a>(feed: &'a ServiceFeed, name: &str, version: u64) -> Follower<'a> {
+    let follower = Follower::new(feed);
+    follower.follow(FollowServices { added: [(name.to_owned(), version)].into(), ..FollowServices::default() });
+    follower
+}
+
+/// What a client has of one service, by allocation.
+#[derive(Default)]
+struct Received(BTreeMap<String, ServiceRegistration>);
+
+impl Received {
+    fn apply(&mut self, frames: Vec<ServiceChanges>) {
+        let changes: Vec<_> = frames.into_iter().flat_map(|frame| frame.services).collect();
+        if changes.iter().any(|change| change.complete) {
+            self.0.clear();
+        }
+        for change in changes {
+            for id in change.replaced_allocs {
+                self.0.remove(&Uuid::from_slice(&id).unwrap().to_string()).expect("an unknown allocation is replaced");
+            }
+            for instance in
+                change.instances.iter().flat_map(|it| document::decode::<Vec<ServiceRegistration>>(it).unwrap())
+            {
+                assert!(self.0.insert(instance.alloc_id.clone(), instance).is_none(), "an instance is sent twice");
+            }
+        }
+    }
+
+    fn instances(&self) -> Vec<ServiceRegistration> {
+        self.0.values().cloned().collect()
+    }
+}
+
+#[test]
+fn a_follower_gets_all_instances_and_then_only_those_that_change() {
+    let (mut world, feed) = (World::new("a"), ServiceFeed::default());
+    (1..=3).for_each(|number| world.report(number, Some(ServiceStatus::Passing)));
+    let follower = following(&feed, "shop", 0);
+    let counts = |frames: Vec<ServiceChanges>| {
+        let change = &frames[0].services[0];
+        (change.complete, change.replaced_allocs.len(), change.instances.len())
+    };
+    assert_eq!(counts(world.frames(&feed, &follower)), (true, 0, 3));
+    assert_eq!(world.frames(&feed, &follower), []);
+    world.report(2, Some(ServiceStatus::Critical));
+    assert_eq!(counts(world.frames(&feed, &follower)), (false, 1, 1));
+    world.report(3, None);
+    assert_eq!(counts(world.frames(&feed, &follower)), (false, 1, 0));
+    follower.follow(FollowServices { removed: vec!["shop".into()], ..FollowServices::default() });
+    world.report(1, None);
+    assert_eq!(world.frames(&feed, &follower), []);
+    assert!(world.topics.is_empty());
+}
+
+#[test]
+fn a_client_that_comes_from_another_server_gets_nothing_that_it_has() {
+    let (mut world, feed) = (World::new("a"), ServiceFeed::default());
+    world.report(1, Some(ServiceStatus::Passing));
+    let version = world.frames(&feed, &following(&feed, "shop", 0))[0].services[0].version;
+    world.step(&feed);
+    assert!(world.topics.is_empty(), "the session has ended");
+    let follower = following(&feed, "shop", version);
+    assert_eq!(world.frames(&feed, &follower), []);
+    world.report(2, Some(ServiceStatus::Passing));
+    assert_eq!(world.frames(&feed, &follower)[0].services[0].instances.len(), 1);
+    assert_eq!(world.frames(&feed, &following(&feed, "shop", version))[0].services[0].instances.len(), 2);
+}
+
+#[test]
+fn a_service_without_instances_is_withdrawn_unless_a_job_has_it() {
+    let (mut world, feed) = (World::new("a"), ServiceFeed::default());
+    for (name, expected) in [("shop", false), ("other", true)] {
+        let frames = world.frames(&feed, &following(&feed, name, 0));
+        assert_eq!((frames[0].services[0].complete, frames[0].services[0].withdrawn), (true, expected), "{name}");
+    }
+}
+
+#[test]
+fn the_list_is_sent_again_only_when_names_or_tags_change() {
+    let (mut world, feed) = (World::new("a"), ServiceFeed::default());
+    let follower = Follower::new(&feed);
+    follower.follow(FollowServices { list: true, ..FollowServices::default() });
+    let names = |world: &mut World| {
+        let list: Vec<NamespaceServices> = document::decode(&world.frames(&feed, &follower).pop()?.list?).unwrap();
+        Some(list.iter().flat_map(|it| &it.services).map(|it| it.service_name.as_str()).collect::<String>())
+    };
+    assert_eq!(names(&mut world).as_deref(), Some(""));
+    world.report(1, Some(ServiceStatus::Starting));
+    assert_eq!(names(&mut world).as_deref(), Some("Shop"));
+    world.report(1, Some(ServiceStatus::Passing));
+    assert_eq!(names(&mut world), None);
+    world.report(1, None);
+    assert_eq!(names(&mut world).as_deref(), Some(""));
+}
+
+#[test]
+fn a_large_service_is_sent_in_several_frames() {
+    let (mut world, feed) = (World::new(&"x".repeat(100_000)), ServiceFeed::default());
+    (1..=30).for_each(|number| world.report(number, Some(ServiceStatus::Passing)));
+    let frames = world.frames(&feed, &following(&feed, "shop", 0));
+    assert_eq!(frames.iter().map(|frame| frame.continued).collect::<Vec<_>>(), [true, true, false]);
+    let mut received = Received::default();
+    received.apply(frames);
+    assert!(received.instances() == world.instances());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn a_follower_that_skips_revisions_ends_with_the_instances_of_the_state(
+        steps in prop::collection::vec((1..150_u32, 0..4_u8, 0..20_u8), 1..300),
+    ) {
+        let (mut world, feed, mut received) = (World::new("a"), ServiceFeed::default(), Received::default());
+        let follower = following(&feed, "shop", 0);
+        for (number, status, reader) in steps {
+            let statuses = [None, Some(ServiceStatus::Starting), Some(ServiceStatus::Passing), Some(ServiceStatus::Critical)];
+            world.report(number, statuses[usize::from(status)]);
+            match reader {
+                0 => {
+                    received.apply(world.frames(&feed, &follower));
+                    prop_assert_eq!(received.instances(), world.instances());
+                }
+                1..10 => world.step(&feed),
+                _ => {}
+            }
+        }
+        received.apply(world.frames(&feed, &follower));
+        prop_assert_eq!(received.instances(), world.instances());
+    }
+}
