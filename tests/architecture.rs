@@ -21,6 +21,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-wal", &[]),
     ("orch-tls", &[]),
     ("orch-audit", &[]),
+    // The DNS server and the proxy both reply from the address that was asked.
+    ("orch-udp", &[]),
     // What clients of other programs share.
     ("orch-http-client", &[]),
     // A client of somebody else's service, which knows nothing of tasks.
@@ -89,10 +91,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-template", &["orch-model", "orch-regexp"]),
     // The services that a node follows, for its templates and its DNS server.
     ("orch-catalog", &["orch-model"]),
-    ("orch-dns", &["orch-catalog", "orch-model"]),
+    ("orch-dns", &["orch-catalog", "orch-model", "orch-udp"]),
     // Answers what others would ask Consul.
     ("orch-consul", &["orch-catalog", "orch-model"]),
-    ("orch-ingress", &["orch-api", "orch-catalog", "orch-model", "orch-routes", "orch-tls"]),
+    ("orch-ingress", &["orch-api", "orch-catalog", "orch-model", "orch-routes", "orch-tls", "orch-udp"]),
     // Chooses instances, and is started, like the proxy for ingress.
     ("orch-relay", &["orch-catalog", "orch-dns", "orch-ingress", "orch-model"]),
     // Knows namespaces, addresses and ports, not allocations.

@@ -2,17 +2,20 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{SocketAddr, TcpStream, UdpSocket};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use hickory_proto::op::{Message, Query};
+use hickory_proto::rr::RecordType;
 use orch_tests::report::{self, Times};
 use orch_tests::steady_load::SteadyLoad;
-use orch_tests::{Cluster, http, processes, wait_for};
+use orch_tests::{Agent, Cluster, http, jobs, processes, wait_for};
 use parking_lot::Mutex;
+use serde_json::json;
 
 const SOON: Duration = Duration::from_secs(60);
 const RATE: u32 = 500;
@@ -235,36 +238,45 @@ fn proxies(cluster: &Cluster, edge: SocketAddr) -> Result<()> {
 }
 
 fn dns(cluster: &Cluster) -> Result<()> {
-    let agent = &cluster.clients[1];
+    let listener = TcpListener::bind("0.0.0.0:0")?;
+    let port = listener.local_addr()?.port();
+    thread::spawn(move || listener.incoming().for_each(drop));
+    let mut job = jobs::sleepers("ten", 10);
+    let service = json!({ "Name": "ten", "Address": "127.0.0.1${NOMAD_ALLOC_INDEX}", "PortLabel": port.to_string() });
+    job["TaskGroups"][0]["Services"] = json!([service]);
+    cluster.api().register(&job)?;
+    for (service, instances, kind) in
+        [("shop", 1, RecordType::A), ("ten", 10, RecordType::A), ("ten", 10, RecordType::SRV)]
+    {
+        let name = format!("{service}.service.consul.").parse()?;
+        let question = Message::query().add_query(Query::query(name, kind)).to_vec()?;
+        let each = cost_of_answer(&cluster.clients[1], &question, instances)?;
+        report::figure(&format!("CPU time for a DNS answer, {instances} × {kind}"), &format!("{each:.1?}"), "≤ 15 µs");
+    }
+    Ok(())
+}
+
+fn cost_of_answer(agent: &Agent, question: &[u8], records: u8) -> Result<Duration> {
     let socket = UdpSocket::bind("127.0.0.1:0")?;
     socket.connect((agent.ip, 8600))?;
     socket.set_read_timeout(Some(Duration::from_secs(2)))?;
-    // An A record of shop.service.consul.
-    let mut question = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-    for label in ["shop", "service", "consul"] {
-        question.push(u8::try_from(label.len())?);
-        question.extend(label.bytes());
-    }
-    question.extend([0, 0, 1, 0, 1]);
     let mut answer = [0; 512];
     wait_for("DNS answers", SOON, || {
-        socket.send(&question)?;
-        let length = socket.recv(&mut answer)?;
-        ensure!(length > question.len() && answer[7] > 0, "no address");
+        socket.send(question)?;
+        socket.recv(&mut answer)?;
+        ensure!(answer[7] == records, "{} records", answer[7]);
         Ok(())
     });
     let before = cpu_time(agent.pid())?;
     // Some questions are always under way, as from many clients.
     const UNDER_WAY: u32 = 32;
     for number in 0..QUESTIONS {
-        socket.send(&question)?;
+        socket.send(question)?;
         if number >= UNDER_WAY {
             socket.recv(&mut answer)?;
         }
     }
-    let each = (cpu_time(agent.pid())? - before) / QUESTIONS;
-    report::figure("CPU time for a DNS answer", &format!("{each:.1?}"), "≤ 15 µs");
-    Ok(())
+    Ok((cpu_time(agent.pid())? - before) / QUESTIONS)
 }
 
 fn bridge(cluster: &Cluster) -> Result<()> {

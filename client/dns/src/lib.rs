@@ -1,12 +1,13 @@
 //! Names for services and nodes: a DNS server on each node.
 //!
 //! It answers for the zones `consul` and `nomad`, and forwards everything else to the name servers of the machine. `names`
-//! says what a name asks for, `answer` turns that into records, and `server` speaks the protocol.
+//! says what a name asks for, `answer` turns that into records, `response` encodes them, and `server` speaks the protocol.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
 mod answer;
 mod names;
+mod response;
 mod server;
 mod upstream;
 

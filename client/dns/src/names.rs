@@ -103,17 +103,24 @@ fn address(hex: &str) -> Option<IpAddr> {
     }
 }
 
-/// The name of an address, as [`Subject::Address`] reads it.
-pub(crate) fn of_address(address: IpAddr) -> String {
-    let hex = match address {
-        IpAddr::V4(address) => format!("{:08x}", address.to_bits()),
-        IpAddr::V6(address) => format!("{:032x}", address.to_bits()),
+/// The name of an address as [`Subject::Address`] reads it, in the format of DNS messages.
+pub(crate) fn write_address_name(address: IpAddr, out: &mut Vec<u8>) {
+    let (bits, digits) = match address {
+        IpAddr::V4(address) => (u128::from(address.to_bits()), 8_u8),
+        IpAddr::V6(address) => (address.to_bits(), 32),
     };
-    format!("{hex}.addr.consul.")
+    out.push(digits);
+    out.extend(
+        (0..digits).rev().map(|digit| b"0123456789abcdef"[usize::from((bits >> (4 * digit)).to_le_bytes()[0] & 15)]),
+    );
+    out.extend(b"\x04addr\x06consul\0");
 }
 
 #[cfg(test)]
 mod tests {
+    use hickory_proto::rr::Name;
+    use hickory_proto::serialize::binary::BinDecodable as _;
+
     use super::*;
 
     fn read(name: &str) -> Option<Subject> {
@@ -147,7 +154,10 @@ mod tests {
         assert_eq!(read("0a000007.addr.dc1.consul"), Some(Subject::Address([10, 0, 0, 7].into())));
         for address in ["10.0.0.7", "fd00::7"] {
             let address: IpAddr = address.parse().unwrap();
-            assert_eq!(read(of_address(address).trim_end_matches('.')), Some(Subject::Address(address)));
+            let mut encoded = Vec::new();
+            write_address_name(address, &mut encoded);
+            let name = Name::from_bytes(&encoded).unwrap().to_ascii();
+            assert_eq!(read(name.trim_end_matches('.')), Some(Subject::Address(address)));
         }
         assert_eq!(read("consul"), Some(Subject::Zone));
         for nothing in ["x.consul", "x.addr.consul", "a.b.c.service.nomad"] {

@@ -5,16 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::{Name, RData, Record, RecordType};
+use hickory_proto::rr::RecordType;
 use orch_catalog::Instances;
+use orch_udp::ServerSocket;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::answer::{Answer, authority, of_address_only, of_service, respond};
+use super::answer::{Answer, Data, of_address_only, of_service};
 use super::names::{ServiceName, Subject, parse};
+use super::response::respond;
 use super::upstream::Upstream;
 use super::{Sources, Unavailable};
 
@@ -29,6 +31,9 @@ const MAX_CONNECTIONS: usize = 256;
 
 /// Time after which an idle connection is closed.
 const IDLE: Duration = Duration::from_secs(30);
+
+/// Aliases that are followed for one question. Services can name each other in a circle.
+const MAX_ALIASES: u8 = 4;
 
 /// The namespace of askers that belong to no allocation.
 const HOST_NAMESPACE: &str = "default";
@@ -45,7 +50,7 @@ pub struct BindError {
 /// A DNS server.
 #[derive(Debug)]
 pub struct Server {
-    sockets: Vec<(UdpSocket, TcpListener)>,
+    sockets: Vec<(ServerSocket, TcpListener)>,
     shared: Arc<Shared>,
 }
 
@@ -67,11 +72,15 @@ impl Server {
                 Err(source) => failed.push(BindError { address: *address, source }),
             }
         }
-        (Self::new(sockets, sources), failed)
+        (Self::with_sockets(sockets, sources), failed)
     }
 
     /// Listens on sockets that are bound already.
-    pub fn new(sockets: Vec<(UdpSocket, TcpListener)>, sources: Sources) -> Self {
+    pub fn new(udp: UdpSocket, tcp: TcpListener, sources: Sources) -> std::io::Result<Self> {
+        Ok(Self::with_sockets(vec![(ServerSocket::new(udp)?, tcp)], sources))
+    }
+
+    fn with_sockets(sockets: Vec<(ServerSocket, TcpListener)>, sources: Sources) -> Self {
         let own = sockets.iter().filter_map(|(udp, _)| udp.local_addr().ok()).collect();
         let shared = Arc::new(Shared {
             sources,
@@ -98,11 +107,11 @@ impl Server {
     }
 }
 
-async fn bind(address: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
+async fn bind(address: SocketAddr) -> std::io::Result<(ServerSocket, TcpListener)> {
     let tcp = TcpListener::bind(address).await?;
     // With port 0, both get the same one.
     let udp = UdpSocket::bind(tcp.local_addr()?).await?;
-    Ok((udp, tcp))
+    Ok((ServerSocket::new(udp)?, tcp))
 }
 
 /// A question that needs no further information, or one that does.
@@ -113,10 +122,10 @@ enum Step {
 }
 
 impl Shared {
-    async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>) {
+    async fn serve_udp(self: Arc<Self>, socket: Arc<ServerSocket>) {
         let mut buffer = vec![0; 4096];
         loop {
-            let (length, asker) = match socket.recv_from(&mut buffer).await {
+            let (length, asker) = match socket.receive(&mut buffer).await {
                 Ok(received) => received,
                 Err(error) => {
                     // Such as an unreachable port of an earlier asker.
@@ -125,18 +134,20 @@ impl Shared {
                 }
             };
             let Some(question) = buffer.get(..length) else { continue };
-            match self.first_step(question, asker.ip(), true) {
+            match self.first_step(question, asker.address.ip(), true) {
                 Step::Done(answer) => {
                     if let Some(answer) = answer {
-                        drop(socket.send_to(&answer, asker).await);
+                        drop(socket.reply(&answer, asker).await);
                     }
                 }
                 step => {
                     let Ok(permit) = Arc::clone(&self.waiting).try_acquire_owned() else { continue };
                     let (shared, socket, question) = (Arc::clone(&self), Arc::clone(&socket), question.to_vec());
                     tokio::spawn(async move {
-                        if let Some(answer) = shared.finish(step, &question, asker.ip(), true).await {
-                            drop(socket.send_to(&answer, asker).await);
+                        if let Some(answer) =
+                            shared.finish(step, &question, asker.address.ip(), true, MAX_ALIASES).await
+                        {
+                            drop(socket.reply(&answer, asker).await);
                         }
                         drop(permit);
                     });
@@ -171,7 +182,7 @@ impl Shared {
             let mut question = vec![0; usize::from(length)];
             tokio::time::timeout(IDLE, connection.read_exact(&mut question)).await??;
             let step = self.first_step(&question, asker, false);
-            let Some(answer) = self.finish(step, &question, asker, false).await else { return Ok(()) };
+            let Some(answer) = self.finish(step, &question, asker, false, MAX_ALIASES).await else { return Ok(()) };
             let length = u16::try_from(answer.len()).map_err(std::io::Error::other)?;
             connection.write_all(&[&length.to_be_bytes(), &answer[..]].concat()).await?;
         }
@@ -190,18 +201,17 @@ impl Shared {
                 None => return Step::Wait(request),
             },
             Subject::Node(_) => return Step::Wait(request),
-            Subject::Address(address) => of_address_only(query.name(), query.query_type(), *address),
+            Subject::Address(address) => of_address_only(query.query_type(), *address),
             Subject::Zone => {
                 let is_asked = [RecordType::SOA, RecordType::ANY].contains(&query.query_type());
-                let records = is_asked.then(|| authority(query.name())).into_iter().collect();
-                Answer { exists: true, records, additional: Vec::new() }
+                Answer { exists: true, records: is_asked.then_some(Data::Authority).into_iter().collect() }
             }
             Subject::Nothing => Answer::default(),
         };
-        if has_alias(&known) { Step::Wait(request) } else { Step::Done(respond(&request, known, &zone(query), by_udp)) }
+        if known.alias().is_some() { Step::Wait(request) } else { Step::Done(respond(&request, &known, by_udp)) }
     }
 
-    async fn finish(&self, step: Step, question: &[u8], asker: IpAddr, by_udp: bool) -> Option<Vec<u8>> {
+    async fn finish(&self, step: Step, question: &[u8], asker: IpAddr, by_udp: bool, aliases: u8) -> Option<Vec<u8>> {
         let request = match step {
             Step::Done(answer) => return answer,
             Step::Forward => {
@@ -217,19 +227,21 @@ impl Shared {
                 None => Err(Unavailable),
             },
             Subject::Node(name) => self.sources.nodes.node_address(&name).await.map(|address| match address {
-                Some(address) => of_address_only(query.name(), query.query_type(), address),
+                Some(address) => of_address_only(query.query_type(), address),
                 None => Answer::default(),
             }),
             Subject::Address(_) | Subject::Zone | Subject::Nothing => Ok(Answer::default()),
         };
         let Ok(mut found) = found else { return failure(&request) };
-        self.follow_alias(query, &mut found).await;
-        respond(&request, found, &zone(query), by_udp)
+        if let Some(further) = aliases.checked_sub(1) {
+            self.follow_alias(query, &mut found, asker, further).await;
+        }
+        respond(&request, &found, by_udp)
     }
 
     fn service(&self, query: &Query, wanted: &ServiceName, instances: &Instances, asker: IpAddr) -> Answer {
         let namespace = self.sources.nodes.namespace_of(asker);
-        of_service(query.name(), query.query_type(), wanted, instances, namespace.as_deref().unwrap_or(HOST_NAMESPACE))
+        of_service(query.query_type(), wanted, instances, namespace.as_deref().unwrap_or(HOST_NAMESPACE))
     }
 
     /// The instances of a service that was not asked for lately.
@@ -247,18 +259,18 @@ impl Shared {
     }
 
     /// Adds the addresses of an alias: resolvers of programs do not look for them.
-    async fn follow_alias(&self, query: &Query, answer: &mut Answer) {
-        let alias = answer.records.iter().find_map(|record| match &record.data {
-            RData::CNAME(alias) => Some(alias.0.clone()),
-            _ => None,
-        });
-        let Some(alias) = alias.filter(|_| query.query_type() != RecordType::CNAME) else { return };
+    async fn follow_alias(&self, query: &Query, answer: &mut Answer, asker: IpAddr, further: u8) {
+        let Some(alias) = answer.alias().filter(|_| query.query_type() != RecordType::CNAME) else { return };
         let mut request = Message::query();
         request.metadata.recursion_desired = true;
-        request.add_query(Query::query(alias, query.query_type()));
+        request.add_query(Query::query(alias.clone(), query.query_type()));
         let Ok(question) = request.to_vec() else { return };
-        let response = self.upstream.ask(&question, true).await.and_then(|bytes| Message::from_vec(&bytes).ok());
-        answer.records.extend(response.into_iter().flat_map(|response| response.answers));
+        // It may be a name of our own zones.
+        let step = self.first_step(&question, asker, true);
+        let response = Box::pin(self.finish(step, &question, asker, true, further)).await;
+        let response = response.and_then(|bytes| Message::from_vec(&bytes).ok());
+        let records = response.into_iter().flat_map(|response| response.answers);
+        answer.records.extend(records.map(|record| Data::Foreign(Box::new(record))));
     }
 }
 
@@ -267,14 +279,6 @@ fn subject(request: &Message) -> Option<(&Query, Subject)> {
     let query = request.queries.first().filter(|_| request.metadata.op_code == OpCode::Query)?;
     let labels: Vec<_> = query.name().iter().map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect();
     Some((query, parse(&labels)?))
-}
-
-fn has_alias(answer: &Answer) -> bool {
-    answer.records.iter().any(|record: &Record| matches!(record.data, RData::CNAME(_)))
-}
-
-fn zone(query: &Query) -> Name {
-    query.name().trim_to(1)
 }
 
 fn failure(request: &Message) -> Option<Vec<u8>> {
@@ -286,6 +290,7 @@ fn failure(request: &Message) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use async_trait::async_trait;
+    use hickory_proto::rr::Name;
     use orch_catalog::{Catalog, ChangedServices};
     use orch_model::allocation::ServiceStatus;
     use orch_model::service::ServiceRegistration;
@@ -344,6 +349,21 @@ mod tests {
         catalog.apply(ChangedServices::of("web", 1, vec![instance]));
         assert_eq!(asked.await.unwrap(), (ResponseCode::NoError, vec!["10.0.0.7".to_owned()]));
         assert_eq!(ask(server, "web.service.dc9.consul.").await.0, ResponseCode::NXDomain);
+    }
+
+    #[tokio::test]
+    async fn an_alias_of_another_service_has_its_address_and_a_circle_ends() {
+        let catalog = Arc::<Catalog>::default();
+        for (name, address) in
+            [("web", "10.0.0.7"), ("alias", "web.service.consul"), ("circle", "circle.service.consul")]
+        {
+            let instance =
+                ServiceRegistration { address: address.into(), status: ServiceStatus::Passing, ..Default::default() };
+            catalog.restore(ChangedServices::of(name, 1, vec![instance]));
+        }
+        let server = start(&catalog).await;
+        assert_eq!(ask(server, "alias.service.consul.").await.1, ["web.service.consul.", "10.0.0.7"]);
+        assert_eq!(ask(server, "circle.service.consul.").await.1.len(), usize::from(MAX_ALIASES) + 1);
     }
 
     #[tokio::test]

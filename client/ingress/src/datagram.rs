@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_udp::{Peer, ServerSocket};
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -21,17 +22,19 @@ const MAX_WAITING: usize = 128;
 const MAX_BYTES: usize = 65_535;
 
 /// Serves an entry point until the future is dropped.
-pub(crate) async fn serve(socket: UdpSocket, entry_point: usize, table: watch::Receiver<Arc<Table>>) {
+pub(crate) async fn serve(socket: ServerSocket, entry_point: usize, table: watch::Receiver<Arc<Table>>) {
     let socket = Arc::new(socket);
-    let mut clients: HashMap<SocketAddr, mpsc::Sender<Vec<u8>>> = HashMap::new();
+    let mut clients: HashMap<Peer, mpsc::Sender<Vec<u8>>> = HashMap::new();
     let mut buffer = vec![0; MAX_BYTES];
     loop {
         // An error belongs to a datagram that was sent, such as to a client that has gone.
-        let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
+        let Ok((length, client)) = socket.receive(&mut buffer).await else { continue };
         let datagram = buffer.get(..length).unwrap_or_default().to_vec();
-        let datagram = match clients.get(&client).map(|sender| sender.try_send(datagram.clone())) {
-            Some(Ok(()) | Err(mpsc::error::TrySendError::Full(_))) => continue,
-            Some(Err(mpsc::error::TrySendError::Closed(datagram))) => datagram,
+        let datagram = match clients.get(&client) {
+            Some(sender) => match sender.try_send(datagram) {
+                Ok(()) | Err(mpsc::error::TrySendError::Full(_)) => continue,
+                Err(mpsc::error::TrySendError::Closed(datagram)) => datagram,
+            },
             None => datagram,
         };
         if clients.len() >= MAX_CLIENTS {
@@ -52,9 +55,9 @@ pub(crate) async fn serve(socket: UdpSocket, entry_point: usize, table: watch::R
 
 /// A client with its instance.
 struct Session {
-    client: SocketAddr,
+    client: Peer,
     /// The socket that the client knows.
-    socket: Arc<UdpSocket>,
+    socket: Arc<ServerSocket>,
     backend: Arc<Backend>,
     table: watch::Receiver<Arc<Table>>,
     entry_point: usize,
@@ -82,7 +85,7 @@ impl Session {
                     received = instance.recv(&mut buffer) => match received {
                         Ok(length) => {
                             let reply = buffer.get(..length).unwrap_or_default();
-                            drop(self.socket.send_to(reply, self.client).await);
+                            drop(self.socket.reply(reply, self.client).await);
                         }
                         // Its port is closed: the next datagram may find another instance.
                         Err(_) => return false,
@@ -151,7 +154,7 @@ mod tests {
             Arc::new(builder.build().0)
         };
         let (tables, table) = watch::channel(serve_only("first", instance("first").await));
-        tokio::spawn(serve(socket, 0, table));
+        tokio::spawn(serve(ServerSocket::new(socket).unwrap(), 0, table));
         let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         client.connect(address).await.unwrap();
         let ask = async || {

@@ -13,6 +13,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use orch_udp::ServerSocket;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
@@ -151,7 +152,8 @@ async fn serve(config: Config, sockets: Vec<Socket>, control: StdUnixListener) -
         match socket {
             Socket::Tcp(socket) => listeners.push((position, socket)),
             Socket::Udp(socket) => {
-                drop(datagrams.spawn(datagram::serve(UdpSocket::from_std(socket)?, position, table.clone())));
+                let socket = ServerSocket::new(UdpSocket::from_std(socket)?)?;
+                datagrams.spawn(datagram::serve(socket, position, table.clone()));
             }
         }
         let settings = entry_point.is_tls.then(|| tls::config(&entry_point.name, Arc::clone(&certificates)));

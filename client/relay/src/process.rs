@@ -144,7 +144,7 @@ impl Relay {
         match purpose {
             Purpose::Dns { namespace } => {
                 let nodes = Arc::new(AgentDirectory { namespace, ..self.directory.clone() });
-                let server = Server::new(vec![(UdpSocket::from_std(next()?.into())?, tcp)], Sources { catalog, nodes });
+                let server = Server::new(UdpSocket::from_std(next()?.into())?, tcp, Sources { catalog, nodes })?;
                 self.tasks.spawn(server.run(accepting.clone()));
             }
             Purpose::Upstream(destination) => {
