@@ -145,22 +145,24 @@ impl Proxy {
                     self.steps.apply(request, route, exchange).await?
                 }
             };
-            let outgoing = &prepared.insert((Arc::clone(&route.router), outgoing)).1;
             let service = &route.service;
             let preferred = request.preferred(service).filter(|backend| !tried.contains(&backend.id));
             let Some(backend) = preferred.or_else(|| choose(&service.backends, &tried)) else {
                 // The only instance is being replaced, or all have refused.
+                prepared = Some((Arc::clone(&route.router), outgoing));
                 let deadline = service.patient_until(began);
                 permit = permit.or_else(|| self.waiting.try_acquire().ok());
                 if Instant::now() >= deadline || permit.is_none() {
                     return Err(refusal(StatusCode::SERVICE_UNAVAILABLE));
                 }
                 let next = if tried.is_empty() { deadline } else { deadline.min(Instant::now() + retry_delay) };
-                drop(timeout_at(next, table.changed()).await);
+                drop(Box::pin(timeout_at(next, table.changed())).await);
                 retry_delay = (retry_delay * 2).min(LONGEST_RETRY_DELAY);
                 tried.clear();
                 continue;
             };
+            // Without steps, the rare second attempt prepares the request again, so that the first needs no copy.
+            prepared = (!route.router.actions.is_empty()).then(|| (Arc::clone(&route.router), outgoing.clone()));
             match self.attempt(request, outgoing, route, &backend, exchange).await {
                 Attempt::Answered(reply) => return Ok(*reply),
                 Attempt::Refused => {
@@ -181,7 +183,7 @@ impl Proxy {
     async fn attempt(
         &self,
         request: &mut Pending,
-        prepared: &Outgoing,
+        mut prepared: Outgoing,
         route: &Route,
         backend: &Arc<Backend>,
         exchange: &mut Option<Exchange>,
@@ -192,7 +194,8 @@ impl Proxy {
             exchange.open = Some(backend.begin());
         }
         let is_http2 = target.scheme == Scheme::H2c || is_grpc(&request.headers);
-        let Some(outgoing) = prepared.request(request, &route.service, &backend.address, is_http2) else {
+        let response_headers = std::mem::take(&mut prepared.response);
+        let Some(outgoing) = prepared.into_request(request, &route.service, &backend.address, is_http2) else {
             return Attempt::Broken;
         };
         let (mut response, connection) = match self.send(outgoing, backend, target.scheme, is_http2).await {
@@ -216,7 +219,7 @@ impl Proxy {
             return Attempt::Answered(Box::new(response.map(|_| Content::Own(Bytes::new()))));
         }
         remove_hop_by_hop(response.headers_mut());
-        for (name, value) in &prepared.response {
+        for (name, value) in &response_headers {
             set(response.headers_mut(), name, value);
         }
         if let Some(cookie) = &target.sticky {

@@ -16,16 +16,16 @@ use crate::table::{Route, Service, Table};
 use crate::{Config, path};
 
 /// Headers that concern one connection, apart from `te`.
-const HOP_BY_HOP: [HeaderName; 6] = [
+static HOP_BY_HOP: [HeaderName; 8] = [
     CONNECTION,
     ::http::header::PROXY_AUTHENTICATE,
     ::http::header::PROXY_AUTHORIZATION,
     ::http::header::TRAILER,
     TRANSFER_ENCODING,
     UPGRADE,
+    HeaderName::from_static("keep-alive"),
+    HeaderName::from_static("proxy-connection"),
 ];
-const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
-const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
 
 const FORWARDED: HeaderName = ::http::header::FORWARDED;
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -113,20 +113,25 @@ impl Pending {
                 self.scheme = "https";
             }
         } else {
-            self.headers.remove(X_FORWARDED_HOST);
-            self.headers.remove(X_FORWARDED_PORT);
+            let claims: Vec<_> = self.headers.keys().filter(|name| is_of_proxies(name)).cloned().collect();
+            claims.into_iter().for_each(|name| drop(self.headers.remove(name)));
         }
-        path.push_str(&sender.to_string());
+        let sender_text = sender.to_string();
+        self.headers.reserve(5);
         let host = self.headers.get(HOST).cloned().unwrap_or_else(|| HeaderValue::from_static(""));
         self.headers.entry(X_FORWARDED_HOST).or_insert(host);
         self.headers.entry(X_FORWARDED_PORT).or_insert_with(|| HeaderValue::from(from.own.port()));
         self.headers.insert(X_FORWARDED_PROTO, HeaderValue::from_static(self.scheme));
-        for (name, text) in [(X_FORWARDED_FOR, path), (X_REAL_IP, self.client.to_string())] {
-            // Addresses are valid values.
-            if let Ok(value) = HeaderValue::try_from(text) {
-                self.headers.insert(name, value);
-            }
-        }
+        // Addresses are valid values.
+        let value = |text: String| HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""));
+        let (path, client) = if path.is_empty() {
+            let sender = value(sender_text);
+            (sender.clone(), sender)
+        } else {
+            (value(path + &sender_text), value(self.client.to_string()))
+        };
+        self.headers.insert(X_FORWARDED_FOR, path);
+        self.headers.insert(X_REAL_IP, client);
     }
 
     pub(crate) fn route<'t>(&self, table: &'t Table, from: &Connection) -> Option<&'t Route> {
@@ -156,6 +161,15 @@ impl Pending {
     }
 }
 
+/// Whether instances believe a header because a proxy has set it. CGI and its successors read `_` as `-`.
+fn is_of_proxies(name: &HeaderName) -> bool {
+    let begins = |start: &str| {
+        let name = name.as_str().bytes().map(|byte| if byte == b'_' { b'-' } else { byte });
+        name.take(start.len()).eq(start.bytes())
+    };
+    begins("x-forwarded-") || begins("x-real-ip")
+}
+
 /// HTTP/2 may have a header for each cookie, HTTP/1.1 has one for all.
 fn join_cookies(headers: &mut HeaderMap) {
     let cookies: Vec<_> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
@@ -176,7 +190,7 @@ fn host_name(authority: &str) -> String {
 }
 
 /// What an instance gets, apart from the body.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Outgoing {
     pub(crate) path: PathAndQuery,
     pub(crate) headers: HeaderMap,
@@ -219,14 +233,14 @@ impl Outgoing {
     }
 
     /// The request for an instance.
-    pub(crate) fn request(
-        &self,
+    pub(crate) fn into_request(
+        self,
         pending: &Pending,
         service: &Service,
         address: &str,
         is_http2: bool,
     ) -> Option<Request<RequestBody>> {
-        let path = self.path.clone();
+        let Self { path, headers, response: _ } = self;
         let uri = if is_http2 {
             let is_https = service.target.scheme == orch_routes::Scheme::Https;
             Uri::builder()
@@ -241,7 +255,11 @@ impl Outgoing {
         let mut request = Request::new(pending.body.clone());
         *request.method_mut() = pending.method.clone();
         *request.uri_mut() = uri;
-        *request.headers_mut() = self.headers.clone();
+        *request.headers_mut() = headers;
+        if !is_http2 && !pending.body.is_empty() && !request.headers().contains_key(CONTENT_LENGTH) {
+            // hyper would take a GET without it for one without a body.
+            request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        }
         if service.target.replaces_host {
             request.headers_mut().insert(HOST, HeaderValue::from_str(address).ok()?);
         }
@@ -262,13 +280,15 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
             let values = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
             let names = values.flat_map(|names| names.split(',')).filter_map(|name| name.trim().parse().ok());
             // A client must not remove what the proxy says about it (CVE-2024-45410).
-            let is_own =
-                |name: &HeaderName| name == HOST || name == X_REAL_IP || name.as_str().starts_with("x-forwarded-");
+            let is_own = |name: &HeaderName| name == HOST || is_of_proxies(name);
             let names: Vec<HeaderName> = names.filter(|name| !is_own(name)).collect();
             names.into_iter().for_each(|name| drop(headers.remove(name)));
         }
     }
-    HOP_BY_HOP.iter().chain([&KEEP_ALIVE, &PROXY_CONNECTION]).for_each(|name| drop(headers.remove(name)));
+    // Most messages have one of them at most, and comparing a few names is cheaper than hashing all of these.
+    while let Some(name) = headers.keys().find(|name| HOP_BY_HOP.contains(name)).cloned() {
+        headers.remove(name);
+    }
 }
 
 /// Sets a header, or removes it if the value is empty.

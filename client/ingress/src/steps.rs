@@ -86,14 +86,14 @@ impl Steps {
                     redirect(request, action).map_or(Ok(()), Err)?;
                 }
                 Action::BasicAuth { users, realm, keeps_header } => {
-                    let Some(user) = self.user(request, users).await else { return Err(log_in(realm)) };
+                    let Some(user) = Box::pin(self.user(request, users)).await else { return Err(log_in(realm)) };
                     set(&mut outgoing.headers, &HeaderName::from_static("x-forwarded-user"), &user);
                     if !keeps_header {
                         outgoing.headers.remove(AUTHORIZATION);
                     }
                 }
                 Action::ForwardAuth { address, response_headers } => {
-                    self.ask(request, address, response_headers, &mut outgoing).await?;
+                    Box::pin(self.ask(request, address, response_headers, &mut outgoing)).await?;
                 }
                 Action::AllowClients(networks) => {
                     if !networks.iter().any(|network| network.contains(&request.client)) {

@@ -108,7 +108,7 @@ async fn instances_learn_about_the_client_and_not_what_it_claims() {
     let strip = ["traefik.http.routers.a.middlewares=m", "traefik.http.middlewares.m.stripprefix.prefixes=/api"];
     proxy.serve(&[(1, instance(ECHO).await)], &[&[RULE][..], &strip].concat());
     let answer = proxy
-        .ask("GET /api/x?y=1 HTTP/1.1\r\nHost: A.b:80\r\nX-Forwarded-For: 1.2.3.4\r\nConnection: close, x-secret\r\nX-Secret: 1\r\n\r\n")
+        .ask("GET /api/x?y=1 HTTP/1.1\r\nHost: A.b:80\r\nX-Forwarded-For: 1.2.3.4\r\nX_Real_IP: 1.2.3.4\r\nX-Forwarded-Tls-Client-Cert: 1.2.3.4\r\nConnection: close, x-secret\r\nX-Secret: 1\r\n\r\n")
         .await
         .to_lowercase();
     for part in ["get /x?y=1 http/1.1", "x-forwarded-for: 127.0.0.1", "x-forwarded-proto: http", "host: a.b:80"] {
@@ -117,6 +117,22 @@ async fn instances_learn_about_the_client_and_not_what_it_claims() {
     assert!(!answer.contains("x-secret") && !answer.contains("1.2.3.4"), "{answer}");
     let other = proxy.ask("GET / HTTP/1.1\r\nHost: c.d\r\nConnection: close\r\n\r\n").await;
     assert!(other.starts_with("HTTP/1.1 404"), "{other}");
+}
+
+#[tokio::test]
+async fn a_get_keeps_its_body_of_unknown_length() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut proxy = TestProxy::start().await;
+    proxy.serve(&[(1, listener.local_addr().unwrap())], &[RULE]);
+    tokio::spawn(async move {
+        let echo =
+            service_fn(async |request: Request<Incoming>| Ok::<_, Infallible>(Response::new(request.into_body())));
+        let stream = TokioIo::new(listener.accept().await.unwrap().0);
+        drop(Builder::new(TokioExecutor::new()).serve_connection(stream, echo).await);
+    });
+    let head = "GET / HTTP/1.1\r\nHost: a.b\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let answer = proxy.ask(&format!("{head}5\r\nhello\r\n0\r\n\r\n")).await;
+    assert!(answer.contains("hello"), "{answer}");
 }
 
 #[tokio::test]
