@@ -139,6 +139,15 @@ struct State {
     last: u32,
     /// That of the packet filter, when firewalls were last looked at.
     generation: Option<u32>,
+    /// The connection that owns the packet filter table.
+    table_owner: Option<Netlink>,
+}
+
+impl State {
+    fn packet_filter(&mut self) -> io::Result<&mut Netlink> {
+        let netlink = self.table_owner.take().map_or_else(Netlink::netfilter, Ok)?;
+        Ok(self.table_owner.insert(netlink))
+    }
 }
 
 impl Bridge {
@@ -242,6 +251,7 @@ impl Bridge {
 
     fn take_down(&self, state: &mut State) -> Result<(), Error> {
         self.gateways().for_each(|network| firewall::withdraw(&self.name, network));
+        state.table_owner = None;
         let remove = || {
             self.table().remove(&mut Netlink::netfilter()?)?;
             links::remove(&mut Netlink::route()?, &self.name)
@@ -284,10 +294,12 @@ impl Bridge {
         self.gateways().for_each(|network| firewall::admit(&self.name, network));
     }
 
-    fn rebuild(&self, state: &State) -> Result<(), Error> {
+    fn rebuild(&self, state: &mut State) -> Result<(), Error> {
         let ports: Vec<_> = state.attached.values().flat_map(Attachment::forwards).collect();
-        let rebuilt = Netlink::netfilter().and_then(|mut netlink| self.table().rebuild(&mut netlink, &ports));
-        rebuilt.map_err(failed(format!("write the packet filter table {}", self.name)))
+        state.table_owner = None;
+        let rebuilt = self.table().rebuild_protected(&ports);
+        state.table_owner = Some(rebuilt.map_err(failed(format!("write the packet filter table {}", self.name)))?);
+        Ok(())
     }
 
     fn table(&self) -> Table<'_> {
@@ -314,7 +326,7 @@ impl Bridge {
         let connected = self.connect(&interface, namespace, address);
         let forwarded = connected.and_then(|()| {
             let ports: Vec<_> = attachment.forwards().collect();
-            self.table().change(&mut Netlink::netfilter()?, &ports, true)
+            self.table().change(state.packet_filter()?, &ports, true)
         });
         if let Err(error) = forwarded {
             // The first error counts.
@@ -358,9 +370,9 @@ impl Bridge {
     pub fn detach(&self, id: &str) -> Result<(), Error> {
         let mut state = self.state.lock();
         let Some(attached) = state.attached.remove(id) else { return Ok(()) };
-        let remove = || {
+        let mut remove = || {
             links::remove(&mut Netlink::route()?, &interface_of(id))?;
-            self.table().change(&mut Netlink::netfilter()?, &attached.forwards().collect::<Vec<_>>(), false)
+            self.table().change(state.packet_filter()?, &attached.forwards().collect::<Vec<_>>(), false)
         };
         let removed = remove().map_err(failed(format!("disconnect allocation {id} from the bridge {}", self.name)));
         if !attached.ports.is_empty() {
@@ -409,9 +421,14 @@ mod tests {
             assert!(namespace::create(&path).unwrap());
             bridge.attach("a", &path, vec![("10.9.0.1:80".parse().unwrap(), 80)]).unwrap();
             assert!(!bridge.repair().unwrap());
-            bridge.table().remove(&mut Netlink::netfilter().unwrap()).unwrap();
+            let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+            let version: Vec<u32> = release.split(['.', '-']).map_while(|number| number.parse().ok()).collect();
+            assert!(std::process::Command::new("nft").args(["flush", "ruleset"]).status().unwrap().success());
+            assert!(!bridge.repair().unwrap() || version < vec![6, 9], "the kernel can protect the table");
+            // By its owner, as others can on older kernels.
+            bridge.table().remove(bridge.state.lock().packet_filter().unwrap()).unwrap();
             assert!(bridge.repair().unwrap());
-            bridge.table().remove_rules(&mut Netlink::netfilter().unwrap()).unwrap();
+            bridge.table().remove_rules(bridge.state.lock().packet_filter().unwrap()).unwrap();
             assert!(bridge.repair().unwrap());
             fs::write(sysctl::forwarding(Ipv4Addr::LOCALHOST.into()), "0").unwrap();
             assert!(bridge.repair().unwrap());

@@ -15,6 +15,7 @@ const BUFFER: usize = 64 << 10;
 const SEND_BUFFER: usize = 4 << 20;
 
 /// A connection to one subsystem of the kernel, in the network namespace of the thread that opened it.
+#[derive(Debug)]
 pub(crate) struct Netlink {
     socket: Socket,
     sequence: u32,
@@ -56,7 +57,7 @@ impl Netlink {
         T: NetlinkSerializable + NetlinkDeserializable,
     {
         let mut bytes = Vec::new();
-        let mut awaited = 0;
+        let (first, mut awaited) = (self.sequence + 1, 0);
         for (position, (message, flags)) in messages.into_iter().enumerate() {
             self.sequence += 1;
             let mut header = NetlinkHeader::default();
@@ -74,7 +75,7 @@ impl Netlink {
             message.serialize(&mut bytes[start..]);
         }
         self.send(&bytes)?;
-        self.wait::<T>(awaited)
+        self.wait::<T>(first, awaited)
     }
 
     /// Sends a question and passes each record of the answer to `take`.
@@ -108,8 +109,10 @@ impl Netlink {
         self.socket.send(bytes, 0).map(drop)
     }
 
-    fn wait<T: NetlinkDeserializable>(&self, sequence: u32) -> io::Result<()> {
+    fn wait<T: NetlinkDeserializable>(&self, first: u32, sequence: u32) -> io::Result<()> {
         self.receive(|answer: NetlinkMessage<T>| match &answer.payload {
+            // Further errors of an earlier batch.
+            _ if answer.header.sequence_number < first => None,
             NetlinkPayload::Error(error) if error.code.is_some() => Some(Err(error.to_io())),
             // An acknowledgement is an error without a code.
             NetlinkPayload::Error(_) if answer.header.sequence_number == sequence => Some(Ok(())),

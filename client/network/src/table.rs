@@ -12,7 +12,7 @@ use netlink_packet_netfilter::nftables::{
     Bitwise, ChainAttribute, ChainMessage, Cmp, DataAttribute, Expressions, GenAttribute, GenMessage, Hook, Immediate,
     InetHookNumber, ListAttribute, Lookup, Meta, MetaKey, NfTablesMessage, Operator, Payload, Register, RuleAttribute,
     RuleMessage, SetAttribute, SetElementAttribute, SetElementList, SetElementMessage, SetFlags, SetMessage,
-    TableAttribute, TableMessage, Verdict, VerdictAttribute,
+    TableAttribute, TableFlags, TableMessage, Verdict, VerdictAttribute,
 };
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
@@ -85,8 +85,25 @@ pub(crate) struct Table<'a> {
 impl Table<'_> {
     /// Replaces the table by one with these ports.
     pub(crate) fn rebuild(&self, netlink: &mut Netlink, ports: &[PortForward]) -> io::Result<()> {
+        self.replace(netlink, ports, self.table(true))
+    }
+
+    /// The same, and returns the only connection that can change the table as long as it is open: `nft flush ruleset`
+    /// then spares it. Kernels before 6.9 cannot protect a table without removing it when its owner ends.
+    pub(crate) fn rebuild_protected(&self, ports: &[PortForward]) -> io::Result<Netlink> {
+        let flags = TableAttribute::Flags(TableFlags::Owner | TableFlags::Persisent);
+        let table = TableMessage { attributes: vec![TableAttribute::Name(self.name.to_owned()), flags] };
+        let mut netlink = Netlink::netfilter()?;
+        if self.replace(&mut netlink, ports, message(NfTablesMessage::NewTable(table), NLM_F_CREATE)).is_err() {
+            netlink = Netlink::netfilter()?;
+            self.rebuild(&mut netlink, ports)?;
+        }
+        Ok(netlink)
+    }
+
+    fn replace(&self, netlink: &mut Netlink, ports: &[PortForward], table: Message) -> io::Result<()> {
         // Deleting a table that does not exist would fail, creating one that does is harmless.
-        let mut messages = vec![self.table(true), self.table(false), self.table(true)];
+        let mut messages = vec![self.table(true), self.table(false), table];
         messages.extend(self.maps().map(|(family, name, _)| self.map(family, name)));
         messages.extend(self.maps().flat_map(|(family, name, _)| self.elements(family, name, ports, true)));
         messages.extend([
