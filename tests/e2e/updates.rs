@@ -275,3 +275,25 @@ fn a_crashing_version_leaves_old_instances_running_and_can_be_reverted() {
     assert!(!scaled.is_empty());
     api.wait_running("changing", 3, SOON);
 }
+
+#[test]
+fn a_version_after_a_restore_is_not_mistaken_for_the_discarded_one_with_its_number() {
+    let cluster = Cluster::builder().servers(1).clients(1).start();
+    let api = cluster.api();
+    let run = |word: &str| {
+        let at_once = "update {\n max_parallel = 0\n}";
+        cluster.run_job(&orch_tests::jobs::shell("web", 1, &format!("echo {word}; exec sleep 100000"), at_once));
+        wait_for(&format!("a task prints {word}"), SOON, || {
+            let allocs = api.allocs("web")?;
+            let mut outputs = allocs.iter().filter(|alloc| alloc.runs()).map(|alloc| api.stdout(&alloc.id, "main"));
+            ensure!(outputs.any(|output| output.is_ok_and(|output| output.trim() == word)), "{allocs:?}");
+            Ok(())
+        });
+    };
+    let backup = cluster.dir().join("backup.snap");
+    run("saved");
+    cluster.cli().ok(["operator", "snapshot", "save", backup.to_str().unwrap()]);
+    run("discarded");
+    cluster.cli().ok(["operator", "snapshot", "restore", backup.to_str().unwrap()]);
+    run("new");
+}

@@ -235,7 +235,7 @@ impl Node {
                     .collect();
                 let needed = self.state.allocs().reconcile(&inventory);
                 let alloc_ids = needed.iter().map(|id| id.as_uuid().as_bytes().to_vec()).collect();
-                send(&session.outgoing, ClientMessage::Need(Need { alloc_ids, jobs: Vec::new() })).await?;
+                send(&session.outgoing, ClientMessage::Need(Need { alloc_ids })).await?;
                 Ok(Some(self.state.allocs().updates()))
             }
             ServerMessage::Allocs(message) => {

@@ -21,7 +21,7 @@ pub(super) struct DesiredAllocs {
     seen: StateIndex,
     /// Allocations that were requested in this session and have not arrived; `None` before its inventory.
     missing: Option<BTreeSet<AllocId>>,
-    /// Job versions by key. A server sends each version only once per session.
+    /// Job versions by key. A server sends each version once per session, before the first allocation that needs it.
     jobs: BTreeMap<JobVersionKey, Arc<Job>>,
 }
 
@@ -95,13 +95,14 @@ impl DesiredAllocs {
     }
 
     /// The shared copy of a job version.
+    ///
+    /// After a backup was restored, the numbers of discarded versions are given to others. Indexes are not.
     pub(super) fn shared_job(&mut self, job: &Arc<Job>) -> Arc<Job> {
-        Arc::clone(self.jobs.entry(job.version_key()).or_insert_with(|| Arc::clone(job)))
-    }
-
-    /// Keys of the job versions that servers need not send.
-    pub(super) fn job_keys(&self) -> Vec<JobVersionKey> {
-        self.jobs.keys().cloned().collect()
+        let known = self.jobs.entry(job.version_key()).or_insert_with(|| Arc::clone(job));
+        if known.job_modify_index != job.job_modify_index {
+            *known = Arc::clone(job);
+        }
+        Arc::clone(known)
     }
 
     fn accept(&mut self, alloc: Allocation<JobVersionKey>) -> Option<Arc<Allocation>> {
@@ -181,6 +182,16 @@ mod tests {
             let changes = desired.apply(change(number, index));
             assert_eq!(!changes.changed.is_empty(), accepted, "{number} at {index}");
         }
+    }
+
+    #[test]
+    fn a_job_version_whose_number_is_used_again_replaces_the_discarded_one() {
+        let mut desired = desired(&[], 0);
+        let discarded = desired.apply(change(1, 5)).changed;
+        desired.opened();
+        let mut delta = change(2, 9);
+        delta.jobs = vec![Arc::new(Job { job_modify_index: StateIndex(8), ..(*discarded[0].job).clone() })];
+        assert_eq!(desired.apply(delta).changed[0].job.job_modify_index, StateIndex(8));
     }
 
     #[test]

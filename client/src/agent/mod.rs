@@ -235,7 +235,7 @@ impl Agent {
                     self.remove_alloc(id);
                 }
                 if !diff.needed.is_empty() {
-                    self.send(ClientMessage::Need { allocs: diff.needed, jobs: self.desired.job_keys() });
+                    self.send(ClientMessage::Need(diff.needed));
                 }
                 self.save_meta();
                 self.after_sync();

@@ -52,8 +52,8 @@ pub(crate) struct AllocDelta {
 /// A message of the agent to the server. Lost if the connection changes before it is sent.
 #[derive(Debug)]
 pub(crate) enum ClientMessage {
-    /// Requests allocations of the inventory. Lists the job versions that the client has.
-    Need { allocs: Vec<AllocId>, jobs: Vec<JobVersionKey> },
+    /// Requests allocations of the inventory.
+    Need(Vec<AllocId>),
     /// Reports the status of allocations.
     Updates(UpdateBatch),
     /// Asks for a drain of this node.
@@ -70,10 +70,9 @@ pub(crate) struct UpdateBatch {
 impl ClientMessage {
     pub(super) fn into_frame(self) -> v1::client_frame::Frame {
         match self {
-            Self::Need { allocs, jobs } => v1::client_frame::Frame::Need(v1::Need {
-                alloc_ids: allocs.into_iter().map(alloc_bytes).collect(),
-                jobs: jobs.iter().filter_map(encode).collect(),
-            }),
+            Self::Need(allocs) => {
+                v1::client_frame::Frame::Need(v1::Need { alloc_ids: allocs.into_iter().map(alloc_bytes).collect() })
+            }
             Self::Updates(batch) => v1::client_frame::Frame::Updates(v1::Updates {
                 sequence: batch.sequence,
                 updates: batch.updates.values().filter_map(encode::<AllocUpdate>).collect(),

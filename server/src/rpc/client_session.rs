@@ -49,7 +49,7 @@ pub(super) struct ServedSession<'a> {
     session: Arc<Session>,
     /// Index of the last inventory. The client requests the changes until then itself.
     inventory_index: StateIndex,
-    /// Job versions that the client already has.
+    /// Job versions that were sent in this session.
     jobs: BTreeSet<JobVersionKey>,
     frames: mpsc::Receiver<client_frame::Frame>,
     /// A frame that was taken from `frames` but not processed yet.
@@ -262,11 +262,6 @@ impl ServedSession<'_> {
     }
 
     async fn send_needed(&mut self, need: &Need) -> bool {
-        for bytes in &need.jobs {
-            if let Ok(key) = decode(bytes) {
-                self.jobs.insert(key);
-            }
-        }
         let state = self.context.store.snapshot();
         let allocs: Vec<_> = need
             .alloc_ids

@@ -161,7 +161,7 @@ impl Session {
                 frame = incoming.message() => match frame.ok()??.frame? {
                     server_frame::Frame::Inventory(inventory) => {
                         let alloc_ids = inventory.items.into_iter().map(|item| item.alloc_id).collect();
-                        send(&self.frames, Frame::Need(Need { alloc_ids, jobs: Vec::new() })).await;
+                        send(&self.frames, Frame::Need(Need { alloc_ids })).await;
                     }
                     server_frame::Frame::Allocs(allocs) => self.take(&allocs).await,
                     server_frame::Frame::Close(close) => return Some(close.reason),
