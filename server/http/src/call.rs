@@ -153,7 +153,9 @@ impl Call {
 
     /// Parameters that every read accepts.
     pub(crate) fn read(&self) -> Result<Read, Error> {
-        let visible = Visible { acl: self.acl(), any: self.route.access.of_items() };
+        let shows_all = self.route.access.shows_all_to(self.permission.lease.lock().caller());
+        let acl = if shows_all { Caller::unlimited() } else { self.acl() };
+        let visible = Visible { acl, any: self.route.access.of_items() };
         Read::of(&self.params, visible)
     }
 

@@ -38,6 +38,8 @@ pub(crate) enum Access {
     Caller,
     /// Any valid token. The handler answers about what belongs to it.
     Token,
+    /// The identity of a task. Lists show all namespaces.
+    Task,
     /// Any one of these capabilities in the namespace of the request. Lists over all namespaces show those where it is granted.
     Namespace(&'static [NamespaceCapability]),
     /// Any one of these capabilities in the namespace that the body names. The handler learns it, and must call
@@ -90,6 +92,7 @@ impl Access {
                 Some(_) | None => acl.allows_some_variable(capability),
             },
             Self::Token => caller.has_token(),
+            Self::Task => caller.workload().is_some(),
             Self::Namespace(any) | Self::Body(any) | Self::Object(_, any) => match &target.namespace {
                 Some(namespace) => acl.allows(namespace.as_str(), any),
                 None => acl.allows_somewhere(any),
@@ -114,6 +117,11 @@ impl Access {
         }
     }
 
+    /// Whether lists show `caller` the items of all namespaces, whatever its policies grant.
+    pub(crate) fn shows_all_to(self, caller: &Caller) -> bool {
+        matches!(self, Self::Any(any) if any.contains(&Self::Task)) && caller.workload().is_some()
+    }
+
     /// The capabilities that items of a list must grant in their namespace; empty if the route has none.
     pub(crate) fn of_items(self) -> &'static [NamespaceCapability] {
         match self {
@@ -125,6 +133,7 @@ impl Access {
             Self::Anyone
             | Self::Caller
             | Self::Token
+            | Self::Task
             | Self::Variable(_)
             | Self::NodeSecret
             | Self::KnownNamespace
@@ -155,6 +164,7 @@ impl fmt::Display for Access {
         match self {
             Self::Anyone | Self::Caller => f.write_str("none"),
             Self::Token => f.write_str("any token"),
+            Self::Task => f.write_str("the identity of a task"),
             Self::AllocData => f.write_str("namespace:read-fs"),
             Self::Namespace(any) | Self::Body(any) | Self::Object(_, any) => {
                 let any: Vec<_> = any.iter().map(|capability| format!("namespace:{}", capability.name())).collect();

@@ -22,12 +22,12 @@ use crate::query;
 use crate::route::{Access, Capability, Route, text};
 
 pub(crate) fn routes() -> Vec<Route> {
+    const READ: Access = Access::Any(&[Access::READ_JOB, Access::Task]);
     const DELETE: Access = Access::Namespace(&[Capability::SubmitJob]);
     const CHOOSE: &str = "Only some instances: `2|key` are two that are always the same for this key, if possible";
     vec![
-        Route::get("/v1/services", Access::READ_JOB, "List the services that have instances", all)
-            .lists::<NamespaceServices>(),
-        Route::get("/v1/service/{service_name*}", Access::READ_JOB, "List the instances of a service", instances)
+        Route::get("/v1/services", READ, "List the services that have instances", all).lists::<NamespaceServices>(),
+        Route::get("/v1/service/{service_name*}", READ, "List the instances of a service", instances)
             .lists::<ServiceRegistration>()
             .params(&[text("choose", CHOOSE)]),
         Route::delete(

@@ -94,19 +94,21 @@ async fn tokens_contain_the_claims_of_the_namespace_and_of_vault_clusters() {
 
 /// CVE-2023-1299: an identity without policies could do everything.
 #[tokio::test]
-async fn an_identity_reads_its_own_variables_and_nothing_else() {
+async fn an_identity_reads_its_own_variables_and_all_services_and_nothing_else() {
     let servers = workload();
     let routers = routers(Some(servers.clone()), None);
     let token = token(&routers, "default").await;
     let table = table(&routers.users).await;
     let is_own = |route: &&Described| ["any token", "variables:list"].contains(&route.requires.as_str());
     let mut expected: BTreeSet<_> = table.iter().filter(is_own).map(Described::name).collect();
-    expected.extend(open());
+    let services = ["GET /v1/services", "GET /v1/service/{service_name}"].map(str::to_owned);
+    expected.extend(open().into_iter().chain(services.clone()));
     expected.remove("PUT /v1/acl/bootstrap");
     for asked in Asked::ALL {
         let found = permitted(&asked.router(&servers).await, &table, &token, "").await;
         let more: Vec<_> = found.difference(&expected).collect();
         assert!(more.is_empty(), "{more:?} {asked:?}");
+        assert!(services.iter().all(|route| found.contains(route)), "{found:?} {asked:?}");
     }
     for (path, status) in
         [("nomad/jobs/web", 200), ("nomad/jobs/web/web/app", 200), ("nomad/jobs/other", 403), ("a", 403)]
