@@ -44,3 +44,23 @@ fn responses_are_complete_when_the_connection_closes_and_cross_site_requests_are
         assert!(posted.contains(" 403 "), "{}: {posted}", agent.name);
     }
 }
+
+#[test]
+fn a_connection_stays_usable_or_is_declared_closed_when_a_body_is_not_read() {
+    let cluster = Cluster::builder().servers(1).start();
+    let agent = &cluster.servers[0];
+    let mut stream = TcpStream::connect(agent.api().address()).unwrap();
+    stream.set_read_timeout(Some(SOON)).unwrap();
+    let refused =
+        |length: usize| format!("POST /v1/none HTTP/1.1\r\nHost: {}\r\nContent-Length: {length}\r\n", agent.ip);
+    // More than the agent reads together with the headers.
+    let body = "x".repeat(100_000);
+    let last = format!("GET /v1/jobs HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", agent.ip);
+    stream.write_all(format!("{}\r\n{body}{last}", refused(body.len())).as_bytes()).unwrap();
+    let mut responses = String::new();
+    stream.read_to_string(&mut responses).unwrap();
+    assert!(responses.starts_with("HTTP/1.1 404 ") && responses.contains("HTTP/1.1 200 "), "{responses}");
+
+    let never_sent = request(agent, &format!("{}Expect: 100-continue", refused(10)));
+    assert!(never_sent.starts_with("HTTP/1.1 404 ") && never_sent.contains("connection: close"), "{never_sent}");
+}

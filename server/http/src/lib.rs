@@ -41,6 +41,7 @@ mod routes;
 mod signing;
 mod table;
 mod telemetry;
+mod unread_body;
 mod upgrade;
 mod write;
 

@@ -23,6 +23,7 @@ use crate::route::Verb;
 use crate::routes::forward::{Answerer, to_leader, tunnel};
 use crate::signing::Signers;
 use crate::table::Table;
+use crate::unread_body::UnreadBody;
 use crate::upgrade::Upgrades;
 use crate::{Request, Response, gzip, limits, table, telemetry};
 
@@ -100,16 +101,25 @@ impl RouterState {
 }
 
 async fn handle(State(state): State<RouterState>, mut request: Request) -> Response {
+    let unread = UnreadBody::watch(&mut request);
+    let mut response = respond_with_audit(&state, request).await;
+    if let Some(unread) = unread {
+        unread.discard(&mut response).await;
+    }
+    response
+}
+
+async fn respond_with_audit(state: &RouterState, mut request: Request) -> Response {
     let agent = &state.shared.agent;
     // Other agents have recorded what they forward.
     let Some(trail) = agent.audit.as_ref().filter(|_| state.audience == Audience::Users) else {
-        return respond(&state, request).await;
+        return respond(state, request).await;
     };
     let audited = trail.begin(&mut request);
     if let Err(error) = audited.received().await {
         return error.into_response();
     }
-    let response = Box::pin(respond(&state, request)).await;
+    let response = Box::pin(respond(state, request)).await;
     match audited.completed(agent, response.status()).await {
         Ok(()) => response,
         Err(error) => error.into_response(),
