@@ -68,6 +68,10 @@ fn a_changed_variable_is_rolled_out_and_a_bad_one_is_taken_back() {
     wait_running(&cluster, 0, "one");
     put("two");
     wait_running(&cluster, 1, "two");
+    let history = cluster.cli().ok(["job", "history", "-p", "web"]);
+    assert!(history.contains("nomad/jobs/web@default"), "{history}");
+    let plan = cluster.cli().run(["job".as_ref(), "plan".as_ref(), cluster.write_job(JOB).as_os_str()]);
+    assert!(plan.status == Some(0) && !plan.stdout.contains("+/-"), "{plan:?}");
     // Version 2 fails, and version 3 has the variable of version 1 again, although the variable itself stays.
     put("bad");
     wait_running(&cluster, 3, "two");

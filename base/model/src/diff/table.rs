@@ -218,6 +218,7 @@ pub(super) const TASK: Shape = shape(
                 &[
                     child("Wait", "Template", Matching::One, &PLAIN),
                     child("ChangeScript", "ChangeScript", Matching::One, &shape(&[], &[], &[ARGS])),
+                    child("VariableIndexes", "VariableIndexes", Matching::Free, &PLAIN),
                 ],
             ),
         ),

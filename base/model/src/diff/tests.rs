@@ -325,3 +325,18 @@ fn diffs_of_every_field_survive_json() {
     assert_eq!(serde_json::from_value::<JobDiff>(value).unwrap(), shown);
     assert_eq!(diff(Some(&full), &full).r#type, DiffType::None);
 }
+
+#[test]
+fn the_rollout_of_a_variable_names_it() {
+    let at = |index: u64| {
+        edited(&[(
+            "/TaskGroups/0/Tasks/0/Templates",
+            json!([{"DestPath": "a", "VariableIndexes": {"db@default": index}}]),
+        )])
+    };
+    let shown = lines(&diff(Some(&at(4)), &at(9)));
+    assert!(shown.iter().any(|line| line.ends_with(r#"db@default: "4" -> "9""#)), "{shown:?}");
+    let plain = edited(&[("/TaskGroups/0/Tasks/0/Templates", json!([{"DestPath": "a"}]))]);
+    let added = serde_json::to_string(&diff(None, &plain)).unwrap();
+    assert!(!added.contains("VariableIndexes"), "{added}");
+}

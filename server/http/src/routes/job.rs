@@ -193,6 +193,11 @@ async fn plan(mut call: Call, id: String) -> Result<Response, Error> {
     let request: JobPlanRequest = call.json().await?;
     let mut job = jobs::given(&call, request.job, Some(&id))?;
     let report = jobs::admit(&call, &mut job).await?;
+    if job.pinned_variables().next().is_some() {
+        // As a registration would, or the job would always differ from the stored one.
+        let view = call.agent.control()?.view(Consistency::Linearizable).await?;
+        job.pin_variables(|namespace, path| view.items_index(namespace, path));
+    }
     let job = Arc::new(job);
     let run = call.agent.control()?.plan_job(job.clone()).await?;
     let diff = request.diff.then(|| {
