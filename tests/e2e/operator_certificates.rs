@@ -126,3 +126,18 @@ fn a_running_cluster_changes_to_certificates_made_by_hand() {
     });
     cluster.wait_all_up_to_date();
 }
+
+#[test]
+fn an_agent_with_the_certificate_of_another_role_names_the_file_and_the_way_out() {
+    let cluster = Cluster::empty();
+    make_certificates(cluster.dir());
+    let ip = address::claim();
+    let mut server = cluster.agent("s1", ip, Role::Server { expect: 1, join: vec![ip] }, "");
+    server.configure(&tls_block(cluster.dir(), "client", ""));
+    server.start();
+    let log = server.log();
+    let line = log.lines().find(|line| line.contains("lacks the DNS name")).unwrap_or_else(|| panic!("{log}"));
+    for part in ["global-client-nomad.pem", "server.global.nomad", "orch tls cert create -server"] {
+        assert!(line.contains(part), "{line}");
+    }
+}

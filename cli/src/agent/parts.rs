@@ -67,7 +67,7 @@ impl AgentParts {
         let https =
             config.http.https.as_ref().map(Https::load).transpose().context("cannot serve the API with HTTPS")?;
         let https = https.map(Arc::new);
-        let rpc_certificate = config.rpc_files.as_ref().map(RpcCertificate::load).transpose();
+        let rpc_certificate = config.rpc_files.as_ref().map(|files| RpcCertificate::load(files, config)).transpose();
         let rpc_certificate =
             rpc_certificate.context("cannot use the certificate of `tls { rpc = true }`")?.map(Arc::new);
         let operator_certificate = rpc_certificate.as_ref().map(|rpc| Arc::clone(&rpc.certificate));

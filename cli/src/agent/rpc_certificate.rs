@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use orch_tls::{OperatorCertificate, RpcFiles};
+use orch_tls::{AgentName, OperatorCertificate, Role, RpcFiles};
 use tracing::{error, info};
 
 use super::expiry::{self, Expiry};
@@ -13,14 +13,36 @@ use super::metrics;
 pub(super) struct RpcCertificate {
     pub(super) certificate: Arc<OperatorCertificate>,
     expiry: Expiry,
+    /// The name that other agents expect in it.
+    name: AgentName,
 }
 
 impl RpcCertificate {
     /// Reads the certificate. One that has expired is used as well, because the agent also runs tasks.
-    pub(super) fn load(files: &RpcFiles) -> anyhow::Result<Self> {
+    pub(super) fn load(files: &RpcFiles, config: &orch_config::Agent) -> anyhow::Result<Self> {
         let certificate = OperatorCertificate::load(files)?;
         let expiry = Expiry::new("RPC", &certificate.info());
-        Ok(Self { certificate: Arc::new(certificate), expiry })
+        let role = if config.server.is_some() { Role::Server } else { Role::Client };
+        let name = AgentName { role, region: config.region.clone(), id: None };
+        let loaded = Self { certificate: Arc::new(certificate), expiry, name };
+        loaded.check_name(files);
+        Ok(loaded)
+    }
+
+    /// Other agents only close the connection, so this one has to say why.
+    fn check_name(&self, files: &RpcFiles) {
+        let names = self.certificate.info().dns_names;
+        // A server may do all that a client may.
+        let of_server = AgentName { role: Role::Server, ..self.name.clone() };
+        if !names.contains(&self.name.host()) && !names.contains(&of_server.host()) {
+            let AgentName { role, region, id: _ } = &self.name;
+            error!(
+                path = %files.certificate.display(),
+                name = self.name.host(),
+                command = format!("orch tls cert create -{role} -cluster-region={region}"),
+                "the RPC certificate lacks the DNS name of this agent's role, so other agents refuse it: make another one"
+            );
+        }
     }
 
     /// Reads the files again, for new connections. After an error, the old certificate stays in use.
@@ -32,6 +54,7 @@ impl RpcCertificate {
                 error!(error, "cannot reload the RPC certificate; keeping the old one");
             }
         }
+        self.check_name(files);
         self.check_dates();
     }
 

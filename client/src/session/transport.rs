@@ -56,6 +56,10 @@ pub(crate) enum ConnectError {
     Refused(String),
     #[error("the server cannot give this client a certificate yet: {0}")]
     NotReady(String),
+    #[error(
+        "the certificate that the server has just issued has ended already: correct the clock there, or on this machine"
+    )]
+    IssuedInThePast,
     #[error(transparent)]
     Enrolment(io::Error),
     #[error(transparent)]
@@ -141,8 +145,7 @@ impl Transport {
     /// Connects to a server; `address` is `host:port`. The first time, the client gets its certificate there.
     pub(crate) async fn connect(&self, address: &str) -> Result<Channel, ConnectError> {
         let membership = self.tls.membership();
-        let end = membership.as_ref().and_then(|membership| Some(membership.renewal(0.0)?.1));
-        let has_ended = end.is_none_or(|end| end <= SystemTime::now());
+        let has_ended = membership.as_deref().is_none_or(has_ended);
         // A client that has lost its identity is another node.
         let certified = membership.as_ref().and_then(|membership| membership.name()?.id);
         let is_other = certified.is_some_and(|id| id != self.request.id);
@@ -168,6 +171,9 @@ impl Transport {
         let trust = self.join_token.as_ref().map_or(Trust::SecretOrFirst, |token| Trust::Root(token.root()));
         let trust_name = self.tls.trust_name(trust);
         match self.tls.enrol(address, trust, &self.request).await {
+            Ok(EnrolmentReply::Enrolled(enrolled)) if has_ended(&enrolled.membership) => {
+                Err(ConnectError::IssuedInThePast)
+            }
             Ok(EnrolmentReply::Enrolled(enrolled)) => {
                 let tls = Arc::clone(&self.tls);
                 let installed = tokio::task::spawn_blocking(move || tls.install(enrolled.membership)).await;
@@ -235,4 +241,8 @@ impl Transport {
             }
         }
     }
+}
+
+fn has_ended(membership: &Membership) -> bool {
+    membership.renewal(0.0).is_none_or(|(_, end)| end <= SystemTime::now())
 }

@@ -36,6 +36,8 @@ pub(super) struct IssueServiceCertificates {
     client: Option<Client>,
     /// The names of each certificate, as of this index of the services.
     wanted: BTreeSet<Vec<String>>,
+    /// Names with a wildcard that get no certificate, and were logged.
+    unprovable: BTreeSet<String>,
     checked: Option<StateIndex>,
 }
 
@@ -57,7 +59,11 @@ impl Task for IssueServiceCertificates {
         }
         let index = state.table_index(Table::Services);
         if self.checked != Some(index) {
-            self.wanted = wanted(&state, settings);
+            let (wanted, unprovable) = provable(asked_for(&state, settings), settings);
+            for name in unprovable.difference(&self.unprovable) {
+                warn!(name, "a name with a wildcard gets no certificate: set dns_hook in the acme block");
+            }
+            (self.wanted, self.unprovable) = (wanted, unprovable);
             self.checked = Some(index);
         }
         let variables = Variables { context, state: &state };
@@ -179,11 +185,10 @@ fn path_of(names: &[String]) -> String {
 }
 
 /// Names of the certificates that the routes of services ask for.
-fn wanted(state: &State, settings: &Settings) -> BTreeSet<Vec<String>> {
+fn asked_for(state: &State, settings: &Settings) -> BTreeSet<Vec<String>> {
     let mut tags: BTreeMap<(String, Vec<String>), ()> = BTreeMap::new();
     for (namespace, name) in state.services() {
-        let instances = state.allocs_of_service(namespace, name).flat_map(|alloc| alloc.service_instances());
-        for instance in instances.filter(|instance| instance.name().eq_ignore_ascii_case(name)) {
+        for instance in state.instances_of_service(namespace, name) {
             let own = instance.tags();
             if orch_routes::ask_for_ingress(&own) {
                 tags.insert((name.to_owned(), own), ());
@@ -211,6 +216,17 @@ fn wanted(state: &State, settings: &Settings) -> BTreeSet<Vec<String>> {
     wanted
 }
 
+/// Takes the names out of certificates that the challenge cannot prove: only DNS proves one with a wildcard.
+fn provable(asked: BTreeSet<Vec<String>>, settings: &Settings) -> (BTreeSet<Vec<String>>, BTreeSet<String>) {
+    let by_dns = matches!(settings.challenge, ChallengeKind::Dns { .. });
+    let (mut wanted, mut unprovable) = (BTreeSet::new(), BTreeSet::new());
+    for mut names in asked {
+        unprovable.extend(names.extract_if(.., |name| name.starts_with('*') && !by_dns));
+        wanted.extend((!names.is_empty()).then_some(names));
+    }
+    (wanted, unprovable)
+}
+
 /// Whether the authority can issue a certificate for this name, and may.
 fn is_served(name: &str, settings: &Settings) -> bool {
     let plain = name.strip_prefix("*.").unwrap_or(name);
@@ -219,8 +235,6 @@ fn is_served(name: &str, settings: &Settings) -> bool {
     plain.contains('.')
         && plain.split('.').all(is_label)
         && plain.parse::<std::net::IpAddr>().is_err()
-        // Only DNS proves a name with a wildcard.
-        && (plain == name || matches!(settings.challenge, ChallengeKind::Dns { .. }))
         && (settings.domains.is_empty() || settings.domains.iter().any(is_below))
 }
 
@@ -295,7 +309,7 @@ mod tests {
             ("example.com", true),
             ("shop.example.com", true),
             ("notexample.com", false),
-            ("*.example.com", false),
+            ("*.example.com", true),
             ("*", false),
             ("localhost", false),
             ("10.0.0.1", false),
@@ -303,8 +317,11 @@ mod tests {
         ] {
             assert_eq!(is_served(name, &settings), served, "{name}");
         }
+        let (wildcard, plain) = ("*.example.com".to_owned(), "example.com".to_owned());
+        let asked = BTreeSet::from([vec![wildcard.clone(), plain.clone()], vec![wildcard.clone()]]);
+        assert_eq!(provable(asked.clone(), &settings), ([vec![plain]].into(), [wildcard].into()));
         settings.challenge = ChallengeKind::Dns { hook: "/hook".into() };
-        assert!(is_served("*.example.com", &settings));
+        assert_eq!(provable(asked.clone(), &settings), (asked, [].into()));
     }
 
     #[test]
