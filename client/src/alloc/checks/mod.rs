@@ -1,11 +1,13 @@
 //! Services of an allocation: their addresses, health checks and status.
 //!
 //! [`plan`] replaces the variables in the job's services, [`monitor`] decides when checks run and what follows from their
-//! results.
+//! results, and [`reporter`] when the servers learn of it.
 
 pub(crate) mod consul;
 pub(crate) mod monitor;
 pub(crate) mod plan;
+pub(crate) mod reporter;
 
 pub(crate) use self::monitor::{CheckRun, ServiceMonitor, TaskRun};
 pub(crate) use self::plan::{ServicePlan, plan_services};
+pub(crate) use self::reporter::StatusReporter;

@@ -14,11 +14,8 @@ use orch_model::{Nanos, Timestamp};
 use super::machine::{AllocInput, TaskInput};
 use super::{AllocRunner, ChecksState, hooks};
 use crate::alloc::checks::plan::PlanInputs;
-use crate::alloc::checks::{CheckRun, ServiceMonitor, ServicePlan, TaskRun, consul, plan_services};
+use crate::alloc::checks::{CheckRun, ServiceMonitor, ServicePlan, StatusReporter, TaskRun, consul, plan_services};
 use crate::probe::{Outcome, Probe};
-
-/// Turns for the better are reported no more often, so that a flapping check does not burden the servers.
-const REPORT_INTERVAL: Nanos = Nanos::from_secs(1);
 
 /// The allocation's services, if it has any.
 #[derive(Debug, Default)]
@@ -28,14 +25,9 @@ pub(super) struct Services {
     task_addresses: BTreeMap<usize, IpAddr>,
     /// Checks in progress. They do not delay the end of the allocation.
     pub(super) probes: FuturesUnordered<BoxFuture<'static, ServiceEvent>>,
-    /// What the servers were told last.
-    reported: Option<Arc<AllocServices>>,
+    reporter: StatusReporter,
     /// Names and IDs of the instances, as the catalogue of this node has them.
     shared: Vec<(String, String)>,
-    /// When that last was a turn for the better.
-    improved_at: Option<Timestamp>,
-    /// When a report that is held back is due.
-    report_at: Option<Timestamp>,
 }
 
 /// Result of asynchronous work for the services.
@@ -57,7 +49,7 @@ impl Services {
 
     pub(super) fn deadline(&self) -> Option<Timestamp> {
         let monitor = self.monitor.as_ref().and_then(|monitor| monitor.deadline());
-        monitor.into_iter().chain(self.report_at).min()
+        monitor.into_iter().chain(self.reporter.due()).min()
     }
 
     pub(super) fn results(&self) -> Vec<CheckResult> {
@@ -69,28 +61,9 @@ impl Services {
         self.monitor.as_ref().map_or(ChecksState::Passing(Timestamp::NONE), |monitor| monitor.health())
     }
 
-    /// What to report now: the present status, or the last report while a turn for the better is held back.
+    /// What to tell the servers now.
     pub(super) fn report(&mut self, now: Timestamp) -> Option<Arc<AllocServices>> {
-        let current = self.monitor.as_ref()?.report();
-        let Some(reported) = &self.reported else {
-            self.reported = Some(Arc::new(current));
-            return self.reported.clone();
-        };
-        if **reported == current {
-            self.report_at = None;
-            return self.reported.clone();
-        }
-        let ready = |services: &AllocServices| services.services.iter().filter(|it| it.status.is_ready()).count();
-        let is_better = ready(&current) > ready(reported);
-        let held_until = self.improved_at.map(|at| at.plus(REPORT_INTERVAL)).filter(|until| is_better && *until > now);
-        self.report_at = held_until;
-        if held_until.is_none() {
-            if is_better {
-                self.improved_at = Some(now);
-            }
-            self.reported = Some(Arc::new(current));
-        }
-        self.reported.clone()
+        Some(self.reporter.report(self.monitor.as_ref()?.report(), now))
     }
 }
 
@@ -99,7 +72,7 @@ impl AllocRunner {
     pub(super) fn plan_services(&mut self) {
         let now = self.context.clock.now();
         let Some(plan) = self.service_plan() else {
-            (self.services.monitor, self.services.reported) = (None, None);
+            (self.services.monitor, self.services.reporter) = (None, StatusReporter::default());
             return;
         };
         match &mut self.services.monitor {
@@ -127,7 +100,7 @@ impl AllocRunner {
 
     /// Updates the catalogue of this node, which must not wait for the servers.
     pub(super) fn share_services(&mut self) {
-        let reported = self.services.reported.as_deref().filter(|_| !self.machine.is_done());
+        let reported = self.services.reporter.reported().filter(|_| !self.machine.is_done());
         let catalog = &self.context.catalog;
         let mut gone = std::mem::take(&mut self.services.shared);
         for instance in self.alloc.instances_in(reported) {
