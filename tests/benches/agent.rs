@@ -54,8 +54,11 @@ fn start(agent: &mut Agent) -> Result<Duration> {
 fn resident(what: &str, agent: &Agent, most_mib: u64) -> Result<()> {
     // Includes the memory for the first request, which any use of the agent needs.
     wait::wait_for("the agent responds", IDLE, || agent.api().get("/v1/agent/self"));
-    let kib = processes::resident_kib(agent.pid()).context("the agent has exited")?;
-    let measured = format!("{:.1} MiB", f64::from(u32::try_from(kib)?) / 1024.0);
+    let mib = |kib: Option<u64>| -> Result<f64> {
+        Ok(f64::from(u32::try_from(kib.context("the agent has exited")?)?) / 1024.0)
+    };
+    let (resident, anonymous) = (processes::resident_kib(agent.pid()), processes::anonymous_kib(agent.pid()));
+    let measured = format!("{:.1} MiB, {:.1} of them anonymous", mib(resident)?, mib(anonymous)?);
     report::figure(what, &measured, &format!("≤ {most_mib} MiB"));
     Ok(())
 }

@@ -66,10 +66,15 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
 pub fn decode_strict<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     let mut unknown: Option<String> = None;
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
-    let value = serde_ignored::deserialize(&mut deserializer, |path| {
+    // A closure has another type for each `T`, so the decoders of all types within `T` would be compiled again for each.
+    let on_unknown: &mut dyn FnMut(serde_ignored::Path<'_>) = &mut |path| {
         unknown.get_or_insert_with(|| path.to_string());
-    })
-    .map_err(|source| Error::Decode { what: short_name::<T>(), len: bytes.len(), source })?;
+    };
+    let value = serde_ignored::deserialize(&mut deserializer, on_unknown).map_err(|source| Error::Decode {
+        what: short_name::<T>(),
+        len: bytes.len(),
+        source,
+    })?;
     match unknown {
         None => Ok(value),
         Some(field) => Err(Error::UnknownField { what: short_name::<T>(), field }),

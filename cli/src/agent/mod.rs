@@ -12,6 +12,7 @@ mod http;
 mod https;
 mod log_file;
 mod logging;
+mod memory;
 mod metrics;
 mod openness;
 mod parts;
@@ -54,6 +55,8 @@ fn try_run(sources: &Sources) -> CommandResult {
     let host = host::facts();
     let config = orch_config::load(sources, &host)
         .map_err(|error| anyhow::anyhow!("The configuration is invalid:\n\n{error}"))?;
+    // Parsing the command line has freed several MiB. Blocks that live on must not be scattered over those pages.
+    orch_host::memory::release_free_heap();
     // Tasks of other users must be able to read their files. Secret files are created with a mode of their own.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let limits = orch_host::limits::OriginalLimits::capture();
@@ -79,7 +82,10 @@ fn try_run(sources: &Sources) -> CommandResult {
             Err(error) => warn!(%error, "cannot raise the limit of open files"),
         }
         notify(&[NotifyState::Ready]);
-        let (code, mode) = wait_for_stop(sources, &config, &logging, &parts, &mut signals).await;
+        let (code, mode) = tokio::select! {
+            stop = wait_for_stop(sources, &config, &logging, &parts, &mut signals) => stop,
+            never = memory::release_unused() => match never {},
+        };
         notify(&[NotifyState::Stopping, stop_timeout(&config, mode)]);
         tokio::select! {
             () = parts.stop(&config, mode) => Ok(code),

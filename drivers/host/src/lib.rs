@@ -5,6 +5,7 @@
 //! - [`limits`] has resource limits, [`oom`] the out-of-memory score.
 //! - [`signals`] and [`capabilities`] list names, [`users`] resolves users and groups.
 //! - [`mounts`] lists and unmounts file systems.
+//! - [`memory`] returns what this process does not use to the system.
 //! - [`logs`] names rotated log files, and [`programs`] makes downloaded programs executable.
 //!
 //! If the host refuses something that a workload can do without, the call returns a [`Warning`] instead of an error.
@@ -17,6 +18,7 @@ pub mod capabilities;
 pub mod cgroup;
 pub mod limits;
 pub mod logs;
+pub mod memory;
 pub mod mounts;
 pub mod oom;
 pub mod process;
