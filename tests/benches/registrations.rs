@@ -1,4 +1,6 @@
 //! Registrations of different jobs and dispatches of one per second, and the time until their evaluations are processed.
+//!
+//! The argument `open` or `closed` measures only registrations, in such clusters: 0.1.0 has no closed ones to compare with.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,11 +23,16 @@ const DISPATCHES: usize = 5_000;
 type Write = (&'static str, Value);
 
 fn main() -> Result<()> {
+    let only = std::env::args().find(|argument| argument == "open" || argument == "closed");
     for servers in [1, 3] {
         for clients in [64, 256] {
-            registrations(servers, clients, false)?;
-            registrations(servers, clients, true)?;
+            for kind in ["open", "closed"].into_iter().filter(|kind| only.as_deref().is_none_or(|only| only == *kind)) {
+                registrations(servers, clients, kind == "closed")?;
+            }
         }
+    }
+    if only.is_some() {
+        return Ok(());
     }
     evaluations()?;
     dispatches()

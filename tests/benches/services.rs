@@ -21,8 +21,9 @@ const SOON: Duration = Duration::from_secs(60);
 const RATE: u32 = 500;
 const CLIENTS: u32 = 50;
 const DEPLOYMENTS: u32 = 10;
-/// Requests of each round that compares proxies.
-const REQUESTS: u32 = 100_000;
+/// Rounds that compare proxies, and the requests of each. Many short ones, because the speed of a machine varies.
+const ROUNDS: usize = 21;
+const REQUESTS: u32 = 30_000;
 const QUESTIONS: u32 = 100_000;
 
 fn main() -> Result<()> {
@@ -217,16 +218,18 @@ fn proxies(cluster: &Cluster, edge: SocketAddr) -> Result<()> {
     let master = i32::try_from(nginx.id())?;
     let worker = fs::read_to_string(format!("/proc/{master}/task/{master}/children"))?.trim().parse()?;
     let (mut own, mut theirs) = (Vec::new(), Vec::new());
-    for _ in 0..3 {
+    for _ in 0..ROUNDS {
         own.push(cost(proxy.pid, edge)?);
         theirs.push(cost(worker, other)?);
     }
     // By SIGTERM: a master that is killed leaves its worker behind.
     Command::new("kill").arg(nginx.id().to_string()).status()?;
     nginx.wait()?;
+    let mut ratios: Vec<_> = own.iter().zip(&theirs).map(|(own, theirs)| own.div_duration_f64(*theirs)).collect();
+    ratios.sort_by(f64::total_cmp);
+    let [low, median, high] = [1, 2, 3].map(|quartile| ratios[ROUNDS * quartile / 4]);
     let (own, theirs) = (Times::new(own).median(), Times::new(theirs).median());
-    let ratio = own.as_secs_f64() / theirs.as_secs_f64();
-    let measured = format!("{own:.1?}, {ratio:.2} × nginx ({theirs:.1?})");
+    let measured = format!("{own:.1?}, {median:.2} × nginx ({theirs:.1?}), quartiles {low:.2} and {high:.2}");
     report::figure("CPU time of the proxy for a request", &measured, "≤ 1.5 × nginx");
     let memory = processes::private_kib(proxy.pid).context("the proxy has ended")?;
     report::figure(
