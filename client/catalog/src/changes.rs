@@ -1,4 +1,4 @@
-//! What a catalogue asks for, and what it is told.
+//! Subscriptions to services, and the updates that servers send for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

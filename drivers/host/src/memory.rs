@@ -12,8 +12,8 @@ pub fn release_free_heap() {
     unsafe { libmimalloc_sys::mi_collect(true) };
 }
 
-/// Unmaps the pages of the program file that this process has read so far. They stay in the page cache, and those that it
-/// needs again come back by minor faults.
+/// Unmaps the resident pages of the executable. They stay in the page cache, and a minor fault maps one again when it
+/// is used.
 ///
 /// # Errors
 ///

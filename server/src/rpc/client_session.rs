@@ -358,7 +358,7 @@ fn alloc_id(bytes: &[u8]) -> Option<AllocId> {
     Uuid::from_slice(bytes).ok().map(AllocId::from_uuid)
 }
 
-/// Queues frames until the client closes its stream. Those that need no commit take effect immediately.
+/// Queues frames until the client closes its stream. Heartbeats, restarts and subscriptions bypass the queue.
 async fn read(
     mut incoming: Streaming<ClientFrame>,
     sessions: &Sessions,

@@ -1,4 +1,4 @@
-//! Decides which status of an allocation's services the servers are told.
+//! Rate limit for the status reports of an allocation's services.
 
 use std::sync::Arc;
 
