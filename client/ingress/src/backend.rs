@@ -10,7 +10,7 @@ use rand::RngExt as _;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use crate::pool;
+use crate::connect;
 
 /// How long an instance that refuses connections is left out at first. The time doubles with each refusal.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ impl Backend {
 
     /// Opens a connection. An instance that refuses it is left out for a while.
     pub async fn connect(&self) -> Option<TcpStream> {
-        let connected = pool::open(&self.address, STREAM_LOST_AFTER).await;
+        let connected = connect::open(&self.address, STREAM_LOST_AFTER).await;
         connected.inspect(|_| self.is_well()).inspect_err(|_| self.pause()).ok()
     }
 

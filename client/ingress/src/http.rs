@@ -4,12 +4,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::http::header::{CONTENT_TYPE, SET_COOKIE};
+use ::http::header::{CONTENT_TYPE, HOST, SET_COOKIE};
 use ::http::{HeaderName, HeaderValue, Request, Response, StatusCode};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use hyper::body::Incoming;
-use hyper::upgrade::OnUpgrade;
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -21,8 +20,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::Config;
 use crate::backend::{Backend, choose};
 use crate::body::RequestBody;
-use crate::pool::{Borrowed, CONNECT_TIMEOUT, Failure, Pool};
-use crate::request::{Connection, Outgoing, Pending, is_grpc, remove_hop_by_hop, set};
+use crate::connect::{CONNECT_TIMEOUT, Failure};
+use crate::http1::{self, InstanceRequest, Pool};
+use crate::request::{Connection, HttpConnection, Outgoing, Pending, is_grpc, remove_hop_by_hop, set};
 use crate::response::{Content, ResponseBody};
 use crate::steps::{Reply, Steps, refusal};
 use crate::table::{Route, Table};
@@ -85,17 +85,18 @@ impl Proxy {
     /// Answers a request.
     pub(crate) async fn serve(
         self: Arc<Self>,
-        from: Connection,
+        connection: Arc<HttpConnection>,
         request: Request<Incoming>,
     ) -> Result<Response<ResponseBody>, Infallible> {
         if let Some(answer) = self.challenge_answer(&request) {
             let content = Content::Own(Bytes::from(answer));
             return Ok(Response::new(ResponseBody { content, exchange: None }));
         }
+        let from = &connection.from;
         let is_grpc = is_grpc(request.headers());
         let mut exchange = Some(self.traffic.begin(from.client.ip().to_canonical(), &request));
-        let reply = match Pending::new(request, &from, &self.config) {
-            Ok(mut request) => self.pass_on(&from, &mut request, &mut exchange).await.unwrap_or_else(|reply| *reply),
+        let reply = match Pending::new(request, &connection, &self.config) {
+            Ok(ref request) => self.pass_on(from, request, &mut exchange).await.unwrap_or_else(|reply| *reply),
             Err(status) => *refusal(status),
         };
         let reply =
@@ -115,18 +116,17 @@ impl Proxy {
     async fn pass_on(
         &self,
         from: &Connection,
-        request: &mut Pending,
+        request: &Pending,
         exchange: &mut Option<Exchange>,
     ) -> Result<Reply, Box<Reply>> {
         let began = Instant::now();
         let mut retry_delay = FIRST_RETRY_DELAY;
         let mut tried = Vec::new();
         let mut was_broken = false;
-        let mut table = self.table.clone();
         let mut permit = None;
-        let mut prepared: Option<(Arc<orch_routes::Router>, Outgoing)> = None;
+        let mut prepared: Option<(Arc<orch_routes::Router>, Outgoing<'_>)> = None;
         loop {
-            let current = Arc::clone(&table.borrow_and_update());
+            let current = Arc::clone(&self.table.borrow());
             let route = request.route(&current, from).ok_or_else(|| refusal(StatusCode::NOT_FOUND))?;
             if let Some(exchange) = exchange {
                 exchange.name = Some(Arc::clone(&route.name));
@@ -137,7 +137,7 @@ impl Proxy {
                 return Err(reply);
             }
             // Steps count requests, and may ask others about them: once is enough.
-            let outgoing = match prepared.take() {
+            let mut outgoing = match prepared.take() {
                 Some((router, outgoing)) if Arc::ptr_eq(&router, &route.router) => outgoing,
                 _ => {
                     let Some(exchange) = exchange else { return Err(refusal(StatusCode::INTERNAL_SERVER_ERROR)) };
@@ -156,15 +156,13 @@ impl Proxy {
                     return Err(refusal(StatusCode::SERVICE_UNAVAILABLE));
                 }
                 let next = if tried.is_empty() { deadline } else { deadline.min(Instant::now() + retry_delay) };
-                drop(Box::pin(timeout_at(next, table.changed())).await);
+                Box::pin(self.next_table(&current, next)).await;
                 retry_delay = (retry_delay * 2).min(LONGEST_RETRY_DELAY);
                 tried.clear();
                 continue;
             };
-            // Without steps, the rare second attempt prepares the request again, so that the first needs no copy.
-            prepared = (!route.router.actions.is_empty()).then(|| (Arc::clone(&route.router), outgoing.clone()));
-            match self.attempt(request, outgoing, route, &backend, exchange).await {
-                Attempt::Answered(reply) => return Ok(*reply),
+            match self.attempt(request, &mut outgoing, route, &backend, exchange).await {
+                Attempt::Answered(reply) => return Ok(reply),
                 Attempt::Refused => {
                     backend.pause();
                     tried.push(backend.id.clone());
@@ -177,13 +175,20 @@ impl Proxy {
                 }
                 Attempt::Broken => return Err(refusal(StatusCode::BAD_GATEWAY)),
             }
+            prepared = Some((Arc::clone(&route.router), outgoing));
         }
+    }
+
+    /// Waits for another table than `current`, until the deadline at most.
+    async fn next_table(&self, current: &Arc<Table>, deadline: Instant) {
+        let mut table = self.table.clone();
+        drop(timeout_at(deadline, table.wait_for(|table| !Arc::ptr_eq(table, current))).await);
     }
 
     async fn attempt(
         &self,
-        request: &mut Pending,
-        mut prepared: Outgoing,
+        request: &Pending,
+        outgoing: &mut Outgoing<'_>,
         route: &Route,
         backend: &Arc<Backend>,
         exchange: &mut Option<Exchange>,
@@ -193,13 +198,23 @@ impl Proxy {
             // The instance works on the request until the last byte of its response.
             exchange.open = Some(backend.begin());
         }
-        let is_http2 = target.scheme == Scheme::H2c || is_grpc(&request.headers);
-        let response_headers = std::mem::take(&mut prepared.response);
-        let Some(outgoing) = prepared.into_request(request, &route.service, &backend.address, is_http2) else {
-            return Attempt::Broken;
+        if target.replaces_host {
+            let Ok(host) = HeaderValue::from_str(&backend.address) else { return Attempt::Broken };
+            outgoing.headers.to_mut().insert(HOST, host);
+        }
+        let answered = if target.scheme == Scheme::H2c || is_grpc(&request.headers) {
+            let Some(request) = outgoing.to_http2(request, &route.service, &backend.address) else {
+                return Attempt::Broken;
+            };
+            Box::pin(self.send_http2(request)).await
+        } else {
+            let pool = if target.scheme == Scheme::Https { &self.https } else { &self.http1 };
+            let (Pending { method, body, .. }, Outgoing { path, headers, .. }) = (request, &*outgoing);
+            let request = InstanceRequest { address: &backend.address, method, path, headers, body };
+            http1::send(pool, request).await.map(|response| response.map(Content::Http1))
         };
-        let (mut response, connection) = match self.send(outgoing, backend, target.scheme, is_http2).await {
-            Ok(answered) => answered,
+        let mut response = match answered {
+            Ok(response) => response,
             Err(Failure::Refused(_)) => return Attempt::Refused,
             Err(error) => {
                 tracing::debug!(%error, backend = backend.address, "request failed");
@@ -208,18 +223,10 @@ impl Proxy {
         };
         backend.is_well();
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            connection.into_iter().for_each(Borrowed::discard);
-            if let Some(client) = request.upgrade.take() {
-                let backend = hyper::upgrade::on(&mut response);
-                if let Some(exchange) = exchange {
-                    exchange.status = response.status().as_u16();
-                }
-                tokio::spawn(copy(client, backend, exchange.take()));
-            }
-            return Attempt::Answered(Box::new(response.map(|_| Content::Own(Bytes::new()))));
+            return switch_protocols(request, response, exchange).map_or(Attempt::Broken, Attempt::Answered);
         }
         remove_hop_by_hop(response.headers_mut());
-        for (name, value) in &response_headers {
+        for (name, value) in &outgoing.response {
             set(response.headers_mut(), name, value);
         }
         if let Some(cookie) = &target.sticky {
@@ -228,25 +235,12 @@ impl Proxy {
                 response.headers_mut().append(SET_COOKIE, value);
             }
         }
-        if let Some(exchange) = exchange {
-            exchange.connection = connection;
-        }
-        Attempt::Answered(Box::new(response.map(Content::Passed)))
+        Attempt::Answered(response)
     }
 
-    async fn send(
-        &self,
-        request: Request<RequestBody>,
-        backend: &Backend,
-        scheme: Scheme,
-        is_http2: bool,
-    ) -> Result<(Response<Incoming>, Option<Borrowed>), Failure> {
-        if !is_http2 {
-            let pool = if scheme == Scheme::Https { &self.https } else { &self.http1 };
-            return pool.send(&backend.address, request).await.map(|(response, it)| (response, Some(it)));
-        }
+    async fn send_http2(&self, request: Request<RequestBody>) -> Result<Reply, Failure> {
         match self.http2.request(request).await {
-            Ok(response) => Ok((response, None)),
+            Ok(response) => Ok(response.map(Content::Passed)),
             Err(error) if error.is_connect() => Err(Failure::Refused(std::io::Error::other(error))),
             Err(error) => Err(Failure::Broken(std::io::Error::other(error))),
         }
@@ -254,21 +248,27 @@ impl Proxy {
 }
 
 enum Attempt {
-    Answered(Box<Reply>),
+    Answered(Reply),
     /// No connection was made, so nothing was sent.
     Refused,
     /// The connection ended before the response.
     Broken,
 }
 
-/// Copies bytes in both directions after a change of protocol, such as to WebSocket.
-async fn copy(client: OnUpgrade, backend: OnUpgrade, exchange: Option<Exchange>) {
-    let upgraded = timeout(CONNECT_TIMEOUT, async { tokio::try_join!(client, backend) }).await;
-    if let Ok(Ok((client, backend))) = upgraded {
-        // Either side may end the connection in any way.
-        drop(tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(backend)).await);
-    }
-    drop(exchange);
+/// Copies bytes in both directions after a change of protocol, such as to WebSocket. `None` if the client has asked for none.
+fn switch_protocols(request: &Pending, response: Reply, exchange: &mut Option<Exchange>) -> Option<Reply> {
+    let (head, Content::Http1(body)) = response.into_parts() else { return None };
+    let (client, mut instance) = (request.upgrade.clone()?, body.into_upgraded()?);
+    let mut exchange = exchange.take()?;
+    exchange.status = head.status.as_u16();
+    tokio::spawn(async move {
+        if let Ok(Ok(client)) = timeout(CONNECT_TIMEOUT, client).await {
+            // Either side may end the connection in any way.
+            drop(tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut instance).await);
+        }
+        drop(exchange);
+    });
+    Some(Response::from_parts(head, Content::Own(Bytes::new())))
 }
 
 fn grpc_unavailable() -> Reply {

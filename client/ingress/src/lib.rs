@@ -3,7 +3,7 @@
 //! It is a process of its own, so that connections survive a restart of the agent. `keeper` is the agent's side: it starts the
 //! process, sends it the services over `control`, and records its `traffic`. `process` is the proxy: `builder` makes a `table` of
 //! the routes, `backend` chooses an instance, and `http`, `stream` and `datagram` carry the traffic. `steps` are what happens to
-//! a `request` on its way.
+//! a `request` on its way, and `http1` brings it to an instance.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
@@ -13,14 +13,15 @@ pub mod backend;
 mod body;
 mod builder;
 pub mod child;
+mod connect;
 mod control;
 mod datagram;
 mod http;
+mod http1;
 mod keeper;
 mod metrics;
 mod passwords;
 mod path;
-mod pool;
 mod process;
 mod proxy_protocol;
 mod request;
@@ -41,6 +42,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::keeper::Keeper;
 pub use self::process::{CHILD, REPLACE, child_main};
+
+/// A map that each request looks into. Clients cannot choose its keys, so a cheap hash is safe.
+type FastMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
 
 /// How many entry points a proxy can have.
 pub const MAX_ENTRY_POINTS: usize = 64;

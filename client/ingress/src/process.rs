@@ -28,7 +28,7 @@ use crate::access_log::AccessLog;
 use crate::agent_link::follow;
 use crate::builder::TableBuilder;
 use crate::http::Proxy;
-use crate::request::Connection;
+use crate::request::{Connection, HttpConnection};
 use crate::steps::Steps;
 use crate::stream::{self, Kind};
 use crate::table::Table;
@@ -337,7 +337,8 @@ async fn serve_stream<S>(
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
     builder.http2().timer(TokioTimer::new());
-    let service = service_fn(move |request| Arc::clone(&proxy).serve(from, request));
+    let from = Arc::new(HttpConnection::new(from));
+    let service = service_fn(move |request| Arc::clone(&proxy).serve(Arc::clone(&from), request));
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     // The client has gone, or did not speak HTTP.
     drop(watcher.watch(connection).await);

@@ -1,5 +1,6 @@
 //! A request on its way: what routes ask about it, and what an instance gets of it.
 
+use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -46,6 +47,29 @@ pub(crate) struct Connection {
     pub(crate) own: SocketAddr,
 }
 
+/// A connection that carries requests, with the values of headers that are the same for all of them.
+#[derive(Debug)]
+pub(crate) struct HttpConnection {
+    pub(crate) from: Connection,
+    sender: HeaderValue,
+    own_port: HeaderValue,
+}
+
+impl HttpConnection {
+    pub(crate) fn new(from: Connection) -> Self {
+        Self {
+            from,
+            sender: address_value(from.client.ip().to_canonical().to_string()),
+            own_port: from.own.port().into(),
+        }
+    }
+}
+
+/// Addresses, and lists of them that came in headers, are valid values.
+fn address_value(text: String) -> HeaderValue {
+    HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""))
+}
+
 /// A request, as far as each attempt to pass it on needs it.
 pub(crate) struct Pending {
     pub(crate) method: Method,
@@ -61,7 +85,12 @@ pub(crate) struct Pending {
 }
 
 impl Pending {
-    pub(crate) fn new(mut request: Request<Incoming>, from: &Connection, config: &Config) -> Result<Self, StatusCode> {
+    pub(crate) fn new(
+        mut request: Request<Incoming>,
+        connection: &HttpConnection,
+        config: &Config,
+    ) -> Result<Self, StatusCode> {
+        let from = &connection.from;
         // Requests on a connection that has changed to HTTP/2 would reach the instance without any route.
         let is_h2c =
             |protocols: &HeaderValue| protocols.as_bytes().windows(3).any(|it| it.eq_ignore_ascii_case(b"h2c"));
@@ -84,54 +113,52 @@ impl Pending {
         if parts.version == Version::HTTP_2 {
             join_cookies(&mut headers);
         }
+        if upgrade.is_none() && headers.get_all(CONNECTION).iter().all(is_usual_connection) {
+            // Most requests have no other header of one hop, and can then be passed on without a copy.
+            headers.remove(CONNECTION);
+        }
         let client = from.client.ip().to_canonical();
         let scheme = if from.is_tls { "https" } else { "http" };
         let mut pending =
             Self { method: parts.method, path, headers, host, body: RequestBody::new(body), upgrade, client, scheme };
-        pending.set_forwarded(from, config);
+        pending.set_forwarded(connection, config);
         Ok(pending)
     }
 
     /// Tells the instance about the client. What the client itself claims is dropped, unless it is a trusted proxy.
-    fn set_forwarded(&mut self, from: &Connection, config: &Config) {
-        self.headers.remove(FORWARDED);
-        self.headers.remove(X_FORWARDED_PREFIX);
-        let sender = self.client;
-        let mut path = String::new();
-        if config.trusts(sender) {
-            let claimed = self.headers.get_all(X_FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok());
-            let claimed: Vec<_> =
-                claimed.flat_map(|value| value.split(',')).map(|part| part.trim().to_owned()).collect();
-            // The last one that no trusted proxy has. Those before it are claims of the client.
-            let addresses = claimed.iter().rev().map_while(|part| part.parse::<IpAddr>().ok());
-            let client = addresses.clone().find(|address| !config.trusts(*address)).or_else(|| addresses.last());
-            self.client = client.map_or(sender, |client| client.to_canonical());
-            if !claimed.is_empty() {
-                path = claimed.join(", ") + ", ";
-            }
-            if self.headers.get(X_FORWARDED_PROTO).is_some_and(|proto| proto == "https") {
-                self.scheme = "https";
+    fn set_forwarded(&mut self, connection: &HttpConnection, config: &Config) {
+        let (mut path, mut client) = (connection.sender.clone(), connection.sender.clone());
+        let host = self.headers.get(HOST).cloned().unwrap_or_else(|| HeaderValue::from_static(""));
+        if config.trusts(self.client) {
+            if let Some(claimed) = self.believe_forwarded(config) {
+                (path, client) = (claimed, address_value(self.client.to_string()));
             }
         } else {
             let claims: Vec<_> = self.headers.keys().filter(|name| is_of_proxies(name)).cloned().collect();
             claims.into_iter().for_each(|name| drop(self.headers.remove(name)));
         }
-        let sender_text = sender.to_string();
-        self.headers.reserve(5);
-        let host = self.headers.get(HOST).cloned().unwrap_or_else(|| HeaderValue::from_static(""));
         self.headers.entry(X_FORWARDED_HOST).or_insert(host);
-        self.headers.entry(X_FORWARDED_PORT).or_insert_with(|| HeaderValue::from(from.own.port()));
+        self.headers.entry(X_FORWARDED_PORT).or_insert_with(|| connection.own_port.clone());
         self.headers.insert(X_FORWARDED_PROTO, HeaderValue::from_static(self.scheme));
-        // Addresses are valid values.
-        let value = |text: String| HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""));
-        let (path, client) = if path.is_empty() {
-            let sender = value(sender_text);
-            (sender.clone(), sender)
-        } else {
-            (value(path + &sender_text), value(self.client.to_string()))
-        };
         self.headers.insert(X_FORWARDED_FOR, path);
         self.headers.insert(X_REAL_IP, client);
+    }
+
+    /// Takes client and scheme from the headers of a trusted proxy. Returns the new `X-Forwarded-For`, if there was one.
+    fn believe_forwarded(&mut self, config: &Config) -> Option<HeaderValue> {
+        self.headers.remove(FORWARDED);
+        self.headers.remove(X_FORWARDED_PREFIX);
+        if self.headers.get(X_FORWARDED_PROTO).is_some_and(|proto| proto == "https") {
+            self.scheme = "https";
+        }
+        let sender = self.client;
+        let claimed = self.headers.get_all(X_FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok());
+        let claimed: Vec<_> = claimed.flat_map(|value| value.split(',')).map(str::trim).collect();
+        // The last one that no trusted proxy has. Those before it are claims of the client.
+        let addresses = claimed.iter().rev().map_while(|part| part.parse::<IpAddr>().ok());
+        let client = addresses.clone().find(|address| !config.trusts(*address)).or_else(|| addresses.last());
+        self.client = client.map_or(sender, |client| client.to_canonical());
+        (!claimed.is_empty()).then(|| address_value(format!("{}, {sender}", claimed.join(", "))))
     }
 
     pub(crate) fn route<'t>(&self, table: &'t Table, from: &Connection) -> Option<&'t Route> {
@@ -167,7 +194,7 @@ fn is_of_proxies(name: &HeaderName) -> bool {
         let name = name.as_str().bytes().map(|byte| if byte == b'_' { b'-' } else { byte });
         name.take(start.len()).eq(start.bytes())
     };
-    begins("x-forwarded-") || begins("x-real-ip")
+    name == FORWARDED || begins("x-forwarded-") || begins("x-real-ip")
 }
 
 /// HTTP/2 may have a header for each cookie, HTTP/1.1 has one for all.
@@ -190,29 +217,32 @@ fn host_name(authority: &str) -> String {
 }
 
 /// What an instance gets, apart from the body.
-#[derive(Debug, Clone)]
-pub(crate) struct Outgoing {
-    pub(crate) path: PathAndQuery,
-    pub(crate) headers: HeaderMap,
+#[derive(Debug)]
+pub(crate) struct Outgoing<'a> {
+    pub(crate) path: Cow<'a, PathAndQuery>,
+    pub(crate) headers: Cow<'a, HeaderMap>,
     /// Headers that the response gets.
     pub(crate) response: Vec<(HeaderName, HeaderValue)>,
 }
 
-impl Outgoing {
+impl<'a> Outgoing<'a> {
     /// What arrives if no step changes it.
-    pub(crate) fn new(request: &Pending) -> Self {
-        let mut headers = request.headers.clone();
-        let protocol = request.upgrade.as_ref().and_then(|_| headers.get(UPGRADE).cloned());
-        let takes_trailers = headers.get(TE).is_some_and(|te| te.as_bytes().eq_ignore_ascii_case(b"trailers"));
-        remove_hop_by_hop(&mut headers);
-        if headers.remove(TE).is_some() && takes_trailers {
-            headers.insert(TE, HeaderValue::from_static("trailers"));
+    pub(crate) fn new(request: &'a Pending) -> Self {
+        let mut headers = Cow::Borrowed(&request.headers);
+        if headers.keys().any(|name| name == TE || is_hop_by_hop(name)) {
+            let headers = headers.to_mut();
+            let protocol = request.upgrade.as_ref().and_then(|_| headers.get(UPGRADE).cloned());
+            let takes_trailers = headers.get(TE).is_some_and(|te| te.as_bytes().eq_ignore_ascii_case(b"trailers"));
+            remove_hop_by_hop(headers);
+            if headers.remove(TE).is_some() && takes_trailers {
+                headers.insert(TE, HeaderValue::from_static("trailers"));
+            }
+            if let Some(protocol) = protocol {
+                headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+                headers.insert(UPGRADE, protocol);
+            }
         }
-        if let Some(protocol) = protocol {
-            headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
-            headers.insert(UPGRADE, protocol);
-        }
-        Self { path: request.path.clone(), headers, response: Vec::new() }
+        Self { path: Cow::Borrowed(&request.path), headers, response: Vec::new() }
     }
 
     /// Replaces the path, and keeps the query.
@@ -220,49 +250,26 @@ impl Outgoing {
         let slash = if path.starts_with('/') { "" } else { "/" };
         let query = self.path.query().map(|query| format!("?{query}")).unwrap_or_default();
         if let Ok(path) = format!("{slash}{path}{query}").parse() {
-            self.path = path;
+            self.path = Cow::Owned(path);
         }
     }
 
     pub(crate) fn strip(&mut self, prefix: &str) {
         let Some(rest) = self.path.path().strip_prefix(prefix).map(str::to_owned) else { return };
         if let Ok(prefix) = HeaderValue::from_str(prefix) {
-            self.headers.insert(X_FORWARDED_PREFIX, prefix);
+            self.headers.to_mut().insert(X_FORWARDED_PREFIX, prefix);
         }
         self.set_path(&rest);
     }
 
-    /// The request for an instance.
-    pub(crate) fn into_request(
-        self,
-        pending: &Pending,
-        service: &Service,
-        address: &str,
-        is_http2: bool,
-    ) -> Option<Request<RequestBody>> {
-        let Self { path, headers, response: _ } = self;
-        let uri = if is_http2 {
-            let is_https = service.target.scheme == orch_routes::Scheme::Https;
-            Uri::builder()
-                .scheme(if is_https { Scheme::HTTPS } else { Scheme::HTTP })
-                .authority(address)
-                .path_and_query(path)
-                .build()
-                .ok()?
-        } else {
-            path.into()
-        };
+    /// The request for an instance that speaks HTTP/2.
+    pub(crate) fn to_http2(&self, pending: &Pending, service: &Service, address: &str) -> Option<Request<RequestBody>> {
+        let is_https = service.target.scheme == orch_routes::Scheme::Https;
+        let uri = Uri::builder().scheme(if is_https { Scheme::HTTPS } else { Scheme::HTTP }).authority(address);
         let mut request = Request::new(pending.body.clone());
         *request.method_mut() = pending.method.clone();
-        *request.uri_mut() = uri;
-        *request.headers_mut() = headers;
-        if !is_http2 && !pending.body.is_empty() && !request.headers().contains_key(CONTENT_LENGTH) {
-            // hyper would take a GET without it for one without a body.
-            request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
-        }
-        if service.target.replaces_host {
-            request.headers_mut().insert(HOST, HeaderValue::from_str(address).ok()?);
-        }
+        *request.uri_mut() = uri.path_and_query(self.path.as_ref().clone()).build().ok()?;
+        *request.headers_mut() = self.headers.as_ref().clone();
         Some(request)
     }
 }
@@ -271,22 +278,26 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
+fn is_hop_by_hop(name: &HeaderName) -> bool {
+    HOP_BY_HOP.contains(name)
+}
+
+/// Whether a value of `Connection` names no header but those that are removed anyway.
+fn is_usual_connection(value: &HeaderValue) -> bool {
+    [&b"keep-alive"[..], b"close", b"upgrade"].iter().any(|usual| value.as_bytes().eq_ignore_ascii_case(usual))
+}
+
 pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
-    if let Some(named) = headers.get(CONNECTION) {
-        // Most name a header that is removed anyway.
-        let is_usual =
-            [&b"keep-alive"[..], b"close", b"upgrade"].iter().any(|usual| named.as_bytes().eq_ignore_ascii_case(usual));
-        if !is_usual || headers.get_all(CONNECTION).iter().count() > 1 {
-            let values = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
-            let names = values.flat_map(|names| names.split(',')).filter_map(|name| name.trim().parse().ok());
-            // A client must not remove what the proxy says about it (CVE-2024-45410).
-            let is_own = |name: &HeaderName| name == HOST || is_of_proxies(name);
-            let names: Vec<HeaderName> = names.filter(|name| !is_own(name)).collect();
-            names.into_iter().for_each(|name| drop(headers.remove(name)));
-        }
+    if !headers.get_all(CONNECTION).iter().all(is_usual_connection) {
+        let values = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
+        let names = values.flat_map(|names| names.split(',')).filter_map(|name| name.trim().parse().ok());
+        // A client must not remove what the proxy says about it (CVE-2024-45410).
+        let is_own = |name: &HeaderName| name == HOST || is_of_proxies(name);
+        let names: Vec<HeaderName> = names.filter(|name| !is_own(name)).collect();
+        names.into_iter().for_each(|name| drop(headers.remove(name)));
     }
     // Most messages have one of them at most, and comparing a few names is cheaper than hashing all of these.
-    while let Some(name) = headers.keys().find(|name| HOP_BY_HOP.contains(name)).cloned() {
+    while let Some(name) = headers.keys().find(|name| is_hop_by_hop(name)).cloned() {
         headers.remove(name);
     }
 }

@@ -1,5 +1,6 @@
 //! Bodies of responses on their way.
 
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -7,6 +8,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
+use crate::http1::InstanceBody;
 use crate::traffic::Exchange;
 
 /// The body of a response, with the record of its request, which is complete after the last byte.
@@ -18,21 +20,25 @@ pub(crate) struct ResponseBody {
 pub(crate) enum Content {
     /// Written by the proxy.
     Own(Bytes),
+    /// From an instance that speaks HTTP/1.
+    Http1(InstanceBody),
+    /// From one that speaks HTTP/2, or from a server that decides about requests.
     Passed(Incoming),
 }
 
 impl Body for ResponseBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = io::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
         let frame = match &mut self.content {
             Content::Own(bytes) if bytes.is_empty() => None,
             Content::Own(bytes) => Some(Ok(Frame::data(std::mem::take(bytes)))),
-            Content::Passed(incoming) => ready!(Pin::new(incoming).poll_frame(context)),
+            Content::Http1(body) => ready!(Pin::new(body).poll_frame(context)),
+            Content::Passed(incoming) => ready!(Pin::new(incoming).poll_frame(context).map_err(io::Error::other)),
         };
         if let (Some(exchange), Some(Ok(frame))) = (&mut self.exchange, &frame) {
             exchange.bytes += frame.data_ref().map_or(0, |data| u64::try_from(data.len()).unwrap_or(0));
@@ -43,6 +49,7 @@ impl Body for ResponseBody {
     fn is_end_stream(&self) -> bool {
         match &self.content {
             Content::Own(bytes) => bytes.is_empty(),
+            Content::Http1(body) => body.is_end_stream(),
             Content::Passed(incoming) => incoming.is_end_stream(),
         }
     }
@@ -50,6 +57,7 @@ impl Body for ResponseBody {
     fn size_hint(&self) -> SizeHint {
         match &self.content {
             Content::Own(bytes) => SizeHint::with_exact(u64::try_from(bytes.len()).unwrap_or(u64::MAX)),
+            Content::Http1(body) => body.size_hint(),
             Content::Passed(incoming) => incoming.size_hint(),
         }
     }

@@ -73,12 +73,12 @@ impl Steps {
     }
 
     /// What an instance gets. An error is the response of a request that gets no further.
-    pub(crate) async fn apply(
+    pub(crate) async fn apply<'a>(
         &self,
-        request: &Pending,
+        request: &'a Pending,
         route: &Route,
         exchange: &mut Exchange,
-    ) -> Result<Outgoing, Box<Reply>> {
+    ) -> Result<Outgoing<'a>, Box<Reply>> {
         let mut outgoing = Outgoing::new(request);
         for action in &route.router.actions {
             match action {
@@ -87,9 +87,9 @@ impl Steps {
                 }
                 Action::BasicAuth { users, realm, keeps_header } => {
                     let Some(user) = Box::pin(self.user(request, users)).await else { return Err(log_in(realm)) };
-                    set(&mut outgoing.headers, &HeaderName::from_static("x-forwarded-user"), &user);
+                    set(outgoing.headers.to_mut(), &HeaderName::from_static("x-forwarded-user"), &user);
                     if !keeps_header {
-                        outgoing.headers.remove(AUTHORIZATION);
+                        outgoing.headers.to_mut().remove(AUTHORIZATION);
                     }
                 }
                 Action::ForwardAuth { address, response_headers } => {
@@ -133,7 +133,7 @@ impl Steps {
                     let path = pattern.replace(outgoing.path.path(), replacement.as_str()).into_owned();
                     outgoing.set_path(&path);
                 }
-                Action::RequestHeader(name, value) => set(&mut outgoing.headers, name, value),
+                Action::RequestHeader(name, value) => set(outgoing.headers.to_mut(), name, value),
                 Action::ResponseHeader(name, value) => outgoing.response.push((name.clone(), value.clone())),
                 Action::Cors(cors) => cross_origin(request, cors, &mut outgoing)?,
             }
@@ -158,7 +158,7 @@ impl Steps {
         request: &Pending,
         address: &str,
         response_headers: &[HeaderName],
-        outgoing: &mut Outgoing,
+        outgoing: &mut Outgoing<'_>,
     ) -> Result<(), Box<Reply>> {
         let failed = || refusal(StatusCode::INTERNAL_SERVER_ERROR);
         let uri: Uri = address.parse().map_err(|_| failed())?;
@@ -183,9 +183,9 @@ impl Steps {
             return Err(Box::new(answer.map(Content::Passed)));
         }
         for name in response_headers {
-            outgoing.headers.remove(name);
+            outgoing.headers.to_mut().remove(name);
             for value in answer.headers().get_all(name) {
-                outgoing.headers.append(name, value.clone());
+                outgoing.headers.to_mut().append(name, value.clone());
             }
         }
         Ok(())
@@ -210,7 +210,7 @@ impl Steps {
 
 /// Answers the question of a browser whether a page of another origin may send a request, or adds what lets the page read
 /// the response.
-fn cross_origin(request: &Pending, cors: &Cors, outgoing: &mut Outgoing) -> Result<(), Box<Reply>> {
+fn cross_origin(request: &Pending, cors: &Cors, outgoing: &mut Outgoing<'_>) -> Result<(), Box<Reply>> {
     let Some(origin) = request.headers.get(ORIGIN) else { return Ok(()) };
     let is_any = cors.origins.iter().any(|allowed| allowed == "*");
     let is_allowed = is_any || cors.origins.iter().any(|allowed| origin == allowed.as_str());

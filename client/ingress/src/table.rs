@@ -1,13 +1,14 @@
 //! All routes: which service gets a request.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use orch_routes::{Router, RouterKind, Subject, Target};
 use tokio::time::Instant;
 
+use crate::FastMap;
 use crate::backend::Backend;
 
 /// How long requests wait for a service without instances, such as one whose only instance is replaced.
@@ -19,7 +20,7 @@ pub(crate) struct Table {
     /// The first that matches gets the request.
     routes: Vec<Route>,
     /// Positions of routes that need this host.
-    of_host: HashMap<String, Vec<usize>>,
+    of_host: FastMap<String, Vec<usize>>,
     /// Positions of all others.
     of_any_host: Vec<usize>,
 }
@@ -76,7 +77,7 @@ impl Table {
         // Routes with TLS first: one without must not get encrypted requests past their middlewares. Of equal rules, the
         // older service keeps its own.
         routes.sort_by_key(|route| (!route.router.is_tls, Reverse(route.router.priority), route.service.create_index));
-        let mut of_host: HashMap<String, Vec<usize>> = HashMap::new();
+        let mut of_host: FastMap<String, Vec<usize>> = FastMap::default();
         let mut of_any_host = Vec::new();
         for (position, route) in routes.iter().enumerate() {
             match route.router.rule.required_hosts() {

@@ -1,6 +1,5 @@
 //! Records of requests: for metrics, and for the access log.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +8,10 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
+use crate::FastMap;
 use crate::access_log::{AccessLog, LoggedRequest};
 use crate::backend::OpenRequest;
 use crate::control::Series;
-use crate::pool::Borrowed;
 use crate::table::RouteName;
 
 /// Status of requests whose client has gone before the response.
@@ -24,7 +23,7 @@ const STEPS: f64 = 4.0;
 /// Counts requests since the last report.
 #[derive(Debug)]
 pub(crate) struct Traffic {
-    series: Mutex<HashMap<SeriesKey, HashMap<i32, usize>>>,
+    series: Mutex<FastMap<SeriesKey, FastMap<i32, usize>>>,
     log: Option<AccessLog>,
 }
 
@@ -43,8 +42,6 @@ pub(crate) struct Exchange {
     pub(crate) name: Option<Arc<RouteName>>,
     /// The instance that works on it until the last byte of its response.
     pub(crate) open: Option<OpenRequest>,
-    /// The connection to that instance.
-    pub(crate) connection: Option<Borrowed>,
     /// Places in the limits of its route.
     pub(crate) places: Vec<OwnedSemaphorePermit>,
     pub(crate) status: u16,
@@ -63,7 +60,6 @@ impl Traffic {
             request: self.log.as_ref().map(|_| Box::new(LoggedRequest::new(client, request))),
             name: None,
             open: None,
-            connection: None,
             places: Vec::new(),
             status: CLIENT_GONE,
             bytes: 0,
@@ -73,7 +69,7 @@ impl Traffic {
     /// The requests since the last call.
     pub(crate) fn take(&self) -> Vec<Series> {
         let series = std::mem::take(&mut *self.series.lock());
-        let report = |(SeriesKey { name, version, status }, steps): (SeriesKey, HashMap<i32, usize>)| Series {
+        let report = |(SeriesKey { name, version, status }, steps): (SeriesKey, FastMap<i32, usize>)| Series {
             namespace: name.namespace.clone(),
             service: name.service.clone(),
             route: name.route.clone(),
@@ -84,13 +80,13 @@ impl Traffic {
         series.into_iter().map(report).collect()
     }
 
-    fn record(&self, exchange: &mut Exchange) {
+    fn record(&self, exchange: &Exchange, name: Option<Arc<RouteName>>, request: Option<Box<LoggedRequest>>) {
         let took = exchange.began.elapsed();
         let backend = exchange.open.as_ref().map(|open| &open.0);
-        if let (Some(log), Some(request)) = (&self.log, exchange.request.take()) {
-            log.write(*request, exchange.status, exchange.bytes, took, exchange.name.as_deref(), backend);
+        if let (Some(log), Some(request)) = (&self.log, request) {
+            log.write(*request, exchange.status, exchange.bytes, took, name.as_deref(), backend);
         }
-        let name = exchange.name.take().unwrap_or_default();
+        let name = name.unwrap_or_default();
         let key = SeriesKey { name, version: backend.map(|backend| backend.version), status: exchange.status };
         *self.series.lock().entry(key).or_default().entry(step_of(took)).or_default() += 1;
     }
@@ -98,7 +94,9 @@ impl Traffic {
 
 impl Drop for Exchange {
     fn drop(&mut self) {
-        Arc::clone(&self.traffic).record(self);
+        let request = self.request.take();
+        let name = self.name.take();
+        self.traffic.record(self, name, request);
     }
 }
 

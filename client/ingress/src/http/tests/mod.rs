@@ -1,3 +1,5 @@
+mod connections;
+
 use std::net::SocketAddr;
 
 use base64::Engine as _;
@@ -38,10 +40,11 @@ impl TestProxy {
         tokio::spawn(async move {
             loop {
                 let (stream, client) = listener.accept().await.unwrap();
-                let from = Connection { entry_point: 0, is_tls: false, client, own: address };
+                let from =
+                    Arc::new(HttpConnection::new(Connection { entry_point: 0, is_tls: false, client, own: address }));
                 let proxy = Arc::clone(&proxy);
                 tokio::spawn(async move {
-                    let service = service_fn(move |request| Arc::clone(&proxy).serve(from, request));
+                    let service = service_fn(move |request| Arc::clone(&proxy).serve(Arc::clone(&from), request));
                     let builder = Builder::new(TokioExecutor::new());
                     drop(builder.serve_connection_with_upgrades(TokioIo::new(stream), service).await);
                 });

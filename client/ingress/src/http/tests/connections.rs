@@ -1,0 +1,156 @@
+//! Bodies on the connections to instances, and when these are used again.
+
+use http_body_util::{BodyExt as _, Full, StreamBody};
+
+use super::*;
+
+const GET: &str = "GET / HTTP/1.1\r\nHost: a.b\r\nConnection: close\r\n\r\n";
+const EMPTY: &str = "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
+
+/// A proxy for one instance, which the test plays.
+async fn proxy_with_listener(tags: &[&str]) -> (TestProxy, TcpListener) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut proxy = TestProxy::start().await;
+    proxy.serve(&[(1, listener.local_addr().unwrap())], tags);
+    (proxy, listener)
+}
+
+async fn send(proxy: &TestProxy, request: &str) -> TcpStream {
+    let mut client = TcpStream::connect(proxy.address).await.unwrap();
+    write(&mut client, request).await;
+    client
+}
+
+async fn write(stream: &mut TcpStream, text: &str) {
+    stream.write_all(text.as_bytes()).await.unwrap();
+}
+
+async fn read_until(stream: &mut TcpStream, end: &str) -> String {
+    let mut text = String::new();
+    while !text.ends_with(end) {
+        text.push(stream.read_u8().await.unwrap_or_else(|error| panic!("{error} after {text:?}")).into());
+    }
+    text
+}
+
+async fn read_rest(stream: &mut TcpStream) -> String {
+    let mut text = String::new();
+    stream.read_to_string(&mut text).await.unwrap();
+    text
+}
+
+/// The next connection, and the head of its request.
+async fn accept(listener: &TcpListener) -> (TcpStream, String) {
+    let (mut stream, _) = listener.accept().await.unwrap();
+    let head = read_until(&mut stream, "\r\n\r\n").await;
+    (stream, head)
+}
+
+#[tokio::test]
+async fn a_connection_carries_requests_until_the_instance_sends_too_much() {
+    let (proxy, listener) = proxy_with_listener(&[RULE]).await;
+    let mut client = send(&proxy, GET).await;
+    let (mut instance, _) = accept(&listener).await;
+    for (response, expected) in [
+        ("HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 Fine\r\ncontent-length: 2\r\n\r\nhi", "HTTP/1.1 200 Fine"),
+        ("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n", "hi\r\n0\r\n\r\n"),
+        (EMPTY, "content-length: 0"),
+    ] {
+        write(&mut instance, response).await;
+        let answer = read_rest(&mut client).await;
+        assert!(answer.contains(expected), "{answer}");
+        client = send(&proxy, GET).await;
+        read_until(&mut instance, "\r\n\r\n").await;
+    }
+    write(&mut instance, &EMPTY.repeat(2)).await;
+    assert_eq!(read_rest(&mut instance).await, "", "the second response is nobody's");
+}
+
+#[tokio::test]
+async fn an_idle_connection_that_its_instance_has_closed_is_closed_too() {
+    let (proxy, listener) = proxy_with_listener(&[RULE]).await;
+    for _ in 0..2 {
+        let mut client = send(&proxy, "POST / HTTP/1.1\r\nHost: a.b\r\nConnection: close\r\n\r\n").await;
+        let (mut instance, head) = accept(&listener).await;
+        assert!(head.contains("content-length: 0\r\n"), "{head}");
+        write(&mut instance, EMPTY).await;
+        assert!(read_rest(&mut client).await.starts_with("HTTP/1.1 200"));
+        instance.shutdown().await.unwrap();
+        assert_eq!(read_rest(&mut instance).await, "");
+    }
+}
+
+#[tokio::test]
+async fn a_response_that_is_cut_off_does_not_look_complete() {
+    let (proxy, listener) = proxy_with_listener(&[RULE]).await;
+    let mut client = send(&proxy, GET).await;
+    let (mut instance, _) = accept(&listener).await;
+    write(&mut instance, "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nhi\r\n").await;
+    read_until(&mut client, "hi\r\n").await;
+    drop(instance);
+    assert_eq!(read_rest(&mut client).await, "");
+}
+
+#[tokio::test]
+async fn the_instance_sees_the_end_of_a_client() {
+    let (proxy, listener) = proxy_with_listener(&[RULE]).await;
+    for request in
+        ["GET / HTTP/1.1\r\nHost: a.b\r\n\r\n", "PUT / HTTP/1.1\r\nHost: a.b\r\nTransfer-Encoding: chunked\r\n\r\n"]
+    {
+        let client = send(&proxy, request).await;
+        let (mut instance, _) = accept(&listener).await;
+        drop(client);
+        assert_eq!(read_rest(&mut instance).await, "", "{request}");
+    }
+}
+
+#[tokio::test]
+async fn an_instance_can_answer_before_it_has_read_the_body() {
+    let (proxy, listener) = proxy_with_listener(&[RULE]).await;
+    let mut client = send(&proxy, "POST / HTTP/1.1\r\nHost: a.b\r\nContent-Length: 4\r\n\r\nab").await;
+    let (mut instance, _) = accept(&listener).await;
+    write(&mut instance, "HTTP/1.1 202 Accepted\r\ncontent-length: 0\r\n\r\n").await;
+    assert!(read_until(&mut client, "\r\n\r\n").await.starts_with("HTTP/1.1 202"));
+    write(&mut client, "cd").await;
+    assert_eq!(read_rest(&mut instance).await, "abcd");
+}
+
+#[tokio::test]
+async fn a_middleware_cannot_change_where_a_body_ends() {
+    let tags = with("traefik.http.middlewares.m.headers.customrequestheaders.Content-Length=1");
+    let (proxy, listener) = proxy_with_listener(&tags).await;
+    let _client = send(&proxy, "POST / HTTP/1.1\r\nHost: a.b\r\nContent-Length: 4\r\n\r\nabcd").await;
+    let (_, head) = accept(&listener).await;
+    assert!(head.contains("content-length: 4\r\n") && !head.contains("content-length: 1"), "{head}");
+}
+
+#[tokio::test]
+async fn a_request_without_a_host_gets_that_of_the_instance() {
+    let (proxy, listener) = proxy_with_listener(&["urlprefix-/"]).await;
+    let _client = send(&proxy, "GET / HTTP/1.0\r\n\r\n").await;
+    let (_, head) = accept(&listener).await;
+    assert!(head.contains(&format!("\r\nhost: {}\r\n", listener.local_addr().unwrap())), "{head}");
+}
+
+#[tokio::test]
+async fn large_bodies_flow_in_both_directions_at_once() {
+    let (proxy, listener) = proxy_with_listener(&["urlprefix-/"]).await;
+    tokio::spawn(async move {
+        loop {
+            let echo = async |request: Request<Incoming>| Ok::<_, Infallible>(Response::new(request.into_body()));
+            let stream = TokioIo::new(listener.accept().await.unwrap().0);
+            tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(stream, service_fn(echo)));
+        }
+    });
+    // More than the buffers of all sockets hold.
+    let data = Bytes::from((0..=250).collect::<Vec<u8>>().repeat(100_000));
+    for is_http2 in [false, true] {
+        let client = Client::builder(TokioExecutor::new()).http2_only(is_http2).build_http();
+        let frames = [data.slice(..5), Bytes::new(), data.slice(5..)].map(|it| Ok(http_body::Frame::data(it)));
+        for body in [Full::new(data.clone()).boxed(), StreamBody::new(futures::stream::iter(frames)).boxed()] {
+            let request = Request::post(format!("http://{}/", proxy.address)).body(body).unwrap();
+            let echoed = client.request(request).await.unwrap().into_body().collect().await.unwrap().to_bytes();
+            assert!(echoed == data, "{} bytes", echoed.len());
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The HTTP/1.1 client for instances.
+//!
+//! It runs in the task of the request and borrows its headers. hyper's client, with a task for each connection and three channels
+//! for each request, made the proxy a sixth more expensive. Requests of clients are parsed by hyper alone: `encode` frames
+//! each anew, so an instance cannot see another end of it.
+
+mod body;
+mod decode;
+mod encode;
+mod pool;
+
+use std::io;
+use std::sync::Arc;
+
+use ::http::{Method, Response, StatusCode};
+use tokio::task::JoinHandle;
+
+pub(crate) use self::body::InstanceBody;
+use self::decode::Head;
+pub(crate) use self::encode::InstanceRequest;
+pub(crate) use self::pool::Pool;
+use self::pool::{Reader, Writer};
+use crate::connect::Failure;
+
+/// The sending half of a connection whose response has begun.
+enum Upload {
+    Complete(Writer),
+    /// The instance has answered before the end of the request, and may still read it. The handle keeps the sending half open:
+    /// many servers take its end for a client that has gone.
+    Unfinished(#[expect(dead_code, reason = "kept until the response ends")] JoinHandle<io::Result<Writer>>),
+    /// The instance has stopped reading, as after refusing a large body.
+    Failed,
+}
+
+/// Sends a request, and returns the response when its head has arrived.
+pub(crate) async fn send(pool: &Arc<Pool>, request: InstanceRequest<'_>) -> Result<Response<InstanceBody>, Failure> {
+    let (mut reader, mut writer) = match pool.take(request.address) {
+        Some(idle) => idle,
+        None => Box::pin(pool.connect(request.address)).await.map_err(Failure::Refused)?,
+    };
+    let exchange = async {
+        if !request.body.is_empty() {
+            return Box::pin(send_with_body(&mut reader, writer, &request)).await;
+        }
+        encode::write(&mut writer, &request.head()).await?;
+        Ok((read_head(&mut reader, request.method).await?, Upload::Complete(writer)))
+    };
+    let (Head { response, decoder, keeps_alive }, upload) = exchange.await.map_err(Failure::Broken)?;
+    let pool = keeps_alive.then(|| Arc::clone(pool));
+    Ok(response.map(|()| InstanceBody::new(decoder, reader, upload, pool)))
+}
+
+/// Sends and receives at the same time: an instance may answer before it has read the body, or while it does.
+async fn send_with_body(
+    reader: &mut Reader,
+    writer: Writer,
+    request: &InstanceRequest<'_>,
+) -> io::Result<(Head, Upload)> {
+    let mut upload = Box::pin(encode::upload(writer, request.head(), request.body.clone()));
+    let uploaded = tokio::select! {
+        biased;
+        uploaded = &mut upload => uploaded,
+        head = read_head(reader, request.method) => return Ok((head?, Upload::Unfinished(tokio::spawn(upload)))),
+    };
+    let upload = match uploaded {
+        Ok(writer) => Upload::Complete(writer),
+        Err(error) if error.kind() == encode::BAD_BODY => return Err(error),
+        Err(_) => Upload::Failed,
+    };
+    Ok((read_head(reader, request.method).await?, upload))
+}
+
+/// Reads the head of the final response. Cancelling it loses no bytes.
+async fn read_head(reader: &mut Reader, method: &Method) -> io::Result<Head> {
+    let is_interim = |status: StatusCode| status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS;
+    loop {
+        match decode::head(&mut reader.unread, method)? {
+            Some(head) if is_interim(head.response.status()) => {}
+            Some(head) => return Ok(head),
+            None if std::future::poll_fn(|context| reader.poll_fill(context, 0)).await? => {}
+            None => return Err(io::ErrorKind::UnexpectedEof.into()),
+        }
+    }
+}
