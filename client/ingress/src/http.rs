@@ -69,6 +69,8 @@ impl Proxy {
         http2.pool_timer(TokioTimer::new()).http2_only(true).timer(TokioTimer::new());
         // A node that is gone ends no connection.
         http2.http2_keep_alive_interval(Duration::from_secs(5)).http2_keep_alive_timeout(Duration::from_secs(7));
+        // Frames for requests that clients have cancelled count as errors, and would end the connection of all others.
+        http2.http2_max_local_error_reset_streams(None);
         Self {
             steps,
             config,

@@ -163,6 +163,8 @@ impl Transport {
             }
         }
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?.connect_timeout(CONNECT_TIMEOUT);
+        // Frames that cross the reset of a tunnelled request count as errors, for the whole life of the connection.
+        let endpoint = endpoint.http2_max_local_error_reset_streams(None);
         Ok(endpoint.connect_with_connector(AgentConnector(Arc::clone(&self.tls))).await?)
     }
 

@@ -64,6 +64,8 @@ impl Channels {
             .connect_timeout(Duration::from_secs(1))
             .http2_keep_alive_interval(Duration::from_secs(10))
             .keep_alive_timeout(purpose.ping_timeout())
+            // Frames that cross the reset of a cancelled call count as errors, for the whole life of the connection.
+            .http2_max_local_error_reset_streams(None)
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(16 << 20);
         let channel = endpoint.connect_with_connector_lazy(AgentConnector(Arc::clone(&self.tls)));
