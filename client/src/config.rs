@@ -153,11 +153,7 @@ pub struct BridgeConfig {
 
 impl Default for BridgeConfig {
     fn default() -> Self {
-        Self {
-            name: "orch".to_owned(),
-            subnet: Subnet { address: [172, 26, 64, 0].into(), prefix: 20 },
-            subnet_ipv6: None,
-        }
+        Self { name: "orch".to_owned(), subnet: Subnet::DEFAULT, subnet_ipv6: None }
     }
 }
 

@@ -43,6 +43,9 @@ pub struct Subnet {
 }
 
 impl Subnet {
+    /// The subnet of nodes that configure none. As all have the same, no operator can have a route to it.
+    pub const DEFAULT: Self = Self { address: Ipv4Addr::new(172, 26, 64, 0), prefix: 20 };
+
     /// The address of the bridge, which leads allocations to everything else.
     pub fn gateway(self) -> Ipv4Addr {
         self.host(1)
@@ -183,7 +186,7 @@ impl Bridge {
     /// Whether this process may and can set networks up.
     pub fn is_possible() -> io::Result<()> {
         Netlink::route().map(drop)?;
-        let probe = Table { name: "orch-probe", networks: Vec::new() };
+        let probe = Table { name: "orch-probe", networks: Vec::new(), is_private: false };
         probe.remove(&mut Netlink::netfilter()?)
     }
 
@@ -303,7 +306,7 @@ impl Bridge {
     }
 
     fn table(&self) -> Table<'_> {
-        Table { name: &self.name, networks: self.gateways().collect() }
+        Table { name: &self.name, networks: self.gateways().collect(), is_private: self.subnet == Subnet::DEFAULT }
     }
 
     /// Connects a namespace to the bridge, and forwards ports of the host to it. Returns the same for an allocation that

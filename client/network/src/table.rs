@@ -25,6 +25,12 @@ const SUBSYSTEM: u16 = 10;
 const TYPE_PORT: u32 = 13;
 const NETWORK_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
+/// Properties of a tracked connection, each followed by its bits.
+const CT_STATE: u32 = 0;
+const ESTABLISHED: u32 = 2;
+const RELATED: u32 = 4;
+const CT_STATUS: u32 = 2;
+const DESTINATION_TRANSLATED: u32 = 32;
 
 /// The differences between IPv4 and IPv6.
 #[derive(PartialEq, Eq)]
@@ -80,6 +86,8 @@ pub(crate) struct Table<'a> {
     pub(crate) name: &'a str,
     /// The networks of the bridge. A table in the namespace of an allocation has none.
     pub(crate) networks: Vec<IpNet>,
+    /// Whether other machines reach the IPv4 addresses on the bridge only through forwarded ports.
+    pub(crate) is_private: bool,
 }
 
 impl Table<'_> {
@@ -109,6 +117,7 @@ impl Table<'_> {
         messages.extend([
             self.chain("guard", "filter", InetHookNumber::PreRouting, -300),
             self.chain("prerouting", "nat", InetHookNumber::PreRouting, -100),
+            self.chain("forward", "filter", InetHookNumber::Forward, 0),
             self.chain("output", "nat", InetHookNumber::LocalOut, -100),
             self.chain("postrouting", "nat", InetHookNumber::PostRouting, 100),
         ]);
@@ -125,6 +134,7 @@ impl Table<'_> {
 
     fn rules(&self) -> Vec<Message> {
         let mut rules = vec![self.rule("guard", self.guard())];
+        rules.extend(self.is_private.then(|| self.rule("forward", self.shield())));
         for chain in ["prerouting", "output"] {
             rules.extend(self.maps().map(|(family, name, protocol)| self.rule(chain, forward(family, name, protocol))));
         }
@@ -242,20 +252,28 @@ impl Table<'_> {
     /// Drops packets of others for loopback addresses. The kernel would let them pass, because ports are forwarded from or
     /// to such addresses (CVE-2020-8558).
     fn guard(&self) -> Vec<Expressions> {
-        const DROP: u32 = 0;
         let is_foreign = if self.networks.is_empty() {
             compare(Operator::NotEqual, interface("lo"))
         } else {
             equals(interface(self.name))
         };
-        let verdict = DataAttribute::Verdict(vec![VerdictAttribute::Code(Verdict::Other(DROP))]);
         IPV4.rule([
             meta(MetaKey::Iifname),
             is_foreign,
             payload(NETWORK_HEADER, IPV4.destination, 1),
             equals(vec![127]),
-            Expressions::Immediate(vec![Immediate::DestinationRegister(Register::Verdict), Immediate::Data(verdict)]),
+            drop_packet(),
         ])
+    }
+
+    /// Drops connections that a neighbour opens to the bridge by a route of its own. Forwarding is on, so they would reach
+    /// ports that no job has published.
+    fn shield(&self) -> Vec<Expressions> {
+        let from_outside = [meta(MetaKey::Iifname), compare(Operator::NotEqual, interface(self.name))];
+        let to_bridge = [meta(MetaKey::Oifname), equals(interface(self.name))];
+        let is_unasked = connection_bits(CT_STATE, ESTABLISHED | RELATED, Operator::Equal);
+        let is_direct = connection_bits(CT_STATUS, DESTINATION_TRANSLATED, Operator::Equal);
+        IPV4.rule(from_outside.into_iter().chain(to_bridge).chain(is_unasked).chain(is_direct).chain([drop_packet()]))
     }
 
     /// Rules that give packets the host's address, where answers could not come back otherwise.
@@ -267,12 +285,7 @@ impl Table<'_> {
         };
         let leaves_by_bridge = |operator| vec![meta(MetaKey::Oifname), compare(operator, interface(self.name))];
         let rule = |parts: &[Vec<Expressions>]| family.rule(parts.concat().into_iter().chain([other("masq", &[])]));
-        // Status 32: the destination was translated.
-        let translated = vec![
-            other("ct", &[(1, 1), (2, 2)]),
-            mask(32u32.to_ne_bytes().into()),
-            compare(Operator::NotEqual, vec![0; 4]),
-        ];
+        let translated = connection_bits(CT_STATUS, DESTINATION_TRANSLATED, Operator::NotEqual).into();
         let mut rules = vec![
             // From an allocation to the outside.
             rule(&[within(family.source), leaves_by_bridge(Operator::NotEqual)]),
@@ -315,6 +328,17 @@ fn forward(family: &Family, map: &str, protocol: u8) -> Vec<Expressions> {
         ]),
         other("nat", &[(1, DNAT), (2, family.number.into()), (3, 1), (5, family.port_register)]),
     ])
+}
+
+/// `ct KEY & BITS OPERATOR 0`.
+fn connection_bits(key: u32, bits: u32, operator: Operator) -> [Expressions; 3] {
+    [other("ct", &[(1, 1), (2, key)]), mask(bits.to_ne_bytes().into()), compare(operator, vec![0; 4])]
+}
+
+fn drop_packet() -> Expressions {
+    const DROP: u32 = 0;
+    let verdict = DataAttribute::Verdict(vec![VerdictAttribute::Code(Verdict::Other(DROP))]);
+    Expressions::Immediate(vec![Immediate::DestinationRegister(Register::Verdict), Immediate::Data(verdict)])
 }
 
 /// The name of an interface as packet filters compare it.

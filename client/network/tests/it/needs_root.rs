@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns, unshare};
-use orch_network::{Bridge, namespace};
+use orch_network::{Bridge, Subnet, namespace};
 
 /// Runs `work` in a thread with the network namespace at `path`.
 fn inside<T: Send + 'static>(path: &Path, work: impl FnOnce() -> T + Send + 'static) -> thread::JoinHandle<T> {
@@ -19,6 +19,10 @@ fn inside<T: Send + 'static>(path: &Path, work: impl FnOnce() -> T + Send + 'sta
         setns(namespace, CloneFlags::CLONE_NEWNET).unwrap();
         work()
     })
+}
+
+fn run(command: &str) {
+    assert!(Command::new("sh").args(["-c", command]).status().unwrap().success(), "{command}");
 }
 
 /// Answers each connection with the address that it comes from.
@@ -97,8 +101,6 @@ fn allocations_reach_each_other_and_ports_of_the_host_lead_to_them() {
 #[test]
 fn allocations_do_not_reach_what_listens_on_the_loopback_interface_of_the_host() {
     unshare(CloneFlags::CLONE_NEWNET).unwrap();
-    let run =
-        |command: &str| assert!(Command::new("sh").args(["-c", command]).status().unwrap().success(), "{command}");
     run("ip link set lo up");
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a");
@@ -117,4 +119,29 @@ fn allocations_do_not_reach_what_listens_on_the_loopback_interface_of_the_host()
     drop(listeners);
     bridge.detach("a").unwrap();
     namespace::remove(&path).unwrap();
+}
+
+#[test]
+fn neighbours_reach_only_published_ports_unless_the_subnet_is_the_operators() {
+    for (subnet, is_routed) in [(Subnet::DEFAULT, false), ("10.9.0.0/24".parse().unwrap(), true)] {
+        unshare(CloneFlags::CLONE_NEWNET).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let [web, neighbour] = ["web", "neighbour"].map(|name| dir.path().join(name));
+        [&web, &neighbour].into_iter().for_each(|path| assert!(namespace::create(path).unwrap()));
+        run(&format!("ip link add lan type veth peer name lan netns {}", neighbour.display()));
+        run("ip address add 10.8.0.1/24 dev lan && ip link set lan up");
+        let join = "ip address add 10.8.0.2/24 dev lan && ip link set lan up && ip route add default via 10.8.0.1";
+        inside(&neighbour, || run(join)).join().unwrap();
+        let bridge = Bridge::new("orch".into(), subnet);
+        let address = bridge.attach("web", &web, vec![("10.8.0.1:20000".parse().unwrap(), 80)]).unwrap().address;
+        serve(&web, 80);
+        serve(&neighbour, 80);
+
+        let inward = inside(&neighbour, move || (seen_by(([10, 8, 0, 1], 20_000)), seen_by((address, 80))));
+        let (by_port, direct) = inward.join().unwrap();
+        assert_eq!((by_port.unwrap().as_str(), direct.is_ok()), ("10.8.0.2", is_routed));
+        assert_eq!(inside(&web, || seen_by(([10, 8, 0, 2], 80))).join().unwrap().unwrap(), "10.8.0.1");
+        bridge.detach("web").unwrap();
+        [&web, &neighbour].into_iter().for_each(|path| namespace::remove(path).unwrap());
+    }
 }
