@@ -13,12 +13,14 @@ use nix::libc::{in_addr, in_pktinfo, in6_addr, in6_pktinfo};
 use nix::sys::socket::sockopt::{Ipv4PacketInfo, Ipv6RecvPacketInfo};
 use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg, setsockopt};
 use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::net::UdpSocket;
 
 /// The socket of a server.
 #[derive(Debug)]
 pub struct ServerSocket {
-    socket: UdpSocket,
+    /// Registered for reading only: else each reply that leaves the kernel's buffer wakes a thread that waits for events.
+    socket: AsyncFd<std::net::UdpSocket>,
     is_on_all_addresses: bool,
 }
 
@@ -39,20 +41,22 @@ impl ServerSocket {
             IpAddr::V6(Ipv6Addr::UNSPECIFIED) => setsockopt(&socket, Ipv6RecvPacketInfo, &true)?,
             IpAddr::V4(_) | IpAddr::V6(_) => {}
         }
+        #[expect(deprecated, reason = "sound for a socket that owns its descriptor; the successor needs `unsafe`")]
+        let socket = AsyncFd::with_interest(socket.into_std()?, Interest::READABLE)?;
         Ok(Self { socket, is_on_all_addresses: own.is_unspecified() })
     }
 
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.socket.local_addr()
+        self.socket.get_ref().local_addr()
     }
 
     /// Waits for a datagram. Returns its length and its sender.
     pub async fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, Peer)> {
         if !self.is_on_all_addresses {
-            let (length, address) = self.socket.recv_from(buffer).await?;
+            let (length, address) = self.socket.async_io(Interest::READABLE, |socket| socket.recv_from(buffer)).await?;
             return Ok((length, Peer { address, local: None }));
         }
-        self.socket.async_io(Interest::READABLE, || self.receive_with_destination(buffer)).await
+        self.socket.async_io(Interest::READABLE, |_| self.receive_with_destination(buffer)).await
     }
 
     fn receive_with_destination(&self, buffer: &mut [u8]) -> io::Result<(usize, Peer)> {
@@ -72,15 +76,14 @@ impl ServerSocket {
         Ok((received.bytes, Peer { address, local }))
     }
 
-    /// Sends a datagram to the sender of an earlier one.
-    pub async fn reply(&self, datagram: &[u8], peer: Peer) -> io::Result<()> {
-        if let Some(local) = peer.local
-            && self.socket.async_io(Interest::WRITABLE, || self.send_from(local, datagram, peer.address)).await.is_ok()
-        {
-            return Ok(());
+    /// Sends a datagram to the sender of an earlier one. It is lost if the kernel's buffer is full, as in any other queue on its way.
+    pub fn reply(&self, datagram: &[u8], peer: Peer) -> io::Result<()> {
+        match peer.local.map(|local| self.send_from(local, datagram, peer.address)) {
+            Some(Ok(_)) => Ok(()),
+            Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => Err(error),
+            // Also for broadcasts and multicasts: their addresses cannot be a source.
+            Some(Err(_)) | None => self.socket.get_ref().send_to(datagram, peer.address).map(drop),
         }
-        // Also for broadcasts and multicasts: their addresses cannot be a source.
-        self.socket.send_to(datagram, peer.address).await.map(drop)
     }
 
     fn send_from(&self, local: IpAddr, datagram: &[u8], to: SocketAddr) -> io::Result<usize> {
@@ -119,7 +122,7 @@ mod tests {
             let mut buffer = [0; 16];
             let (length, peer) = server.receive(&mut buffer).await.unwrap();
             assert_eq!(&buffer[..length], b"ping");
-            server.reply(b"hello", peer).await.unwrap();
+            server.reply(b"hello", peer).unwrap();
             assert_eq!(client.recv_from(&mut buffer).await.unwrap(), (5, asked), "{own}");
         }
     }

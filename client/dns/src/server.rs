@@ -137,7 +137,7 @@ impl Shared {
             match self.first_step(question, asker.address.ip(), true) {
                 Step::Done(answer) => {
                     if let Some(answer) = answer {
-                        drop(socket.reply(&answer, asker).await);
+                        drop(socket.reply(&answer, asker));
                     }
                 }
                 step => {
@@ -147,7 +147,7 @@ impl Shared {
                         if let Some(answer) =
                             shared.finish(step, &question, asker.address.ip(), true, MAX_ALIASES).await
                         {
-                            drop(socket.reply(&answer, asker).await);
+                            drop(socket.reply(&answer, asker));
                         }
                         drop(permit);
                     });

@@ -85,10 +85,14 @@ impl Session {
                     received = instance.recv(&mut buffer) => match received {
                         Ok(length) => {
                             let reply = buffer.get(..length).unwrap_or_default();
-                            drop(self.socket.reply(reply, self.client).await);
+                            exchange.bytes += u64::try_from(length).unwrap_or(0);
+                            drop(self.socket.reply(reply, self.client));
                         }
                         // Its port is closed: the next datagram may find another instance.
-                        Err(_) => return false,
+                        Err(_) => {
+                            exchange.status = StatusCode::BAD_GATEWAY.as_u16();
+                            return false;
+                        }
                     },
                     _ = self.table.changed() => return self.is_current(),
                 }
