@@ -83,10 +83,11 @@ fn service(before: &[String], place: ServiceName) -> Option<ServiceName> {
     Some(ServiceName { name: name.clone(), tag, ..place })
 }
 
-/// `web.service` and `web.NAMESPACE.service`.
+/// `web.service`, `web.NAMESPACE.service` and `_web._tcp.service`.
 fn in_nomad(labels: &[String]) -> Option<Subject> {
     let name = match labels {
         [name, kind] if kind == "service" => ServiceName { name: name.clone(), ..ServiceName::default() },
+        [name, _, kind] if kind == "service" && name.starts_with('_') => service(&labels[..2], ServiceName::default())?,
         [name, namespace, kind] if kind == "service" => {
             ServiceName { name: name.clone(), namespace: Some(namespace.clone()), ..ServiceName::default() }
         }
@@ -139,6 +140,7 @@ mod tests {
             ("_web._v2.service.dc1.consul", ["web", "v2", "", "dc1"]),
             ("service.service.consul", ["service", "", "", ""]),
             ("web.service.nomad", ["web", "", "", ""]),
+            ("_web._tcp.service.nomad", ["web", "", "", ""]),
             ("web.prod.service.nomad", ["web", "", "prod", ""]),
         ] {
             let Some(Subject::Service(found)) = read(name) else { panic!("{name}") };

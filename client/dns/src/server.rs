@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::RecordType;
 use orch_catalog::Instances;
 use orch_udp::ServerSocket;
@@ -195,6 +195,9 @@ impl Shared {
             return Step::Done(None);
         }
         let Some((query, subject)) = subject(&request) else { return Step::Forward };
+        if request.edns.as_ref().is_some_and(|edns| edns.version() > 0) {
+            return Step::Done(failure(&request, ResponseCode::BADVERS));
+        }
         let known = match &subject {
             Subject::Service(wanted) => match self.sources.catalog.look_up(&wanted.name) {
                 Some(instances) => self.service(query, wanted, &instances, asker),
@@ -216,7 +219,7 @@ impl Shared {
             Step::Done(answer) => return answer,
             Step::Forward => {
                 let answer = self.upstream.ask(question, by_udp).await;
-                return answer.or_else(|| failure(&Message::from_vec(question).ok()?));
+                return answer.or_else(|| failure(&Message::from_vec(question).ok()?, ResponseCode::ServFail));
             }
             Step::Wait(request) => request,
         };
@@ -232,7 +235,7 @@ impl Shared {
             }),
             Subject::Address(_) | Subject::Zone | Subject::Nothing => Ok(Answer::default()),
         };
-        let Ok(mut found) = found else { return failure(&request) };
+        let Ok(mut found) = found else { return failure(&request, ResponseCode::ServFail) };
         if let Some(further) = aliases.checked_sub(1) {
             self.follow_alias(query, &mut found, asker, further).await;
         }
@@ -281,8 +284,10 @@ fn subject(request: &Message) -> Option<(&Query, Subject)> {
     Some((query, parse(&labels)?))
 }
 
-fn failure(request: &Message) -> Option<Vec<u8>> {
-    let mut response = Message::error_msg(request.metadata.id, request.metadata.op_code, ResponseCode::ServFail);
+fn failure(request: &Message, code: ResponseCode) -> Option<Vec<u8>> {
+    let mut response = Message::error_msg(request.metadata.id, request.metadata.op_code, code);
+    // It carries the upper bits of the code.
+    response.edns = request.edns.as_ref().map(|_| Edns::new());
     response.queries.clone_from(&request.queries);
     response.to_vec().ok()
 }
@@ -364,6 +369,19 @@ mod tests {
         let server = start(&catalog).await;
         assert_eq!(ask(server, "alias.service.consul.").await.1, ["web.service.consul.", "10.0.0.7"]);
         assert_eq!(ask(server, "circle.service.consul.").await.1.len(), usize::from(MAX_ALIASES) + 1);
+    }
+
+    #[tokio::test]
+    async fn a_later_version_of_edns_is_refused() {
+        let server = start(&Arc::default()).await;
+        let mut request = Message::from_vec(&question("n1.node.consul.", RecordType::A)).unwrap();
+        request.edns = Some(Edns::new().set_version(1).clone());
+        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        socket.send_to(&request.to_vec().unwrap(), server).await.unwrap();
+        let mut buffer = [0; 512];
+        let length = socket.recv(&mut buffer).await.unwrap();
+        let response = Message::from_vec(&buffer[..length]).unwrap();
+        assert_eq!((u16::from(response.metadata.response_code), response.edns.unwrap().version()), (16, 0));
     }
 
     #[tokio::test]
