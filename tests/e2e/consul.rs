@@ -105,3 +105,31 @@ fn agents_find_each_other_in_consul_and_register_services_with_their_own_tokens(
     });
     assert!(!cluster.clients[0].log().contains("consul-token"));
 }
+
+#[test]
+fn a_promoted_canary_loses_its_canary_tags_in_consul() {
+    let (consul, cluster) = (ConsulDouble::start(), Cluster::empty());
+    let mut agent = cluster.agent("both", address::claim(), Role::Both, "");
+    agent.configure(&format!("consul {{\n address = {:?}\n}}\n", consul.address()));
+    agent.start();
+    let group = "service {\n name = \"shop\"\n tags = [\"live\"]\n canary_tags = [\"new\"]\n}\n\
+                 update {\n canary = 1\n min_healthy_time = \"0s\"\n}";
+    let has_tags = |expected: &[&str]| {
+        wait_for("Consul has the tags", SOON, || {
+            let mut tags: Vec<_> = consul.services("shop").iter().map(|service| text(&service["Tags"][0])).collect();
+            tags.sort();
+            ensure!(tags == expected, "{tags:?}");
+            Ok(())
+        });
+    };
+    cluster.run_job_on(&agent, &jobs::shell("shop", 1, "exec sleep 1000", group));
+    has_tags(&["live"]);
+    cluster.run_job_on(&agent, &jobs::shell("shop", 1, "exec sleep 2000", group));
+    has_tags(&["live", "new"]);
+    wait_for("the canary can be promoted", SOON, || {
+        let promoted = agent.cli().run(["job", "promote", "-detach", "shop"]);
+        ensure!(promoted.status == Some(0), "{promoted:?}");
+        Ok(())
+    });
+    has_tags(&["live"]);
+}

@@ -159,7 +159,8 @@ fn promote(tx: &mut Tx<'_>, deployment: &Deployment, wanted: &[String]) -> Resul
     let allocs = tx.state.allocs_of_deployment(&deployment.id);
     let canaries = allocs.filter(|alloc| alloc.canary && promoted.contains_key(alloc.group_name()));
     for canary in canaries.cloned().collect::<Vec<_>>() {
-        tx.put_alloc(Allocation { canary: false, ..(*canary).clone() });
+        // Its node registers it in Consul, with other tags from now on.
+        tx.put_alloc_and_notify(Allocation { canary: false, ..(*canary).clone() });
     }
     let now = tx.now;
     tx.update_deployment(deployment.id, |deployment| {
