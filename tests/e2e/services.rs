@@ -256,3 +256,20 @@ fn nodes_follow_a_service_while_one_server_after_the_other_fails() {
         cluster.wait_all_up_to_date();
     }
 }
+
+#[test]
+fn instances_are_chosen_among_those_that_the_filter_takes() {
+    let cluster = Cluster::builder().servers(1).clients(1).start();
+    let service = "service {\n name = \"shop\"\n tags = [\"i${NOMAD_ALLOC_INDEX}\"]\n}";
+    cluster.run_job(&orch_tests::jobs::shell("shop", 3, "exec sleep 1000", service));
+    let api = cluster.api();
+    wait_for("all instances are known", SOON, || {
+        ensure!(shops(&api)?.len() == 3);
+        Ok(())
+    });
+    let chosen = |query: &str| api.get(&format!("/v1/service/shop?choose=1%7Ckey{query}")).unwrap();
+    assert_eq!(chosen("").as_array().unwrap().len(), 1);
+    for tag in ["i0", "i1", "i2"] {
+        assert_eq!(chosen(&format!("&filter={tag}%20in%20Tags"))[0]["Tags"][0], tag);
+    }
+}

@@ -95,11 +95,12 @@ async fn instances(call: Call, name: String) -> Result<Response, Error> {
             )?),
         };
     query::list(&call, &[Scope::service(&namespace, &name)], |view, read| {
-        let mut found: Vec<_> = view.instances_of_service(&namespace, &name).map(|it| view.registration(&it)).collect();
+        let found = view.instances_of_service(&namespace, &name).map(|it| view.registration(&it));
+        let mut page = rows(read, found.collect())?;
         if let Some((count, key)) = chosen {
-            found = choose(found, count, key);
+            page.items = choose(page.items, count, key);
         }
-        rows(read, found)
+        Ok(page)
     })
     .await
 }
