@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use orch_api::ingress::IngressSecrets;
 use orch_host::cgroup::Limits;
 use orch_host::signals;
-use orch_ingress::child::Launcher;
+use orch_ingress::child::{Launched, Launcher};
 use orch_ingress::{Config, Keeper, REPLACE};
 use orch_supervisor::{CgroupSpec, Handle, LogSpec, SpawnSpec, TaskKey};
 use tokio::sync::watch;
@@ -53,12 +53,12 @@ struct SupervisedProxy {
 
 #[async_trait]
 impl Launcher for SupervisedProxy {
-    async fn ensure_running(&self, config: &str) -> Result<PathBuf, String> {
+    async fn ensure_running(&self, config: &str) -> Result<Launched, String> {
         let key = self.key_of(config);
         let socket = self.dir.join(format!("{key}.sock"));
         let running = self.running().await?;
         if running.contains(&key) {
-            return Ok(socket);
+            return Ok(Launched { socket, is_new: false });
         }
         std::fs::create_dir_all(&self.dir).map_err(|error| format!("cannot create {}: {error}", self.dir.display()))?;
         let exe = std::env::current_exe().map_err(|error| error.to_string())?;
@@ -66,7 +66,7 @@ impl Launcher for SupervisedProxy {
         let file = self.dir.join("proxy.json");
         write_private(&file, config).map_err(|error| format!("cannot write {}: {error}", file.display()))?;
         let started = self.supervisor.start(self.spawn_spec(key, exe, [&file, &socket], !running.is_empty())).await;
-        started.map(|_| socket).map_err(|error| crate::terminal::describe(&error.into()))
+        started.map(|_| Launched { socket, is_new: true }).map_err(|error| crate::terminal::describe(&error.into()))
     }
 
     async fn stop_others(&self, config: Option<&str>) -> Result<(), String> {

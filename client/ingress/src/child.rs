@@ -17,15 +17,23 @@ const USER: &str = "nobody";
 const START_ATTEMPTS: u32 = 200;
 const START_DELAY: Duration = Duration::from_millis(10);
 
+/// A process of the proxy that runs, as far as its supervisor knows.
+#[derive(Debug)]
+pub struct Launched {
+    /// No other process has this one.
+    pub socket: PathBuf,
+    /// Whether it has just been started.
+    pub is_new: bool,
+}
+
 /// Starts the process of the proxy.
 #[async_trait]
 pub trait Launcher: Send + Sync {
-    /// Starts a process for this configuration, unless it runs. Returns the path of its socket, which
-    /// no other process has.
+    /// Starts a process for this configuration, unless it runs.
     ///
     /// # Errors
     /// The reason why it cannot be started.
-    async fn ensure_running(&self, config: &str) -> Result<PathBuf, String>;
+    async fn ensure_running(&self, config: &str) -> Result<Launched, String>;
 
     /// Stops the processes with other configurations, or all. They finish their requests.
     ///
@@ -34,19 +42,24 @@ pub trait Launcher: Send + Sync {
     async fn stop_others(&self, config: Option<&str>) -> Result<(), String>;
 }
 
-/// Connects to the proxy, which may be starting.
-pub async fn connect(socket: &Path) -> Result<UnixStream, String> {
+/// Connects to the proxy with this configuration, which is started if need be.
+pub async fn connect(launcher: &dyn Launcher, config: &str) -> Result<UnixStream, String> {
+    let mut launched = launcher.ensure_running(config).await?;
     let mut attempts = 0;
     loop {
-        match UnixStream::connect(socket).await {
+        match UnixStream::connect(&launched.socket).await {
             Ok(stream) => return Ok(stream),
             Err(_) if attempts < START_ATTEMPTS => tokio::time::sleep(START_DELAY).await,
             Err(error) => {
-                let dir = socket.parent().unwrap_or(socket).display();
+                let dir = launched.socket.parent().unwrap_or(&launched.socket).display();
                 return Err(format!("cannot connect to it: {error}; the reason may be in its log in {dir}"));
             }
         }
         attempts += 1;
+        if !launched.is_new {
+            // The socket of a killed process closes before its supervisor learns of the end.
+            launched = launcher.ensure_running(config).await?;
+        }
     }
 }
 
@@ -81,4 +94,38 @@ fn drop_privileges() -> nix::Result<()> {
     setgroups(&[])?;
     setgid(user.gid)?;
     setuid(user.uid)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use super::*;
+
+    /// Takes a dead process for running at first. The one that it starts never listens either.
+    #[derive(Default)]
+    struct LateLauncher {
+        calls: AtomicU32,
+    }
+
+    #[async_trait]
+    impl Launcher for LateLauncher {
+        async fn ensure_running(&self, _: &str) -> Result<Launched, String> {
+            Ok(Launched {
+                socket: "/nonexistent/proxy.sock".into(),
+                is_new: self.calls.fetch_add(1, Ordering::Relaxed) >= 2,
+            })
+        }
+
+        async fn stop_others(&self, _: Option<&str>) -> Result<(), String> {
+            Ok(())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_killed_proxy_is_started_again_as_soon_as_its_end_is_known_and_only_once() {
+        let launcher = LateLauncher::default();
+        assert!(connect(&launcher, "").await.is_err());
+        assert_eq!(launcher.calls.into_inner(), 3);
+    }
 }

@@ -208,8 +208,8 @@ impl Keeper {
             return proxy.update(&self.catalog, services, certificates).await;
         }
         let config = serde_json::to_string(&self.config).map_err(|error| error.to_string())?;
-        let socket = self.launcher.ensure_running(&config).await?;
-        proxy.insert(Proxy::new(connect(&socket).await?)).update(&self.catalog, services, certificates).await?;
+        let stream = connect(self.launcher.as_ref(), &config).await?;
+        proxy.insert(Proxy::new(stream)).update(&self.catalog, services, certificates).await?;
         // Both share their ports for a moment, so that no connection is refused.
         self.launcher.stop_others(Some(&config)).await
     }

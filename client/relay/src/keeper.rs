@@ -80,7 +80,7 @@ impl Keeper {
 
     async fn start(&mut self, launcher: &dyn Launcher) -> Result<Session, String> {
         let config = serde_json::to_string(&self.addresses).map_err(|error| error.to_string())?;
-        let link = Link::new(connect(&launcher.ensure_running(&config).await?).await?);
+        let link = Link::new(connect(launcher, &config).await?);
         let mut session = Session { link, listeners: BTreeMap::new(), followed: BTreeMap::new() };
         let duties = self.duties.borrow_and_update().clone();
         session.send_duties(duties).await.map_err(|error| error.to_string())?;
