@@ -106,6 +106,12 @@ fn process_of(reported: i64, container: &str) -> Option<i64> {
 }
 
 async fn import_image(docker: &Docker) -> Result<(), Error> {
+    // Each further import would take the tag, and leave the image before it behind.
+    static IMPORTING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _importing = IMPORTING.lock().await;
+    if docker.inspect_image(&format!("{IMAGE}:{IMAGE_TAG}")).await.is_ok() {
+        return Ok(());
+    }
     let program = program().ok_or_else(|| Error::Failed {
         message: "containers cannot share a network on this kind of processor".to_owned(),
         source: None,
