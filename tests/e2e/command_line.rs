@@ -170,6 +170,18 @@ fn all_errors_in_a_job_file_are_reported_with_their_lines() {
 }
 
 #[test]
+fn an_unknown_tag_is_reported_with_its_line_also_without_an_agent() {
+    let cluster = Cluster::empty();
+    let task = "task \"t\" {\ndriver = \"raw_exec\"\nconfig { command = \"true\" }\n}";
+    let service = "service {\nname = \"a\"\ntags = [\"traefik.enabled=true\"]\n}";
+    let path = cluster.write_job(&format!("job \"a\" {{\ngroup \"g\" {{\n{service}\n{task}\n}}\n}}\n"));
+    let output = cli_without_agent().run(["job".as_ref(), "validate".as_ref(), path.as_os_str()]);
+    let location = format!("{}:5:", path.file_name().unwrap().display());
+    assert_eq!(output.status, Some(0), "{output:?}");
+    assert!(output.stderr.contains(&location) && output.stderr.contains("traefik.enabled is not known"), "{output:?}");
+}
+
+#[test]
 fn commands_inspect_and_control_a_job_and_its_cluster() {
     let cluster = Cluster::builder().servers(1).clients(1).start();
     let cli = cluster.cli();

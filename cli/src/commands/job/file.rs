@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 use orch_api::JobSubmission;
-use orch_jobspec::{FileAccess, ParseOptions, Source, Variables, check};
+use orch_jobspec::{Diagnostic, FileAccess, ParseOptions, Source, Variables, check};
 use orch_model::Job;
 use orch_model::admission::AdmissionContext;
 
@@ -40,6 +40,8 @@ pub(crate) struct ReadJob {
     pub(crate) submission: JobSubmission,
     /// The path as the user wrote it.
     pub(crate) path: PathBuf,
+    /// Warnings of admission, with their lines. They are not printed, because an agent answers with its own.
+    pub(crate) advice: Vec<Diagnostic>,
 }
 
 impl JobFileArgs {
@@ -63,9 +65,12 @@ impl JobFileArgs {
             ..AdmissionContext::new(DRIVERS)
         };
         let checked = check(source, &options, &context);
+        let mut advice = checked.diagnostics.to_vec();
         let job = match checked.parsed {
             Some(parsed) if !checked.diagnostics.has_errors() => {
-                for warning in parsed.warnings.to_vec().into_iter().chain(checked.doubts.to_vec()) {
+                let of_parser = parsed.warnings.to_vec();
+                advice.retain(|warning| !of_parser.contains(warning));
+                for warning in of_parser.into_iter().chain(checked.doubts.to_vec()) {
                     terminal::err(warning.to_string());
                 }
                 parsed.job
@@ -80,7 +85,7 @@ impl JobFileArgs {
             variables: files.iter().map(Source::text).collect::<Vec<_>>().join("\n"),
             ..JobSubmission::default()
         };
-        Ok(ReadJob { job, submission, path: self.path.clone() })
+        Ok(ReadJob { job, submission, path: self.path.clone(), advice })
     }
 
     fn read_json(&self, source: &Source) -> anyhow::Result<ReadJob> {
@@ -90,7 +95,7 @@ impl JobFileArgs {
         let job = orch_jobspec::parse_api_json(source)?;
         let submission =
             JobSubmission { source: source.text().to_owned(), format: "json".to_owned(), ..JobSubmission::default() };
-        Ok(ReadJob { job, submission, path: self.path.clone() })
+        Ok(ReadJob { job, submission, path: self.path.clone(), advice: Vec::new() })
     }
 
     fn variables(&self) -> anyhow::Result<Variables> {

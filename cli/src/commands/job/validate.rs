@@ -31,6 +31,7 @@ pub(crate) async fn run(context: &Context, args: JobValidateArgs) -> CommandResu
     let response = match context.client.validate_job(Arc::new(read.job)).await {
         Ok(response) => response,
         Err(Error::Unreachable { address, .. }) => {
+            read.advice.iter().for_each(|warning| terminal::err(warning.to_string()));
             terminal::err(format!(
                 "No agent responds at {address}: the job was checked without it, but not the configuration of its drivers"
             ));
