@@ -7,10 +7,9 @@ use tokio::time::Instant;
 
 use super::workload::permitted_node;
 use crate::Response;
-use crate::access::denied;
 use crate::call::Call;
 use crate::control::{Consistency, ControlPlane, Scope, Table, View};
-use crate::error::Error;
+use crate::error::{Error, Kind};
 use crate::limits;
 use crate::route::{Access, Route, number, text};
 use crate::routes::forward::{Answerer, to_keyring};
@@ -42,7 +41,10 @@ async fn secrets(call: Call) -> Result<Response, Error> {
         let node = permitted_node(&call, &view)?;
         let pools = control.ingress_pools();
         if !pools.is_empty() && !pools.iter().any(|pool| *pool == node.described.node_pool) {
-            return Err(denied());
+            return Err(Error::new(
+                Kind::Forbidden,
+                "Permission denied: the servers' ingress_pools do not list this node's pool",
+            ));
         }
         let version = version(&view);
         if version != known || Instant::now() >= deadline {
