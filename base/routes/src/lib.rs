@@ -59,10 +59,15 @@ impl Router {
     pub fn collides_with(&self, other: &Self) -> bool {
         let (own, others) = (&self.entry_points, &other.entry_points);
         let share_entry_point = own.is_empty() || others.is_empty() || own.iter().any(|name| others.contains(name));
-        !self.rule_text.is_empty()
-            && self.rule_text == other.rule_text
-            && self.priority == other.priority
-            && share_entry_point
+        let has_same_rule = match (self.kind, other.kind) {
+            (RouterKind::Udp, RouterKind::Udp) => true,
+            (RouterKind::Http, RouterKind::Http) | (RouterKind::Tcp { .. }, RouterKind::Tcp { .. }) => {
+                // Without a text, the rule is the default of each proxy.
+                !self.rule_text.is_empty() && !other.rule_text.is_empty() && self.rule == other.rule
+            }
+            (_, _) => false,
+        };
+        has_same_rule && self.priority == other.priority && share_entry_point
     }
 
     /// A route without settings.
@@ -173,6 +178,25 @@ impl Operator {
     }
 }
 
+/// The percentage of requests that canaries with this metadata get together, if it sets one.
+///
+/// # Errors
+/// What is wrong with the value.
+pub fn canary_share(meta: &BTreeMap<String, String>) -> Result<Option<u8>, String> {
+    const KEY: &str = "orch_split";
+    let Some(text) = meta.get(KEY) else { return Ok(None) };
+    match text.trim().trim_end_matches('%').trim().parse() {
+        Ok(share @ 0..=100) => Ok(Some(share)),
+        Ok(_) | Err(_) => Err(format!("{KEY} = {text:?} has no effect: write a whole percentage such as \"10%\"")),
+    }
+}
+
+/// The host names that the default rule of a proxy gives a service.
+pub fn default_hosts(default_rule: &str, service: &str) -> Vec<String> {
+    let rule = traefik::default_rule(default_rule, service);
+    rule.iter().flat_map(Rule::hosts).map(str::to_owned).collect()
+}
+
 /// Whether the tags ask for ingress.
 pub fn ask_for_ingress<'a>(tags: impl IntoIterator<Item = &'a String>) -> bool {
     let mut asks = false;
@@ -185,7 +209,7 @@ pub fn ask_for_ingress<'a>(tags: impl IntoIterator<Item = &'a String>) -> bool {
         let lower = tag.to_ascii_lowercase();
         let (key, value) = lower.split_once('=').unwrap_or((&lower, ""));
         match (key.trim(), value.trim()) {
-            ("traefik.enable", "true" | "t" | "1") => asks = true,
+            ("traefik.enable", value) if traefik::boolean(value) == Some(true) => asks = true,
             ("traefik.enable", _) => return false,
             ("traefik.frontend.rule", _) => asks = true,
             (key, _) => asks |= key.starts_with("urlprefix-") || key.contains(".routers.") && key.ends_with(".rule"),
@@ -241,6 +265,15 @@ mod tests {
             let found = check("shop", &tags.iter().map(ToString::to_string).collect::<Vec<_>>()).join("\n");
             assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{tags:?}: {found}");
         }
+    }
+
+    #[test]
+    fn routes_for_datagrams_collide_on_one_entry_point() {
+        let on = |name: &str| {
+            let tags = ["traefik.enable=true".to_owned(), format!("traefik.udp.routers.a.entrypoints={name}")];
+            declared("dns", &tags).remove(0)
+        };
+        assert!(on("dns").collides_with(&on("dns")) && !on("dns").collides_with(&on("other")));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use regex::Regex;
 
 use crate::Operator;
-use crate::traefik::{Settings, list, own_name};
+use crate::traefik::{Settings, boolean, list, own_name};
 
 /// How deeply `chain` can name others.
 const MAX_DEPTH: usize = 5;
@@ -171,7 +171,7 @@ impl Options<'_> {
     }
 
     fn is_true(&self, name: &str) -> bool {
-        self.get(name) == Some("true")
+        self.get(name).and_then(boolean) == Some(true)
     }
 
     /// A list, also with an index such as `prefixes[0]`.
@@ -354,11 +354,12 @@ fn header(key: &str, value: &str) -> Result<Action, String> {
     if let Some(name) = key.strip_prefix("customresponseheaders.") {
         return Ok(Action::ResponseHeader(name.parse().map_err(|_| unsupported())?, parsed()?));
     }
+    let is_set = boolean(value) == Some(true);
     match (key, value) {
-        ("framedeny", "true") => fixed("x-frame-options", "DENY"),
+        ("framedeny", _) if is_set => fixed("x-frame-options", "DENY"),
         ("customframeoptionsvalue", value) => fixed("x-frame-options", value),
-        ("contenttypenosniff", "true") => fixed("x-content-type-options", "nosniff"),
-        ("browserxssfilter", "true") => fixed("x-xss-protection", "1; mode=block"),
+        ("contenttypenosniff", _) if is_set => fixed("x-content-type-options", "nosniff"),
+        ("browserxssfilter", _) if is_set => fixed("x-xss-protection", "1; mode=block"),
         ("contentsecuritypolicy", value) => fixed("content-security-policy", value),
         ("referrerpolicy", value) => fixed("referrer-policy", value),
         ("permissionspolicy", value) => fixed("permissions-policy", value),

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use regex::Regex;
 
 /// Decides which requests a route takes.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum Rule {
     All(Vec<Self>),
     Any(Vec<Self>),
@@ -90,6 +90,27 @@ impl Rule {
             Self::All(rules) | Self::Any(rules) => rules.iter().flat_map(Self::hosts).collect(),
             Self::Is(Matcher::Host(hosts)) => hosts.iter().map(String::as_str).collect(),
             Self::Not(_) | Self::Is(_) => Vec::new(),
+        }
+    }
+}
+
+impl PartialEq for Matcher {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Host(own), Self::Host(others))
+            | (Self::Path(own), Self::Path(others))
+            | (Self::PathPrefix(own), Self::PathPrefix(others))
+            | (Self::Method(own), Self::Method(others)) => own == others,
+            (Self::HostRegexp(own), Self::HostRegexp(others)) | (Self::PathRegexp(own), Self::PathRegexp(others)) => {
+                own.iter().map(Regex::as_str).eq(others.iter().map(Regex::as_str))
+            }
+            (Self::Header(name, own), Self::Header(other, others)) => name.eq_ignore_ascii_case(other) && own == others,
+            (Self::HeaderRegexp(name, own), Self::HeaderRegexp(other, others)) => {
+                name.eq_ignore_ascii_case(other) && own.as_str() == others.as_str()
+            }
+            (Self::Query(name, own), Self::Query(other, others)) => (name, own) == (other, others),
+            (Self::ClientIp(own), Self::ClientIp(others)) => own == others,
+            (_, _) => false,
         }
     }
 }

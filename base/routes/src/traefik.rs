@@ -28,10 +28,12 @@ pub(crate) fn default_rule(template: &str, service: &str) -> Result<Rule, String
 pub(crate) fn read(service: &str, tags: &[String], operator: Option<&Operator>) -> Declared {
     let mut declared = Declared::default();
     let reader = Reader { service, settings: Settings::of_tags(tags), operator };
-    match reader.settings.get("enable").map(str::to_ascii_lowercase).as_deref() {
-        Some("false" | "f" | "0") => return declared,
-        Some("true" | "t" | "1") | None => {}
-        Some(other) => declared.warnings.push(format!("the tag traefik.enable must be true or false, not {other:?}")),
+    match reader.settings.get("enable").map(|text| boolean(text).ok_or(text)) {
+        Some(Ok(false)) => return declared,
+        Some(Ok(true)) | None => {}
+        Some(Err(text)) => {
+            declared.warnings.push(format!("the tag traefik.enable must be true or false, not {text:?}"))
+        }
     }
     reader.warn_of_unknown_keys(&mut declared.warnings);
     if !ask_for_ingress(tags) {
@@ -117,6 +119,15 @@ pub(crate) fn list(value: &str) -> impl Iterator<Item = String> {
     value.split(',').map(|part| part.trim().to_owned()).filter(|part| !part.is_empty())
 }
 
+/// A boolean, in the forms that Traefik reads.
+pub(crate) fn boolean(value: &str) -> Option<bool> {
+    match value.to_ascii_lowercase().as_str() {
+        "true" | "t" | "1" => Some(true),
+        "false" | "f" | "0" => Some(false),
+        _ => None,
+    }
+}
+
 /// The name in a reference such as `web@consulcatalog`, unless another provider defines it.
 pub(crate) fn own_name(reference: &str) -> Option<&str> {
     let (name, provider) = reference.split_once('@').unwrap_or((reference, "nomad"));
@@ -188,12 +199,23 @@ impl Reader<'_> {
             (None, RouterKind::Udp) => (Rule::All(Vec::new()), 0),
             (None, RouterKind::Tcp { .. }) => return Err("it has no rule".to_owned()),
         };
-        let priority = get("priority").and_then(|text| text.parse().ok()).filter(|priority| *priority > 0);
+        let priority = match get("priority").map(|text| text.parse::<i64>().map_err(|_| text)) {
+            Some(Err(text)) => return Err(format!("its priority must be a number, not {text:?}")),
+            Some(Ok(0)) | None => length,
+            Some(Ok(priority)) => usize::try_from(priority).unwrap_or(0),
+        };
+        // A mistyped value must not publish in plain text what was meant to be encrypted.
+        let is_set = |setting: &str| match get(setting) {
+            Some(text) => {
+                boolean(text).ok_or_else(|| format!("its setting {setting} must be true or false, not {text:?}"))
+            }
+            None => Ok(false),
+        };
         let tls = self.settings.below(&key("tls."));
-        let mut router = Router::plain(name, rule, priority.unwrap_or(length));
+        let mut router = Router::plain(name, rule, priority);
         get("rule").unwrap_or_default().clone_into(&mut router.rule_text);
         router.entry_points = list(get("entrypoints").unwrap_or_default()).collect();
-        router.is_tls = get("tls") == Some("true") || !tls.is_empty();
+        router.is_tls = get("tls") == Some("") || is_set("tls")? || !tls.is_empty();
         router.tls_domains = tls
             .iter()
             .filter(|(key, _)| key.starts_with("domains"))
@@ -201,7 +223,7 @@ impl Reader<'_> {
             .map(|name| name.to_ascii_lowercase())
             .collect();
         router.kind = match kind {
-            RouterKind::Tcp { .. } => RouterKind::Tcp { passthrough: tls.get("passthrough") == Some(&"true") },
+            RouterKind::Tcp { .. } => RouterKind::Tcp { passthrough: is_set("tls.passthrough")? },
             RouterKind::Http | RouterKind::Udp => kind,
         };
         if let Some(options) = tls.get("options").filter(|options| **options != "default") {
@@ -258,7 +280,8 @@ impl Reader<'_> {
 
 /// Applies one setting of a load balancer.
 fn set(target: &mut Target, setting: &str, value: &str) -> Result<(), String> {
-    let is_set = value == "true";
+    let is_set =
+        || boolean(value).ok_or_else(|| format!("loadbalancer.{setting} must be true or false, not {value:?}"));
     match (setting, value) {
         ("server.port", port) => {
             target.port = Some(port.parse().map_err(|_| format!("{port:?} is not a port"))?);
@@ -266,15 +289,16 @@ fn set(target: &mut Target, setting: &str, value: &str) -> Result<(), String> {
         ("server.scheme", "h2c") => target.scheme = Scheme::H2c,
         ("server.scheme", "https") => target.scheme = Scheme::Https,
         ("server.scheme", "http") => {}
-        ("passhostheader", _) => target.replaces_host = !is_set,
-        ("proxyprotocol", _) => target.proxy_protocol = is_set.then_some(2),
+        ("passhostheader", _) => target.replaces_host = !is_set()?,
+        ("proxyprotocol", _) => target.proxy_protocol = is_set()?.then_some(2),
         ("proxyprotocol.version", "1") => target.proxy_protocol = Some(1),
         ("proxyprotocol.version", _) => target.proxy_protocol = Some(2),
+        ("sticky" | "sticky.cookie", _) if boolean(value) == Some(false) => {}
         (setting, _) if setting == "sticky" || setting.starts_with("sticky.cookie") => {
             let cookie = target.sticky.get_or_insert_with(StickyCookie::default);
             match setting.strip_prefix("sticky.cookie.") {
                 Some("name") => value.clone_into(&mut cookie.name),
-                Some("secure") if is_set => cookie.attributes.push_str("; Secure"),
+                Some("secure") if is_set()? => cookie.attributes.push_str("; Secure"),
                 Some("samesite") => cookie.attributes.push_str(&format!("; SameSite={value}")),
                 Some("maxage") => cookie.attributes.push_str(&format!("; Max-Age={value}")),
                 _ => {}
@@ -338,6 +362,19 @@ mod tests {
     }
 
     #[test]
+    fn booleans_and_priorities_have_the_forms_of_traefik() {
+        let declared = read_all(&[
+            "traefik.enable=True",
+            "traefik.http.routers.a.tls=True",
+            "traefik.http.routers.a.priority=-1",
+            "traefik.http.services.a.loadbalancer.passHostHeader=1",
+            "traefik.http.services.a.loadbalancer.sticky=false",
+        ]);
+        let Router { is_tls, priority, target, .. } = &declared.routers[0];
+        assert_eq!((*is_tls, *priority, target), (true, 0, &Target::default()));
+    }
+
+    #[test]
     fn a_step_that_is_not_supported_is_never_skipped() {
         for (middleware, served) in [("auth@file", true), ("other@file", false), ("old", false), ("both", false)] {
             let declared = read_all(&[
@@ -372,6 +409,9 @@ mod tests {
         for (tag, part) in [
             ("traefik.http.routers.a.rule=Hots(`a`)", "\"Hots\" is not a known condition"),
             ("traefik.http.routers.a.rul=Host(`a`)", "traefik.http.routers.a.rul is not known"),
+            ("traefik.http.routers.a.tls=yes", "not served: its setting tls must be true or false"),
+            ("traefik.http.routers.a.priority=high", "not served: its priority must be a number"),
+            ("traefik.http.services.a.loadbalancer.passhostheader=no", "must be true or false"),
             ("traefik.http.middlewares.a.digestauth.users=x", ""),
             ("traefik.http.routers.a.middlewares=auth@file", ""),
             ("urlprefix-a.b", "expected HOST/PATH"),

@@ -3,7 +3,7 @@
 use orch_acl::{Acl, NamespaceCapability};
 use orch_model::Job;
 use orch_model::job::{Service, TaskGroup};
-use orch_routes::{Router, declared};
+use orch_routes::{Router, RouterKind, declared};
 
 use crate::control::View;
 
@@ -31,11 +31,19 @@ pub(crate) fn warnings(view: &View, job: &Job, acl: &Acl) -> Vec<String> {
             } else {
                 "that job is older and keeps the requests"
             };
-            warnings.push(format!("service {:?}: {name} claims {}, too: {outcome}", service.name, router.rule_text));
+            warnings.push(format!("service {:?}: {name} claims {}, too: {outcome}", service.name, claim(router)));
         }
     }
     warnings.dedup();
     warnings
+}
+
+fn claim(router: &Router) -> String {
+    match router.kind {
+        RouterKind::Udp => format!("the UDP entry point {}", router.entry_points.join(", ")).trim_end().to_owned(),
+        RouterKind::Http | RouterKind::Tcp { .. } if router.rule_text.is_empty() => router.rule.hosts().join(", "),
+        RouterKind::Http | RouterKind::Tcp { .. } => router.rule_text.clone(),
+    }
 }
 
 fn services(job: &Job) -> impl Iterator<Item = &Service> {
@@ -44,13 +52,23 @@ fn services(job: &Job) -> impl Iterator<Item = &Service> {
 
 fn competes(router: &Router, service: &Service, job: &Job, other: &Job) -> bool {
     let is_foreign = job.namespace != other.namespace;
-    let hosts: Vec<_> =
-        if is_foreign { router.rule.hosts().into_iter().filter(|host| *host != "*").collect() } else { Vec::new() };
+    let hosts: Vec<_> = router.rule.hosts().into_iter().filter(|host| *host != "*").collect();
     // Reading routes compiles regular expressions, so most services are ruled out by their text.
-    let may_compete = |tag: &String| tag.contains(&router.rule_text) || hosts.iter().any(|host| tag.contains(host));
+    let may_compete = |tag: &String| {
+        let mentions = |text: &str| {
+            !text.is_empty()
+                && tag.as_bytes().windows(text.len()).any(|part| part.eq_ignore_ascii_case(text.as_bytes()))
+        };
+        match router.kind {
+            RouterKind::Udp => mentions("traefik.udp."),
+            RouterKind::Http | RouterKind::Tcp { .. } => {
+                mentions(&router.rule_text) || hosts.iter().copied().any(mentions)
+            }
+        }
+    };
     // Jobs of one namespace can provide one service together.
     let candidates =
         services(other).filter(|it| (is_foreign || it.name != service.name) && it.tags.iter().any(may_compete));
     let mut routers = candidates.flat_map(|service| declared(&service.name, &service.tags));
-    routers.any(|it| it.collides_with(router) || it.rule.hosts().iter().any(|host| hosts.contains(host)))
+    routers.any(|it| it.collides_with(router) || is_foreign && it.rule.hosts().iter().any(|host| hosts.contains(host)))
 }

@@ -78,6 +78,11 @@ impl AllocRunner {
         match &mut self.services.monitor {
             Some(monitor) => monitor.update(plan, self.alloc.id, now),
             None => {
+                // Admission cannot know the values of variables.
+                for service in plan.services.iter().filter(|it| it.name.contains('.') || it.name.len() > 63) {
+                    let (alloc_id, service) = (self.alloc.id, &service.name);
+                    tracing::warn!(%alloc_id, service, "DNS cannot find a service whose name has a dot or over 63 characters");
+                }
                 let stored = self.context.state.services(self.alloc.id);
                 let monitor = ServiceMonitor::new(plan, stored.as_ref(), self.alloc.id, now);
                 self.services.monitor = Some(Box::new(monitor));

@@ -32,6 +32,8 @@ async fn validation_names_the_job_that_has_a_route_unless_the_caller_may_not_see
         ),
         ("copy", "copy", "Host(`c.d`) && Path(`/x`)", Some("another job claims")),
         ("copy", "copy", "Host(`a.b`) && Path(`/x`)", None),
+        ("copy", "copy", "Host(`A.b`)", Some("claims Host(`A.b`), too")),
+        ("copy", "copy", "Host('a.b')", Some("claims Host('a.b'), too")),
         ("green", "shop", "Host(`a.b`)", None),
         ("shop", "renamed", "Host(`a.b`)", None),
     ] {

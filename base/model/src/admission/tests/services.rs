@@ -35,3 +35,23 @@ fn a_variable_in_a_tag_may_be_a_port() {
     let job = canonical(with("service", &[("g/Services", json!([{"Tags": tags}]))]));
     assert_eq!(validate(&job, None, &ctx()), Report::default());
 }
+
+#[test]
+fn settings_that_would_be_ignored_or_misread_are_named() {
+    let job = |network: Value, service: Value| {
+        with("service", &[("g/Networks", json!([network])), ("g/Services", json!([service]))])
+    };
+    let split = |share: &str| job(json!({}), json!({"CanaryMeta": {"orch_split": share}}));
+    let script = check(json!({"Type": "script", "Command": "true", "TaskName": "nope"}));
+    let inside = json!({"AddressMode": "alloc", "Tags": ["traefik.enable=true"]});
+    judge(vec![
+        ("share in words", split("ten"), Warned("canary_meta: orch_split = \"ten\" has no effect")),
+        ("more than all", split("150%"), Warned("has no effect")),
+        ("script in no task", job(json!({}), json!({"Checks": [script]})), Refused("the group has no task \"nope\"")),
+        ("route to the bridge", job(json!({"Mode": "bridge"}), inside), Warned("a proxy on another node")),
+        ("name of the host", job(json!({"Hostname": "a"}), json!({})), Warned("hostname: has no effect")),
+    ]);
+    for share in ["10 %", "${meta.share}"] {
+        assert_eq!(validate(&canonical(split(share)), None, &ctx()), Report::default());
+    }
+}

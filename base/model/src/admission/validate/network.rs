@@ -29,6 +29,9 @@ pub(super) fn one(checks: &mut Checks<'_>, network: &NetworkResource) {
     if !network.hostname.is_empty() && !is_interpolated(&network.hostname) && !is_dns_name(&network.hostname) {
         checks.refuse("hostname", format!("{:?} is not a valid host name", network.hostname));
     }
+    if !network.hostname.is_empty() && network.mode() == Some(NetworkMode::Host) {
+        checks.warn_of("hostname", "has no effect in the network of the host: set mode = \"bridge\"");
+    }
     if let Some(cni) = &network.cni {
         let separated = cni.args.iter().any(|(key, value)| key.contains(';') || value.contains(';'));
         checks.block("cni", "", |checks| checks.refuse_if(separated, "args", "must not contain `;`"));

@@ -60,6 +60,7 @@ fn one(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwner<'_>) {
     };
     routes(checks, "tags", &service.name, &service.tags);
     routes(checks, "canary_tags", &service.name, &service.canary_tags);
+    ingress(checks, service, owner.group);
     address(checks, service, owner);
     checks.choice("on_update", &service.on_update, &["require_healthy", "ignore_warnings", "ignore"]);
     let kinds = ["", "api-gateway", "ingress-gateway", "mesh-gateway", "terminating-gateway"];
@@ -93,6 +94,19 @@ fn routes(checks: &mut Checks<'_>, attribute: &'static str, service: &str, tags:
     let tags: Vec<_> = known.map(|tag| replace_variables(tag, |_| Some(ANY_VALUE))).collect();
     for problem in orch_routes::check(service, &tags) {
         checks.warn_of(attribute, &problem.replace(ANY_VALUE, "${…}"));
+    }
+}
+
+/// Settings beside the tags that keep the proxy from doing what they ask for.
+fn ingress(checks: &mut Checks<'_>, service: &Service, group: &TaskGroup) {
+    for (attribute, meta) in [("meta", &service.meta), ("canary_meta", &service.canary_meta)] {
+        if let Some(problem) = orch_routes::canary_share(meta).err().filter(|problem| !is_interpolated(problem)) {
+            checks.warn_of(attribute, &problem);
+        }
+    }
+    let is_bridged = group.networks.first().and_then(NetworkResource::mode) == Some(NetworkMode::Bridge);
+    if is_bridged && service.address_mode == "alloc" && orch_routes::ask_for_ingress(&service.tags) {
+        checks.warn_of("address_mode", "a proxy on another node does not reach addresses on the bridge: leave it out");
     }
 }
 
@@ -229,6 +243,15 @@ fn check(
         "script" => {
             checks.refuse_if(check.command.is_empty(), "command", "a script check needs a command");
             checks.refuse_if(check.task_name.is_empty(), "task", "a group's script check must name its task");
+            let task = &check.task_name;
+            // The service's own `task` has its message.
+            if !task.is_empty()
+                && *task != service.task_name
+                && !is_interpolated(task)
+                && owner.group.task(task).is_none()
+            {
+                checks.refuse("task", format!("the group has no task {task:?}"));
+            }
         }
         _ => {}
     }
