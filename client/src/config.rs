@@ -121,6 +121,8 @@ pub struct Config {
     pub cni: CniConfig,
     /// The addresses that upstreams may lead to.
     pub upstream_addresses: AddressPolicy,
+    /// The rule that this node's proxy gives routes without one.
+    pub ingress_default_rule: Option<String>,
     /// Where to answer questions by DNS.
     pub dns_addresses: Vec<SocketAddr>,
     /// Disables `alloc exec` on this node.
@@ -376,6 +378,7 @@ impl Config {
             bridge: BridgeConfig::default(),
             cni: CniConfig::default(),
             upstream_addresses: AddressPolicy::default(),
+            ingress_default_rule: None,
             dns_addresses: Vec::new(),
             disable_remote_exec: false,
             disk_watch_interval: Duration::from_secs(60),

@@ -73,7 +73,11 @@ fn issuer(edge: SocketAddr) -> anyhow::Result<String> {
 
 #[test]
 fn a_service_gets_a_certificate_by_http_and_by_tls() {
-    for challenge in ["http-01", "tls-alpn-01"] {
+    let own_rule = format!("traefik.http.routers.shop.rule=Host(`{HOST}`)");
+    // Its name is in its tags, or in the default rule of the node.
+    for (challenge, tag, domain) in
+        [("http-01", &*own_rule, "example.org"), ("tls-alpn-01", "traefik.enable=true", "example.com")]
+    {
         let cluster = Cluster::empty();
         let ip = address::claim();
         let (_authority, directory) = start_authority(cluster.dir(), ip);
@@ -86,14 +90,14 @@ fn a_service_gets_a_certificate_by_http_and_by_tls() {
         agent.configure(&acme);
         agent.configure(&format!(
             "ingress {{\n  entrypoint \"web\" {{\n    address = \"{ip}:8080\"\n  }}\n  entrypoint \"websecure\" {{\n    address = \
-             \"{ip}:8443\"\n  }}\n}}\n"
+             \"{ip}:8443\"\n  }}\n  default_rule = \"Host(`{{{{ .Name }}}}.{domain}`)\"\n}}\n"
         ));
         agent.start();
         agent.api().wait_nodes(1, SOON);
         let job = orch_tests::jobs::web("shop", 1).replace(
             "task \"server\"",
             &format!(
-                "service {{\n  name = \"shop\"\n  port = \"http\"\n  tags = [\"traefik.http.routers.shop.rule=Host(`{HOST}`)\", \
+                "service {{\n  name = \"shop\"\n  port = \"http\"\n  tags = [\"{tag}\", \
                  \"traefik.http.routers.shop.tls.certresolver=any\"]\n}}\ntask \"server\""
             ),
         );

@@ -7,6 +7,9 @@ use sha2::{Digest, Sha256};
 use crate::allocation::{ServiceInstance, ServiceStatus};
 use crate::job::nullable::document;
 
+/// The attribute in which a node with ingress tells the servers its default rule.
+pub const DEFAULT_RULE_ATTRIBUTE: &str = "orch.ingress.default_rule";
+
 document! {
     /// An instance of a service.
     pub struct ServiceRegistration {

@@ -134,6 +134,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
             denied_ports: http.listen.iter().chain([&common.addresses.rpc]).map(SocketAddr::port).collect(),
         };
         if let Some(ingress) = &mut ingress {
+            client.ingress_default_rule.clone_from(&ingress.default_rule);
             ingress.addresses = client.upstream_addresses.clone();
         }
         let entry_points = ingress.iter().flat_map(|ingress| &ingress.entry_points);

@@ -12,6 +12,7 @@ use futures::stream::FuturesUnordered;
 use orch_driver::{Driver, Fingerprint, Health};
 use orch_model::Timestamp;
 use orch_model::node::{DriverInfo, NodeDescription, NodeNetwork};
+use orch_model::service::DEFAULT_RULE_ATTRIBUTE;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -101,6 +102,7 @@ fn describe_agent(config: &Config, node: &mut NodeDescription) {
     attributes.insert("plugins.secrets.nomad.version".to_owned(), "1.0.0".to_owned());
     attributes.insert("plugins.secrets.vault.version".to_owned(), "1.0.0".to_owned());
     attributes.insert("orch.version".to_owned(), config.version.clone());
+    attributes.extend(config.ingress_default_rule.clone().map(|rule| (DEFAULT_RULE_ATTRIBUTE.to_owned(), rule)));
     attributes.insert("nomad.revision".to_owned(), "unknown".to_owned());
     attributes.insert("nomad.advertise.address".to_owned(), config.http_addr.clone());
     attributes.insert("unique.advertise.address".to_owned(), config.http_addr.clone());

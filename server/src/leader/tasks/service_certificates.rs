@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orch_acme::{ChallengeKind, Client, Order, Settings};
 use orch_api::ingress::{CERTIFICATES, Certificate, ORDERS};
+use orch_model::service::DEFAULT_RULE_ATTRIBUTE;
 use orch_model::variable::{Items, Variable};
 use orch_model::{Namespace, StateIndex};
 use orch_routes::RouterKind;
@@ -34,11 +35,11 @@ const LONGEST_PAUSE: i64 = 24 * 3600;
 #[derive(Debug, Default)]
 pub(super) struct IssueServiceCertificates {
     client: Option<Client>,
-    /// The names of each certificate, as of this index of the services.
+    /// The names of each certificate, as of the index of the services and the default rules in `checked`.
     wanted: BTreeSet<Vec<String>>,
     /// Names with a wildcard that get no certificate, and were logged.
     unprovable: BTreeSet<String>,
-    checked: Option<StateIndex>,
+    checked: Option<(StateIndex, BTreeSet<String>)>,
 }
 
 #[async_trait]
@@ -57,14 +58,14 @@ impl Task for IssueServiceCertificates {
         if state.rules() < RULES_WITH_KEYRING || !context.keyring.is_usable() {
             return Ok(());
         }
-        let index = state.table_index(Table::Services);
-        if self.checked != Some(index) {
-            let (wanted, unprovable) = provable(asked_for(&state, settings), settings);
+        let inputs = (state.table_index(Table::Services), default_rules(&state, &context.config.ingress_pools));
+        if self.checked.as_ref() != Some(&inputs) {
+            let (wanted, unprovable) = provable(asked_for(&state, &inputs.1, settings), settings);
             for name in unprovable.difference(&self.unprovable) {
                 warn!(name, "a name with a wildcard gets no certificate: set dns_hook in the acme block");
             }
             (self.wanted, self.unprovable) = (wanted, unprovable);
-            self.checked = Some(index);
+            self.checked = Some(inputs);
         }
         let variables = Variables { context, state: &state };
         let stored: Vec<_> =
@@ -184,8 +185,15 @@ fn path_of(names: &[String]) -> String {
     format!("{first:.LONGEST$}~{:08x}", crc32fast::hash(names.join(",").as_bytes()))
 }
 
+/// The default rules of the proxies that get certificates: those in `pools`, or all if it is empty.
+fn default_rules(state: &State, pools: &[String]) -> BTreeSet<String> {
+    let nodes = state.nodes().map(|node| &node.described);
+    let trusted = nodes.filter(|node| pools.is_empty() || pools.iter().any(|pool| *pool == node.node_pool));
+    trusted.filter_map(|node| node.attributes.get(DEFAULT_RULE_ATTRIBUTE).cloned()).collect()
+}
+
 /// Names of the certificates that the routes of services ask for.
-fn asked_for(state: &State, settings: &Settings) -> BTreeSet<Vec<String>> {
+fn asked_for(state: &State, default_rules: &BTreeSet<String>, settings: &Settings) -> BTreeSet<Vec<String>> {
     let mut tags: BTreeMap<(String, Vec<String>), ()> = BTreeMap::new();
     for (namespace, name) in state.services() {
         for instance in state.instances_of_service(namespace, name) {
@@ -202,14 +210,16 @@ fn asked_for(state: &State, settings: &Settings) -> BTreeSet<Vec<String>> {
             {
                 continue;
             }
-            let named = if router.tls_domains.is_empty() {
-                router.rule.hosts().into_iter().map(str::to_owned).collect()
+            let certificates = if !router.tls_domains.is_empty() {
+                vec![router.tls_domains]
+            } else if router.rule_text.is_empty() {
+                default_rules.iter().map(|rule| orch_routes::default_hosts(rule, &service)).collect()
             } else {
-                router.tls_domains.clone()
+                vec![router.rule.hosts().into_iter().map(str::to_owned).collect()]
             };
-            let names: BTreeSet<String> = named.into_iter().filter(|name| is_served(name, settings)).collect();
-            if !names.is_empty() {
-                wanted.insert(names.into_iter().collect());
+            for named in certificates {
+                let names: BTreeSet<String> = named.into_iter().filter(|name| is_served(name, settings)).collect();
+                wanted.extend((!names.is_empty()).then(|| names.into_iter().collect()));
             }
         }
     }
