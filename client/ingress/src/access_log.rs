@@ -62,6 +62,17 @@ impl LoggedRequest {
             protocol: format!("{:?}", request.version()),
         }
     }
+
+    /// A TCP connection with the name that it has asked for, or the datagrams of one client.
+    pub(crate) fn of_stream(client: IpAddr, protocol: &str, host: &str) -> Self {
+        Self {
+            client,
+            method: String::new(),
+            host: host.to_owned(),
+            path: String::new(),
+            protocol: protocol.to_owned(),
+        }
+    }
 }
 
 impl AccessLog {

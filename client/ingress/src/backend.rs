@@ -4,9 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use orch_model::service::ServiceRegistration;
 use parking_lot::Mutex;
 use rand::RngExt as _;
+use sha2::{Digest as _, Sha256};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -20,13 +23,12 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// database may stop reading for a while.
 const STREAM_LOST_AFTER: Duration = Duration::from_secs(300);
 
-/// The key in `canary_meta` that sets the share of requests of canaries, such as `10%`.
-const SPLIT: &str = "orch_split";
-
 /// An instance of a service.
 #[derive(Debug, Default)]
 pub struct Backend {
     pub id: String,
+    /// The value of sticky cookies. Visitors should not learn names of jobs and allocations from it.
+    pub(crate) cookie: String,
     /// `host:port`.
     pub(crate) address: String,
     /// Version of its job.
@@ -50,12 +52,12 @@ impl Drop for OpenRequest {
 
 impl Backend {
     pub fn new(instance: &ServiceRegistration, address: String) -> Self {
-        let split = instance.meta.get(SPLIT).and_then(|share| share.trim().trim_end_matches('%').trim().parse().ok());
         Self {
             id: instance.id.clone(),
+            cookie: BASE64_URL_SAFE_NO_PAD.encode(&Sha256::digest(&instance.id)[..12]),
             address,
             version: instance.job_version,
-            split: split.filter(|share| *share <= 100),
+            split: orch_routes::canary_share(&instance.meta).ok().flatten(),
             ..Self::default()
         }
     }

@@ -5,13 +5,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::http::StatusCode;
 use orch_udp::{Peer, ServerSocket};
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
+use crate::access_log::LoggedRequest;
 use crate::backend::{Backend, choose};
 use crate::table::Table;
+use crate::traffic::{Exchange, Traffic};
 
 /// How long a client and its instance stay together without a datagram.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -22,7 +25,12 @@ const MAX_WAITING: usize = 128;
 const MAX_BYTES: usize = 65_535;
 
 /// Serves an entry point until the future is dropped.
-pub(crate) async fn serve(socket: ServerSocket, entry_point: usize, table: watch::Receiver<Arc<Table>>) {
+pub(crate) async fn serve(
+    socket: ServerSocket,
+    entry_point: usize,
+    table: watch::Receiver<Arc<Table>>,
+    traffic: Arc<Traffic>,
+) {
     let socket = Arc::new(socket);
     let mut clients: HashMap<Peer, mpsc::Sender<Vec<u8>>> = HashMap::new();
     let mut buffer = vec![0; MAX_BYTES];
@@ -48,8 +56,11 @@ pub(crate) async fn serve(socket: ServerSocket, entry_point: usize, table: watch
         let (sender, datagrams) = mpsc::channel(MAX_WAITING);
         drop(sender.try_send(datagram));
         clients.insert(client, sender);
+        let mut exchange = traffic.begin(|| LoggedRequest::of_stream(client.address.ip().to_canonical(), "UDP", ""));
+        (exchange.name, exchange.open) = (Some(Arc::clone(&route.name)), Some(backend.begin()));
+        exchange.status = StatusCode::OK.as_u16();
         let session = Session { client, socket: Arc::clone(&socket), backend, table: table.clone(), entry_point };
-        tokio::spawn(session.run(datagrams));
+        tokio::spawn(session.run(datagrams, exchange));
     }
 }
 
@@ -65,8 +76,7 @@ struct Session {
 
 impl Session {
     /// Runs until nothing has come for a while, or the instance should get no more.
-    async fn run(mut self, mut datagrams: mpsc::Receiver<Vec<u8>>) {
-        let _open = self.backend.begin();
+    async fn run(mut self, mut datagrams: mpsc::Receiver<Vec<u8>>, mut exchange: Exchange) {
         let unspecified: SocketAddr =
             if self.backend.address.starts_with('[') { ([0_u16; 8], 0).into() } else { ([0; 4], 0).into() };
         let Ok(instance) = UdpSocket::bind(unspecified).await else { return };
@@ -158,7 +168,7 @@ mod tests {
             Arc::new(builder.build().0)
         };
         let (tables, table) = watch::channel(serve_only("first", instance("first").await));
-        tokio::spawn(serve(ServerSocket::new(socket).unwrap(), 0, table));
+        tokio::spawn(serve(ServerSocket::new(socket).unwrap(), 0, table, Arc::new(Traffic::new(None))));
         let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         client.connect(address).await.unwrap();
         let ask = async || {

@@ -18,6 +18,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Config;
+use crate::access_log::LoggedRequest;
 use crate::backend::{Backend, choose};
 use crate::body::RequestBody;
 use crate::connect::{CONNECT_TIMEOUT, Failure};
@@ -43,7 +44,7 @@ pub(crate) struct Proxy {
     config: Arc<Config>,
     table: watch::Receiver<Arc<Table>>,
     certificates: Arc<ArcSwap<CertificateStore>>,
-    traffic: Arc<Traffic>,
+    pub(crate) traffic: Arc<Traffic>,
     steps: Arc<Steps>,
     http1: Arc<Pool>,
     https: Arc<Pool>,
@@ -96,16 +97,16 @@ impl Proxy {
         }
         let from = &connection.from;
         let is_grpc = is_grpc(request.headers());
-        let mut exchange = Some(self.traffic.begin(from.client.ip().to_canonical(), &request));
+        let mut exchange = Some(self.traffic.begin(|| LoggedRequest::new(from.client.ip().to_canonical(), &request)));
         let reply = match Pending::new(request, &connection, &self.config) {
             Ok(ref request) => self.pass_on(from, request, &mut exchange).await.unwrap_or_else(|reply| *reply),
             Err(status) => *refusal(status),
         };
-        let reply =
-            if is_grpc && reply.status() == StatusCode::SERVICE_UNAVAILABLE { grpc_unavailable() } else { reply };
         if let Some(exchange) = &mut exchange {
             exchange.status = reply.status().as_u16();
         }
+        let reply =
+            if is_grpc && reply.status() == StatusCode::SERVICE_UNAVAILABLE { grpc_unavailable(&reply) } else { reply };
         Ok(reply.map(|content| ResponseBody { content, exchange }))
     }
 
@@ -232,7 +233,7 @@ impl Proxy {
             set(response.headers_mut(), name, value);
         }
         if let Some(cookie) = &target.sticky {
-            let value = format!("{}={}; Path=/; HttpOnly{}", cookie.name, backend.id, cookie.attributes);
+            let value = format!("{}={}; Path=/; HttpOnly{}", cookie.name, backend.cookie, cookie.attributes);
             if let Ok(value) = HeaderValue::from_str(&value) {
                 response.headers_mut().append(SET_COOKIE, value);
             }
@@ -273,10 +274,17 @@ fn switch_protocols(request: &Pending, response: Reply, exchange: &mut Option<Ex
     Some(Response::from_parts(head, Content::Own(Bytes::new())))
 }
 
-fn grpc_unavailable() -> Reply {
+/// The status 503 as gRPC says it, with the proxy's own text.
+fn grpc_unavailable(refusal: &Reply) -> Reply {
     let mut reply = Response::new(Content::Own(Bytes::new()));
-    reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    reply.headers_mut().insert(HeaderName::from_static("grpc-status"), HeaderValue::from_static("14"));
+    let headers = reply.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    headers.insert(HeaderName::from_static("grpc-status"), HeaderValue::from_static("14"));
+    if let Content::Own(text) = refusal.body()
+        && let Ok(message) = HeaderValue::from_bytes(text.trim_ascii())
+    {
+        headers.insert(HeaderName::from_static("grpc-message"), message);
+    }
     reply
 }
 

@@ -153,7 +153,7 @@ async fn serve(config: Config, sockets: Vec<Socket>, control: StdUnixListener) -
             Socket::Tcp(socket) => listeners.push((position, socket)),
             Socket::Udp(socket) => {
                 let socket = ServerSocket::new(UdpSocket::from_std(socket)?)?;
-                datagrams.spawn(datagram::serve(socket, position, table.clone()));
+                datagrams.spawn(datagram::serve(socket, position, table.clone(), Arc::clone(&traffic)));
             }
         }
         let settings = entry_point.is_tls.then(|| tls::config(&entry_point.name, Arc::clone(&certificates)));
@@ -269,7 +269,9 @@ impl Listener {
     fn serve(&self, stream: TcpStream, client: SocketAddr, connections: &GracefulShutdown) {
         drop(stream.set_nodelay(true));
         let tls = self.tls.clone();
-        let from = Connection { entry_point: self.position, is_tls: tls.is_some(), client, own: self.own };
+        // The listener's own may stand for all addresses.
+        let own = stream.local_addr().unwrap_or(self.own);
+        let from = Connection { entry_point: self.position, is_tls: tls.is_some(), client, own };
         let (table, proxy, watcher) = (self.table.clone(), Arc::clone(&self.proxy), connections.watcher());
         if !self.config.trusts(client.ip()) {
             tokio::spawn(serve_connection(stream, from, tls, table, proxy, watcher));
@@ -300,7 +302,7 @@ async fn serve_connection(
     let (kind, host) = stream::kind_of(&current, &from, &stream).await;
     drop(current);
     if kind == (Kind::Stream { passthrough: true }) {
-        return stream::pass_on(table, &from, &host, stream).await;
+        return stream::pass_on(table, &proxy.traffic, &from, &host, stream).await;
     }
     match tls {
         Some(mut tls) => {
@@ -332,7 +334,7 @@ async fn serve_stream<S>(
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     if kind != Kind::Http {
-        return stream::pass_on(table, &from, host, stream).await;
+        return stream::pass_on(table, &proxy.traffic, &from, host, stream).await;
     }
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);

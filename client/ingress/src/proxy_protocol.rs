@@ -1,7 +1,7 @@
 //! The PROXY protocol: the address of a client, before its first byte.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use proxy_header::{Error, ParseConfig, ProxiedAddress, ProxyHeader};
@@ -55,11 +55,17 @@ pub(crate) async fn receive(stream: &mut TcpStream) -> io::Result<Option<SocketA
 /// The header for an instance.
 pub(crate) fn header(version: u8, client: SocketAddr, own: SocketAddr) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let own = match (client, own) {
+    // A socket for both families shows addresses of IPv4 mapped to IPv6.
+    let mut ends = [client, own].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
+    if ends.iter().any(SocketAddr::is_ipv6) {
         // Both must be of one family.
-        (SocketAddr::V6(_), SocketAddr::V4(own)) => SocketAddr::new(own.ip().to_ipv6_mapped().into(), own.port()),
-        _ => own,
-    };
+        for end in &mut ends {
+            if let IpAddr::V4(address) = end.ip() {
+                end.set_ip(address.to_ipv6_mapped().into());
+            }
+        }
+    }
+    let [client, own] = ends;
     let header = ProxyHeader::with_address(ProxiedAddress::stream(client, own));
     let written = if version == 1 { header.encode_v1(&mut bytes) } else { header.encode_v2(&mut bytes) };
     written.map_err(|error| io::Error::other(error.to_string()))?;
@@ -72,6 +78,19 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+
+    #[test]
+    fn addresses_are_those_of_ipv4_where_both_can_be() {
+        for (client, own, expected) in [
+            ("[::ffff:10.0.0.1]:1", "[::ffff:10.0.0.2]:2", "TCP4 10.0.0.1 10.0.0.2"),
+            ("10.0.0.1:1", "[::ffff:10.0.0.2]:2", "TCP4 10.0.0.1 10.0.0.2"),
+            ("10.0.0.1:1", "[fd00::2]:2", "TCP6 ::ffff:10.0.0.1 fd00::2"),
+            ("[fd00::1]:1", "10.0.0.2:2", "TCP6 fd00::1 ::ffff:10.0.0.2"),
+        ] {
+            let header = header(1, client.parse().unwrap(), own.parse().unwrap()).unwrap();
+            assert_eq!(String::from_utf8(header).unwrap(), format!("PROXY {expected} 1 2\r\n"));
+        }
+    }
 
     #[tokio::test]
     async fn the_client_of_another_proxy_is_known() {

@@ -178,8 +178,8 @@ impl Pending {
         let name = &service.target.sticky.as_ref()?.name;
         let cookies = self.headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
         let pairs = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
-        let id = pairs.into_iter().find(|(key, _)| key == name).map(|(_, id)| id)?;
-        service.backends.iter().find(|backend| backend.id == id).cloned()
+        let (_, value) = pairs.into_iter().find(|(key, _)| key == name)?;
+        service.backends.iter().find(|backend| backend.cookie == value).cloned()
     }
 
     /// Whether sending the request twice does no harm.

@@ -3,18 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::http::HeaderMap;
+use ::http::{HeaderMap, StatusCode};
 use orch_routes::{Action, RouterKind, Subject};
 use rustls::server::Acceptor;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::io::InspectReader;
 
+use crate::access_log::LoggedRequest;
 use crate::backend::choose;
 use crate::proxy_protocol::header;
 use crate::request::Connection;
 use crate::table::{Route, Table};
+use crate::traffic::{Exchange, Traffic};
 
 /// Time for the first message of an encrypted connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -89,33 +92,54 @@ fn allows(route: &Route, from: &Connection) -> bool {
     })
 }
 
-/// Connects a client with an instance until one of them ends.
-pub(crate) async fn pass_on<S>(mut table: watch::Receiver<Arc<Table>>, from: &Connection, host: &str, mut client: S)
-where
+/// Connects a client with an instance until one of them ends. That is recorded as one request.
+pub(crate) async fn pass_on<S>(
+    table: watch::Receiver<Arc<Table>>,
+    traffic: &Arc<Traffic>,
+    from: &Connection,
+    host: &str,
+    client: S,
+) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
+    let mut exchange = traffic.begin(|| LoggedRequest::of_stream(from.client.ip().to_canonical(), "TCP", host));
+    exchange.status = connect(table, &mut exchange, from, host, client).await.as_u16();
+}
+
+/// Returns the status that a request with this outcome would have.
+async fn connect(
+    mut table: watch::Receiver<Arc<Table>>,
+    exchange: &mut Exchange,
+    from: &Connection,
+    host: &str,
+    mut client: impl AsyncRead + AsyncWrite + Unpin,
+) -> StatusCode {
     let began = Instant::now();
     let mut tried = Vec::new();
     loop {
         let current = Arc::clone(&table.borrow_and_update());
-        let Some(route) = find(&current, from, host) else { return };
-        // Nothing else can be done with a connection whose steps are not supported, or not allowed for this client.
-        if route.router.unsupported.is_some() || !allows(route, from) {
-            return;
+        let Some(route) = find(&current, from, host) else { return StatusCode::NOT_FOUND };
+        exchange.name = Some(Arc::clone(&route.name));
+        if route.router.unsupported.is_some() {
+            return StatusCode::SERVICE_UNAVAILABLE;
+        }
+        if !allows(route, from) {
+            return StatusCode::FORBIDDEN;
         }
         let service = &route.service;
         let Some(backend) = choose(&service.backends, &tried) else {
             let deadline = service.patient_until(began);
             if Instant::now() >= deadline {
-                return;
+                return StatusCode::SERVICE_UNAVAILABLE;
             }
             let next = if tried.is_empty() { deadline } else { deadline.min(Instant::now() + RETRY_DELAY) };
             drop(timeout_at(next, table.changed()).await);
             tried.clear();
             continue;
         };
-        let _open = backend.begin();
+        exchange.open = Some(backend.begin());
         let Some(mut instance) = backend.connect().await else {
+            exchange.open = None;
             tried.push(backend.id.clone());
             continue;
         };
@@ -124,9 +148,53 @@ where
             Some(Err(error)) => Err(error),
             None => Ok(()),
         };
-        if announced.is_ok() {
-            drop(copy_bidirectional(&mut client, &mut instance).await);
+        if announced.is_err() {
+            return StatusCode::BAD_GATEWAY;
         }
-        return;
+        // A connection can last for days, and must not keep old routes in memory.
+        drop(current);
+        let (reader, writer) = instance.split();
+        let counted = InspectReader::new(reader, |bytes| exchange.bytes += u64::try_from(bytes.len()).unwrap_or(0));
+        // Either side may end the connection in any way.
+        drop(copy_bidirectional(&mut client, &mut tokio::io::join(counted, writer)).await);
+        return StatusCode::OK;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_model::allocation::ServiceStatus;
+    use orch_model::service::ServiceRegistration;
+    use tokio::io::AsyncReadExt as _;
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::builder::TableBuilder;
+    use crate::{AddressPolicy, Config};
+
+    #[tokio::test]
+    async fn a_connection_is_passed_on_and_counted_for_its_route() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let own = listener.local_addr().unwrap();
+        tokio::spawn(async move { listener.accept().await.unwrap().0.write_all(b"hello").await });
+        let addresses = AddressPolicy { serves_loopback: true, denied_ports: Vec::new() };
+        let mut builder = TableBuilder::new(Arc::new(Config { addresses, ..Config::default() }));
+        let instance = ServiceRegistration {
+            tags: vec!["traefik.tcp.routers.db.rule=HostSNI(`*`)".into()],
+            address: own.ip().to_string(),
+            port: own.port(),
+            status: ServiceStatus::Passing,
+            job_version: 7,
+            ..ServiceRegistration::default()
+        };
+        builder.update([("db".to_owned(), vec![instance])].into(), true);
+        let (_tables, table) = watch::channel(Arc::new(builder.build().0));
+        let (traffic, (mut client, accepted)) = (Arc::new(Traffic::new(None)), tokio::io::duplex(64));
+        client.shutdown().await.unwrap();
+        pass_on(table, &traffic, &Connection { entry_point: 0, is_tls: false, client: own, own }, "", accepted).await;
+        let mut received = String::new();
+        client.read_to_string(&mut received).await.unwrap();
+        let [series] = &traffic.take()[..] else { panic!() };
+        assert_eq!((&*received, &*series.route, series.version, series.status), ("hello", "db", Some(7), 200));
     }
 }

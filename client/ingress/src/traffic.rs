@@ -1,6 +1,5 @@
 //! Records of requests: for metrics, and for the access log.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +33,7 @@ struct SeriesKey {
     status: u16,
 }
 
-/// One request with its response. It is recorded when it is dropped.
+/// One request with its response, or a whole stream. It is recorded when it is dropped.
 pub(crate) struct Exchange {
     traffic: Arc<Traffic>,
     began: Instant,
@@ -53,11 +52,11 @@ impl Traffic {
         Self { series: Mutex::default(), log }
     }
 
-    pub(crate) fn begin(self: &Arc<Self>, client: IpAddr, request: &::http::Request<impl Sized>) -> Exchange {
+    pub(crate) fn begin(self: &Arc<Self>, describe: impl FnOnce() -> LoggedRequest) -> Exchange {
         Exchange {
             traffic: Arc::clone(self),
             began: Instant::now(),
-            request: self.log.as_ref().map(|_| Box::new(LoggedRequest::new(client, request))),
+            request: self.log.as_ref().map(|_| Box::new(describe())),
             name: None,
             open: None,
             places: Vec::new(),

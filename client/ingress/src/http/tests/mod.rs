@@ -335,3 +335,28 @@ async fn cookies_of_http2_arrive_in_one_header() {
     let seen = http_body_util::BodyExt::collect(response.into_body()).await.unwrap().to_bytes();
     assert!(String::from_utf8_lossy(&seen).contains("cookie: a=1; b=2\r\n"), "{seen:?}");
 }
+
+#[tokio::test]
+async fn a_cookie_keeps_a_client_at_its_instance_without_naming_it() {
+    let mut proxy = TestProxy::start().await;
+    let first = instance("HTTP/1.1 200 First\r\nconnection: close\r\n\r\n").await;
+    let second = instance("HTTP/1.1 200 Second\r\nconnection: close\r\n\r\n").await;
+    proxy.serve(&[(1, first), (2, second)], &[RULE, "traefik.http.services.a.loadbalancer.sticky.cookie=true"]);
+    let answer = proxy.ask("GET / HTTP/1.1\r\nhost: a.b\r\nconnection: close\r\n\r\n").await;
+    let cookie = answer.split_once("set-cookie: ").unwrap().1.split_once(';').unwrap().0;
+    assert!(!["orch_instance=1", "orch_instance=2"].contains(&cookie));
+    for _ in 0..20 {
+        let next =
+            proxy.ask(&format!("GET / HTTP/1.1\r\nhost: a.b\r\ncookie: {cookie}\r\nconnection: close\r\n\r\n")).await;
+        assert_eq!(next.lines().next(), answer.lines().next());
+    }
+}
+
+#[tokio::test]
+async fn a_grpc_client_learns_why_it_is_refused() {
+    let mut proxy = TestProxy::start().await;
+    proxy.serve(&[(1, instance(ECHO).await)], &with("traefik.http.middlewares.m.digestauth.users=a:b"));
+    let answer =
+        proxy.ask("POST / HTTP/1.1\r\nhost: a.b\r\ncontent-type: application/grpc\r\nconnection: close\r\n\r\n").await;
+    assert!(answer.contains("grpc-status: 14\r\ngrpc-message: the tags of the service"), "{answer}");
+}
