@@ -30,7 +30,9 @@ impl InstanceRequest<'_> {
     pub(super) fn head(&self) -> Vec<u8> {
         let mut head = Vec::with_capacity(1024);
         let mut append = |parts: [&[u8]; 4]| parts.into_iter().for_each(|part| head.extend_from_slice(part));
-        append([self.method.as_str().as_bytes(), b" ", self.path.as_str().as_bytes(), b" HTTP/1.1\r\n"]);
+        // In `http://host?query`, the path is empty.
+        let separator = if self.path.as_str().starts_with('?') { " /" } else { " " };
+        append([self.method.as_str(), separator, self.path.as_str(), " HTTP/1.1\r\n"].map(str::as_bytes));
         let mut field = |name: &str, value: &[u8]| append([name.as_bytes(), b": ", value, b"\r\n"]);
         let (mut has_host, mut has_length) = (false, false);
         for (name, value) in self.headers {

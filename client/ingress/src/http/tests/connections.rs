@@ -125,11 +125,14 @@ async fn a_middleware_cannot_change_where_a_body_ends() {
 }
 
 #[tokio::test]
-async fn a_request_without_a_host_gets_that_of_the_instance() {
+async fn a_request_without_host_or_path_is_completed() {
     let (proxy, listener) = proxy_with_listener(&["urlprefix-/"]).await;
     let _client = send(&proxy, "GET / HTTP/1.0\r\n\r\n").await;
     let (_, head) = accept(&listener).await;
     assert!(head.contains(&format!("\r\nhost: {}\r\n", listener.local_addr().unwrap())), "{head}");
+    let _client = send(&proxy, "GET http://a.b?c HTTP/1.1\r\n\r\n").await;
+    let (_, head) = accept(&listener).await;
+    assert!(head.starts_with("GET /?c HTTP/1.1\r\nhost: a.b\r\n"), "{head}");
 }
 
 #[tokio::test]
