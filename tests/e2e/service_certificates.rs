@@ -29,13 +29,23 @@ impl Drop for Processes {
 fn start_authority(dir: &Path, ip: Ipv4Addr) -> (Processes, String) {
     let file = |name: &str| dir.join(name).display().to_string();
     let names = format!("subjectAltName=IP:{ip}");
-    let made = Command::new("openssl")
-        .args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2"])
-        .args(["-subj", "/CN=test", "-addext", &names])
-        .args(["-addext", "basicConstraints=critical,CA:FALSE", "-keyout", &file("ca.key"), "-out", &file("ca.pem")])
-        .output()
-        .unwrap();
-    assert!(made.status.success(), "{made:?}");
+    // An authority that starts again keeps the certificate of its own address.
+    if !dir.join("ca.pem").exists() {
+        let made = Command::new("openssl")
+            .args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2"])
+            .args(["-subj", "/CN=test", "-addext", &names])
+            .args([
+                "-addext",
+                "basicConstraints=critical,CA:FALSE",
+                "-keyout",
+                &file("ca.key"),
+                "-out",
+                &file("ca.pem"),
+            ])
+            .output()
+            .unwrap();
+        assert!(made.status.success(), "{made:?}");
+    }
     let config = serde_json::json!({ "pebble": {
         "listenAddress": format!("{ip}:14000"),
         "managementListenAddress": format!("{ip}:15000"),
@@ -80,7 +90,7 @@ fn a_service_gets_a_certificate_by_http_and_by_tls() {
     {
         let cluster = Cluster::empty();
         let ip = address::claim();
-        let (_authority, directory) = start_authority(cluster.dir(), ip);
+        let (authority, directory) = start_authority(cluster.dir(), ip);
         let ca = cluster.dir().join("ca.pem");
         let acme = format!(
             "server {{\n  acme {{\n    directory = \"{directory}\"\n    ca_file   = \"{}\"\n    challenge = \"{challenge}\"\n  }}\n}}\n",
@@ -110,5 +120,15 @@ fn a_service_gets_a_certificate_by_http_and_by_tls() {
         let stored = agent.cli().ok(["var", "list", "ingress/"]);
         agent.cli().ok(["var", "get", "ingress/certificates/shop_example_com"]);
         assert!(!stored.contains("ingress/orders/"), "{stored}");
+
+        // It forgets all accounts.
+        drop(authority);
+        let _authority = start_authority(cluster.dir(), ip);
+        wait_for("the authority listens", SOON, || Ok(std::net::TcpStream::connect((ip, 14_000))?));
+        agent.cli().ok(["var", "purge", "ingress/certificates/shop_example_com"]);
+        wait_for("a new account gets a certificate", SOON, || {
+            ensure!(agent.cli().ok(["var", "list", "ingress/"]).contains("certificates/"), "{}", agent.log());
+            Ok(())
+        });
     }
 }

@@ -66,6 +66,14 @@ pub enum Error {
     DnsHook(String),
 }
 
+impl Error {
+    /// Whether the authority does not know the account, as a private one that was set up anew.
+    pub fn is_unknown_account(&self) -> bool {
+        let Self::Authority(instant_acme::Error::Api(problem)) = self else { return false };
+        problem.r#type.as_deref() == Some("urn:ietf:params:acme:error:accountDoesNotExist")
+    }
+}
+
 /// A certificate that is being issued.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Order {

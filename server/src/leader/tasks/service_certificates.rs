@@ -86,9 +86,14 @@ impl Task for IssueServiceCertificates {
             match issue(&mut self.client, &variables, settings, names, &path, &attempt).await {
                 Ok(()) => info!(?names, "got a certificate"),
                 Err(Failure::Consensus(error)) => return Err(error),
-                Err(Failure::Authority(error)) => {
+                Err(Failure::Authority { error, is_unknown_account }) => {
+                    if is_unknown_account {
+                        variables.delete(ACCOUNT).await?;
+                    }
                     let failures = number(&attempt, "failures");
-                    let pause = FIRST_PAUSE << (2 * failures).min(20);
+                    // At once with a new account, but not again and again.
+                    let pause =
+                        if is_unknown_account && failures == 0 { 0 } else { FIRST_PAUSE << (2 * failures).min(20) };
                     let next = now + pause.min(LONGEST_PAUSE);
                     warn!(?names, error, "did not get a certificate: trying again later");
                     let failed = [
@@ -107,7 +112,7 @@ impl Task for IssueServiceCertificates {
 
 enum Failure {
     Consensus(ConsensusError),
-    Authority(String),
+    Authority { error: String, is_unknown_account: bool },
 }
 
 impl From<ConsensusError> for Failure {
@@ -128,7 +133,7 @@ impl From<orch_acme::Error> for Failure {
             }
             cause = error.source();
         }
-        Self::Authority(text)
+        Self::Authority { error: text, is_unknown_account: error.is_unknown_account() }
     }
 }
 
@@ -161,12 +166,13 @@ async fn issue(
     let Certificate { certificate, key } = client.finish(&order).await?;
     let issued = [("certificate".to_owned(), certificate), ("key".to_owned(), key)];
     variables.write(&format!("{CERTIFICATES}{}", path_of(names)), issued.into()).await?;
-    variables.change(path, VariableChange::Delete { check_index: None, lock: None }).await?;
+    variables.delete(path).await?;
     Ok(())
 }
 
 fn json(value: &impl serde::Serialize) -> Result<String, Failure> {
-    serde_json::to_string(value).map_err(|error| Failure::Authority(error.to_string()))
+    serde_json::to_string(value)
+        .map_err(|error| Failure::Authority { error: error.to_string(), is_unknown_account: false })
 }
 
 fn number(items: &Items, name: &str) -> i64 {
@@ -282,6 +288,10 @@ impl Variables<'_> {
         let sealed = self.context.keyring.seal(&Variable::seal_context(&home(), path), &plain);
         let items = sealed.map_err(|error| internal(error.to_string()))?;
         self.change(path, VariableChange::Put { items, check_index: None, lock: None, same_since: None }).await
+    }
+
+    async fn delete(&self, path: &str) -> Result<(), ConsensusError> {
+        self.change(path, VariableChange::Delete { check_index: None, lock: None }).await
     }
 
     async fn change(&self, path: &str, change: VariableChange) -> Result<(), ConsensusError> {
