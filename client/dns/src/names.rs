@@ -83,13 +83,13 @@ fn service(before: &[String], place: ServiceName) -> Option<ServiceName> {
     Some(ServiceName { name: name.clone(), tag, ..place })
 }
 
-/// `web.service`, `web.NAMESPACE.service` and `_web._tcp.service`.
+/// `web.service`, `web.NAMESPACE.service`, `v2.web.NAMESPACE.service` and `_web._tcp.service`.
 fn in_nomad(labels: &[String]) -> Option<Subject> {
     let name = match labels {
         [name, kind] if kind == "service" => ServiceName { name: name.clone(), ..ServiceName::default() },
         [name, _, kind] if kind == "service" && name.starts_with('_') => service(&labels[..2], ServiceName::default())?,
-        [name, namespace, kind] if kind == "service" => {
-            ServiceName { name: name.clone(), namespace: Some(namespace.clone()), ..ServiceName::default() }
+        [before @ .., namespace, kind] if kind == "service" => {
+            service(before, ServiceName { namespace: Some(namespace.clone()), ..ServiceName::default() })?
         }
         _ => return None,
     };
@@ -141,6 +141,7 @@ mod tests {
             ("service.service.consul", ["service", "", "", ""]),
             ("web.service.nomad", ["web", "", "", ""]),
             ("_web._tcp.service.nomad", ["web", "", "", ""]),
+            ("v2.web.prod.service.nomad", ["web", "v2", "prod", ""]),
             ("web.prod.service.nomad", ["web", "", "prod", ""]),
         ] {
             let Some(Subject::Service(found)) = read(name) else { panic!("{name}") };
@@ -162,7 +163,7 @@ mod tests {
             assert_eq!(read(name.trim_end_matches('.')), Some(Subject::Address(address)));
         }
         assert_eq!(read("consul"), Some(Subject::Zone));
-        for nothing in ["x.consul", "x.addr.consul", "a.b.c.service.nomad"] {
+        for nothing in ["x.consul", "x.addr.consul", "a.b.nomad"] {
             assert_eq!(read(nothing), Some(Subject::Nothing), "{nothing}");
         }
         assert_eq!(read("example.org"), None);
