@@ -94,7 +94,12 @@ fn agents_find_each_other_in_consul_and_register_services_with_their_own_tokens(
     cluster.run_job(&jobs::shell("shop", 1, SCRIPT, &refused));
     wait_for("a version that Consul refuses is unhealthy", SOON, || {
         let allocs = cluster.api().get_text("/v1/job/shop/allocations")?;
-        ensure!(allocs.contains("400 Bad Request"), "{allocs}");
+        // As soon as it is refused, and at the deadline.
+        ensure!(
+            allocs.contains("Alloc Unhealthy")
+                && allocs.split("\"Type\"").filter(|event| event.contains("400 Bad Request")).count() >= 2,
+            "{allocs}"
+        );
         Ok(())
     });
 

@@ -273,3 +273,13 @@ fn instances_are_chosen_among_those_that_the_filter_takes() {
         assert_eq!(chosen(&format!("&filter={tag}%20in%20Tags"))[0]["Tags"][0], tag);
     }
 }
+
+#[test]
+fn a_name_that_its_variables_make_invalid_is_shown_in_the_events() {
+    let cluster = Cluster::builder().servers(1).clients(1).start();
+    let group = "meta {\n part = \"a.b\"\n}\nservice {\n name = \"x-${NOMAD_META_part}\"\n}";
+    cluster.run_job(&orch_tests::jobs::shell("shop", 1, "exec sleep 1000", group));
+    cluster.api().wait_running("shop", 1, SOON);
+    let allocs = cluster.api().get_text("/v1/job/shop/allocations").unwrap();
+    assert!(allocs.contains(r#"DNS cannot find the service \"x-a.b\""#), "{allocs}");
+}

@@ -198,6 +198,9 @@ impl AllocRunner {
             self.port_conflict = ports::conflict(&self.alloc, &self.context.foreign_ports).map(Into::into);
         }
         self.step(AllocInput::Start);
+        if self.is_new {
+            self.check_service_names();
+        }
         let mut refusals = self.context.consul.refusals.subscribe();
         loop {
             self.share_with_consul();
@@ -213,7 +216,7 @@ impl AllocRunner {
                 Some(command) = self.commands.recv() => self.execute(*command),
                 Some((index, report)) = self.hook_reports.recv() => self.apply_report(index, report),
                 Some(result) = self.io.next(), if !self.io.is_empty() => self.complete(result),
-                Ok(()) = refusals.changed() => self.check_health(self.context.clock.now()),
+                Ok(()) = refusals.changed() => self.apply_consul_refusal(),
                 event = self.services.next() => self.apply_service_event(event),
                 () = tokio::time::sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
                     self.step(AllocInput::Timer);

@@ -8,7 +8,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use orch_api::service::CheckResult;
-use orch_model::allocation::{AllocServices, ServiceStatus};
+use orch_model::allocation::{AllocServices, EventKind, ServiceStatus};
 use orch_model::{Nanos, Timestamp};
 
 use super::machine::{AllocInput, TaskInput};
@@ -28,6 +28,7 @@ pub(super) struct Services {
     reporter: StatusReporter,
     /// Names and IDs of the instances, as the catalogue of this node has them.
     shared: Vec<(String, String)>,
+    consul_refusal: Option<String>,
 }
 
 /// Result of asynchronous work for the services.
@@ -78,11 +79,6 @@ impl AllocRunner {
         match &mut self.services.monitor {
             Some(monitor) => monitor.update(plan, self.alloc.id, now),
             None => {
-                // Admission cannot know the values of variables.
-                for service in plan.services.iter().filter(|it| it.name.contains('.') || it.name.len() > 63) {
-                    let (alloc_id, service) = (self.alloc.id, &service.name);
-                    tracing::warn!(%alloc_id, service, "DNS cannot find a service whose name has a dot or over 63 characters");
-                }
                 let stored = self.context.state.services(self.alloc.id);
                 let monitor = ServiceMonitor::new(plan, stored.as_ref(), self.alloc.id, now);
                 self.services.monitor = Some(Box::new(monitor));
@@ -126,6 +122,30 @@ impl AllocRunner {
             let services = monitor.map(|monitor| consul::registrations(&self.alloc, monitor)).unwrap_or_default();
             self.context.consul.set(self.alloc.id, (!self.machine.is_done()).then_some(services));
         }
+    }
+
+    /// Reports names that are invalid after interpolation: admission cannot know the values of variables.
+    pub(super) fn check_service_names(&mut self) {
+        let report = self.services.monitor.as_ref().map(|monitor| monitor.report());
+        let names = self.alloc.instances_in(report.as_ref()).map(|instance| instance.name());
+        for name in names.filter(|name| name.contains('.') || name.len() > 63).collect::<Vec<_>>() {
+            self.note_problem(format!("DNS cannot find the service {name:?}: it has a dot, or over 63 characters"));
+        }
+    }
+
+    /// Shows why Consul refuses a service as soon as it does: the deadline of a deployment may be minutes away.
+    pub(super) fn apply_consul_refusal(&mut self) {
+        let refusal = self.context.consul.refusal(self.alloc.id);
+        if refusal != self.services.consul_refusal {
+            self.services.consul_refusal.clone_from(&refusal);
+            refusal.into_iter().for_each(|reason| self.note_problem(reason));
+        }
+        self.check_health(self.context.clock.now());
+    }
+
+    /// Adds an event to the first task, because groups have none of their own.
+    fn note_problem(&mut self, message: String) {
+        self.step(AllocInput::Task(0, TaskInput::Note(EventKind::TaskSetup(message.into()))));
     }
 
     /// Asks the driver for the address of a task that has just started, if a service needs it.
