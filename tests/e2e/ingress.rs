@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use orch_tests::http::Connection;
-use orch_tests::{Agent, Cluster, Role, address, http, wait_for};
+use orch_tests::{Agent, Cluster, Role, address, http, processes, wait_for};
 use parking_lot::Mutex;
 
 use super::SOON;
@@ -124,12 +124,21 @@ fn no_request_fails_while_a_service_is_updated_and_the_agent_restarts() {
 
     // Another configuration needs another proxy, which takes the port over.
     agent.terminate();
-    agent.configure("ingress {\n  access_log = true\n}\n");
+    agent.configure("ingress {\n  access_log = true\n  threads = 3\n}\n");
     agent.start();
     let log = agent.data_dir().join("client/ingress/proxy.stdout.0");
     wait_for("the new proxy logs requests", SOON, || {
         let text = fs::read_to_string(&log)?;
         ensure!(text.lines().any(|line| line.contains("\"path\":\"/version\"")), "{text}");
+        Ok(())
+    });
+    wait_for("the only proxy has its threads", SOON, || {
+        let all = processes::of_directory(&agent.dir);
+        let proxies: Vec<_> = all.iter().filter(|process| process.command.contains("__ingress")).collect();
+        let [proxy] = proxies[..] else { bail!("{} proxies", proxies.len()) };
+        let threads = fs::read_dir(format!("/proc/{}/task", proxy.pid))?.flatten();
+        let names = threads.filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
+        ensure!(names.filter(|name| name.starts_with("proxy-")).count() == 3);
         Ok(())
     });
     load.finish();

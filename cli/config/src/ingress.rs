@@ -43,6 +43,7 @@ pub(crate) fn build(merged: &mut MergedSettings) -> Option<Config> {
         middlewares: middlewares(merged),
         trusted_proxies: trusted_proxies(merged),
         access_log: merged.bool("ingress.access_log").unwrap_or(false),
+        threads: merged.int("ingress.threads", 1, 1024),
         ..Config::default()
     };
     if let Err(error) = config.check() {

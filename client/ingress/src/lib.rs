@@ -61,6 +61,8 @@ pub struct Config {
     pub trusted_proxies: Vec<IpNet>,
     /// Whether each request is logged.
     pub access_log: bool,
+    /// Threads that serve connections; `None` for half as many as there are cores.
+    pub threads: Option<usize>,
     pub addresses: AddressPolicy,
 }
 

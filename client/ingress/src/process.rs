@@ -168,7 +168,10 @@ async fn serve(config: Config, sockets: Vec<Socket>, control: StdUnixListener) -
         tls,
         stop: CancellationToken::new(),
     });
-    let count = std::thread::available_parallelism().map_or(1, usize::from);
+    // The node has tasks, too. Threads that take turns with them on a core find few requests at each wake-up, which costs
+    // more than it gains.
+    let half_of_cores = || std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
+    let count = config.threads.unwrap_or_else(half_of_cores);
     let mut threads = Vec::new();
     for number in 0..count {
         let shared = Arc::clone(&shared);

@@ -51,6 +51,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 Kind::Bool,
                 "Write a line for each request to the log of the proxy; default `false`",
             ),
+            supported(
+                "threads",
+                Kind::Int,
+                "Threads of the proxy; default half as many as there are cores. Use all on a node that does nothing else",
+            ),
         ],
     ),
     Section {
