@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use crate::connect;
+use crate::connect::{self, Failure};
 
 /// How long an instance that refuses connections is left out at first. The time doubles with each refusal.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -22,6 +22,9 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// Time after which a stream to an instance that takes no data is given up. Unlike a request it cannot be repeated, and a busy
 /// database may stop reading for a while.
 const STREAM_LOST_AFTER: Duration = Duration::from_secs(300);
+
+/// Time in which one failure of an instance is logged at most.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An instance of a service.
 #[derive(Debug, Default)]
@@ -38,6 +41,7 @@ pub struct Backend {
     open: AtomicUsize,
     refusals: AtomicU32,
     paused_until: Mutex<Option<Instant>>,
+    failure_logged: Mutex<Option<Instant>>,
 }
 
 /// A request that an instance is working on.
@@ -83,6 +87,15 @@ impl Backend {
         let before = self.refusals.fetch_add(1, Ordering::Relaxed);
         let pause = FIRST_PAUSE.saturating_mul(1 << before.min(5)).min(LONGEST_PAUSE);
         *self.paused_until.lock() = Some(Instant::now() + pause);
+    }
+
+    /// Says why a request has failed, unless that was said about another one a moment ago.
+    pub(crate) fn log_failure(&self, service: &str, error: &Failure) {
+        let mut logged = self.failure_logged.lock();
+        if logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
+            *logged = Some(Instant::now());
+            tracing::warn!(service, instance = self.id, address = self.address, %error, "request to an instance failed");
+        }
     }
 
     /// The instance has answered.

@@ -2,13 +2,19 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
+use ::http::Version;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
+
+/// How long a client may go on sending a body that nobody needs any more.
+const LINGER: Duration = Duration::from_secs(5);
 
 /// The body of a request. Copies share it, so that another attempt can send it as long as none of it was read.
 #[derive(Clone)]
@@ -18,10 +24,40 @@ pub(crate) struct RequestBody {
 }
 
 struct Shared {
-    incoming: Mutex<Incoming>,
+    /// `None` after its end.
+    incoming: Mutex<Option<Incoming>>,
     hint: SizeHint,
+    version: Version,
     /// Bytes that may still come.
     left: AtomicU64,
+    has_failed: AtomicBool,
+}
+
+impl Drop for Shared {
+    /// Discards the rest. Clients that are cut off while they send often miss the response, such as a 401 or 413.
+    fn drop(&mut self) {
+        let Some(mut rest) = self.incoming.get_mut().take().filter(|rest| !rest.is_end_stream()) else { return };
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        runtime.spawn(tokio::time::timeout(LINGER, async move { while let Some(Ok(_)) = rest.frame().await {} }));
+    }
+}
+
+impl Shared {
+    fn poll_incoming(&self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let mut slot = self.incoming.lock();
+        let Some(incoming) = &mut *slot else { return Poll::Ready(None) };
+        let frame = match ready!(Pin::new(&mut *incoming).poll_frame(context)) {
+            // hyper takes a reset with the code NO_ERROR for the end of the body.
+            None if self.version == Version::HTTP_2 && !incoming.is_end_stream() => Err(BodyError::Reset),
+            None => {
+                *slot = None;
+                return Poll::Ready(None);
+            }
+            Some(frame) => frame.map_err(BodyError::from),
+        };
+        self.has_failed.fetch_or(frame.is_err(), Ordering::Relaxed);
+        Poll::Ready(Some(frame))
+    }
 }
 
 /// The body of a request cannot be passed on.
@@ -29,17 +65,27 @@ struct Shared {
 pub(crate) enum BodyError {
     #[error(transparent)]
     Client(#[from] hyper::Error),
+    #[error("the client has reset the stream before the end of the body")]
+    Reset,
     #[error("the body is larger than the route allows")]
     TooLarge,
 }
 
 impl RequestBody {
-    pub(crate) fn new(body: Incoming) -> Self {
+    pub(crate) fn new(body: Incoming, version: Version) -> Self {
         if body.is_end_stream() {
             return Self { shared: None };
         }
         let (hint, left) = (body.size_hint(), AtomicU64::new(u64::MAX));
-        Self { shared: Some(Arc::new(Shared { incoming: Mutex::new(body), hint, left })) }
+        Self {
+            shared: Some(Arc::new(Shared {
+                incoming: Mutex::new(Some(body)),
+                hint,
+                version,
+                left,
+                has_failed: false.into(),
+            })),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -53,6 +99,11 @@ impl RequestBody {
         shared.hint.lower() <= bytes
     }
 
+    /// Whether the client has broken it off, or sent it in an invalid form.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.shared.as_ref().is_some_and(|shared| shared.has_failed.load(Ordering::Relaxed))
+    }
+
     pub(crate) fn is_too_large(&self) -> bool {
         self.shared.as_ref().is_some_and(|shared| shared.left.load(Ordering::Relaxed) == 0)
     }
@@ -64,7 +115,7 @@ impl Body for RequestBody {
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let Some(shared) = &self.shared else { return Poll::Ready(None) };
-        let frame = ready!(Pin::new(&mut *shared.incoming.lock()).poll_frame(context));
+        let frame = ready!(shared.poll_incoming(context));
         if let Some(Ok(data)) = frame.as_ref().map(|frame| frame.as_ref().map(|frame| frame.data_ref())) {
             let length = data.map_or(0, |data| u64::try_from(data.len()).unwrap_or(u64::MAX));
             let left = shared.left.load(Ordering::Relaxed);
@@ -77,11 +128,11 @@ impl Body for RequestBody {
                 shared.left.store((left - length).max(1), Ordering::Relaxed);
             }
         }
-        Poll::Ready(frame.map(|frame| frame.map_err(BodyError::from)))
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.shared.as_ref().is_none_or(|shared| shared.incoming.lock().is_end_stream())
+        self.shared.as_ref().is_none_or(|shared| shared.incoming.lock().as_ref().is_none_or(Body::is_end_stream))
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -16,7 +16,7 @@ pub(crate) enum Failure {
     /// Nothing was sent.
     #[error("cannot connect: {0}")]
     Refused(#[source] io::Error),
-    #[error("the connection broke: {0}")]
+    #[error("no valid response: {0}")]
     Broken(#[source] io::Error),
 }
 

@@ -4,10 +4,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::http::header::{CONTENT_TYPE, HOST, SET_COOKIE};
-use ::http::{HeaderName, HeaderValue, Request, Response, StatusCode};
+use ::http::header::{CONNECTION, CONTENT_TYPE, HOST, SET_COOKIE};
+use ::http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use http_body::Body as _;
 use hyper::body::Incoming;
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
@@ -98,10 +99,15 @@ impl Proxy {
         let from = &connection.from;
         let is_grpc = is_grpc(request.headers());
         let mut exchange = Some(self.traffic.begin(|| LoggedRequest::new(from.client.ip().to_canonical(), &request)));
-        let reply = match Pending::new(request, &connection, &self.config) {
+        let is_http1_upload = request.version() < Version::HTTP_2 && !request.body().is_end_stream();
+        let mut reply = match Pending::new(request, &connection, &self.config) {
             Ok(ref request) => self.pass_on(from, request, &mut exchange).await.unwrap_or_else(|reply| *reply),
             Err(status) => *refusal(status),
         };
+        if is_http1_upload && matches!(reply.body(), Content::Own(_)) && !reply.status().is_informational() {
+            // The body may never come, or not in time: the client must not send another request after it.
+            reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
         if let Some(exchange) = &mut exchange {
             exchange.status = reply.status().as_u16();
         }
@@ -171,6 +177,7 @@ impl Proxy {
                     tried.push(backend.id.clone());
                 }
                 Attempt::Broken if request.body.is_too_large() => return Err(refusal(StatusCode::PAYLOAD_TOO_LARGE)),
+                Attempt::Broken if request.body.has_failed() => return Err(refusal(StatusCode::BAD_REQUEST)),
                 // Only once: the request itself may be what ends the instance.
                 Attempt::Broken if request.is_repeatable() && !was_broken => {
                     was_broken = true;
@@ -218,10 +225,11 @@ impl Proxy {
         };
         let mut response = match answered {
             Ok(response) => response,
-            Err(Failure::Refused(_)) => return Attempt::Refused,
-            Err(error) => {
-                tracing::debug!(%error, backend = backend.address, "request failed");
-                return Attempt::Broken;
+            Err(failure) => {
+                if !request.body.has_failed() && !request.body.is_too_large() {
+                    backend.log_failure(&route.name.service, &failure);
+                }
+                return if matches!(failure, Failure::Refused(_)) { Attempt::Refused } else { Attempt::Broken };
             }
         };
         backend.is_well();

@@ -47,6 +47,8 @@ pub const REPLACE: &str = "replace";
 const BACKLOG: i32 = 4096;
 /// Time for a client to send the headers of a request, and to agree on encryption.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Bytes of the headers of a request by HTTP/2. hyper's 16 KiB are too few for the cookies of some logins.
+const MAX_HTTP2_HEADERS: u32 = 64 << 10;
 /// Time for open requests when the process is stopped.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -341,7 +343,7 @@ async fn serve_stream<S>(
     }
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-    builder.http2().timer(TokioTimer::new());
+    builder.http2().timer(TokioTimer::new()).max_header_list_size(MAX_HTTP2_HEADERS);
     let from = Arc::new(HttpConnection::new(from));
     let service = service_fn(move |request| Arc::clone(&proxy).serve(Arc::clone(&from), request));
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);

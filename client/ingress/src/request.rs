@@ -97,7 +97,7 @@ impl Pending {
         let upgrade =
             request.headers().get(UPGRADE).is_some_and(|it| !is_h2c(it)).then(|| hyper::upgrade::on(&mut request));
         let (parts, body) = request.into_parts();
-        let mut headers = parts.headers;
+        let (mut headers, body) = (parts.headers, RequestBody::new(body, parts.version));
         let hosts = headers.get_all(HOST).iter().count();
         // Request smuggling: the instance could see the end of the request elsewhere than the proxy.
         if hosts > 1 || headers.contains_key(CONTENT_LENGTH) && headers.contains_key(TRANSFER_ENCODING) {
@@ -119,8 +119,7 @@ impl Pending {
         }
         let client = from.client.ip().to_canonical();
         let scheme = if from.is_tls { "https" } else { "http" };
-        let mut pending =
-            Self { method: parts.method, path, headers, host, body: RequestBody::new(body), upgrade, client, scheme };
+        let mut pending = Self { method: parts.method, path, headers, host, body, upgrade, client, scheme };
         pending.set_forwarded(connection, config);
         Ok(pending)
     }

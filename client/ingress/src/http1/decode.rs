@@ -106,11 +106,14 @@ fn framing(response: &mut Response<()>, method: &Method) -> io::Result<(BodyDeco
     }
     let mut lengths = tokens(response.headers(), CONTENT_LENGTH).map(decimal);
     let Some(first) = lengths.next() else { return Ok((BodyDecoder::UntilClose, false)) };
-    match first.filter(|_| lengths.all(|other| other == first)) {
-        Some(0) => Ok((BodyDecoder::Done, true)),
-        Some(length) => Ok((BodyDecoder::Sized(length), true)),
-        None => Err(invalid("Content-Length is not one number")),
+    let length = first.filter(|_| lengths.all(|other| other == first));
+    let length = length.ok_or_else(|| invalid("Content-Length is not one number"))?;
+    drop(lengths);
+    if tokens(response.headers(), CONTENT_LENGTH).nth(1).is_some() {
+        // HTTP/2 allows no repetition.
+        response.headers_mut().insert(CONTENT_LENGTH, length.into());
     }
+    Ok((if length == 0 { BodyDecoder::Done } else { BodyDecoder::Sized(length) }, true))
 }
 
 fn decimal(digits: &[u8]) -> Option<u64> {
@@ -241,6 +244,13 @@ mod tests {
         }
         let of_head = decode_in_steps("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n", &Method::HEAD, 7);
         assert_eq!(of_head.unwrap(), (String::new(), Done, true));
+    }
+
+    #[test]
+    fn a_repeated_length_is_passed_on_once() {
+        let mut bytes = Bytes::from("HTTP/1.1 200 OK\r\nContent-Length: 5, 5\r\nContent-Length: 5\r\n\r\n");
+        let response = head(&mut bytes, &Method::GET).unwrap().unwrap().response;
+        assert!(response.headers().get_all(CONTENT_LENGTH).iter().eq(["5"]));
     }
 
     #[test]

@@ -157,3 +157,39 @@ async fn large_bodies_flow_in_both_directions_at_once() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_refused_upload_can_be_finished_and_is_the_last_of_its_connection() {
+    let (proxy, _listener) = proxy_with_listener(&[RULE]).await;
+    let body = "x".repeat(20_000_000);
+    let mut client =
+        send(&proxy, &format!("PUT / HTTP/1.1\r\nHost: c.d\r\nContent-Length: {}\r\n\r\n", body.len())).await;
+    write(&mut client, &body).await;
+    let answer = read_rest(&mut client).await;
+    assert!(answer.starts_with("HTTP/1.1 404") && answer.contains("connection: close"), "{answer}");
+}
+
+#[tokio::test]
+async fn an_invalid_body_is_the_fault_of_the_client() {
+    let (proxy, _listener) = proxy_with_listener(&[RULE]).await;
+    let mut client = send(&proxy, "PUT / HTTP/1.1\r\nHost: a.b\r\nTransfer-Encoding: chunked\r\n\r\nxyz\r\n").await;
+    let answer = read_rest(&mut client).await;
+    assert!(answer.starts_with("HTTP/1.1 400"), "{answer}");
+}
+
+#[tokio::test]
+async fn an_upload_that_is_reset_without_an_error_does_not_look_complete() {
+    let (proxy, listener) = proxy_with_listener(&["urlprefix-/"]).await;
+    let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
+        [&[0, 0, u8::try_from(payload.len()).unwrap(), kind, flags, 0, 0, 0, stream], payload].concat()
+    };
+    let mut client = send(&proxy, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
+    // SETTINGS, the HEADERS of `POST http://a/`, and DATA.
+    let start = [frame(4, 0, 0, b""), frame(1, 4, 1, b"\x83\x86\x84\x01\x01a"), frame(0, 0, 1, b"abc")];
+    client.write_all(&start.concat()).await.unwrap();
+    let (mut instance, _) = accept(&listener).await;
+    read_until(&mut instance, "abc\r\n").await;
+    // RST_STREAM with NO_ERROR.
+    client.write_all(&frame(3, 0, 1, &[0; 4])).await.unwrap();
+    assert_eq!(read_rest(&mut instance).await, "");
+}
