@@ -199,23 +199,16 @@ impl Reader<'_> {
             (None, RouterKind::Udp) => (Rule::All(Vec::new()), 0),
             (None, RouterKind::Tcp { .. }) => return Err("it has no rule".to_owned()),
         };
-        let priority = match get("priority").map(|text| text.parse::<i64>().map_err(|_| text)) {
-            Some(Err(text)) => return Err(format!("its priority must be a number, not {text:?}")),
-            Some(Ok(0)) | None => length,
-            Some(Ok(priority)) => usize::try_from(priority).unwrap_or(0),
+        let priority = match get("priority").and_then(|text| text.parse::<i64>().ok()) {
+            Some(0) | None => length,
+            Some(priority) => usize::try_from(priority).unwrap_or(0),
         };
-        // A mistyped value must not publish in plain text what was meant to be encrypted.
-        let is_set = |setting: &str| match get(setting) {
-            Some(text) => {
-                boolean(text).ok_or_else(|| format!("its setting {setting} must be true or false, not {text:?}"))
-            }
-            None => Ok(false),
-        };
+        let is_set = |setting: &str| get(setting).is_some_and(|text| boolean(text).unwrap_or(text.is_empty()));
         let tls = self.settings.below(&key("tls."));
         let mut router = Router::plain(name, rule, priority);
         get("rule").unwrap_or_default().clone_into(&mut router.rule_text);
         router.entry_points = list(get("entrypoints").unwrap_or_default()).collect();
-        router.is_tls = get("tls") == Some("") || is_set("tls")? || !tls.is_empty();
+        router.is_tls = is_set("tls") || !tls.is_empty();
         router.tls_domains = tls
             .iter()
             .filter(|(key, _)| key.starts_with("domains"))
@@ -223,9 +216,18 @@ impl Reader<'_> {
             .map(|name| name.to_ascii_lowercase())
             .collect();
         router.kind = match kind {
-            RouterKind::Tcp { .. } => RouterKind::Tcp { passthrough: is_set("tls.passthrough")? },
+            RouterKind::Tcp { .. } => RouterKind::Tcp { passthrough: is_set("tls.passthrough") },
             RouterKind::Http | RouterKind::Udp => kind,
         };
+        // The route stays and answers 503. Without it, a broader one would serve its requests, past its middlewares.
+        if let Some(text) = get("priority").filter(|text| text.parse::<i64>().is_err()) {
+            router.unsupported = Some(format!("its priority must be a number, not {text:?}"));
+        }
+        for setting in ["tls", "tls.passthrough"] {
+            if let Some(text) = get(setting).filter(|text| !text.is_empty() && boolean(text).is_none()) {
+                router.unsupported = Some(format!("its setting {setting} must be true or false, not {text:?}"));
+            }
+        }
         if let Some(options) = tls.get("options").filter(|options| **options != "default") {
             // They may ask clients for certificates.
             router.unsupported = Some(format!("the TLS options {options:?} are not supported"));
@@ -409,8 +411,8 @@ mod tests {
         for (tag, part) in [
             ("traefik.http.routers.a.rule=Hots(`a`)", "\"Hots\" is not a known condition"),
             ("traefik.http.routers.a.rul=Host(`a`)", "traefik.http.routers.a.rul is not known"),
-            ("traefik.http.routers.a.tls=yes", "not served: its setting tls must be true or false"),
-            ("traefik.http.routers.a.priority=high", "not served: its priority must be a number"),
+            ("traefik.http.routers.a.tls=yes", "answers 503: its setting tls must be true or false"),
+            ("traefik.http.routers.a.priority=high", "answers 503: its priority must be a number"),
             ("traefik.http.services.a.loadbalancer.passhostheader=no", "must be true or false"),
             ("traefik.http.middlewares.a.digestauth.users=x", ""),
             ("traefik.http.routers.a.middlewares=auth@file", ""),
