@@ -109,10 +109,13 @@ fn tasks_of_a_group_share_a_network_and_reach_others_by_name() {
     assert_eq!(inside(&front, "beside", &["hostname"]), "front\n");
     assert_eq!(inside(&front, "page", &["hostname"]), "front\n");
     assert!(inside(&front, "page", &["cat", "/etc/hosts"]).contains("192.0.2.7 stock\n"));
-    for (alloc, task) in [(&front, "page"), (&front, "beside"), (&front, "isolated"), (&customer, "main")] {
-        let own = inside(alloc, task, &["hostname", "-i"]);
+    for task in ["page", "beside", "isolated"] {
+        let own = inside(&front, task, &["hostname", "-i"]);
         assert!(own.starts_with("172.26.64."), "{task}: {own}");
     }
+    // This name is the short ID. If that has only digits, resolvers read it as an address.
+    let own = inside(&customer, "main", &["sh", "-c", "grep -w $(hostname) /etc/hosts"]);
+    assert!(own.starts_with("172.26.64."), "{own}");
     wait_for("the service is ready", SOON, || {
         let found = api.get("/v1/service/inside")?;
         ensure!(found[0]["Status"] == "passing", "{found}");
