@@ -23,7 +23,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// database may stop reading for a while.
 const STREAM_LOST_AFTER: Duration = Duration::from_secs(300);
 
-/// Time in which one failure of an instance is logged at most.
+/// Minimum interval between log lines about failures of one instance.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An instance of a service.
@@ -89,7 +89,7 @@ impl Backend {
         *self.paused_until.lock() = Some(Instant::now() + pause);
     }
 
-    /// Says why a request has failed, unless that was said about another one a moment ago.
+    /// Logs why a request has failed, rate-limited by [`LOG_INTERVAL`].
     pub(crate) fn log_failure(&self, service: &str, error: &Failure) {
         let mut logged = self.failure_logged.lock();
         if logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {

@@ -13,7 +13,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 
-/// How long a client may go on sending a body that nobody needs any more.
+/// Timeout for draining the unread rest of a request body (lingering close).
 const LINGER: Duration = Duration::from_secs(5);
 
 /// The body of a request. Copies share it, so that another attempt can send it as long as none of it was read.

@@ -281,7 +281,7 @@ fn is_hop_by_hop(name: &HeaderName) -> bool {
     HOP_BY_HOP.contains(name)
 }
 
-/// Whether a value of `Connection` names no header but those that are removed anyway.
+/// Whether a `Connection` value is a standard option, which names no further hop-by-hop header.
 fn is_usual_connection(value: &HeaderValue) -> bool {
     [&b"keep-alive"[..], b"close", b"upgrade"].iter().any(|usual| value.as_bytes().eq_ignore_ascii_case(usual))
 }

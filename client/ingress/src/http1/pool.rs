@@ -96,7 +96,7 @@ impl Pool {
         Ok((Box::new(Reader { stream, unread: Bytes::new(), last_read: 0, address: address.to_owned() }), writer))
     }
 
-    /// The connection that was used last, of those that are still open.
+    /// Takes the most recently used idle connection, and discards closed ones.
     pub(super) fn take(&self, address: &str) -> Option<(Box<Reader>, Writer)> {
         let mut connections = self.connections.lock();
         let idle = connections.idle.get_mut(address)?;

@@ -63,7 +63,7 @@ async fn a_connection_carries_requests_until_the_instance_sends_too_much() {
         read_until(&mut instance, "\r\n\r\n").await;
     }
     write(&mut instance, &EMPTY.repeat(2)).await;
-    assert_eq!(read_rest(&mut instance).await, "", "the second response is nobody's");
+    assert_eq!(read_rest(&mut instance).await, "", "an unsolicited response closes the connection");
 }
 
 #[tokio::test]
