@@ -55,6 +55,11 @@ impl DesiredAllocs {
         self.missing.as_ref().is_some_and(BTreeSet::is_empty)
     }
 
+    /// Whether the inventory has announced a newer version of this allocation, which has not arrived yet.
+    pub(super) fn is_outdated(&self, id: AllocId) -> bool {
+        self.missing.as_ref().is_some_and(|missing| missing.contains(&id))
+    }
+
     /// Starts a new session.
     pub(super) fn opened(&mut self) {
         self.missing = None;

@@ -279,6 +279,8 @@ impl Agent {
                 if let Some(runner) = &entry.runner {
                     entry.stopping_since = entry.stopping_since.or(stop.then(Instant::now));
                     runner.update(alloc, stop.then_some(KillReason::Requested));
+                    // They may have waited only for this update.
+                    self.start_replacements(id);
                 } else if stop && self.waiting.contains(&id) {
                     self.start(id);
                 }

@@ -105,17 +105,19 @@ impl Agent {
     fn waits_for_previous(&self, alloc: &Allocation) -> bool {
         let mut previous = alloc.predecessors().filter_map(|previous| self.allocs.get(&previous));
         let is_stopping = |previous: &AllocEntry| previous.alloc.desired.is_stop() || previous.alloc.handed_over;
-        // Servers count the ports of lost and purged allocations as free.
+        // Servers count the ports of lost and purged allocations as free. After a reconnect, the replacement can arrive before
+        // the stop of the lost one.
         let holds_port = |other: &AllocEntry| {
-            other.runner.is_some() && (other.removed || other.alloc.is_terminal()) && share_port(alloc, &other.alloc)
+            let may_end = other.removed || other.alloc.is_terminal() || self.desired.is_outdated(other.alloc.id);
+            other.runner.is_some() && may_end && share_port(alloc, &other.alloc)
         };
         !alloc.is_terminal()
             && (previous.any(|previous| previous.runner.is_some() && is_stopping(previous))
                 || !alloc.ports.is_empty() && self.allocs.values().any(holds_port))
     }
 
-    /// Starts the allocations that waited for the end of `previous`.
-    fn start_replacements(&mut self, previous: AllocId) {
+    /// Starts the allocations that waited for `previous`, unless they still have to.
+    pub(super) fn start_replacements(&mut self, previous: AllocId) {
         let ended = self.allocs.get(&previous).map(|entry| &entry.alloc);
         let follows = |alloc: &Allocation| {
             alloc.predecessors().any(|id| id == previous) || ended.is_some_and(|ended| share_port(alloc, ended))

@@ -6,8 +6,8 @@ use std::time::Duration;
 use orch_client::config::ShutdownDrain;
 use orch_client_api::LocalNode;
 use orch_driver::{Driver, TaskId, TaskSpec};
-use orch_model::allocation::{AllocUpdate, ClientStatus, DesiredStatus};
-use orch_model::job::DisconnectStrategy;
+use orch_model::allocation::{AllocPort, AllocUpdate, ClientStatus, DesiredStatus};
+use orch_model::job::{DisconnectStrategy, NetworkResource, Port};
 use orch_model::node::DrainDeadline;
 use orch_model::{Allocation, Job, Nanos, document};
 use orch_wal::{Journal, JournalOptions, RealDisk};
@@ -88,6 +88,34 @@ async fn an_allocation_that_was_given_up_is_stopped_and_not_reported_as_running(
     let statuses: Vec<_> = server.state().updates[reported..].iter().map(|update| update.client_status).collect();
     assert!(statuses.iter().all(|status| *status == ClientStatus::Complete), "{statuses:?}");
     machine.wait("an empty driver", async || machine.tasks().await.is_empty()).await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_replacement_that_overtakes_the_stop_of_a_lost_allocation_waits_for_its_port() {
+    let (server, machine) = (Server::start().await, Machine::new());
+    // Below the ports that the kernel gives to other tests.
+    let value = 19_871;
+    let mut job = job("web", &[serde_json::json!({})]);
+    let port = Port { label: "http".into(), value: value.into(), ..Port::default() };
+    job.task_groups[0].networks = vec![NetworkResource { reserved_ports: vec![port], ..NetworkResource::default() }];
+    job.task_groups[0].shutdown_delay = Some(Nanos::from_secs(1));
+    let [lost, replacement] = [1, 2].map(|number| {
+        let mut alloc = alloc(number, &job);
+        alloc.ports.push(AllocPort { ask: 0, value, address: [127, 0, 0, 1].into(), ignore_collision: false });
+        alloc
+    });
+    let node = machine.start(&server).await;
+    server.put(lost).await;
+    server.wait_status(alloc_id(1), ClientStatus::Running).await;
+    node.kill().await;
+    server.modify(alloc_id(1), |alloc| alloc.desired = DesiredStatus::Stop).await;
+    server.state().overtaking = Some(replacement);
+    let node = machine.start(&server).await;
+    server.wait_status(alloc_id(1), ClientStatus::Complete).await;
+    server.wait_status(alloc_id(2), ClientStatus::Running).await;
+    let [ended, next] = [1, 2].map(|number| server.state().last(alloc_id(number)).unwrap().clone());
+    assert!(ended.tasks[0].finished_at <= next.tasks[0].started_at);
     node.stop().await;
 }
 

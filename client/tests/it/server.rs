@@ -41,6 +41,8 @@ pub(crate) struct ServerState {
     pub(crate) hellos: Vec<Hello>,
     pub(crate) description: NodeDescription,
     pub(crate) restarting: u32,
+    /// Placed while the client's next request for allocations is under way, so that it overtakes the answer.
+    pub(crate) overtaking: Option<Allocation>,
     frames: Option<Frames>,
     answers: BTreeMap<String, DuplexStream>,
 }
@@ -222,6 +224,9 @@ impl Server {
                     send(server_frame::Frame::Inventory(inventory)).await;
                 }
                 client_frame::Frame::Need(need) => {
+                    if let Some(alloc) = self.change(|state| state.overtaking.take()) {
+                        self.put(alloc).await;
+                    }
                     let ids: Vec<_> =
                         need.alloc_ids.iter().map(|id| AllocId::from_uuid(Uuid::from_slice(id).unwrap())).collect();
                     let needed = ids.iter().map(|id| Arc::clone(&self.state().allocs[id])).collect();
