@@ -123,6 +123,11 @@ fn a_revoked_server_gets_no_further_change_of_the_state() {
     let id = text(&peers.as_array().unwrap().iter().find(is_revoked).unwrap()["ID"]);
     let cli = leader.cli();
     cli.ok(["namespace", "apply", "before"]);
+    // The other two servers are a quorum without it.
+    wait_for("the server has the first change", SOON, || {
+        ensure!(revoked.api().get_text("/v1/namespaces?stale")?.contains("before"));
+        Ok(())
+    });
     assert!(cli.ok(["node", "revoke", &id]).contains("removed from the cluster"));
     cli.ok(["namespace", "apply", "after"]);
     assert!(!cli.ok(["operator", "raft", "list-peers"]).contains(&id));

@@ -47,8 +47,8 @@ async fn tasks_survive_a_frozen_and_a_restarted_engine() {
     eventually("more output", async || (lines() > before + 3).then_some(())).await;
     std::fs::write(end, "").unwrap();
     assert_eq!(next.wait(&handle.id).await.unwrap().code, Some(5));
-    let written = stdout(&logs);
-    let unexpected = written.lines().enumerate().find(|(number, line)| *line != format!("line {number}"));
-    assert_eq!(unexpected, None, "{} lines", written.lines().count());
+    // Compared with the engine's log, because an engine that stops can itself drop a line.
+    let container = engine.docker(&["ps", "--all", "--quiet"]);
+    assert_eq!(stdout(&logs).trim_end(), engine.docker(&["logs", &container]));
     next.destroy(&handle.id).await.unwrap();
 }
