@@ -52,7 +52,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-api",
             "orch-jobspec",
             "orch-state",
-            "orch-client-api",
+            "orch-node-api",
             "orch-tls",
             // Whether another job has the same route.
             "orch-routes",
@@ -63,7 +63,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // Speaks with certificate authorities, and knows nothing of services and the state.
     ("orch-acme", &["orch-api"]),
     // The interface of a node to the router. The client implements it without depending on the router or the state.
-    ("orch-client-api", &["orch-model", "orch-api"]),
+    ("orch-node-api", &["orch-model", "orch-api"]),
     // Encrypts a few bytes with a key of somebody else's service, and knows nothing of keyrings.
     ("orch-kms", &["orch-http-client", "orch-model"]),
     (
@@ -107,7 +107,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-wal",
             "orch-driver",
             "orch-host",
-            "orch-client-api",
+            "orch-node-api",
             "orch-api",
             "orch-artifact",
             "orch-devices",
@@ -203,7 +203,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "cli",
     "cli/config",
     "client",
-    "client/api",
+    "api/node",
     "client/consul",
     "client/artifact",
     "client/devices",

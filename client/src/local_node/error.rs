@@ -2,8 +2,8 @@
 
 use std::io::{self, ErrorKind};
 
-use orch_client_api::{Error, Kind};
 use orch_model::AllocId;
+use orch_node_api::{Error, Kind};
 use rustix::io::Errno;
 use tokio::task::JoinError;
 

@@ -1,10 +1,10 @@
 //! Commands inside tasks.
 
 use async_trait::async_trait;
-use orch_client_api::Error;
-use orch_client_api::local::{ExecControl, ExecRequest, ExecSession, TerminalSize};
 use orch_driver::ExecSpec;
 use orch_model::AllocId;
+use orch_node_api::Error;
+use orch_node_api::local::{ExecControl, ExecRequest, ExecSession, TerminalSize};
 
 use super::Handle;
 use super::error::RequestError;

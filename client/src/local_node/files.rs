@@ -14,9 +14,9 @@ use bytes::Bytes;
 use futures::stream::try_unfold;
 use futures::{StreamExt, TryStreamExt};
 use orch_api::{Blob, FileInfo, StreamFrame, Time};
-use orch_client_api::Error;
-use orch_client_api::local::{ByteStream, FrameStream, Origin, Position};
 use orch_model::Timestamp;
+use orch_node_api::Error;
+use orch_node_api::local::{ByteStream, FrameStream, Origin, Position};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
 
 use super::error::RequestError;
@@ -300,7 +300,7 @@ fn content_type(file: &File) -> String {
 mod tests {
     use std::os::unix::fs::symlink;
 
-    use orch_client_api::Kind;
+    use orch_node_api::Kind;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use orch_client_api::{Body, Request, Response};
+use orch_node_api::{Body, Request, Response};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::transport::Channel;

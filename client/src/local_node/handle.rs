@@ -26,7 +26,7 @@ use crate::node::host_stats::HostMeter;
 /// How long the agent's loop may take to reply to a request.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Access to a running agent; cheap to clone. It implements [`LocalNode`](orch_client_api::LocalNode) for the HTTP API.
+/// Access to a running agent; cheap to clone. It implements [`LocalNode`](orch_node_api::LocalNode) for the HTTP API.
 #[derive(Debug, Clone)]
 pub struct Handle {
     pub(super) context: Arc<Context>,

@@ -9,11 +9,11 @@ use std::time::Duration;
 use futures::stream::try_unfold;
 use futures::{StreamExt, TryStreamExt};
 use orch_api::StreamFrame;
-use orch_client_api::Error;
-use orch_client_api::local::{FrameStream, LogKind, LogRequest, Origin, Position};
 use orch_host::logs::{Stream, indexes, path};
 use orch_model::AllocId;
 use orch_model::allocation::TaskRunState;
+use orch_node_api::Error;
+use orch_node_api::local::{FrameStream, LogKind, LogRequest, Origin, Position};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 

@@ -8,14 +8,14 @@ use async_trait::async_trait;
 use futures::TryStreamExt;
 use orch_api::service::CheckResult;
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth};
-use orch_client_api::local::{
-    ByteStream, Connection, ExecRequest, ExecSession, FrameStream, HostVolumeInfo, HostVolumeRequest, LogRequest,
-    PortRequest, Position, RestartTarget,
-};
-use orch_client_api::{Error, LocalNode, Request, Response};
 use orch_model::allocation::{ClientStatus, ScheduleOverride, SchedulePause};
 use orch_model::node::NodeDescription;
 use orch_model::{AllocId, Allocation, HostVolumeId, NodeId};
+use orch_node_api::local::{
+    ByteStream, Connection, ExecRequest, ExecSession, FrameStream, HostVolumeInfo, HostVolumeRequest, LogRequest,
+    PortRequest, Position, RestartTarget,
+};
+use orch_node_api::{Error, LocalNode, Request, Response};
 
 mod dir_watch;
 mod error;

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use orch_client_api::local::{Connection, PortRequest};
 use orch_model::AllocId;
 use orch_model::allocation::TaskRunState;
+use orch_node_api::local::{Connection, PortRequest};
 use tokio::net::TcpStream;
 use tracing::warn;
 

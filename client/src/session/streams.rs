@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use axum::Router;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
-use orch_client_api::{Body, Request, Response};
+use orch_node_api::{Body, Request, Response};
 use orch_proto::v1::Bytes;
 use orch_proto::v1::clients_client::ClientsClient;
 use tokio::sync::mpsc;

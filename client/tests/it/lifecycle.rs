@@ -1,10 +1,10 @@
 //! Task lifecycles, and the health of allocations in deployments.
 
-use orch_client_api::LocalNode;
-use orch_client_api::local::RestartTarget;
 use orch_model::allocation::{AllocUpdate, ClientStatus, DesiredStatus, TaskRunState, TaskState};
 use orch_model::job::{TaskLifecycleConfig, UpdateStrategy};
 use orch_model::{DeploymentId, Job, Nanos, Timestamp};
+use orch_node_api::LocalNode;
+use orch_node_api::local::RestartTarget;
 use serde_json::{Value, json};
 use uuid::Uuid;
 

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use axum::Router;
 use axum::response::IntoResponse;
 use futures::TryStreamExt;
-use orch_client_api::{Kind, LocalNode};
 use orch_model::Allocation;
 use orch_model::allocation::{ClientStatus, DesiredStatus};
 use orch_model::job::{EphemeralDisk, Job};
+use orch_node_api::{Kind, LocalNode};
 use serde_json::json;
 
 use crate::node::{Machine, alloc, alloc_id, job};

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_client::config::ShutdownDrain;
-use orch_client_api::LocalNode;
 use orch_driver::{Driver, TaskId, TaskSpec};
 use orch_model::allocation::{AllocPort, AllocUpdate, ClientStatus, DesiredStatus};
 use orch_model::job::{DisconnectStrategy, NetworkResource, Port};
 use orch_model::node::DrainDeadline;
 use orch_model::{Allocation, Job, Nanos, document};
+use orch_node_api::LocalNode;
 use orch_wal::{Journal, JournalOptions, RealDisk};
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -7,9 +7,9 @@ use axum::Router;
 use axum::routing::{get, put};
 use futures::StreamExt;
 use http::header;
-use orch_client_api::local::{LogKind, LogRequest, Origin, Position, RestartTarget};
-use orch_client_api::{Body, Kind, LocalNode};
 use orch_model::allocation::ClientStatus;
+use orch_node_api::local::{LogKind, LogRequest, Origin, Position, RestartTarget};
+use orch_node_api::{Body, Kind, LocalNode};
 use serde_json::json;
 use tokio::sync::Notify;
 

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use orch_client::Config;
 use orch_client::config::HostVolume;
-use orch_client_api::Kind;
-use orch_client_api::LocalNode;
-use orch_client_api::local::{ExecRequest, HostVolumeRequest, PortRequest, RestartTarget};
 use orch_driver::{FsIsolation, Propagation};
 use orch_driver_mock::MockDriver;
 use orch_model::allocation::{AllocPort, ClientStatus, TaskRunState};
 use orch_model::job::{NetworkResource, Port, TaskArtifact, VolumeMount, VolumeRequest};
 use orch_model::{HostVolumeId, MebiBytes};
+use orch_node_api::Kind;
+use orch_node_api::LocalNode;
+use orch_node_api::local::{ExecRequest, HostVolumeRequest, PortRequest, RestartTarget};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use uuid::Uuid;

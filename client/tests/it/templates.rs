@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use orch_client_api::LocalNode;
-use orch_client_api::local::RestartTarget;
 use orch_model::allocation::{AllocUpdate, ClientStatus, DesiredStatus, TaskRunState};
 use orch_model::job::{ChangeScript, Job, Template};
 use orch_model::{Allocation, Nanos};
+use orch_node_api::LocalNode;
+use orch_node_api::local::RestartTarget;
 use serde_json::{Value, json};
 
 use crate::node::{Machine, alloc, alloc_id, job};

@@ -49,6 +49,6 @@ pub use agent::{AclSettings, Admission, Agent, AgentInfo, ParseJob};
 pub use audit::{AuditFilter, AuditStage, AuditTrail};
 pub use control::{Consistency, ControlPlane, Scope, Table, View};
 pub use cross_site::AllowedHosts;
-pub use orch_client_api::{Body, Error, Kind, LocalNode, Request, Response, error, local};
+pub use orch_node_api::{Body, Error, Kind, LocalNode, Request, Response, error, local};
 pub use router::{Routers, from_address, over_loopback, router, routers};
 pub use routes::forward::FORWARDED;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use orch_client_api::Body;
 use orch_model::AllocId;
 use orch_model::allocation::EventKind;
+use orch_node_api::Body;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tokio_util::io::{StreamReader, SyncIoBridge};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use orch_client_api::token_of;
 use orch_model::{AllocId, NodeId};
+use orch_node_api::token_of;
 use orch_state::State;
 use tracing::debug;
 

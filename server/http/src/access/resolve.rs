@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::{HeaderMap, HeaderName};
 use orch_acl::{Acl, Policy, Workload};
-use orch_client_api::token_of;
 use orch_identity::looks_like_token;
 use orch_model::NodeId;
 use orch_model::acl::{ANONYMOUS, AclPolicy, AclTokenKind, SecretHash};
 use orch_model::ids::Secret;
 use orch_model::node::secret::hash_of_stored;
+use orch_node_api::token_of;
 use orch_state::State;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};

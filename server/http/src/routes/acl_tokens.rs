@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use orch_api::acl::{AclBootstrapRequest, AclToken, AclTokenListStub, AclTokenRoleLink};
 use orch_api::certificate::ClosedCluster;
-use orch_client_api::token_of;
 use orch_model::acl::{AclToken as StoredToken, AclTokenKind};
 use orch_model::ids::{AclRoleId, AclTokenId, Secret};
 use orch_model::keyring::SealedRecord;
 use orch_model::{Nanos, StateIndex, Timestamp};
+use orch_node_api::token_of;
 use orch_state::{RULES_WITH_ACL, State, commands};
 use uuid::Uuid;
 
