@@ -93,7 +93,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-catalog", &["orch-model"]),
     ("orch-dns", &["orch-catalog", "orch-model", "orch-udp"]),
     // Answers what others would ask Consul.
-    ("orch-consul", &["orch-catalog", "orch-model"]),
+    ("orch-consul-api", &["orch-catalog", "orch-model"]),
     ("orch-ingress", &["orch-api", "orch-catalog", "orch-model", "orch-routes", "orch-tls", "orch-udp"]),
     // Chooses instances, and is started, like the proxy for ingress.
     ("orch-relay", &["orch-catalog", "orch-dns", "orch-ingress", "orch-model"]),
@@ -167,7 +167,7 @@ const ALLOWED_DEV_DEPENDENCIES: &[(&str, &str)] = &[
     ("orch-state", "orch-scheduler"),
     // Answers its questions as the servers do.
     ("orch-dns", "orch-api"),
-    ("orch-consul", "orch-api"),
+    ("orch-consul-api", "orch-api"),
     // Makes the keys of its test provider.
     ("orch-login", "orch-identity"),
 ];
@@ -204,7 +204,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "cli/config",
     "client",
     "api/node",
-    "client/consul",
+    "client/consul-api",
     "client/artifact",
     "client/devices",
     "client/ingress",

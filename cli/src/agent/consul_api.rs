@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use orch_consul::NodeFacts;
+use orch_consul_api::NodeFacts;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -16,7 +16,7 @@ pub(super) async fn serve(addresses: Vec<SocketAddr>, client: orch_client::Handl
                 let description = client.description();
                 let node = NodeFacts { name: description.name.clone(), datacenter: description.datacenter.clone() };
                 info!(%address, "answering the read requests of Consul's API");
-                servers.spawn(orch_consul::serve(listener, client.catalog(), node, CancellationToken::new()));
+                servers.spawn(orch_consul_api::serve(listener, client.catalog(), node, CancellationToken::new()));
             }
             Err(error) => warn!(%error, %address, "cannot listen for Consul's API: does a Consul agent run here?"),
         }
