@@ -27,7 +27,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-http-client", &[]),
     // A client of somebody else's service, which knows nothing of tasks.
     ("orch-vault", &["orch-http-client", "orch-model"]),
-    ("orch-consul-client", &["orch-http-client", "orch-model"]),
+    ("orch-consul", &["orch-http-client", "orch-model"]),
     ("base2histogram", &[]),
     ("orch-jobspec", &["orch-model", "orch-hcl"]),
     ("orch-proto", &[]),
@@ -38,7 +38,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // Tokens depend on keys and the clock only; the servers store the keys.
     ("orch-identity", &["orch-model"]),
     // Speaks with identity providers, and knows nothing of tokens and the state.
-    ("orch-login", &["orch-model"]),
+    ("orch-oidc", &["orch-model"]),
     ("orch-api", &["orch-model"]),
     // Handlers read snapshots of the state and propose its commands.
     (
@@ -48,7 +48,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-model",
             "orch-acl",
             "orch-identity",
-            "orch-login",
+            "orch-oidc",
             "orch-api",
             "orch-jobspec",
             "orch-state",
@@ -120,7 +120,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             // Tasks log in to Vault with their identities.
             "orch-vault",
             // Services are registered in Consul, too.
-            "orch-consul-client",
+            "orch-consul",
             // Health checks are requests to other programs.
             "orch-http-client",
         ],
@@ -147,7 +147,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-http",
             "orch-tls",
             // The keys of the `consul` block.
-            "orch-consul-client",
+            "orch-consul",
             // The keys of `keyring` blocks.
             "orch-kms",
             // Settings of the authority for certificates of services.
@@ -169,7 +169,7 @@ const ALLOWED_DEV_DEPENDENCIES: &[(&str, &str)] = &[
     ("orch-dns", "orch-api"),
     ("orch-consul-api", "orch-api"),
     // Makes the keys of its test provider.
-    ("orch-login", "orch-identity"),
+    ("orch-oidc", "orch-identity"),
 ];
 
 /// Crates that may depend on all others: the binary and the end-to-end tests.
@@ -190,7 +190,7 @@ const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
 /// Crates, by directory, whose top-level modules must not have dependency cycles.
 const WITHOUT_CYCLES: &[&str] = &[
     "base/audit",
-    "base/consul-client",
+    "integrations/consul",
     "base/duration",
     "base/hcl",
     "base/histogram",
@@ -198,7 +198,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "base/regexp",
     "base/routes",
     "base/tls",
-    "base/vault",
+    "integrations/vault",
     "base/wal",
     "cli",
     "cli/config",
@@ -222,10 +222,10 @@ const WITHOUT_CYCLES: &[&str] = &[
     "proto",
     "server",
     "server/acl",
-    "server/acme",
+    "integrations/acme",
     "server/identity",
-    "server/kms",
-    "server/login",
+    "integrations/kms",
+    "integrations/oidc",
     "server/scheduler",
     "server/state",
 ];

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_consul_client::ConsulClient;
+use orch_consul::ConsulClient;
 use orch_model::job::CONTACT_TIMEOUT;
 use orch_model::node::{DrainDeadline, HostNetwork, NodeReserved, PortRange};
 use orch_model::{MebiBytes, Mhz};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_api::identity::IdentityToken;
-use orch_consul_client::{AgentFacts, REPAIR_INTERVAL, Registrar, Registration, Token};
+use orch_consul::{AgentFacts, REPAIR_INTERVAL, Registrar, Registration, Token};
 use orch_model::AllocId;
 use orch_model::node::NodeDescription;
 use tokio::sync::watch;

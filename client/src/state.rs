@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_consul_client::Token;
+use orch_consul::Token;
 use orch_driver::TaskHandle;
 use orch_model::allocation::{AllocServices, TaskState};
 use orch_model::{AllocId, Allocation, DeploymentId, HostVolumeId, StateIndex, Timestamp, document};

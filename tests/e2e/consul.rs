@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
-use orch_consul_client::ConsulDouble;
+use orch_consul::ConsulDouble;
 use orch_tests::api::text;
 use orch_tests::{Cluster, Role, address, jobs, wait_for};
 use serde_json::{Value, json};

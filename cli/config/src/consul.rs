@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use orch_consul_client::{ConsulSettings, TlsSettings};
+use orch_consul::{ConsulSettings, TlsSettings};
 use orch_model::identity::ConsulIdentities;
 use orch_model::ids::Secret;
 use orch_model::job::WorkloadIdentity;

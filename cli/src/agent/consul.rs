@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use orch_client::config::ConsulAgent;
 use orch_config::ConsulConfig;
-use orch_consul_client::{CatalogEntry, Check, ConsulClient, REPAIR_INTERVAL, Registrar, Registration, duration};
+use orch_consul::{CatalogEntry, Check, ConsulClient, REPAIR_INTERVAL, Registrar, Registration, duration};
 use orch_server::Server;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

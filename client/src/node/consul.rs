@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use orch_consul_client::{Registration, Token};
+use orch_consul::{Registration, Token};
 use orch_model::AllocId;
 use orch_model::allocation::ServiceKey;
 use parking_lot::Mutex;

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use orch_acl::Acl;
-use orch_login::Providers;
 use orch_model::{Namespace, StateIndex};
+use orch_oidc::Providers;
 use orch_state::Command;
 use parking_lot::Mutex;
 use serde::Serialize;

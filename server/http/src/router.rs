@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::response::IntoResponse as _;
 use axum::{Extension, Router};
 use http::header;
-use orch_login::Providers;
+use orch_oidc::Providers;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::Instrument as _;

@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 
-use orch_consul_client::{Check, CheckStatus, REPAIR_INTERVAL, Registration, TaggedAddress, duration};
+use orch_consul::{Check, CheckStatus, REPAIR_INTERVAL, Registration, TaggedAddress, duration};
 use orch_model::Allocation;
 use orch_model::allocation::ServiceInstance;
 use orch_model::job::ServiceProvider;

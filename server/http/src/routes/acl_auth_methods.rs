@@ -1,10 +1,10 @@
 //! Auth methods: ways to log in.
 
 use orch_api::acl_login::{AclAuthMethod, AclAuthMethodConfig, AclAuthMethodListStub, OidcClientAssertion, REDACTED};
-use orch_login::{assertion, is_public_key};
 use orch_model::acl_login::{AssertionKeySource, AuthMethod, AuthMethodConfig, AuthMethodKind, ClientAssertion};
 use orch_model::keyring::SealedRecord;
 use orch_model::{Nanos, StateIndex, Timestamp};
+use orch_oidc::{assertion, is_public_key};
 use orch_state::commands::ChangeLogin;
 use orch_state::{Command, Committed, RULES_WITH_ACL};
 

@@ -6,14 +6,14 @@ use orch_api::acl_login::{
     AclLoginRequest, AclOidcAuthUrlRequest, AclOidcAuthUrlResponse, AclOidcCompleteAuthRequest, OneTimeToken,
     OneTimeTokenExchangeRequest, OneTimeTokenExchangeResponse, OneTimeTokenResponse,
 };
-use orch_login::assertion::{self, AssertionClaims, add_headers};
-use orch_login::{ClientProof, CodeFlow, LoginError, MappedClaims, PendingLogin};
 use orch_model::acl::AclTokenKind;
 use orch_model::acl_login::{AssertionKeySource, AuthMethod, AuthMethodKind, BindingKind};
 use orch_model::identity::SigningAlgorithm;
 use orch_model::ids::Secret;
 use orch_model::keyring::Sealed;
 use orch_model::{Nanos, RootKeyId};
+use orch_oidc::assertion::{self, AssertionClaims, add_headers};
+use orch_oidc::{ClientProof, CodeFlow, LoginError, MappedClaims, PendingLogin};
 use orch_state::State;
 use orch_state::commands::ChangeLogin;
 use tracing::{debug, info};
