@@ -15,8 +15,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // The same holds for durations, in documents and in the HTTP API.
     ("orch-duration", &[]),
     // What the tags of services say: for the proxy that follows them, and for the checks of a job.
-    ("orch-routes", &["orch-duration"]),
-    ("orch-model", &["orch-duration", "orch-regexp", "orch-routes"]),
+    ("orch-ingress-tags", &["orch-duration"]),
+    ("orch-model", &["orch-duration", "orch-regexp", "orch-ingress-tags"]),
     ("orch-hcl", &["orch-duration", "orch-regexp"]),
     ("orch-wal", &[]),
     ("orch-tls", &[]),
@@ -55,7 +55,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-node-api",
             "orch-tls",
             // Whether another job has the same route.
-            "orch-routes",
+            "orch-ingress-tags",
             // Requests are recorded where they arrive.
             "orch-audit",
         ],
@@ -72,7 +72,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-kms",
             "orch-acme",
             // Which host names services ask for.
-            "orch-routes",
+            "orch-ingress-tags",
             "orch-model",
             "orch-proto",
             "orch-wal",
@@ -94,7 +94,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-dns", &["orch-catalog", "orch-model", "orch-udp"]),
     // Answers what others would ask Consul.
     ("orch-consul-api", &["orch-catalog", "orch-model"]),
-    ("orch-ingress", &["orch-api", "orch-catalog", "orch-model", "orch-routes", "orch-tls", "orch-udp"]),
+    ("orch-ingress", &["orch-api", "orch-catalog", "orch-model", "orch-ingress-tags", "orch-tls", "orch-udp"]),
     // Chooses instances, and is started, like the proxy for ingress.
     ("orch-relay", &["orch-catalog", "orch-dns", "orch-ingress", "orch-model"]),
     // Knows namespaces, addresses and ports, not allocations.
@@ -196,7 +196,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "base/histogram",
     "base/model",
     "base/regexp",
-    "base/routes",
+    "base/ingress-tags",
     "base/tls",
     "integrations/vault",
     "base/wal",

@@ -61,7 +61,7 @@ impl Backend {
             cookie: BASE64_URL_SAFE_NO_PAD.encode(&Sha256::digest(&instance.id)[..12]),
             address,
             version: instance.job_version,
-            split: orch_routes::canary_share(&instance.meta).ok().flatten(),
+            split: orch_ingress_tags::canary_share(&instance.meta).ok().flatten(),
             ..Self::default()
         }
     }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use orch_ingress_tags::Operator;
 use orch_model::service::ServiceRegistration;
-use orch_routes::Operator;
 use tokio::time::Instant;
 
 use crate::Config;
@@ -130,8 +130,8 @@ fn duplicates(routes: &[Route]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use ::http::HeaderMap;
+    use orch_ingress_tags::Subject;
     use orch_model::allocation::ServiceStatus;
-    use orch_routes::Subject;
 
     use super::*;
     use crate::EntryPoint;

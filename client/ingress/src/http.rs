@@ -14,7 +14,7 @@ use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use orch_routes::Scheme;
+use orch_ingress_tags::Scheme;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -133,7 +133,7 @@ impl Proxy {
         let mut tried = Vec::new();
         let mut was_broken = false;
         let mut permit = None;
-        let mut prepared: Option<(Arc<orch_routes::Router>, Outgoing<'_>)> = None;
+        let mut prepared: Option<(Arc<orch_ingress_tags::Router>, Outgoing<'_>)> = None;
         loop {
             let current = Arc::clone(&self.table.borrow());
             let route = request.route(&current, from).ok_or_else(|| refusal(StatusCode::NOT_FOUND))?;

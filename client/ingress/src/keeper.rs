@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use orch_api::ingress::{Certificate, IngressSecrets};
 use orch_catalog::{Catalog, Instances, Interest};
+use orch_ingress_tags::ask_for_ingress;
 use orch_model::service::ServiceRegistration;
-use orch_routes::ask_for_ingress;
 use tokio::net::UnixStream;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::{mpsc, watch};

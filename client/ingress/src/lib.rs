@@ -37,7 +37,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use orch_routes::{IpNet, Operator};
+use orch_ingress_tags::{IpNet, Operator};
 use serde::{Deserialize, Serialize};
 
 pub use self::keeper::Keeper;

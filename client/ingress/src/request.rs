@@ -9,7 +9,7 @@ use ::http::uri::{PathAndQuery, Scheme};
 use ::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, Version};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
-use orch_routes::Subject;
+use orch_ingress_tags::Subject;
 
 use crate::backend::Backend;
 use crate::body::RequestBody;
@@ -263,7 +263,7 @@ impl<'a> Outgoing<'a> {
 
     /// The request for an instance that speaks HTTP/2.
     pub(crate) fn to_http2(&self, pending: &Pending, service: &Service, address: &str) -> Option<Request<RequestBody>> {
-        let is_https = service.target.scheme == orch_routes::Scheme::Https;
+        let is_https = service.target.scheme == orch_ingress_tags::Scheme::Https;
         let uri = Uri::builder().scheme(if is_https { Scheme::HTTPS } else { Scheme::HTTP }).authority(address);
         let mut request = Request::new(pending.body.clone());
         *request.method_mut() = pending.method.clone();

@@ -7,8 +7,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use orch_ingress_tags::{Action, Declared, Middlewares, Operator, Router};
 use orch_model::service::{ServiceRegistration, usable};
-use orch_routes::{Action, Declared, Middlewares, Operator, Router};
 use tokio::time::Instant;
 
 use crate::Config;
@@ -71,7 +71,7 @@ impl KnownService {
         defining.sort_by_key(|it| Reverse((it.job_create_index, it.job_version, it.create_index)));
         defining.dedup_by(|one, other| one.tags == other.tags);
         if let Some(newest) = defining.first() {
-            self.middlewares = orch_routes::middlewares_in(&newest.tags);
+            self.middlewares = orch_ingress_tags::middlewares_in(&newest.tags);
             self.defining = defining.iter().map(|instance| instance.tags.clone()).collect();
         }
     }
@@ -140,7 +140,7 @@ impl KnownService {
 
 /// Reads the routes in a set of tags.
 fn declare(key: &ServiceKey, tags: &[String], config: &Config, operator: &Operator) -> Declaration {
-    let Declared { routers, mut warnings } = orch_routes::read(&key.name, tags, operator);
+    let Declared { routers, mut warnings } = orch_ingress_tags::read(&key.name, tags, operator);
     let mut routes = Vec::new();
     for mut router in routers {
         router.unsupported = router.unsupported.or_else(|| {

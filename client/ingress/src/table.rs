@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_routes::{Router, RouterKind, Subject, Target};
+use orch_ingress_tags::{Router, RouterKind, Subject, Target};
 use tokio::time::Instant;
 
 use crate::FastMap;

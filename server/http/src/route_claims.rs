@@ -1,9 +1,9 @@
 //! Finds the routes in a job's tags that another job claims, too.
 
 use orch_acl::{Acl, NamespaceCapability};
+use orch_ingress_tags::{Router, RouterKind, declared};
 use orch_model::Job;
 use orch_model::job::{Service, TaskGroup};
-use orch_routes::{Router, RouterKind, declared};
 
 use crate::control::View;
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orch_acme::{ChallengeKind, Client, Order, Settings};
 use orch_api::ingress::{CERTIFICATES, Certificate, ORDERS};
+use orch_ingress_tags::RouterKind;
 use orch_model::service::DEFAULT_RULE_ATTRIBUTE;
 use orch_model::variable::{Items, Variable};
 use orch_model::{Namespace, StateIndex};
-use orch_routes::RouterKind;
 use orch_state::commands::{ChangeVariable, VariableChange};
 use orch_state::{Command, RULES_WITH_KEYRING, State, Table};
 use tracing::{info, warn};
@@ -204,14 +204,14 @@ fn asked_for(state: &State, default_rules: &BTreeSet<String>, settings: &Setting
     for (namespace, name) in state.services() {
         for instance in state.instances_of_service(namespace, name) {
             let own = instance.tags();
-            if orch_routes::ask_for_ingress(&own) {
+            if orch_ingress_tags::ask_for_ingress(&own) {
                 tags.insert((name.to_owned(), own), ());
             }
         }
     }
     let mut wanted = BTreeSet::new();
     for (service, tags) in tags.into_keys() {
-        for router in orch_routes::declared(&service, &tags) {
+        for router in orch_ingress_tags::declared(&service, &tags) {
             if !router.is_tls || router.unsupported.is_some() || router.kind == (RouterKind::Tcp { passthrough: true })
             {
                 continue;
@@ -219,7 +219,7 @@ fn asked_for(state: &State, default_rules: &BTreeSet<String>, settings: &Setting
             let certificates = if !router.tls_domains.is_empty() {
                 vec![router.tls_domains]
             } else if router.rule_text.is_empty() {
-                default_rules.iter().map(|rule| orch_routes::default_hosts(rule, &service)).collect()
+                default_rules.iter().map(|rule| orch_ingress_tags::default_hosts(rule, &service)).collect()
             } else {
                 vec![router.rule.hosts().into_iter().map(str::to_owned).collect()]
             };

@@ -92,7 +92,7 @@ fn routes(checks: &mut Checks<'_>, attribute: &'static str, service: &str, tags:
     const ANY_VALUE: &str = "65431";
     let known = tags.iter().filter(|tag| !tag.starts_with("traefik.enable=${"));
     let tags: Vec<_> = known.map(|tag| replace_variables(tag, |_| Some(ANY_VALUE))).collect();
-    for problem in orch_routes::check(service, &tags) {
+    for problem in orch_ingress_tags::check(service, &tags) {
         checks.warn_of(attribute, &problem.replace(ANY_VALUE, "${…}"));
     }
 }
@@ -100,12 +100,12 @@ fn routes(checks: &mut Checks<'_>, attribute: &'static str, service: &str, tags:
 /// Settings beside the tags that keep the proxy from doing what they ask for.
 fn ingress(checks: &mut Checks<'_>, service: &Service, group: &TaskGroup) {
     for (attribute, meta) in [("meta", &service.meta), ("canary_meta", &service.canary_meta)] {
-        if let Some(problem) = orch_routes::canary_share(meta).err().filter(|problem| !is_interpolated(problem)) {
+        if let Some(problem) = orch_ingress_tags::canary_share(meta).err().filter(|problem| !is_interpolated(problem)) {
             checks.warn_of(attribute, &problem);
         }
     }
     let is_bridged = group.networks.first().and_then(NetworkResource::mode) == Some(NetworkMode::Bridge);
-    if is_bridged && service.address_mode == "alloc" && orch_routes::ask_for_ingress(&service.tags) {
+    if is_bridged && service.address_mode == "alloc" && orch_ingress_tags::ask_for_ingress(&service.tags) {
         checks.warn_of("address_mode", "a proxy on another node does not reach addresses on the bridge: leave it out");
     }
 }
