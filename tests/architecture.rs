@@ -193,7 +193,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "integrations/consul",
     "base/duration",
     "base/hcl",
-    "base/histogram",
+    "patches/base2histogram",
     "base/model",
     "base/regexp",
     "base/ingress-tags",
