@@ -10,14 +10,12 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 
 /// Crates of this workspace that each crate may depend on. A new entry is a design decision: give its reason in a comment.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
-    // One syntax of regular expressions for job specifications, constraints, filters and templates.
-    ("orch-regexp", &[]),
-    // The same holds for durations, in documents and in the HTTP API.
-    ("orch-duration", &[]),
+    // One syntax of regular expressions and of durations for job specifications, filters, templates and the HTTP API.
+    ("orch-go-syntax", &[]),
     // What the tags of services say: for the proxy that follows them, and for the checks of a job.
-    ("orch-ingress-tags", &["orch-duration"]),
-    ("orch-model", &["orch-duration", "orch-regexp", "orch-ingress-tags"]),
-    ("orch-hcl", &["orch-duration", "orch-regexp"]),
+    ("orch-ingress-tags", &["orch-go-syntax"]),
+    ("orch-model", &["orch-go-syntax", "orch-ingress-tags"]),
+    ("orch-hcl", &["orch-go-syntax"]),
     ("orch-wal", &[]),
     ("orch-tls", &[]),
     ("orch-audit", &[]),
@@ -32,7 +30,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-jobspec", &["orch-model", "orch-hcl"]),
     ("orch-proto", &[]),
     ("orch-state", &["orch-model"]),
-    ("orch-scheduler", &["orch-regexp", "orch-model", "orch-state"]),
+    ("orch-scheduler", &["orch-go-syntax", "orch-model", "orch-state"]),
     // Policies are text that users write; what they permit does not depend on the state.
     ("orch-acl", &["orch-hcl"]),
     // Tokens depend on keys and the clock only; the servers store the keys.
@@ -44,7 +42,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "orch-http",
         &[
-            "orch-regexp",
+            "orch-go-syntax",
             "orch-model",
             "orch-acl",
             "orch-identity",
@@ -88,7 +86,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-devices", &["orch-driver", "orch-model"]),
     // Downloads and templates need large libraries, and no knowledge of jobs.
     ("orch-artifact", &["orch-host"]),
-    ("orch-template", &["orch-model", "orch-regexp"]),
+    ("orch-template", &["orch-model", "orch-go-syntax"]),
     // The services that a node follows, for its templates and its DNS server.
     ("orch-catalog", &["orch-model"]),
     ("orch-dns", &["orch-catalog", "orch-model", "orch-udp"]),
@@ -137,7 +135,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "orch-config",
         // The last one has the names of TLS versions and cipher suites.
         &[
-            "orch-regexp",
+            "orch-go-syntax",
             "orch-hcl",
             "orch-model",
             "orch-server",
@@ -191,11 +189,10 @@ const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
 const WITHOUT_CYCLES: &[&str] = &[
     "base/audit",
     "integrations/consul",
-    "base/duration",
+    "base/go-syntax",
     "base/hcl",
     "patches/base2histogram",
     "base/model",
-    "base/regexp",
     "base/ingress-tags",
     "base/tls",
     "integrations/vault",

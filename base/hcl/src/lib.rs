@@ -71,7 +71,7 @@ pub use decode::{Attribute, Block, BodyReader, Labels};
 pub use diagnostics::{Diagnostic, Diagnostics, Severity};
 pub use expr::Expr;
 pub use number::Number;
-pub use orch_duration as duration;
+pub use orch_go_syntax::duration;
 pub use scope::{FileAccess, Scope, UnknownRoots};
 pub use source::{Position, Source, Span};
 pub use syntax::{Document, ParsedExpression, parse, parse_expression, parse_hcl1};

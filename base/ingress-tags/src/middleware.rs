@@ -330,7 +330,7 @@ impl Options<'_> {
         self.only(&["average", "burst", "period"])?;
         let period = self.get("period").unwrap_or("1s");
         let seconds = || period.parse().ok().map(Duration::from_secs);
-        let nanoseconds = orch_duration::parse(period).ok().and_then(|period| u64::try_from(period).ok());
+        let nanoseconds = orch_go_syntax::duration::parse(period).ok().and_then(|period| u64::try_from(period).ok());
         let period = nanoseconds.map(Duration::from_nanos).or_else(seconds).filter(|period| !period.is_zero());
         Ok(Action::RateLimit(RateLimit {
             average: self.number("average")?.filter(|average| *average > 0).ok_or("has no average")?,

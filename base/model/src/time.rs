@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-pub use orch_duration::InvalidDuration;
+pub use orch_go_syntax::duration::InvalidDuration;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -66,7 +66,7 @@ impl From<Duration> for Nanos {
 impl fmt::Display for Nanos {
     /// Formats as Go does: `1h30m0s`, `1.5s`, `250ms`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&orch_duration::format(self.0))
+        f.write_str(&orch_go_syntax::duration::format(self.0))
     }
 }
 
@@ -75,7 +75,7 @@ impl FromStr for Nanos {
 
     /// Parses Go's syntax: `1h30m`, `1.5s`, `250ms`, `-5s`.
     fn from_str(text: &str) -> Result<Self, InvalidDuration> {
-        orch_duration::parse(text).map(Self)
+        orch_go_syntax::duration::parse(text).map(Self)
     }
 }
 

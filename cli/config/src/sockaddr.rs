@@ -340,7 +340,7 @@ fn number(text: &str) -> Result<usize, String> {
 }
 
 fn regex(pattern: &str) -> Result<Regex, String> {
-    Regex::new(&orch_regexp::translate(pattern))
+    Regex::new(&orch_go_syntax::regexp::translate(pattern))
         .map_err(|_| format!("has {pattern:?}, which is not a regular expression"))
 }
 

@@ -56,7 +56,7 @@ const REGEX_COST: usize = 20_000;
 fn regex_replace(call: &mut Call<'_>) -> Outcome {
     let (text, pattern, replacement) = (call.string(0)?, call.string(1)?, call.string(2)?);
     call.charge(REGEX_COST.saturating_add(pattern.len().saturating_mul(100)))?;
-    let regex = RegexBuilder::new(&orch_regexp::translate(&pattern))
+    let regex = RegexBuilder::new(&orch_go_syntax::regexp::translate(&pattern))
         .size_limit(1 << 20)
         .build()
         .map_err(|_| call.fault(1, format!("`{pattern}` is not a valid regular expression")))?;

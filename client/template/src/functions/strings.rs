@@ -117,7 +117,7 @@ pub(super) fn join(ctx: &mut RenderContext<'_>, items: &[&str], separator: &str)
 /// Compiles a regular expression. Checks the time limit, because compiling a large one is slow.
 pub(super) fn regex(ctx: &RenderContext<'_>, pattern: &str) -> Result<Regex, EvalError> {
     ctx.check_time()?;
-    Regex::new(&orch_regexp::translate(pattern)).map_err(|error| {
+    Regex::new(&orch_go_syntax::regexp::translate(pattern)).map_err(|error| {
         let reason = error.to_string();
         let last = reason.lines().last().unwrap_or_default().trim_start_matches("error: ");
         EvalError(format!("{pattern:?} is not a regular expression: {last}"))

@@ -160,7 +160,10 @@ fn word_test(input: &mut Input<'_>) -> Out<Test> {
 fn pattern(input: &mut Input<'_>) -> Out<Regex> {
     value
         .verify_map(|text| {
-            RegexBuilder::new(&orch_regexp::translate(&text)).size_limit(limits::FILTER_REGEX_BYTES).build().ok()
+            RegexBuilder::new(&orch_go_syntax::regexp::translate(&text))
+                .size_limit(limits::FILTER_REGEX_BYTES)
+                .build()
+                .ok()
         })
         .context(expected("a regular expression"))
         .parse_next(input)

@@ -150,7 +150,7 @@ impl Comparison {
 }
 
 fn compile_regex(text: &str) -> Option<Regex> {
-    let text = orch_regexp::translate(text);
+    let text = orch_go_syntax::regexp::translate(text);
     RegexBuilder::new(&text).size_limit(REGEX_SIZE_LIMIT).dfa_size_limit(REGEX_SIZE_LIMIT).build().ok()
 }
 

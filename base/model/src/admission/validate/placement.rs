@@ -47,7 +47,7 @@ fn comparison(checks: &mut Checks<'_>, operator: Operator, left: &str, right: &s
     match operator {
         Operator::DistinctHosts => return,
         Operator::Regexp => {
-            if let Err(error) = Regex::new(&orch_regexp::translate(right)) {
+            if let Err(error) = Regex::new(&orch_go_syntax::regexp::translate(right)) {
                 checks.refuse("value", format!("{right:?} is not a regular expression: {error}"));
             }
         }

@@ -3,8 +3,6 @@
 //! Both syntaxes descend from RE2 and differ in a few points. In Go, a `{` that begins no repetition is a literal, and
 //! so is a `[` within a class; `\w`, `\d`, `\s` and `\b` match ASCII only; `\Q..\E` quotes literal text.
 
-#![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
-
 use std::iter::Peekable;
 use std::str::Chars;
 
@@ -12,7 +10,7 @@ use std::str::Chars;
 /// `regex`.
 ///
 /// ```
-/// assert_eq!(orch_regexp::translate(r"\${(\w+)}"), r"\$\{([0-9A-Za-z_]+)}");
+/// assert_eq!(orch_go_syntax::regexp::translate(r"\${(\w+)}"), r"\$\{([0-9A-Za-z_]+)}");
 /// ```
 pub fn translate(pattern: &str) -> String {
     let mut translator = Translator { rest: pattern.chars().peekable(), out: String::with_capacity(pattern.len()) };

@@ -3,8 +3,6 @@
 //! Job files, agent files and the HTTP API share this parser. Those of `jiff` and `humantime` accept more, such as
 //! `1hour`, which Go rejects.
 
-#![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
-
 /// Units and their length in nanoseconds. Go accepts both code points for µ.
 const UNITS: [(&str, i64); 8] = [
     ("ns", 1),
