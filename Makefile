@@ -55,7 +55,7 @@ test-kms: setup-tests
 
 test-guest: setup-tests
 	@set -o pipefail; built=$$(cargo test --workspace --locked --test it --no-run --message-format=json-render-diagnostics \
-	    | sed -nE '/drivers\/(host|supervisor|raw_exec|exec)\/tests\/it\/main.rs/s/.*"executable":"([^"]*)".*/\1/p') \
+	    | sed -nE '/(base\/host|drivers\/(supervisor|raw_exec|exec))\/tests\/it\/main.rs/s/.*"executable":"([^"]*)".*/\1/p') \
 	    && tests/guest/run $$built
 
 # ORCH_OLD=path names the binary of 0.1.0, which is built otherwise.

@@ -19,8 +19,6 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-wal", &[]),
     ("orch-tls", &[]),
     ("orch-audit", &[]),
-    // The DNS server and the proxy both reply from the address that was asked.
-    ("orch-udp", &[]),
     // What clients of other programs share.
     ("orch-http-client", &[]),
     // A client of somebody else's service, which knows nothing of tasks.
@@ -89,10 +87,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-template", &["orch-model", "orch-go-syntax"]),
     // The services that a node follows, for its templates and its DNS server.
     ("orch-catalog", &["orch-model"]),
-    ("orch-dns", &["orch-catalog", "orch-model", "orch-udp"]),
+    ("orch-dns", &["orch-catalog", "orch-model", "orch-host"]),
     // Answers what others would ask Consul.
     ("orch-consul-api", &["orch-catalog", "orch-model"]),
-    ("orch-ingress", &["orch-api", "orch-catalog", "orch-model", "orch-ingress-tags", "orch-tls", "orch-udp"]),
+    ("orch-ingress", &["orch-api", "orch-catalog", "orch-model", "orch-ingress-tags", "orch-tls", "orch-host"]),
     // Chooses instances, and is started, like the proxy for ingress.
     ("orch-relay", &["orch-catalog", "orch-dns", "orch-ingress", "orch-model"]),
     // Knows namespaces, addresses and ports, not allocations.
@@ -182,7 +180,6 @@ const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-identity", &["tokio", "openraft"]),
     ("orch-scheduler", &["tokio", "openraft", "rand"]),
     ("orch-api", &["axum"]),
-    ("orch-host", &["tokio"]),
 ];
 
 /// Crates, by directory, whose top-level modules must not have dependency cycles.
@@ -210,7 +207,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "client/template",
     "drivers/docker",
     "drivers/exec",
-    "drivers/host",
+    "base/host",
     "drivers/mock",
     "drivers/raw_exec",
     "drivers/supervisor",
@@ -228,7 +225,7 @@ const WITHOUT_CYCLES: &[&str] = &[
 ];
 
 /// Crates that may contain `unsafe` code, by directory.
-const UNSAFE_ALLOWED: [&str; 4] = ["drivers/host", "drivers/supervisor", "drivers/exec", "drivers/wasm"];
+const UNSAFE_ALLOWED: [&str; 4] = ["base/host", "drivers/supervisor", "drivers/exec", "drivers/wasm"];
 
 const MAX_LINES: usize = 600;
 

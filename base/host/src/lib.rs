@@ -5,12 +5,13 @@
 //! - [`limits`] has resource limits, [`oom`] the out-of-memory score.
 //! - [`signals`] and [`capabilities`] list names, [`users`] resolves users and groups.
 //! - [`mounts`] lists and unmounts file systems.
+//! - [`udp`] replies from the address that was asked.
 //! - [`memory`] returns what this process does not use to the system.
 //! - [`logs`] names rotated log files, and [`programs`] makes downloaded programs executable.
 //!
 //! If the host refuses something that a workload can do without, the call returns a [`Warning`] instead of an error.
 //!
-//! This crate does not use tokio, and knows no tasks, jobs or allocations.
+//! Only [`udp`] needs an async runtime. This crate knows no tasks, jobs or allocations.
 #![allow(unsafe_code, reason = "pidfd, rlimit and signal calls have no safe wrapper that fits")]
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
@@ -25,6 +26,7 @@ pub mod process;
 pub mod programs;
 pub mod signals;
 pub mod sockets;
+pub mod udp;
 pub mod users;
 mod warning;
 

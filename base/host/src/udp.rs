@@ -3,8 +3,6 @@
 //! For a socket on all addresses of a machine, the kernel chooses the source of a reply by the route to the client. Resolvers,
 //! connected sockets and NAT gateways drop a reply from another address than they have asked.
 
-#![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
-
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsRawFd as _;
