@@ -19,7 +19,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
-use crate::agent::{Agent, AgentChannels};
 use crate::alloc::registry::Registry;
 use crate::alloc::usage::TaskMeter;
 use crate::alloc::{disk_watch, hooks, telemetry};
@@ -27,6 +26,7 @@ use crate::clock::Clock;
 use crate::config::Config;
 use crate::context::Context;
 use crate::error::Error;
+use crate::event_loop::{EventLoop, LoopChannels};
 use crate::local_node::{Handle, HandleChannels};
 use crate::networks::Networks;
 use crate::node::consul::ConsulWorkloads;
@@ -42,7 +42,7 @@ use crate::session::{AgentStatus, ServerContact, Session, Transport};
 use crate::state::LocalState;
 use crate::{consul, metrics, services};
 
-/// Capacity of the queues between the agent's loop, the session and the handle.
+/// Capacity of the queues between the event loop, the session and the handle.
 const QUEUE: usize = 16;
 /// How long a stopping agent waits for open streams of its API.
 const STREAMS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -148,7 +148,7 @@ impl Client {
             leaving: Arc::clone(&leaving),
             refusal: String::new(),
         };
-        let channels = AgentChannels {
+        let channels = LoopChannels {
             events: events_receiver,
             messages,
             requests: requests_receiver,
@@ -157,7 +157,7 @@ impl Client {
             contact,
             leaving: Arc::clone(&leaving),
         };
-        let agent = Agent::new(Arc::clone(&context), channels, registry.clone(), stored, rebooted);
+        let event_loop = EventLoop::new(Arc::clone(&context), channels, registry.clone(), stored, rebooted);
         let channels = HandleChannels {
             requests,
             servers: servers_receiver,
@@ -166,7 +166,7 @@ impl Client {
             task_metrics: task_metrics.subscribe(),
         };
         let handle = Handle::new(Arc::clone(&context), registry.clone(), channels, router, leaving);
-        Ok((handle, Service { context, agent, session, registry, description, task_metrics }))
+        Ok((handle, Service { context, event_loop, session, registry, description, task_metrics }))
     }
 }
 
@@ -174,7 +174,7 @@ impl Client {
 #[derive(Debug)]
 pub struct Service {
     context: Arc<Context>,
-    agent: Agent,
+    event_loop: EventLoop,
     session: Session,
     registry: Registry,
     description: watch::Sender<Arc<NodeDescription>>,
@@ -185,9 +185,9 @@ impl Service {
     /// Runs the agent until `shutdown`. Then it leaves the tasks running, tells the server whether it will return, and
     /// syncs its state.
     pub async fn run(self, shutdown: CancellationToken) {
-        let Self { context, agent, session, registry, description, task_metrics } = self;
+        let Self { context, event_loop, session, registry, description, task_metrics } = self;
         let config = &context.config;
-        // Each part stops only after those that depend on it: the agent's loop, then the session and the others, then
+        // Each part stops only after those that depend on it: the event loop, then the session and the others, then
         // the local state.
         let (stop_others, stop_sync) = (CancellationToken::new(), CancellationToken::new());
         let mut others = JoinSet::new();
@@ -216,7 +216,7 @@ impl Service {
         others.spawn(disk_watch::watch(Arc::clone(&context), registry, stop_others.clone()));
         let sync = JoinSet::from_iter([context.state.clone().keep_synced(stop_sync.clone())]);
 
-        let mut events = Box::pin(agent.run(shutdown)).await;
+        let mut events = Box::pin(event_loop.run(shutdown)).await;
         stop_others.cancel();
         loop {
             tokio::select! {

@@ -3,14 +3,13 @@
 //!
 //! [`Client::start`] returns a [`Service`], which runs the agent, and a [`Handle`], through which the HTTP API uses it.
 //!
-//! Decisions are made by code without I/O: `alloc::runner::machine`, `agent::desired`, `agent::outbox` and `node::gc`.
+//! Decisions are made by code without I/O: `alloc::runner::machine`, `event_loop::desired`, `event_loop::outbox` and `node::gc`.
 //! The loops around them carry out what they decide. Drivers, HTTP routes and reading of settings don't belong here.
 //!
-//! Start reading at `client` and `agent`, then `alloc::runner`.
+//! Start reading at `client` and `event_loop`, then `alloc::runner`.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
-mod agent;
 mod alloc;
 mod client;
 mod clock;
@@ -18,6 +17,7 @@ pub mod config;
 mod consul;
 mod context;
 pub mod error;
+mod event_loop;
 mod ingress_secrets;
 mod local_node;
 mod metrics;

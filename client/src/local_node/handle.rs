@@ -15,12 +15,12 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use super::dir_watch::MAX_WATCHES;
 use super::error::RequestError;
-use crate::agent::AgentRequest;
 use crate::alloc::dir::AllocDir;
 use crate::alloc::registry::{AllocView, Registry};
 use crate::alloc::usage::TaskMeter;
 use crate::context::Context;
 use crate::error::Error;
+use crate::event_loop::LoopRequest;
 use crate::node::host_stats::HostMeter;
 
 /// How long the agent's loop may take to reply to a request.
@@ -43,7 +43,7 @@ pub struct Handle {
 /// Connects a handle with the agent's loop and its other tasks.
 #[derive(Debug, Clone)]
 pub(crate) struct HandleChannels {
-    pub(crate) requests: mpsc::Sender<AgentRequest>,
+    pub(crate) requests: mpsc::Sender<LoopRequest>,
     pub(crate) servers: watch::Receiver<Vec<String>>,
     pub(crate) discovered_servers: watch::Sender<Vec<String>>,
     pub(crate) description: watch::Sender<Arc<NodeDescription>>,
@@ -137,7 +137,7 @@ impl Handle {
 
     /// Stops all tasks and starts no more. Returns whether all had ended within `timeout`.
     pub async fn stop_all_tasks(&self, timeout: Duration) -> bool {
-        let stopped = self.exchange(|reply| AgentRequest::StopAll { reply });
+        let stopped = self.exchange(|reply| LoopRequest::StopAll { reply });
         tokio::time::timeout(timeout, stopped).await.is_ok_and(|reply| reply.is_some())
     }
 
@@ -157,13 +157,13 @@ impl Handle {
     /// Sends a request to the agent's loop and waits for the reply.
     pub(super) async fn request<T>(
         &self,
-        request: impl FnOnce(oneshot::Sender<T>) -> AgentRequest,
+        request: impl FnOnce(oneshot::Sender<T>) -> LoopRequest,
     ) -> Result<T, RequestError> {
         let reply = tokio::time::timeout(REPLY_TIMEOUT, self.exchange(request)).await;
         reply.map_err(|_elapsed| RequestError::Timeout)?.ok_or(RequestError::ShuttingDown)
     }
 
-    pub(super) async fn exchange<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> AgentRequest) -> Option<T> {
+    pub(super) async fn exchange<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> LoopRequest) -> Option<T> {
         let (reply, response) = oneshot::channel();
         self.channels.requests.send(request(reply)).await.ok()?;
         response.await.ok()

@@ -7,8 +7,8 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::Handle;
-use crate::agent::AgentRequest;
 use crate::config::ShutdownDrain;
+use crate::event_loop::LoopRequest;
 
 /// How long to look for a server that drains the node.
 const DRAIN_START_TIMEOUT: Duration = Duration::from_secs(15);
@@ -28,14 +28,14 @@ impl Handle {
 
     /// Waits until the allocations have moved to other nodes, or the deadline has passed.
     async fn drain(&self, drain: ShutdownDrain) {
-        let begun = timeout(DRAIN_START_TIMEOUT, self.exchange(|reply| AgentRequest::Drain { drain, reply })).await;
+        let begun = timeout(DRAIN_START_TIMEOUT, self.exchange(|reply| LoopRequest::Drain { drain, reply })).await;
         if !matches!(begun, Ok(Some(()))) {
             warn!("no server drains this node: stopping the agent while its tasks run");
             return;
         }
         info!("draining this node before the agent stops");
         let limit = self.context.config.drain_timeout().unwrap_or(Duration::MAX);
-        if timeout(limit, self.exchange(|reply| AgentRequest::AwaitEmpty { drain, reply })).await.is_err() {
+        if timeout(limit, self.exchange(|reply| LoopRequest::AwaitEmpty { drain, reply })).await.is_err() {
             warn!("the node was not drained in time: stopping the agent while tasks run");
         }
     }

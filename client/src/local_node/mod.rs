@@ -32,9 +32,9 @@ pub(crate) use self::handle::HandleChannels;
 
 use self::error::RequestError;
 use self::files::{AllocFiles, blocking};
-use crate::agent::{AgentRequest, CollectOutcome};
 use crate::alloc::dir::snapshot;
 use crate::alloc::runner::{AllocCommand, TaskRequestError};
+use crate::event_loop::{CollectOutcome, LoopRequest};
 use crate::node::volumes::{HostVolumeError, HostVolumes};
 
 impl Handle {
@@ -109,7 +109,7 @@ impl Handle {
     }
 
     async fn collect(&self, alloc: AllocId) -> Result<(), RequestError> {
-        match self.request(|reply| AgentRequest::Collect { alloc: Some(alloc), reply }).await? {
+        match self.request(|reply| LoopRequest::Collect { alloc: Some(alloc), reply }).await? {
             CollectOutcome::Collected => Ok(()),
             CollectOutcome::StillRunning => Err(RequestError::AllocNotEnded),
             CollectOutcome::UnknownAlloc => Err(RequestError::UnknownAlloc(alloc)),
@@ -217,7 +217,7 @@ impl LocalNode for Handle {
     }
 
     async fn gc(&self) -> Result<(), Error> {
-        self.request(|reply| AgentRequest::Collect { alloc: None, reply }).await?;
+        self.request(|reply| LoopRequest::Collect { alloc: None, reply }).await?;
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use orch_model::units::Usage;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 use tracing::debug;
 
-use super::{Agent, AgentChannels};
+use super::{EventLoop, LoopChannels};
 use crate::metrics::{self, AllocCounts, Queues};
 use crate::session::ClientMessage;
 
@@ -43,7 +43,7 @@ impl GaugeTimer {
     }
 }
 
-impl Agent {
+impl EventLoop {
     /// Handles a report of a runner.
     pub(super) fn take_update(&mut self, update: AllocUpdate) {
         let id = update.id;
@@ -124,7 +124,7 @@ impl Agent {
         }
         counts.publish();
         metrics::updates_waiting(self.outbox.len());
-        let AgentChannels { events, messages, requests, .. } = &self.channels;
+        let LoopChannels { events, messages, requests, .. } = &self.channels;
         let queues = Queues {
             reports: self.runners.updates.1.len(),
             session: events.len(),

@@ -12,7 +12,7 @@ use orch_model::{AllocId, Allocation};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
-use super::Agent;
+use super::EventLoop;
 use crate::alloc::runner::destroy;
 use crate::alloc::{dir, job_type};
 use crate::error::chain;
@@ -125,7 +125,7 @@ impl RebootHold {
     }
 }
 
-impl Agent {
+impl EventLoop {
     /// Recovers the allocations of the local state. After a reboot they are put on hold instead.
     pub(super) async fn restore(&mut self) {
         let ran_before = !self.allocs.is_empty() || self.meta.boots > 1;

@@ -9,7 +9,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 
-use super::{Agent, AllocEntry};
+use super::{AllocEntry, EventLoop};
 use crate::alloc::runner::{AllocRunner, InitialTasks, KillReason, PreviousAlloc};
 
 /// Capacity of the queue of status updates. Runners wait while it is full.
@@ -30,7 +30,7 @@ impl Runners {
     }
 }
 
-impl Agent {
+impl EventLoop {
     /// Starts a runner for an allocation, unless it has to wait for the one it replaces.
     pub(super) fn start(&mut self, id: AllocId) {
         let Some(entry) = self.allocs.get(&id) else { return };

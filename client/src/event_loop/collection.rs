@@ -14,7 +14,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::{Agent, AllocEntry, CollectOutcome};
+use super::{AllocEntry, CollectOutcome, EventLoop};
 use crate::alloc::job_type;
 use crate::config::GcConfig;
 use crate::metrics::{self, float};
@@ -91,7 +91,7 @@ pub(super) enum CollectionStep {
     Measured(Result<nix::Result<DiskFill>, JoinError>),
 }
 
-impl Agent {
+impl EventLoop {
     pub(super) fn collect_step(&mut self, step: CollectionStep) {
         match step {
             CollectionStep::Run => {

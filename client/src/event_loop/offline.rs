@@ -11,7 +11,7 @@ use orch_model::{AllocId, Allocation, Nanos};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tracing::warn;
 
-use super::{Agent, AllocEntry};
+use super::{AllocEntry, EventLoop};
 use crate::alloc::runner::KillReason;
 use crate::session::ServerContact;
 
@@ -78,7 +78,7 @@ fn limit(alloc: &Allocation) -> Option<Nanos> {
     alloc.task_group().and_then(TaskGroup::offline_limit)
 }
 
-impl Agent {
+impl EventLoop {
     /// Stops allocations that have run without contact for too long.
     pub(super) fn check_contact(&mut self) {
         for id in self.offline.overdue() {

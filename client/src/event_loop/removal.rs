@@ -7,13 +7,13 @@ use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
-use super::Agent;
+use super::EventLoop;
 use crate::alloc::dir::AllocDir;
 use crate::alloc::runner::KillReason;
 use crate::error::chain;
 use crate::metrics;
 
-impl Agent {
+impl EventLoop {
     /// Removes an allocation that the servers no longer have, after stopping it.
     pub(super) fn remove_alloc(&mut self, id: AllocId) {
         self.outbox.remove(id);

@@ -1,4 +1,4 @@
-//! The agent's loop. It owns the node's allocations and their runners, receives their desired state from the servers,
+//! The client's event loop. It owns the node's allocations and their runners, receives their desired state from the servers,
 //! and returns status updates.
 //!
 //! The loop never waits for a runner, so runners may wait for the loop.
@@ -42,7 +42,7 @@ use crate::state::{StoredAlloc, StoredMeta, StoredState};
 
 /// A request through the agent's handle.
 #[derive(Debug)]
-pub(crate) enum AgentRequest {
+pub(crate) enum LoopRequest {
     /// Stops all tasks, and replies once none is running. No further ones are started.
     StopAll { reply: oneshot::Sender<()> },
     /// Drains this node, and replies once a server has begun with it.
@@ -63,10 +63,10 @@ pub(crate) enum CollectOutcome {
 
 /// Connects the loop with the session and the agent's handle.
 #[derive(Debug)]
-pub(crate) struct AgentChannels {
+pub(crate) struct LoopChannels {
     pub(crate) events: mpsc::Receiver<SessionEvent>,
     pub(crate) messages: mpsc::Sender<ClientMessage>,
-    pub(crate) requests: mpsc::Receiver<AgentRequest>,
+    pub(crate) requests: mpsc::Receiver<LoopRequest>,
     pub(crate) status: watch::Sender<AgentStatus>,
     pub(crate) servers: watch::Sender<Vec<String>>,
     pub(crate) contact: Arc<ServerContact>,
@@ -104,9 +104,9 @@ impl AllocEntry {
 
 /// The agent's loop.
 #[derive(Debug)]
-pub(crate) struct Agent {
+pub(crate) struct EventLoop {
     context: Arc<Context>,
-    channels: AgentChannels,
+    channels: LoopChannels,
     registry: Registry,
     meta: StoredMeta,
     desired: DesiredAllocs,
@@ -132,10 +132,10 @@ pub(crate) struct Agent {
     departure: Departure,
 }
 
-impl Agent {
+impl EventLoop {
     pub(crate) fn new(
         context: Arc<Context>,
-        channels: AgentChannels,
+        channels: LoopChannels,
         registry: Registry,
         stored: StoredState,
         rebooted: bool,
@@ -320,18 +320,18 @@ impl Agent {
         self.channels.messages.try_send(message).is_ok()
     }
 
-    fn handle_request(&mut self, request: AgentRequest) {
+    fn handle_request(&mut self, request: LoopRequest) {
         match request {
-            AgentRequest::StopAll { reply } => {
+            LoopRequest::StopAll { reply } => {
                 self.stopped = true;
                 self.stop_reply = Some(reply);
                 for runner in self.allocs.values().filter_map(|entry| entry.runner.as_ref()) {
                     runner.stop(KillReason::Shutdown);
                 }
             }
-            AgentRequest::Drain { drain, reply } => self.drain(drain, reply),
-            AgentRequest::AwaitEmpty { drain, reply } => self.await_empty(drain, reply),
-            AgentRequest::Collect { alloc, reply } => {
+            LoopRequest::Drain { drain, reply } => self.drain(drain, reply),
+            LoopRequest::AwaitEmpty { drain, reply } => self.await_empty(drain, reply),
+            LoopRequest::Collect { alloc, reply } => {
                 let _requester_gone = reply.send(self.collect(alloc));
             }
         }

@@ -5,7 +5,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::{Agent, AllocEntry};
+use super::{AllocEntry, EventLoop};
 use crate::alloc::job_type;
 use crate::alloc::runner::KillReason;
 use crate::config::ShutdownDrain;
@@ -20,7 +20,7 @@ pub(super) struct Departure {
     empty: Option<(ShutdownDrain, oneshot::Sender<()>)>,
 }
 
-impl Agent {
+impl EventLoop {
     /// Asks the servers for a drain, in this session or the next one, and replies once it has begun.
     pub(super) fn drain(&mut self, drain: ShutdownDrain, reply: oneshot::Sender<()>) {
         self.departure.drain = Some((drain, reply));
