@@ -28,6 +28,7 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::event_loop::{EventLoop, LoopChannels};
 use crate::local_node::{Handle, HandleChannels};
+use crate::metrics;
 use crate::networks::Networks;
 use crate::node::consul::ConsulWorkloads;
 use crate::node::cores::Cores;
@@ -38,9 +39,9 @@ use crate::node::vaults::VaultClusters;
 use crate::node::volumes::HostVolumes;
 use crate::node::{devices, fingerprint};
 use crate::probe::Probes;
+use crate::services::{catalogue, consul};
 use crate::session::{AgentStatus, ServerContact, Session, Transport};
 use crate::state::LocalState;
-use crate::{consul, metrics, services};
 
 /// Capacity of the queues between the event loop, the session and the handle.
 const QUEUE: usize = 16;
@@ -205,8 +206,8 @@ impl Service {
         let (devices, publisher) = (context.devices.clone(), description.clone());
         others.spawn(devices::watch(devices, interval, publisher, stop_others.clone()));
         others.spawn(fingerprint::vault::watch(Arc::clone(&context.vaults), description.clone(), stop_others.clone()));
-        others.spawn(services::serve_dns(Arc::clone(&context), stop_others.clone()));
-        others.spawn(until(&stop_others, services::keep_on_disk(Arc::clone(&context))));
+        others.spawn(catalogue::serve_dns(Arc::clone(&context), stop_others.clone()));
+        others.spawn(until(&stop_others, catalogue::keep_on_disk(Arc::clone(&context))));
         others.spawn(until(&stop_others, context.foreign_ports.clone().publish(description.clone())));
         others.spawn(until(&stop_others, consul::keep(Arc::clone(&context), description.clone())));
         let (keeper, stop) = (Arc::clone(&context), stop_others.clone());

@@ -83,14 +83,14 @@ impl Handle {
 
     /// Keeps `secrets` current for a proxy of this node, until the future is dropped.
     pub async fn follow_ingress_secrets(&self, secrets: &watch::Sender<IngressSecrets>) {
-        crate::ingress_secrets::follow(&self.context, secrets).await;
+        crate::services::ingress_secrets::follow(&self.context, secrets).await;
     }
 
     /// The keeper of the relay. Groups with networks of their own have neither DNS nor upstreams unless it runs.
     pub fn relay_keeper(&self) -> orch_relay::Keeper {
         orch_relay::Keeper {
             duties: self.context.networks.relay_duties(),
-            sources: crate::services::dns_sources(&self.context),
+            sources: crate::services::catalogue::dns_sources(&self.context),
             addresses: self.context.config.upstream_addresses.clone(),
         }
     }

@@ -19,7 +19,7 @@ impl TaskHook for ConsulHook {
         if !ConsulIdentities::is_wanted(setup.group()?, task) {
             return Ok(());
         }
-        let token = crate::consul::token(&setup.context, setup.alloc.id, TokenHolder::Task(&task.name)).await;
+        let token = crate::services::consul::token(&setup.context, setup.alloc.id, TokenHolder::Task(&task.name)).await;
         if let Some(token) = token.map_err(|error| PrepareError::Setup(format!("cannot log in to Consul: {error}")))? {
             identity::write_token(setup, "secrets/consul_token", &token).await?;
         }
