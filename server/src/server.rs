@@ -32,13 +32,14 @@ use crate::enrolment::{AccessControl, EnrolmentService, OwnCertificate, RpcServi
 use crate::keyring::{Keyring, KeyringError};
 use crate::leader::{self, LeaderContext};
 use crate::metrics;
-use crate::rpc::clients_service::{ClientsService, SessionContext};
+use crate::rpc::clients_service::ClientsService;
 use crate::rpc::incoming::IncomingConnections;
-use crate::rpc::job_documents::JobDocuments;
 use crate::rpc::peers_service::PeersService;
+use crate::sessions::SessionContext;
 use crate::sessions::Sessions;
 use crate::sessions::alloc_updates::AllocUpdateQueue;
 use crate::sessions::heartbeats::HeartbeatReceiver;
+use crate::sessions::job_documents::JobDocuments;
 use crate::sessions::reporter::SilenceReporter;
 use crate::sessions::reports::SilenceReports;
 use crate::sessions::services::ServiceFeed;

@@ -8,30 +8,22 @@ use axum::Router;
 use futures::Stream;
 use orch_http::Routers;
 use orch_model::node::NodeDescription;
-use orch_model::node::secret::hashed;
 use orch_model::{NodeId, StateIndex, document};
 use orch_proto::v1::clients_server::Clients;
 use orch_proto::v1::server_frame::Frame;
 use orch_proto::v1::{Bytes, ClientFrame, Close, Hello, ServerFrame, Welcome, client_frame};
 use orch_state::commands::RegisterNode;
-use orch_state::{Command, RULES_WITH_DEVICES, RULES_WITH_HASHED_SECRETS, RejectionKind, Reply};
+use orch_state::{Command, RULES_WITH_DEVICES, RejectionKind, Reply};
 use orch_tls::{Peer, Role};
-use tokio::sync::{OnceCell, mpsc};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{debug, info};
 use uuid::Uuid;
 
-use super::client_session::{OpenedSession, ServedSession, inventory};
-use super::job_documents::JobDocuments;
-use crate::consensus::{Consensus, ConsensusError, Store};
-use crate::data_dir::Identity;
-use crate::enrolment::SecurityAnnouncement;
-use crate::sessions::alloc_updates::AllocUpdateQueue;
-use crate::sessions::services::ServiceFeed;
-use crate::sessions::{Session, Sessions};
+use crate::consensus::ConsensusError;
+use crate::sessions::client_session::{OpenedSession, ServedSession, inventory};
+use crate::sessions::{Session, SessionContext};
 use crate::transport::{byte_stream, http_tunnel};
 
 /// Frames queued for a client; when full, the session waits.
@@ -43,26 +35,6 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub struct ClientsService {
     pub context: Arc<SessionContext>,
-}
-
-/// Dependencies of client sessions and tunnels.
-#[derive(Debug)]
-pub struct SessionContext {
-    pub identity: Arc<Identity>,
-    pub consensus: Arc<dyn Consensus>,
-    pub store: Arc<Store>,
-    pub sessions: Arc<Sessions>,
-    pub updates: AllocUpdateQueue,
-    pub services: ServiceFeed,
-    pub job_documents: JobDocuments,
-    /// HTTP API of this agent, served through tunnels. Empty until the agent has started completely.
-    pub routers: Arc<OnceCell<Routers>>,
-    /// Interval of client heartbeats.
-    pub beat_interval: Duration,
-    pub security: Arc<SecurityAnnouncement>,
-    /// Tracks the tasks of sessions and tunnels.
-    pub tasks: TaskTracker,
-    pub shutdown: CancellationToken,
 }
 
 type FrameStream = Pin<Box<dyn Stream<Item = Result<ServerFrame, Status>> + Send>>;
@@ -219,29 +191,6 @@ impl SessionContext {
         session.send(Frame::Welcome(welcome)).await;
         session.send(Frame::Inventory(inventory(&state, &node_id))).await;
         Ok((session, state.last_index(), withholds_devices))
-    }
-
-    /// Replaces the secret of a node by its hash, unless there are servers that could not check that.
-    pub(super) fn conceal_secret(&self, description: &mut NodeDescription) {
-        if self.store.snapshot().rules() >= RULES_WITH_HASHED_SECRETS {
-            description.secret_id = hashed(&description.secret_id);
-        }
-    }
-
-    /// Removes the devices from the description of a node while there are servers that could not read them in the log.
-    /// Returns whether there were any.
-    pub(super) async fn withhold_devices(&self, description: &mut NodeDescription) -> bool {
-        let is_early = || self.store.snapshot().rules() < RULES_WITH_DEVICES;
-        if description.resources.devices.is_empty() || !is_early() {
-            return false;
-        }
-        // After a start, the state here lags behind the log. If the barrier fails, so will the proposal.
-        drop(self.consensus.read_barrier().await);
-        let withholds = is_early();
-        if withholds {
-            description.resources.devices.clear();
-        }
-        withholds
     }
 
     /// Fails if this server cannot reach a leader. Another server may still belong to a quorum.

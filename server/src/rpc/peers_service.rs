@@ -17,11 +17,12 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::info;
 use uuid::Uuid;
 
-use super::clients_service::{ByteStream, SessionContext, tunnel};
+use super::clients_service::{ByteStream, tunnel};
 use crate::cluster::Discovery;
 use crate::consensus::{Consensus, ConsensusError, ForwardedResult, Member, RaftNode};
 use crate::data_dir::{Formation, Identity};
 use crate::keyring::{KeyEncryptionKey, Keyring};
+use crate::sessions::SessionContext;
 use crate::sessions::SilentSession;
 use crate::sessions::reports::SilenceReports;
 use crate::transport::envelope;

@@ -20,10 +20,15 @@ use crate::metrics;
 use crate::transport::byte_stream::Connection;
 
 pub mod alloc_updates;
+pub(crate) mod client_session;
+mod context;
 pub mod heartbeats;
+pub mod job_documents;
 pub mod reporter;
 pub mod reports;
 pub mod services;
+
+pub use context::SessionContext;
 
 const CLOCK_TICK: Duration = Duration::from_secs(1);
 

@@ -20,9 +20,8 @@ use tonic::Streaming;
 use tracing::{debug, info, warn};
 use uuid::Uuid;
 
-use super::clients_service::SessionContext;
-use crate::sessions::services::Follower;
-use crate::sessions::{Session, Sessions, UnsentChanges};
+use super::services::Follower;
+use super::{Session, SessionContext, Sessions, UnsentChanges};
 
 /// Received frames that wait to be processed; when full, reading pauses.
 const QUEUED_FRAMES: usize = 256;
@@ -35,16 +34,16 @@ const FRAME_BYTES: usize = 1 << 20;
 
 /// What is known of a session when it begins.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct OpenedSession {
+pub(crate) struct OpenedSession {
     /// Index of the inventory that the client has received.
-    pub(super) inventory_index: StateIndex,
+    pub(crate) inventory_index: StateIndex,
     /// See [`ServedSession::withheld_until`].
-    pub(super) withheld_until: u16,
+    pub(crate) withheld_until: u16,
     /// Whether the client has a certificate.
-    pub(super) is_certified: bool,
+    pub(crate) is_certified: bool,
 }
 
-pub(super) struct ServedSession<'a> {
+pub(crate) struct ServedSession<'a> {
     context: &'a SessionContext,
     session: Arc<Session>,
     /// Index of the last inventory. The client requests the changes until then itself.
@@ -65,7 +64,7 @@ impl ServedSession<'_> {
     ///
     /// Frames are read even while an earlier one waits for its commit. So a client never seems silent because this
     /// server is busy.
-    pub(super) async fn serve(
+    pub(crate) async fn serve(
         context: &SessionContext,
         session: &Arc<Session>,
         opened: OpenedSession,
@@ -338,7 +337,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, document::Error> {
 }
 
 /// All allocations of a node, for its client to compare with its own.
-pub(super) fn inventory(state: &State, node: &NodeId) -> Inventory {
+pub(crate) fn inventory(state: &State, node: &NodeId) -> Inventory {
     let bytes = |alloc: &Allocation| alloc.id.as_uuid().as_bytes().to_vec();
     let items = state
         .allocs_of_node(node)
@@ -439,8 +438,8 @@ mod tests {
     use crate::data_dir::Identity;
     use crate::enrolment::SecurityAnnouncement;
     use crate::rpc::clients_service::ClientsService;
-    use crate::rpc::job_documents::JobDocuments;
     use crate::sessions::alloc_updates::AllocUpdateQueue;
+    use crate::sessions::job_documents::JobDocuments;
     use crate::sessions::services::ServiceFeed;
 
     /// Starts a server for clients. Returns its address and sessions.

@@ -1,0 +1,65 @@
+//! The parts of a server that its client sessions and tunnels use.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use orch_http::Routers;
+use orch_model::node::NodeDescription;
+use orch_model::node::secret::hashed;
+use orch_state::{RULES_WITH_DEVICES, RULES_WITH_HASHED_SECRETS};
+use tokio::sync::OnceCell;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::Sessions;
+use super::alloc_updates::AllocUpdateQueue;
+use super::job_documents::JobDocuments;
+use super::services::ServiceFeed;
+use crate::consensus::{Consensus, Store};
+use crate::data_dir::Identity;
+use crate::enrolment::SecurityAnnouncement;
+
+/// Dependencies of client sessions and tunnels.
+#[derive(Debug)]
+pub struct SessionContext {
+    pub identity: Arc<Identity>,
+    pub consensus: Arc<dyn Consensus>,
+    pub store: Arc<Store>,
+    pub sessions: Arc<Sessions>,
+    pub updates: AllocUpdateQueue,
+    pub services: ServiceFeed,
+    pub job_documents: JobDocuments,
+    /// HTTP API of this agent, served through tunnels. Empty until the agent has started completely.
+    pub routers: Arc<OnceCell<Routers>>,
+    /// Interval of client heartbeats.
+    pub beat_interval: Duration,
+    pub security: Arc<SecurityAnnouncement>,
+    /// Tracks the tasks of sessions and tunnels.
+    pub tasks: TaskTracker,
+    pub shutdown: CancellationToken,
+}
+
+impl SessionContext {
+    /// Replaces the secret of a node by its hash, unless there are servers that could not check that.
+    pub(crate) fn conceal_secret(&self, description: &mut NodeDescription) {
+        if self.store.snapshot().rules() >= RULES_WITH_HASHED_SECRETS {
+            description.secret_id = hashed(&description.secret_id);
+        }
+    }
+
+    /// Removes the devices from the description of a node while there are servers that could not read them in the log.
+    /// Returns whether there were any.
+    pub(crate) async fn withhold_devices(&self, description: &mut NodeDescription) -> bool {
+        let is_early = || self.store.snapshot().rules() < RULES_WITH_DEVICES;
+        if description.resources.devices.is_empty() || !is_early() {
+            return false;
+        }
+        // After a start, the state here lags behind the log. If the barrier fails, so will the proposal.
+        drop(self.consensus.read_barrier().await);
+        let withholds = is_early();
+        if withholds {
+            description.resources.devices.clear();
+        }
+        withholds
+    }
+}
