@@ -16,6 +16,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-ingress-tags", &["orch-go-syntax"]),
     ("orch-model", &["orch-go-syntax", "orch-ingress-tags"]),
     ("orch-hcl", &["orch-go-syntax"]),
+    ("orch-failure", &[]),
     ("orch-wal", &[]),
     ("orch-tls", &[]),
     ("orch-audit", &[]),

@@ -3,6 +3,7 @@
 use std::io::{self, BufRead as _, ErrorKind, Write};
 
 use anyhow::Context as _;
+use orch_failure::ErrorChain;
 
 /// Writes to standard output. If its reader has gone, as in `orch job status | head -1`, the process exits.
 pub(crate) fn out(text: impl AsRef<[u8]>) {
@@ -37,18 +38,9 @@ pub(crate) fn confirm(question: &str) -> anyhow::Result<bool> {
     Ok(matches!(line.trim(), "y" | "Y" | "yes"))
 }
 
-/// An error and its causes in one line. Causes that an earlier part repeats are left out.
+/// An error and its causes in one line.
 pub(crate) fn describe(error: &anyhow::Error) -> String {
-    let mut text = String::new();
-    for cause in error.chain().map(ToString::to_string) {
-        if text.is_empty() {
-            text = cause;
-        } else if !text.contains(&cause) {
-            text.push_str(": ");
-            text.push_str(&cause);
-        }
-    }
-    text
+    ErrorChain(error.as_ref()).to_string()
 }
 
 fn write(mut to: impl Write, bytes: &[u8]) -> io::Result<()> {
