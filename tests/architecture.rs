@@ -169,8 +169,8 @@ const ALLOWED_DEV_DEPENDENCIES: &[(&str, &str)] = &[
     ("orch-oidc", "orch-identity"),
 ];
 
-/// Crates that may depend on all others: the binary and the end-to-end tests.
-const UNRESTRICTED: [&str; 2] = ["orch", "orch-tests"];
+/// Crates that may depend on all others: the agent, the binary and the end-to-end tests.
+const UNRESTRICTED: [&str; 3] = ["orch-agent", "orch", "orch-tests"];
 
 /// External dependencies that a crate must not have: it is deterministic, or works without an async runtime or web framework.
 const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
@@ -196,7 +196,8 @@ const WITHOUT_CYCLES: &[&str] = &[
     "integrations/vault",
     "base/wal",
     "cli",
-    "cli/config",
+    "agent",
+    "agent/config",
     "client",
     "api/node",
     "client/consul-api",

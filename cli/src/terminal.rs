@@ -25,11 +25,6 @@ pub(crate) fn err_bytes(bytes: &[u8]) {
     exit_on_error(write(io::stderr().lock(), bytes));
 }
 
-/// Writes to standard output and ignores errors: an agent goes on without its terminal.
-pub(crate) fn try_out(text: impl AsRef<str>) {
-    drop(write(io::stdout().lock(), text.as_ref().as_bytes()));
-}
-
 /// Asks a question, which only `y` and `yes` affirm.
 pub(crate) fn confirm(question: &str) -> anyhow::Result<bool> {
     out(format!("==> {question} [y/N] "));

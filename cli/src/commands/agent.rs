@@ -1,10 +1,14 @@
-//! The flags of `orch agent`. Each sets a key of the configuration.
+//! `orch agent`. Each flag sets a key of the configuration.
 
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use orch_agent::Outcome;
 use orch_config::keys::{self, Kind};
 use orch_config::{Flag, Sources};
+
+use crate::exit::{FAILURE, SUCCESS};
+use crate::terminal;
 
 /// A flag that sets a configuration key.
 struct AgentFlag {
@@ -60,9 +64,21 @@ pub(crate) struct AgentArgs {
     flags: Vec<Flag>,
 }
 
+/// Runs an agent until a signal stops it. Returns the exit code.
+pub(super) fn run(args: &AgentArgs, region: Option<&str>) -> u8 {
+    match orch_agent::run(&args.sources(region)) {
+        Ok(Outcome::Stopped) => SUCCESS,
+        Ok(Outcome::Aborted) => FAILURE,
+        Err(error) => {
+            terminal::err(format!("==> {}", terminal::describe(&error)));
+            FAILURE
+        }
+    }
+}
+
 impl AgentArgs {
     /// The sources of the configuration. `region` is the general option `-region`.
-    pub(crate) fn sources(&self, region: Option<&str>) -> Sources {
+    fn sources(&self, region: Option<&str>) -> Sources {
         let region = region.map(|region| Flag { name: "-region", key: "region", value: region.to_owned() });
         let flags = self.flags.iter().cloned().chain(region).collect();
         Sources { dev: self.dev, files: self.files.clone(), flags }

@@ -189,7 +189,7 @@ pub(crate) fn run(cli: Cli, failure: u8) -> u8 {
     let Cli { general, command } = cli;
     let result = match command {
         // An agent has a runtime of its own; the others need no agent to talk to.
-        Command::Agent(args) => return crate::agent::run(&args.sources(general.region.as_deref())),
+        Command::Agent(args) => return agent::run(&args, general.region.as_deref()),
         Command::Version => version::run(),
         Command::Init(args) => job::init::run(&args),
         Command::Tls { command } => tls::run(*command, &general),

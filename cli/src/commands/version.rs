@@ -1,7 +1,9 @@
 //! `orch version`.
 
+use orch_agent::VERSION;
+
 use crate::exit::{CommandResult, SUCCESS};
-use crate::{VERSION, terminal};
+use crate::terminal;
 
 pub(super) fn run() -> CommandResult {
     terminal::line(format!("orch v{VERSION}"));

@@ -9,9 +9,9 @@ use orch_jobspec::{Diagnostic, FileAccess, ParseOptions, Source, Variables, chec
 use orch_model::Job;
 use orch_model::admission::AdmissionContext;
 
-use crate::agent::{DRIVER_OPTIONS, DRIVERS};
 use crate::commands::{key_value, spec_file};
 use crate::terminal;
+use orch_agent::{DRIVER_OPTIONS, DRIVERS};
 
 /// Arguments of commands that read a job file.
 #[derive(Debug, clap::Args)]

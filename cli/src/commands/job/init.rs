@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn the_examples_are_valid_and_cause_no_warnings() {
         for text in [EXAMPLE, SHORT] {
-            let context = AdmissionContext::new(crate::agent::DRIVERS);
+            let context = AdmissionContext::new(orch_agent::DRIVERS);
             let checked = check(Source::new("example.nomad.hcl", text), &ParseOptions::default(), &context);
             assert!(checked.diagnostics.is_empty(), "{}", checked.diagnostics);
         }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use orch_api::ingress::IngressSecrets;
+use orch_failure::ErrorChain;
 use orch_host::cgroup::Limits;
 use orch_host::signals;
 use orch_ingress::child::{Launched, Launcher};
@@ -66,7 +67,7 @@ impl Launcher for SupervisedProxy {
         let file = self.dir.join("proxy.json");
         write_private(&file, config).map_err(|error| format!("cannot write {}: {error}", file.display()))?;
         let started = self.supervisor.start(self.spawn_spec(key, exe, [&file, &socket], !running.is_empty())).await;
-        started.map(|_| Launched { socket, is_new: true }).map_err(|error| crate::terminal::describe(&error.into()))
+        started.map(|_| Launched { socket, is_new: true }).map_err(|error| ErrorChain(&error).to_string())
     }
 
     async fn stop_others(&self, config: Option<&str>) -> Result<(), String> {
@@ -89,7 +90,7 @@ impl Launcher for SupervisedProxy {
 }
 
 fn describe(error: orch_supervisor::Error) -> String {
-    crate::terminal::describe(&error.into())
+    ErrorChain(&error).to_string()
 }
 
 /// Writes a file that only this user can read.

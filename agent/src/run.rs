@@ -1,26 +1,4 @@
-//! `orch agent`: starts and stops server, client, drivers and HTTP API in one process.
-//!
-//! The entry point is [`run`]; `parts` wires the components together.
-
-mod banner;
-mod consul;
-mod consul_api;
-mod drivers;
-mod expiry;
-mod host;
-mod http;
-mod https;
-mod log_file;
-mod logging;
-mod memory;
-mod metrics;
-mod openness;
-mod parts;
-mod ports;
-mod proxies;
-mod refusal;
-mod rpc_certificate;
-mod signals;
+//! The life of an agent: its start, reloads of its configuration, and its stop.
 
 use std::path::Path;
 
@@ -30,12 +8,10 @@ use orch_server::StopMode;
 use sd_notify::NotifyState;
 use tracing::{debug, error, info, warn};
 
-use crate::exit::{CommandResult, FAILURE, SUCCESS};
-use crate::terminal;
-pub(crate) use drivers::{NAMES as DRIVERS, OPTIONS as DRIVER_OPTIONS};
-use logging::Logging;
-use parts::AgentParts;
-use signals::{Signal, Signals};
+use crate::logging::Logging;
+use crate::parts::AgentParts;
+use crate::signals::{Signal, Signals};
+use crate::{banner, host, memory};
 
 /// File descriptors that the agent asks for: it needs some for each connection and each task.
 const OPEN_FILES: u64 = 65_536;
@@ -43,15 +19,21 @@ const OPEN_FILES: u64 = 65_536;
 /// Below this limit of open files the agent warns.
 const FEW_FILES: u64 = 8_192;
 
-/// Runs an agent until a signal stops it. Returns the exit code.
-pub(crate) fn run(sources: &Sources) -> u8 {
-    try_run(sources).unwrap_or_else(|error| {
-        terminal::err(format!("==> {}", terminal::describe(&error)));
-        FAILURE
-    })
+/// How an agent that had started has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// It was asked to stop, and has stopped in order.
+    Stopped,
+    /// Its storage has failed, or a second signal has cut its stop short. The cause is in the log.
+    Aborted,
 }
 
-fn try_run(sources: &Sources) -> CommandResult {
+/// Runs an agent until a signal stops it.
+///
+/// # Errors
+///
+/// If the configuration is invalid, or a part cannot start.
+pub fn run(sources: &Sources) -> anyhow::Result<Outcome> {
     let host = host::facts();
     let config = orch_config::load(sources, &host)
         .map_err(|error| anyhow::anyhow!("The configuration is invalid:\n\n{error}"))?;
@@ -82,16 +64,16 @@ fn try_run(sources: &Sources) -> CommandResult {
             Err(error) => warn!(%error, "cannot raise the limit of open files"),
         }
         notify(&[NotifyState::Ready]);
-        let (code, mode) = tokio::select! {
+        let (outcome, mode) = tokio::select! {
             stop = wait_for_stop(sources, &config, &logging, &parts, &mut signals) => stop,
             never = memory::release_unused() => match never {},
         };
         notify(&[NotifyState::Stopping, stop_timeout(&config, mode)]);
         tokio::select! {
-            () = parts.stop(&config, mode) => Ok(code),
+            () = parts.stop(&config, mode) => Ok(outcome),
             _ = signals.next_stop() => {
                 warn!("second signal received; exiting immediately");
-                Ok(FAILURE)
+                Ok(Outcome::Aborted)
             }
         }
     });
@@ -105,21 +87,21 @@ fn try_run(sources: &Sources) -> CommandResult {
 
 /// Waits for SIGINT, SIGTERM or a failure of the server's storage, and reloads the configuration on SIGHUP.
 ///
-/// Returns the exit code, and whether the agent leaves the cluster.
+/// Returns the outcome, and whether the agent leaves the cluster.
 async fn wait_for_stop(
     sources: &Sources,
     config: &orch_config::Agent,
     logging: &Logging,
     parts: &AgentParts,
     signals: &mut Signals,
-) -> (u8, StopMode) {
+) -> (Outcome, StopMode) {
     let mut reloaded = config.clone();
     loop {
         let signal = tokio::select! {
             signal = signals.next() => signal,
             () = parts.failed() => {
-                terminal::err("==> The server's storage failed; stopping the agent (see the log above)");
-                return (FAILURE, StopMode::Stay);
+                banner::alert("The server's storage failed; stopping the agent (see the log above)");
+                return (Outcome::Aborted, StopMode::Stay);
             }
         };
         let leave = match signal {
@@ -130,7 +112,7 @@ async fn wait_for_stop(
         match signal {
             Signal::Interrupt | Signal::Terminate => {
                 info!(signal = signal.name(), leave, "stopping the agent");
-                return (SUCCESS, if leave { StopMode::Leave } else { StopMode::Stay });
+                return (Outcome::Stopped, if leave { StopMode::Leave } else { StopMode::Stay });
             }
             Signal::Hangup => {
                 notify(&[NotifyState::Reloading, monotonic_now()]);
@@ -227,7 +209,7 @@ fn remove_scratch_dir(directory: &Path) {
     match std::fs::remove_dir_all(directory) {
         Ok(()) => {}
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-        Err(error) => terminal::err(format!("==> cannot remove {}: {error}", directory.display())),
+        Err(error) => banner::alert(&format!("cannot remove {}: {error}", directory.display())),
     }
 }
 

@@ -18,9 +18,9 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 
 /// The names of all drivers, as in job files.
-pub(crate) const NAMES: &[&str] = &["docker", "exec", "mock_driver", "raw_exec", "wasm"];
+pub const NAMES: &[&str] = &["docker", "exec", "mock_driver", "raw_exec", "wasm"];
 /// The keys that each driver accepts in the `config` block of a task.
-pub(crate) const OPTIONS: &[(&str, &[&str])] = &[
+pub const OPTIONS: &[(&str, &[&str])] = &[
     ("docker", orch_driver_docker::OPTIONS),
     ("exec", orch_driver_exec::OPTIONS),
     ("mock_driver", orch_driver_mock::OPTIONS),
@@ -94,7 +94,7 @@ impl Drivers {
         let options = Options {
             socket,
             exe: exe.clone(),
-            args: vec![crate::SUPERVISOR.into()],
+            args: vec![crate::helpers::SUPERVISOR.into()],
             node_mark: node_id,
             cgroup_parent: client.cgroup_parent.clone(),
             lifetime,
@@ -149,7 +149,7 @@ mod tests {
 
     use super::*;
 
-    const DOCUMENTATION: &str = include_str!("../../../docs/drivers.md");
+    const DOCUMENTATION: &str = include_str!("../../docs/drivers.md");
 
     /// The options in the table below `heading` in the section of a driver.
     fn documented(driver: &str, heading: &str) -> BTreeSet<&'static str> {

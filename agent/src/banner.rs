@@ -1,20 +1,20 @@
 //! Messages on standard output while the agent starts.
 
 use std::fmt::Write as _;
+use std::io::{self, Write as _};
 
 use super::parts::AgentParts;
 use crate::VERSION;
-use crate::terminal;
 
 /// Prints the configuration files that were read.
 pub(super) fn loaded(config: &orch_config::Agent) {
     if config.files.is_empty() {
-        terminal::try_out("==> No configuration files loaded\n");
+        print("==> No configuration files loaded\n");
     } else {
         let files: Vec<String> = config.files.iter().map(|file| file.display().to_string()).collect();
-        terminal::try_out(format!("==> Loaded configuration from {}\n", files.join(", ")));
+        print(&format!("==> Loaded configuration from {}\n", files.join(", ")));
     }
-    terminal::try_out("==> Starting orch agent...\n");
+    print("==> Starting orch agent...\n");
 }
 
 /// Prints the main settings of the running agent.
@@ -37,7 +37,18 @@ pub(super) fn started(config: &orch_config::Agent, parts: &AgentParts) {
         lines.push(("Node ID", node.to_string()));
     }
     lines.sort_unstable();
-    terminal::try_out(render(&lines));
+    print(&render(&lines));
+}
+
+/// Writes a line to standard error, whatever the level and format of the log.
+pub(super) fn alert(text: &str) {
+    drop(writeln!(io::stderr(), "==> {text}"));
+}
+
+/// Writes to standard output and ignores errors: an agent goes on without its terminal.
+fn print(text: &str) {
+    let mut out = io::stdout().lock();
+    drop(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
 }
 
 fn render(lines: &[(&str, String)]) -> String {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use orch_config::HttpsConfig;
+use orch_failure::ErrorChain;
 use orch_tls::ReloadableCertificate;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -45,7 +46,7 @@ impl Https {
         match self.certificate.reload(&config.files, Timestamp::now()) {
             Ok(()) => info!(not_after = %self.certificate.info().not_after, "HTTPS certificate reloaded"),
             Err(error) => {
-                let error = crate::terminal::describe(&error.into());
+                let error = ErrorChain(&error).to_string();
                 error!(error, "cannot reload the HTTPS certificate; keeping the old one");
             }
         }

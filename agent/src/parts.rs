@@ -10,6 +10,7 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use orch_audit::AuditLog;
 use orch_client::Client;
 use orch_config::{AuditConfig, VaultConfig};
+use orch_failure::ErrorChain;
 use orch_host::limits::OriginalLimits;
 use orch_http::{Admission, AgentInfo, AllowedHosts, AuditTrail, LocalNode};
 use orch_jobspec::{ParseOptions, Source, Variables};
@@ -29,7 +30,6 @@ use super::ports;
 use super::rpc_certificate::RpcCertificate;
 use super::{consul_api, proxies};
 use crate::VERSION;
-use crate::terminal::describe;
 
 /// Time that the tasks of a development agent have to stop.
 const TASK_STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -180,7 +180,7 @@ impl AgentParts {
                 Ok(()) if next.clusters == current.clusters => {}
                 Ok(()) => info!(clusters = next.clusters.len(), "vault configuration changed"),
                 Err(error) => error!(
-                    error = describe(&error.into()),
+                    error = ErrorChain(&error).to_string(),
                     "cannot use the new vault configuration; keeping the old one"
                 ),
             }

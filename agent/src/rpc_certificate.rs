@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use orch_failure::ErrorChain;
 use orch_tls::{AgentName, OperatorCertificate, Role, RpcFiles};
 use tracing::{error, info};
 
@@ -50,7 +51,7 @@ impl RpcCertificate {
         match self.certificate.reload(files, Timestamp::now()) {
             Ok(()) => info!(not_after = %self.certificate.info().not_after, "RPC certificate reloaded"),
             Err(error) => {
-                let error = crate::terminal::describe(&error.into());
+                let error = ErrorChain(&error).to_string();
                 error!(error, "cannot reload the RPC certificate; keeping the old one");
             }
         }

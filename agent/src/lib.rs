@@ -1,0 +1,35 @@
+//! The agent: starts and stops server, client, drivers and HTTP API in one process, and the helper processes that
+//! they need.
+//!
+//! The entry points are [`run()`] and [`run_helper`]; `parts` wires the components together.
+
+#![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
+
+mod banner;
+mod consul;
+mod consul_api;
+mod drivers;
+mod expiry;
+mod helpers;
+mod host;
+mod http;
+mod https;
+mod log_file;
+mod logging;
+mod memory;
+mod metrics;
+mod openness;
+mod parts;
+mod ports;
+mod proxies;
+mod refusal;
+mod rpc_certificate;
+mod run;
+mod signals;
+
+pub use drivers::{NAMES as DRIVERS, OPTIONS as DRIVER_OPTIONS};
+pub use helpers::run_helper;
+pub use run::{Outcome, run};
+
+/// The version of this build.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
