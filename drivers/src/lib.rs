@@ -10,7 +10,6 @@
 
 pub mod capabilities;
 pub mod config;
-#[cfg(feature = "testing")]
 pub mod conformance;
 pub mod driver;
 pub mod error;

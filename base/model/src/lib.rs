@@ -44,7 +44,6 @@ pub mod service;
 pub mod variable;
 pub mod volume;
 
-#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
 pub use allocation::Allocation;

@@ -40,7 +40,6 @@ mod segment;
 mod slot_file;
 mod state;
 mod table;
-#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod writer;
 

@@ -28,7 +28,6 @@ mod socket;
 mod spec;
 mod sys;
 mod tasks;
-#[cfg(feature = "testing")]
 pub mod testing;
 
 pub use args::{ArgsError, SupervisorArgs};

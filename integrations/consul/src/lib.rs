@@ -5,7 +5,6 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
 mod client;
-#[cfg(any(test, feature = "testing"))]
 mod double;
 mod registrar;
 mod registration;
@@ -13,7 +12,6 @@ mod registration;
 pub use orch_http_client::{InvalidSettings, TlsSettings};
 
 pub use self::client::{AgentFacts, CatalogEntry, ConsulClient, ConsulError, ConsulSettings, Token};
-#[cfg(any(test, feature = "testing"))]
 pub use self::double::ConsulDouble;
 pub use self::registrar::{REPAIR_INTERVAL, Registrar};
 pub use self::registration::{Check, CheckStatus, Registration, TaggedAddress, duration};

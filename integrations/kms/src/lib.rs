@@ -8,7 +8,6 @@
 
 mod aws;
 mod azure;
-#[cfg(feature = "testing")]
 mod double;
 mod gcp;
 mod http_client;
@@ -22,7 +21,6 @@ use std::time::Duration;
 
 use zeroize::Zeroizing;
 
-#[cfg(feature = "testing")]
 pub use self::double::TransitDouble;
 use self::http_client::HttpClient;
 pub use self::settings::{KmsSettings, Variables};

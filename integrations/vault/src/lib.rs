@@ -5,7 +5,6 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
 mod client;
-#[cfg(any(test, feature = "testing"))]
 mod double;
 mod error;
 mod settings;
@@ -14,7 +13,6 @@ mod tokens;
 pub use orch_http_client::{InvalidSettings, TlsSettings};
 
 pub use self::client::{Health, VaultClient};
-#[cfg(any(test, feature = "testing"))]
 pub use self::double::VaultDouble;
 pub use self::error::VaultError;
 pub use self::settings::VaultSettings;

@@ -13,7 +13,6 @@
 pub mod drain;
 pub mod launches;
 pub mod memo;
-#[cfg(any(test, feature = "testing"))]
 pub mod oracle;
 pub mod overlay;
 pub mod reconcile;

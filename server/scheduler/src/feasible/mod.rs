@@ -20,7 +20,6 @@ mod table;
 
 pub(crate) use constraint::{CompiledConstraint, Target};
 pub(crate) use devices::{DeviceChoice, DeviceRule};
-#[cfg(any(test, feature = "testing"))]
 pub(crate) use ranking_inputs::affinity_of;
 pub(crate) use ranking_inputs::{NO_VALUE, RankingInputs};
 pub(crate) use spread::{SpreadRule, even_boost};
@@ -234,7 +233,6 @@ impl GroupRules {
     }
 
     /// Whether `node` could run the group if it were empty.
-    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn accepts(&self, node: &Node) -> bool {
         self.judge_class(node) == ClassVerdict::Feasible && self.unmet_constraint(node).is_none()
     }
