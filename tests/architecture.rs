@@ -14,9 +14,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-go-syntax", &[]),
     // What the tags of services say: for the proxy that follows them, and for the checks of a job.
     ("orch-ingress-tags", &["orch-go-syntax"]),
-    ("orch-model", &["orch-go-syntax", "orch-ingress-tags"]),
+    ("orch-model", &["orch-go-json", "orch-go-syntax", "orch-ingress-tags"]),
     ("orch-hcl", &["orch-go-syntax"]),
     ("orch-failure", &[]),
+    ("orch-go-json", &["orch-go-json-derive"]),
+    ("orch-go-json-derive", &[]),
     ("orch-wal", &[]),
     ("orch-tls", &[]),
     ("orch-audit", &[]),
@@ -36,11 +38,12 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-identity", &["orch-model"]),
     // Speaks with identity providers, and knows nothing of tokens and the state.
     ("orch-oidc", &["orch-model"]),
-    ("orch-api", &["orch-model"]),
+    ("orch-api", &["orch-go-json", "orch-model"]),
     // Handlers read snapshots of the state and propose its commands.
     (
         "orch-http",
         &[
+            "orch-go-json",
             "orch-go-syntax",
             "orch-model",
             "orch-acl",

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use orch_go_json::GoJson;
 use orch_model::acl::{AclPolicy as StoredPolicy, AclRole as StoredRole, AclToken as StoredToken, WorkloadScope};
 use orch_model::ids::Secret;
 use orch_model::{Nanos, StateIndex};
@@ -9,7 +10,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
-use crate::json::{Blob, Field, Time, shape};
+use crate::json::{Blob, Time};
 
 /// A duration that is written as a text such as `1h0m0s`, or as an empty one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -44,210 +45,206 @@ impl JsonSchema for TextDuration {
     }
 }
 
-impl Field for TextDuration {
-    type Shown = Self;
+orch_go_json::plain_fields!(TextDuration);
 
-    fn is_zero(&self) -> bool {
-        self.0 == Nanos::ZERO
-    }
+/// A policy.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct AclPolicy {
+    /// Its name.
+    pub name: String,
+    /// Description.
+    pub description: String,
+    /// Its text, in HCL or JSON.
+    pub rules: String,
+    /// Its rules as JSON.
+    #[json(rename = "RulesJSON")]
+    pub rules_json: Option<Value>,
+    /// The workloads that have it without a token.
+    #[json(rename = "JobACL")]
+    pub job_acl: Option<JobAcl>,
+    /// Hash of its content.
+    pub hash: Blob,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Index of its last change.
+    pub modify_index: u64,
 }
 
-impl Field for Secret<String> {
-    type Shown = String;
-
-    fn is_zero(&self) -> bool {
-        self.reveal().is_empty()
-    }
+/// A policy in a list.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct AclPolicyListStub {
+    /// Its name.
+    pub name: String,
+    /// Description.
+    pub description: String,
+    /// The workloads that have it without a token.
+    #[json(rename = "JobACL")]
+    pub job_acl: Option<JobAcl>,
+    /// Hash of its content.
+    pub hash: Blob,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Index of its last change.
+    pub modify_index: u64,
 }
 
-shape! {
-    /// A policy.
-    pub struct AclPolicy {
-        /// Its name.
-        pub name: String,
-        /// Description.
-        pub description: String,
-        /// Its text, in HCL or JSON.
-        pub rules: String,
-        /// Its rules as JSON.
-        #[serde(rename = "RulesJSON")]
-        pub rules_json: Option<Value>,
-        /// The workloads that have it without a token.
-        #[serde(rename = "JobACL")]
-        pub job_acl: Option<JobAcl>,
-        /// Hash of its content.
-        pub hash: Blob,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Index of its last change.
-        pub modify_index: u64,
-    }
+/// Tasks: all of a namespace, a job, a group, or one.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct JobAcl {
+    /// Their namespace.
+    pub namespace: String,
+    /// ID of their job; empty for all.
+    #[json(rename = "JobID")]
+    pub job_id: String,
+    /// Their group; empty for all.
+    pub group: String,
+    /// Name of the task; empty for all.
+    pub task: String,
+}
 
-    /// A policy in a list.
-    pub struct AclPolicyListStub {
-        /// Its name.
-        pub name: String,
-        /// Description.
-        pub description: String,
-        /// The workloads that have it without a token.
-        #[serde(rename = "JobACL")]
-        pub job_acl: Option<JobAcl>,
-        /// Hash of its content.
-        pub hash: Blob,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Index of its last change.
-        pub modify_index: u64,
-    }
+/// A token.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct AclToken {
+    /// Its public ID.
+    #[json(rename = "AccessorID")]
+    pub accessor_id: String,
+    /// The secret to send with requests.
+    #[json(rename = "SecretID")]
+    pub secret_id: Secret<String>,
+    /// Its name.
+    pub name: String,
+    /// `client` or `management`.
+    pub r#type: String,
+    /// Names of its policies.
+    pub policies: Vec<String>,
+    /// Its roles.
+    pub roles: Vec<AclTokenRoleLink>,
+    /// Whether it is valid in all regions.
+    pub global: bool,
+    /// Hash of its content.
+    pub hash: Blob,
+    /// When it was created.
+    pub create_time: Time,
+    /// When it expires.
+    pub expiration_time: Time,
+    /// Time until it expires, in requests.
+    #[json(rename = "ExpirationTTL")]
+    pub expiration_ttl: TextDuration,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Index of its last change.
+    pub modify_index: u64,
+}
 
-    /// Tasks: all of a namespace, a job, a group, or one.
-    pub struct JobAcl {
-        /// Their namespace.
-        pub namespace: String,
-        /// ID of their job; empty for all.
-        #[serde(rename = "JobID")]
-        pub job_id: String,
-        /// Their group; empty for all.
-        pub group: String,
-        /// Name of the task; empty for all.
-        pub task: String,
-    }
+/// A token in a list, without its secret.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct AclTokenListStub {
+    /// Its public ID.
+    #[json(rename = "AccessorID")]
+    pub accessor_id: String,
+    /// Its name.
+    pub name: String,
+    /// `client` or `management`.
+    pub r#type: String,
+    /// Names of its policies.
+    pub policies: Vec<String>,
+    /// Its roles.
+    pub roles: Vec<AclTokenRoleLink>,
+    /// Whether it is valid in all regions.
+    pub global: bool,
+    /// Hash of its content.
+    pub hash: Blob,
+    /// When it was created.
+    pub create_time: Time,
+    /// When it expires.
+    pub expiration_time: Time,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Index of its last change.
+    pub modify_index: u64,
+}
 
-    /// A token.
-    pub struct AclToken {
-        /// Its public ID.
-        #[serde(rename = "AccessorID")]
-        pub accessor_id: String,
-        /// The secret to send with requests.
-        #[serde(rename = "SecretID")]
-        pub secret_id: Secret<String>,
-        /// Its name.
-        pub name: String,
-        /// `client` or `management`.
-        pub r#type: String,
-        /// Names of its policies.
-        pub policies: Vec<String>,
-        /// Its roles.
-        pub roles: Vec<AclTokenRoleLink>,
-        /// Whether it is valid in all regions.
-        pub global: bool,
-        /// Hash of its content.
-        pub hash: Blob,
-        /// When it was created.
-        pub create_time: Time,
-        /// When it expires.
-        pub expiration_time: Time,
-        /// Time until it expires, in requests.
-        #[serde(rename = "ExpirationTTL")]
-        pub expiration_ttl: TextDuration,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Index of its last change.
-        pub modify_index: u64,
-    }
+/// A role of a token. Requests name it by ID or name.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct AclTokenRoleLink {
+    /// ID of the role.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// Its name.
+    pub name: String,
+}
 
-    /// A token in a list, without its secret.
-    pub struct AclTokenListStub {
-        /// Its public ID.
-        #[serde(rename = "AccessorID")]
-        pub accessor_id: String,
-        /// Its name.
-        pub name: String,
-        /// `client` or `management`.
-        pub r#type: String,
-        /// Names of its policies.
-        pub policies: Vec<String>,
-        /// Its roles.
-        pub roles: Vec<AclTokenRoleLink>,
-        /// Whether it is valid in all regions.
-        pub global: bool,
-        /// Hash of its content.
-        pub hash: Blob,
-        /// When it was created.
-        pub create_time: Time,
-        /// When it expires.
-        pub expiration_time: Time,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Index of its last change.
-        pub modify_index: u64,
-    }
+/// A role: a named set of policies.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct AclRole {
+    /// Its ID.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Description.
+    pub description: String,
+    /// Its policies.
+    pub policies: Vec<AclRolePolicyLink>,
+    /// Hash of its content.
+    pub hash: Blob,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Index of its last change.
+    pub modify_index: u64,
+}
 
-    /// A role of a token. Requests name it by ID or name.
-    pub struct AclTokenRoleLink {
-        /// ID of the role.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// Its name.
-        pub name: String,
-    }
+/// A policy of a role.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct AclRolePolicyLink {
+    /// Its name.
+    pub name: String,
+}
 
-    /// A role: a named set of policies.
-    pub struct AclRole {
-        /// Its ID.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// Its name.
-        pub name: String,
-        /// Description.
-        pub description: String,
-        /// Its policies.
-        pub policies: Vec<AclRolePolicyLink>,
-        /// Hash of its content.
-        pub hash: Blob,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Index of its last change.
-        pub modify_index: u64,
-    }
+/// A request for the first token.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct AclBootstrapRequest {
+    /// The secret of the new token, a UUID; default: a random one.
+    pub bootstrap_secret: Secret<String>,
+}
 
-    /// A policy of a role.
-    pub struct AclRolePolicyLink {
-        /// Its name.
-        pub name: String,
-    }
+/// What the token of a request permits.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct CallerPermissions {
+    /// Whether it permits everything.
+    pub management: bool,
+    /// Public ID of the token; empty without one.
+    #[json(rename = "AccessorID")]
+    pub accessor_id: String,
+    /// When the token expires.
+    pub expiration_time: Time,
+    /// Its policies, those of its roles included.
+    pub policies: Vec<PolicyText>,
+    /// The task that the token identifies; `null` for ACL tokens.
+    pub task: Option<CallerTask>,
+}
 
-    /// A request for the first token.
-    pub struct AclBootstrapRequest {
-        /// The secret of the new token, a UUID; default: a random one.
-        pub bootstrap_secret: Secret<String>,
-    }
+/// A task that has sent a request.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct CallerTask {
+    /// Namespace of its job.
+    pub namespace: String,
+    /// ID of its job; of the parent for a dispatched or periodic one.
+    #[json(rename = "JobID")]
+    pub job_id: String,
+    /// Name of its group.
+    pub group: String,
+    /// Its name.
+    pub task: String,
+}
 
-    /// What the token of a request permits.
-    pub struct CallerPermissions {
-        /// Whether it permits everything.
-        pub management: bool,
-        /// Public ID of the token; empty without one.
-        #[serde(rename = "AccessorID")]
-        pub accessor_id: String,
-        /// When the token expires.
-        pub expiration_time: Time,
-        /// Its policies, those of its roles included.
-        pub policies: Vec<PolicyText>,
-        /// The task that the token identifies; `null` for ACL tokens.
-        pub task: Option<CallerTask>,
-    }
-
-    /// A task that has sent a request.
-    pub struct CallerTask {
-        /// Namespace of its job.
-        pub namespace: String,
-        /// ID of its job; of the parent for a dispatched or periodic one.
-        #[serde(rename = "JobID")]
-        pub job_id: String,
-        /// Name of its group.
-        pub group: String,
-        /// Its name.
-        pub task: String,
-    }
-
-    /// The text of a policy.
-    pub struct PolicyText {
-        /// Name of the policy.
-        pub name: String,
-        /// Its rules, in HCL or JSON.
-        pub rules: String,
-    }
+/// The text of a policy.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct PolicyText {
+    /// Name of the policy.
+    pub name: String,
+    /// Its rules, in HCL or JSON.
+    pub rules: String,
 }
 
 impl JobAcl {

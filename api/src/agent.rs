@@ -2,51 +2,50 @@
 
 use std::collections::BTreeMap;
 
+use orch_go_json::GoJson;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::json::shape;
+/// A server of the cluster.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct AgentMember {
+    /// Its name, `<node>.<region>`.
+    pub name: String,
+    /// Its address.
+    pub addr: String,
+    /// Its port.
+    pub port: u16,
+    /// Tags: `role`, `region`, `dc`, `build`, `id`, `rpc_addr` and others.
+    pub tags: BTreeMap<String, String>,
+    /// `alive`, `failed` or `left`.
+    pub status: String,
+    /// Oldest supported protocol version.
+    pub protocol_min: u8,
+    /// Newest supported protocol version.
+    pub protocol_max: u8,
+    /// Protocol version in use.
+    pub protocol_cur: u8,
+    /// Oldest supported version of the delegate protocol.
+    pub delegate_min: u8,
+    /// Newest supported version of the delegate protocol.
+    pub delegate_max: u8,
+    /// Version of the delegate protocol in use.
+    pub delegate_cur: u8,
+}
 
-shape! {
-    /// A server of the cluster.
-    pub struct AgentMember {
-        /// Its name, `<node>.<region>`.
-        pub name: String,
-        /// Its address.
-        pub addr: String,
-        /// Its port.
-        pub port: u16,
-        /// Tags: `role`, `region`, `dc`, `build`, `id`, `rpc_addr` and others.
-        pub tags: BTreeMap<String, String>,
-        /// `alive`, `failed` or `left`.
-        pub status: String,
-        /// Oldest supported protocol version.
-        pub protocol_min: u8,
-        /// Newest supported protocol version.
-        pub protocol_max: u8,
-        /// Protocol version in use.
-        pub protocol_cur: u8,
-        /// Oldest supported version of the delegate protocol.
-        pub delegate_min: u8,
-        /// Newest supported version of the delegate protocol.
-        pub delegate_max: u8,
-        /// Version of the delegate protocol in use.
-        pub delegate_cur: u8,
-    }
-
-    /// The servers that a server knows.
-    pub struct AgentMembers {
-        /// Name of the responding server.
-        pub server_name: String,
-        /// Its region.
-        pub server_region: String,
-        /// Its datacenter.
-        #[serde(rename = "ServerDC")]
-        pub server_dc: String,
-        /// The servers.
-        pub members: Vec<AgentMember>,
-    }
+/// The servers that a server knows.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct AgentMembers {
+    /// Name of the responding server.
+    pub server_name: String,
+    /// Its region.
+    pub server_region: String,
+    /// Its datacenter.
+    #[json(rename = "ServerDC")]
+    pub server_dc: String,
+    /// The servers.
+    pub members: Vec<AgentMember>,
 }
 
 /// The responding agent: its configuration, itself as a member, and counters as text.

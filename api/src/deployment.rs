@@ -2,123 +2,128 @@
 
 use std::collections::BTreeMap;
 
+use orch_go_json::GoJson;
 use orch_model::deployment::{DeploymentStatus, GroupRollout};
 use orch_model::{Deployment as ModelDeployment, Nanos};
 
-use crate::json::{Time, shape};
+use crate::json::Time;
 
-shape! {
-    /// A rollout of a version of a job.
-    pub struct Deployment {
-        /// Its id.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// The job's namespace.
-        pub namespace: String,
-        /// The job.
-        #[serde(rename = "JobID")]
-        pub job_id: String,
-        /// The version of the job.
-        pub job_version: u64,
-        /// Index of that version.
-        pub job_modify_index: u64,
-        /// The same, for compatibility.
-        pub job_spec_modify_index: u64,
-        /// Index of the job's creation.
-        pub job_create_index: u64,
-        /// Always false.
-        pub is_multiregion: bool,
-        /// Progress by group.
-        pub task_groups: BTreeMap<String, DeploymentState>,
-        /// Status.
-        pub status: DeploymentStatus,
-        /// Explanation of the status.
-        pub status_description: String,
-        /// The priority of its evaluations.
-        pub eval_priority: u64,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Index of its last change.
-        pub modify_index: u64,
-        /// Time of its creation, in nanoseconds since the epoch.
-        pub create_time: i64,
-        /// Time of its last change, in nanoseconds since the epoch.
-        pub modify_time: i64,
-    }
+/// A rollout of a version of a job.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct Deployment {
+    /// Its id.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// The job's namespace.
+    pub namespace: String,
+    /// The job.
+    #[json(rename = "JobID")]
+    pub job_id: String,
+    /// The version of the job.
+    pub job_version: u64,
+    /// Index of that version.
+    pub job_modify_index: u64,
+    /// The same, for compatibility.
+    pub job_spec_modify_index: u64,
+    /// Index of the job's creation.
+    pub job_create_index: u64,
+    /// Always false.
+    pub is_multiregion: bool,
+    /// Progress by group.
+    pub task_groups: BTreeMap<String, DeploymentState>,
+    /// Status.
+    pub status: DeploymentStatus,
+    /// Explanation of the status.
+    pub status_description: String,
+    /// The priority of its evaluations.
+    pub eval_priority: u64,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Index of its last change.
+    pub modify_index: u64,
+    /// Time of its creation, in nanoseconds since the epoch.
+    pub create_time: i64,
+    /// Time of its last change, in nanoseconds since the epoch.
+    pub modify_time: i64,
+}
 
-    /// Progress of a group.
-    pub struct DeploymentState {
-        /// Whether a failure reverts the job to its last stable version.
-        pub auto_revert: bool,
-        /// Whether healthy canaries are promoted without an operator.
-        pub auto_promote: bool,
-        /// Maximum time between two healthy allocations.
-        pub progress_deadline: Nanos,
-        /// Deadline for the next healthy allocation.
-        pub require_progress_by: Time,
-        /// Whether its canaries were promoted.
-        pub promoted: bool,
-        /// IDs of placed canaries.
-        pub placed_canaries: Vec<String>,
-        /// Wanted number of canaries.
-        pub desired_canaries: u64,
-        /// Wanted number of allocations.
-        pub desired_total: u64,
-        /// Number of placed allocations.
-        pub placed_allocs: u64,
-        /// Number of healthy allocations.
-        pub healthy_allocs: u64,
-        /// Number of unhealthy allocations.
-        pub unhealthy_allocs: u64,
-    }
+/// Progress of a group.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct DeploymentState {
+    /// Whether a failure reverts the job to its last stable version.
+    pub auto_revert: bool,
+    /// Whether healthy canaries are promoted without an operator.
+    pub auto_promote: bool,
+    /// Maximum time between two healthy allocations.
+    pub progress_deadline: Nanos,
+    /// Deadline for the next healthy allocation.
+    pub require_progress_by: Time,
+    /// Whether its canaries were promoted.
+    pub promoted: bool,
+    /// IDs of placed canaries.
+    pub placed_canaries: Vec<String>,
+    /// Wanted number of canaries.
+    pub desired_canaries: u64,
+    /// Wanted number of allocations.
+    pub desired_total: u64,
+    /// Number of placed allocations.
+    pub placed_allocs: u64,
+    /// Number of healthy allocations.
+    pub healthy_allocs: u64,
+    /// Number of unhealthy allocations.
+    pub unhealthy_allocs: u64,
+}
 
-    /// Request to pause or resume a deployment.
-    pub struct DeploymentPauseRequest {
-        /// The deployment; as in the path.
-        #[serde(rename = "DeploymentID")]
-        pub deployment_id: String,
-        /// `true` to pause, `false` to resume.
-        pub pause: bool,
-    }
+/// Request to pause or resume a deployment.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct DeploymentPauseRequest {
+    /// The deployment; as in the path.
+    #[json(rename = "DeploymentID")]
+    pub deployment_id: String,
+    /// `true` to pause, `false` to resume.
+    pub pause: bool,
+}
 
-    /// Request to promote canaries.
-    pub struct DeploymentPromoteRequest {
-        /// The deployment; as in the path.
-        #[serde(rename = "DeploymentID")]
-        pub deployment_id: String,
-        /// Whether to promote all groups.
-        pub all: bool,
-        /// Groups to promote.
-        pub groups: Vec<String>,
-    }
+/// Request to promote canaries.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct DeploymentPromoteRequest {
+    /// The deployment; as in the path.
+    #[json(rename = "DeploymentID")]
+    pub deployment_id: String,
+    /// Whether to promote all groups.
+    pub all: bool,
+    /// Groups to promote.
+    pub groups: Vec<String>,
+}
 
-    /// Request to set the health of allocations.
-    pub struct DeploymentAllocHealthRequest {
-        /// The deployment; as in the path.
-        #[serde(rename = "DeploymentID")]
-        pub deployment_id: String,
-        /// IDs of healthy allocations.
-        #[serde(rename = "HealthyAllocationIDs")]
-        pub healthy_allocation_ids: Vec<String>,
-        /// IDs of unhealthy allocations.
-        #[serde(rename = "UnhealthyAllocationIDs")]
-        pub unhealthy_allocation_ids: Vec<String>,
-    }
+/// Request to set the health of allocations.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct DeploymentAllocHealthRequest {
+    /// The deployment; as in the path.
+    #[json(rename = "DeploymentID")]
+    pub deployment_id: String,
+    /// IDs of healthy allocations.
+    #[json(rename = "HealthyAllocationIDs")]
+    pub healthy_allocation_ids: Vec<String>,
+    /// IDs of unhealthy allocations.
+    #[json(rename = "UnhealthyAllocationIDs")]
+    pub unhealthy_allocation_ids: Vec<String>,
+}
 
-    /// Result of a change of a deployment.
-    pub struct DeploymentUpdateResponse {
-        /// The evaluation that was created, or "".
-        #[serde(rename = "EvalID")]
-        pub eval_id: String,
-        /// Index of that evaluation.
-        pub eval_create_index: u64,
-        /// The index of the deployment.
-        pub deployment_modify_index: u64,
-        /// The version to which the job was reverted, if any.
-        pub reverted_job_version: Option<u64>,
-        /// The index of the write.
-        pub index: u64,
-    }
+/// Result of a change of a deployment.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct DeploymentUpdateResponse {
+    /// The evaluation that was created, or "".
+    #[json(rename = "EvalID")]
+    pub eval_id: String,
+    /// Index of that evaluation.
+    pub eval_create_index: u64,
+    /// The index of the deployment.
+    pub deployment_modify_index: u64,
+    /// The version to which the job was reverted, if any.
+    pub reverted_job_version: Option<u64>,
+    /// The index of the write.
+    pub index: u64,
 }
 
 impl Deployment {

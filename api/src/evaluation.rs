@@ -2,136 +2,138 @@
 
 use std::collections::BTreeMap;
 
+use orch_go_json::GoJson;
 use orch_model::Evaluation as ModelEvaluation;
 use orch_model::evaluation::EvalStatus;
 
 use crate::allocation::AllocMetric;
 use crate::job::PlanAnnotations;
-use crate::json::{Time, shape, sparse};
+use crate::json::Time;
 
-sparse! {
-    /// An evaluation.
-    pub struct Evaluation {
-        /// Its id.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// The job's namespace.
-        pub namespace: String,
-        /// Priority, from 1 to 100.
-        pub priority: u64,
-        /// Type of the scheduler, which is that of the job.
-        pub r#type: String,
-        /// Trigger of the evaluation, such as `job-register`.
-        pub triggered_by: String,
-        /// ID of the job.
-        #[serde(rename = "JobID")]
-        pub job_id: String,
-        /// Index of the job's specification.
-        pub job_modify_index: u64,
-        /// ID of the node that triggered it.
-        #[serde(rename = "NodeID")]
-        pub node_id: String,
-        /// ID of the deployment that triggered it.
-        #[serde(rename = "DeploymentID")]
-        pub deployment_id: String,
-        /// Status.
-        pub status: EvalStatus,
-        /// Explanation of the status.
-        pub status_description: String,
-        /// Time before which it does not run.
-        pub wait_until: Time,
-        /// ID of the next evaluation.
-        pub next_eval: String,
-        /// ID of the previous evaluation.
-        pub previous_eval: String,
-        /// ID of the blocked evaluation for the allocations that could not be placed.
-        pub blocked_eval: String,
-        /// Related evaluations, if requested.
-        pub related_evals: Vec<EvaluationStub>,
-        /// Placement failures by group.
-        #[serde(rename = "FailedTGAllocs")]
-        pub failed_tg_allocs: BTreeMap<String, AllocMetric>,
-        /// Planned changes of a dry run.
-        pub plan_annotations: Option<PlanAnnotations>,
-        /// Eligibility by computed node class.
-        pub class_eligibility: BTreeMap<String, bool>,
-        /// Whether eligibility cannot be decided by node class.
-        pub escaped_computed_class: bool,
-        /// Name of the quota that it waits for.
-        pub quota_limit_reached: String,
-        /// Number of allocations that are not placed yet, by group.
-        pub queued_allocations: BTreeMap<String, u64>,
-        /// Index of the state that it was processed with.
-        pub snapshot_index: u64,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Index of its last change.
-        pub modify_index: u64,
-        /// Time of its creation, in nanoseconds since the epoch.
-        pub create_time: i64,
-        /// Time of its last change, in nanoseconds since the epoch.
-        pub modify_time: i64,
-    }
+/// An evaluation.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+#[json(omit_empty)]
+pub struct Evaluation {
+    /// Its id.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// The job's namespace.
+    pub namespace: String,
+    /// Priority, from 1 to 100.
+    pub priority: u64,
+    /// Type of the scheduler, which is that of the job.
+    pub r#type: String,
+    /// Trigger of the evaluation, such as `job-register`.
+    pub triggered_by: String,
+    /// ID of the job.
+    #[json(rename = "JobID")]
+    pub job_id: String,
+    /// Index of the job's specification.
+    pub job_modify_index: u64,
+    /// ID of the node that triggered it.
+    #[json(rename = "NodeID")]
+    pub node_id: String,
+    /// ID of the deployment that triggered it.
+    #[json(rename = "DeploymentID")]
+    pub deployment_id: String,
+    /// Status.
+    #[json(keep_empty)]
+    pub status: EvalStatus,
+    /// Explanation of the status.
+    pub status_description: String,
+    /// Time before which it does not run.
+    pub wait_until: Time,
+    /// ID of the next evaluation.
+    pub next_eval: String,
+    /// ID of the previous evaluation.
+    pub previous_eval: String,
+    /// ID of the blocked evaluation for the allocations that could not be placed.
+    pub blocked_eval: String,
+    /// Related evaluations, if requested.
+    pub related_evals: Vec<EvaluationStub>,
+    /// Placement failures by group.
+    #[json(rename = "FailedTGAllocs")]
+    pub failed_tg_allocs: BTreeMap<String, AllocMetric>,
+    /// Planned changes of a dry run.
+    pub plan_annotations: Option<PlanAnnotations>,
+    /// Eligibility by computed node class.
+    pub class_eligibility: BTreeMap<String, bool>,
+    /// Whether eligibility cannot be decided by node class.
+    pub escaped_computed_class: bool,
+    /// Name of the quota that it waits for.
+    pub quota_limit_reached: String,
+    /// Number of allocations that are not placed yet, by group.
+    pub queued_allocations: BTreeMap<String, u64>,
+    /// Index of the state that it was processed with.
+    pub snapshot_index: u64,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Index of its last change.
+    pub modify_index: u64,
+    /// Time of its creation, in nanoseconds since the epoch.
+    pub create_time: i64,
+    /// Time of its last change, in nanoseconds since the epoch.
+    pub modify_time: i64,
 }
 
-shape! {
-    /// A related evaluation.
-    pub struct EvaluationStub {
-        /// Its id.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// The job's namespace.
-        pub namespace: String,
-        /// Priority, from 1 to 100.
-        pub priority: u64,
-        /// Type of the scheduler, which is that of the job.
-        pub r#type: String,
-        /// Trigger of the evaluation, such as `job-register`.
-        pub triggered_by: String,
-        /// ID of the job.
-        #[serde(rename = "JobID")]
-        pub job_id: String,
-        /// ID of the node that triggered it.
-        #[serde(rename = "NodeID")]
-        pub node_id: String,
-        /// The deployment it belongs to.
-        #[serde(rename = "DeploymentID")]
-        pub deployment_id: String,
-        /// Status.
-        pub status: EvalStatus,
-        /// Explanation of the status.
-        pub status_description: String,
-        /// Time before which it does not run.
-        pub wait_until: Time,
-        /// ID of the next evaluation.
-        pub next_eval: String,
-        /// ID of the previous evaluation.
-        pub previous_eval: String,
-        /// ID of the blocked evaluation for the allocations that could not be placed.
-        pub blocked_eval: String,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Index of its last change.
-        pub modify_index: u64,
-        /// Time of its creation, in nanoseconds since the epoch.
-        pub create_time: i64,
-        /// Time of its last change, in nanoseconds since the epoch.
-        pub modify_time: i64,
-    }
+/// A related evaluation.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct EvaluationStub {
+    /// Its id.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// The job's namespace.
+    pub namespace: String,
+    /// Priority, from 1 to 100.
+    pub priority: u64,
+    /// Type of the scheduler, which is that of the job.
+    pub r#type: String,
+    /// Trigger of the evaluation, such as `job-register`.
+    pub triggered_by: String,
+    /// ID of the job.
+    #[json(rename = "JobID")]
+    pub job_id: String,
+    /// ID of the node that triggered it.
+    #[json(rename = "NodeID")]
+    pub node_id: String,
+    /// The deployment it belongs to.
+    #[json(rename = "DeploymentID")]
+    pub deployment_id: String,
+    /// Status.
+    pub status: EvalStatus,
+    /// Explanation of the status.
+    pub status_description: String,
+    /// Time before which it does not run.
+    pub wait_until: Time,
+    /// ID of the next evaluation.
+    pub next_eval: String,
+    /// ID of the previous evaluation.
+    pub previous_eval: String,
+    /// ID of the blocked evaluation for the allocations that could not be placed.
+    pub blocked_eval: String,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Index of its last change.
+    pub modify_index: u64,
+    /// Time of its creation, in nanoseconds since the epoch.
+    pub create_time: i64,
+    /// Time of its last change, in nanoseconds since the epoch.
+    pub modify_time: i64,
+}
 
-    /// Number of evaluations.
-    pub struct EvalCountResponse {
-        /// The number.
-        pub count: u64,
-        /// Index of the response.
-        pub index: u64,
-        /// Time since the server last heard from the leader, in nanoseconds.
-        pub last_contact: i64,
-        /// Whether there is a leader.
-        pub known_leader: bool,
-        /// Always empty.
-        pub next_token: String,
-    }
+/// Number of evaluations.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct EvalCountResponse {
+    /// The number.
+    pub count: u64,
+    /// Index of the response.
+    pub index: u64,
+    /// Time since the server last heard from the leader, in nanoseconds.
+    pub last_contact: i64,
+    /// Whether there is a leader.
+    pub known_leader: bool,
+    /// Always empty.
+    pub next_token: String,
 }
 
 fn text<T: ToString>(id: Option<T>) -> String {

@@ -1,9 +1,10 @@
 //! Commands inside tasks: the messages of their websocket, and the actions that jobs name.
 
+use orch_go_json::GoJson;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::json::{Blob, shape};
+use crate::json::Blob;
 
 /// The protocol that a connection is upgraded to for bytes to and from a port of an allocation.
 pub const PORT_FORWARD: &str = "orch-port-forward";
@@ -111,20 +112,19 @@ fn is_zero(code: &i32) -> bool {
     *code == 0
 }
 
-shape! {
-    /// An action of a job, and where it is run.
-    pub struct JobAction {
-        /// Its name.
-        pub name: String,
-        /// The program.
-        pub command: String,
-        /// Its arguments.
-        pub args: Vec<String>,
-        /// The task.
-        pub task_name: String,
-        /// The task's group.
-        pub task_group_name: String,
-    }
+/// An action of a job, and where it is run.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct JobAction {
+    /// Its name.
+    pub name: String,
+    /// The program.
+    pub command: String,
+    /// Its arguments.
+    pub args: Vec<String>,
+    /// The task.
+    pub task_name: String,
+    /// The task's group.
+    pub task_group_name: String,
 }
 
 #[cfg(test)]

@@ -1,37 +1,38 @@
 //! Files of allocations, and the frames in which they are streamed.
 
-use crate::json::{Blob, Time, shape, sparse};
+use orch_go_json::GoJson;
 
-shape! {
-    /// A file or directory of an allocation.
-    pub struct FileInfo {
-        /// Its name within its directory.
-        pub name: String,
-        /// Whether it is a directory.
-        pub is_dir: bool,
-        /// Size in bytes.
-        pub size: i64,
-        /// As `ls -l` prints it, such as `-rw-r--r--`.
-        pub file_mode: String,
-        /// Time of its last change.
-        pub mod_time: Time,
-        /// A media type guessed from its first bytes; empty for directories.
-        pub content_type: String,
-    }
+use crate::json::{Blob, Time};
+
+/// A file or directory of an allocation.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct FileInfo {
+    /// Its name within its directory.
+    pub name: String,
+    /// Whether it is a directory.
+    pub is_dir: bool,
+    /// Size in bytes.
+    pub size: i64,
+    /// As `ls -l` prints it, such as `-rw-r--r--`.
+    pub file_mode: String,
+    /// Time of its last change.
+    pub mod_time: Time,
+    /// A media type guessed from its first bytes; empty for directories.
+    pub content_type: String,
 }
 
-sparse! {
-    /// A piece of a file that is being followed. A frame without any field is a heartbeat.
-    pub struct StreamFrame {
-        /// The position in the file after this piece.
-        pub offset: i64,
-        /// The bytes.
-        pub data: Blob,
-        /// The path, from the allocation's directory.
-        pub file: String,
-        /// Event of the file: [`StreamFrame::DELETED`] or [`StreamFrame::TRUNCATED`].
-        pub file_event: String,
-    }
+/// A piece of a file that is being followed. A frame without any field is a heartbeat.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+#[json(omit_empty)]
+pub struct StreamFrame {
+    /// The position in the file after this piece.
+    pub offset: i64,
+    /// The bytes.
+    pub data: Blob,
+    /// The path, from the allocation's directory.
+    pub file: String,
+    /// Event of the file: [`StreamFrame::DELETED`] or [`StreamFrame::TRUNCATED`].
+    pub file_event: String,
 }
 
 impl StreamFrame {

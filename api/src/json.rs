@@ -1,19 +1,12 @@
-//! Declaration and encoding of the API's types: field names, `null` for empty values, times, bytes.
+//! Times and bytes in the JSON of the API.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use orch_model::allocation::{ClientStatus, DesiredStatus, TaskRunState};
-use orch_model::deployment::DeploymentStatus;
-use orch_model::evaluation::EvalStatus;
-use orch_model::job::{Job, JobStatus};
-use orch_model::node::{Eligibility, NodeStatus};
-use orch_model::{Nanos, Timestamp};
+use orch_model::Timestamp;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -98,92 +91,7 @@ impl<'de> Deserialize<'de> for Blob {
     }
 }
 
-/// A field of a shape: whether it prints as `null`, and whether an object that omits empty fields leaves it out.
-pub(crate) trait Field: Serialize {
-    /// What its JSON schema describes, in an object that prints all of its fields.
-    type Shown;
-
-    fn is_null(&self) -> bool {
-        false
-    }
-
-    fn is_zero(&self) -> bool;
-}
-
-macro_rules! plain {
-    ($($ty:ty),*) => { $(
-        impl Field for $ty {
-            type Shown = Self;
-
-            fn is_zero(&self) -> bool {
-                *self == <$ty>::default()
-            }
-        }
-    )* };
-}
-
-macro_rules! always {
-    ($($ty:ty),*) => { $(
-        impl Field for $ty {
-            type Shown = Self;
-
-            fn is_zero(&self) -> bool {
-                false
-            }
-        }
-    )* };
-}
-
-plain!(bool, u8, u16, u32, u64, i32, i64, f64, String, Nanos, Time, Blob);
-always!(
-    ClientStatus,
-    DesiredStatus,
-    TaskRunState,
-    EvalStatus,
-    DeploymentStatus,
-    JobStatus,
-    NodeStatus,
-    Eligibility,
-    Job,
-    Arc<Job>
-);
-
-impl<T: Serialize> Field for Option<T> {
-    type Shown = Self;
-
-    fn is_zero(&self) -> bool {
-        self.is_none()
-    }
-}
-
-impl<T: Serialize> Field for Vec<T> {
-    type Shown = Option<Self>;
-
-    fn is_null(&self) -> bool {
-        self.is_empty()
-    }
-
-    fn is_zero(&self) -> bool {
-        self.is_empty()
-    }
-}
-
-impl<T: Serialize> Field for BTreeMap<String, T> {
-    type Shown = Option<Self>;
-
-    fn is_null(&self) -> bool {
-        self.is_empty()
-    }
-
-    fn is_zero(&self) -> bool {
-        self.is_empty()
-    }
-}
-
-/// Writes a field of a shape that prints all of its fields.
-pub(crate) fn null_if_empty<T: Field, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
-    if value.is_null() { serializer.serialize_none() } else { value.serialize(serializer) }
-}
+orch_go_json::plain_fields!(Time, Blob);
 
 /// Reads a field that may be `null`.
 pub(crate) fn null_as_default<'de, T, D>(deserializer: D) -> Result<T, D::Error>
@@ -193,93 +101,6 @@ where
 {
     Option::<T>::deserialize(deserializer).map(Option::unwrap_or_default)
 }
-
-/// Whether a shape that omits empty fields leaves this one out.
-pub(crate) fn is_zero<T: Field>(value: &T) -> bool {
-    value.is_zero()
-}
-
-/// Declares shapes that print all of their fields; an empty list or map is `null`.
-///
-/// JSON names are PascalCase unless renamed. A field that is missing or `null` takes its type's default.
-macro_rules! shape {
-    ($(
-        $(#[$meta:meta])*
-        pub struct $name:ident {
-            $( $(#[$field_meta:meta])* pub $field:ident : $ty:ty ),* $(,)?
-        }
-    )*) => { $(
-        $(#[$meta])*
-        #[derive(Debug, Clone, PartialEq, Default, serde::Serialize, serde::Deserialize)]
-        #[serde(rename_all = "PascalCase", default)]
-        pub struct $name {
-            $(
-                $(#[$field_meta])*
-                #[serde(
-                    serialize_with = "crate::json::null_if_empty",
-                    deserialize_with = "crate::json::null_as_default"
-                )]
-                pub $field: $ty,
-            )*
-        }
-
-        orch_model::schema::described! {
-            $(#[$meta])*
-            struct $name {
-                $( $(#[$field_meta])* $field: <$ty as crate::json::Field>::Shown, )*
-            }
-        }
-
-        impl crate::json::Field for $name {
-            type Shown = Self;
-
-            fn is_zero(&self) -> bool {
-                *self == Self::default()
-            }
-        }
-    )* };
-}
-
-/// Declares shapes that leave out every empty field.
-macro_rules! sparse {
-    ($(
-        $(#[$meta:meta])*
-        pub struct $name:ident {
-            $( $(#[$field_meta:meta])* pub $field:ident : $ty:ty ),* $(,)?
-        }
-    )*) => { $(
-        $(#[$meta])*
-        #[derive(Debug, Clone, PartialEq, Default, serde::Serialize, serde::Deserialize)]
-        #[serde(rename_all = "PascalCase", default)]
-        pub struct $name {
-            $(
-                $(#[$field_meta])*
-                #[serde(
-                    skip_serializing_if = "crate::json::is_zero",
-                    deserialize_with = "crate::json::null_as_default"
-                )]
-                pub $field: $ty,
-            )*
-        }
-
-        orch_model::schema::described! {
-            $(#[$meta])*
-            struct $name {
-                $( $(#[$field_meta])* $field: $ty, )*
-            }
-        }
-
-        impl crate::json::Field for $name {
-            type Shown = Self;
-
-            fn is_zero(&self) -> bool {
-                *self == Self::default()
-            }
-        }
-    )* };
-}
-
-pub(crate) use {shape, sparse};
 
 #[cfg(test)]
 mod tests {

@@ -2,85 +2,87 @@
 
 use std::collections::BTreeMap;
 
+use orch_go_json::GoJson;
 use orch_model::StateIndex;
 use orch_model::partition::{NamespaceSpec, NodePool as NodePoolSpec, Permitted};
 
-use crate::json::shape;
+/// A namespace.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct Namespace {
+    /// Its name.
+    pub name: String,
+    /// Description.
+    pub description: String,
+    /// Name of its quota.
+    pub quota: String,
+    /// Task drivers and network modes that its jobs may use.
+    pub capabilities: Option<NamespaceCapabilities>,
+    /// Which pools its jobs may use.
+    pub node_pool_configuration: Option<NamespacePools>,
+    /// Which Vault clusters its jobs may use.
+    pub vault_configuration: Option<NamespacePools>,
+    /// Which Consul clusters its jobs may use.
+    pub consul_configuration: Option<NamespacePools>,
+    /// Metadata.
+    pub meta: BTreeMap<String, String>,
+    /// Claims in all identity tokens of its tasks, with variables such as `${job.id}`.
+    pub required_extra_claims: BTreeMap<String, String>,
+    /// Claims that `extra_claims` of an `identity` block can ask for.
+    pub optional_extra_claims: BTreeMap<String, String>,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Index of its last change.
+    pub modify_index: u64,
+}
 
-shape! {
-    /// A namespace.
-    pub struct Namespace {
-        /// Its name.
-        pub name: String,
-        /// Description.
-        pub description: String,
-        /// Name of its quota.
-        pub quota: String,
-        /// Task drivers and network modes that its jobs may use.
-        pub capabilities: Option<NamespaceCapabilities>,
-        /// Which pools its jobs may use.
-        pub node_pool_configuration: Option<NamespacePools>,
-        /// Which Vault clusters its jobs may use.
-        pub vault_configuration: Option<NamespacePools>,
-        /// Which Consul clusters its jobs may use.
-        pub consul_configuration: Option<NamespacePools>,
-        /// Metadata.
-        pub meta: BTreeMap<String, String>,
-        /// Claims in all identity tokens of its tasks, with variables such as `${job.id}`.
-        pub required_extra_claims: BTreeMap<String, String>,
-        /// Claims that `extra_claims` of an `identity` block can ask for.
-        pub optional_extra_claims: BTreeMap<String, String>,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Index of its last change.
-        pub modify_index: u64,
-    }
+/// Task drivers and network modes that jobs of a namespace may use.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct NamespaceCapabilities {
+    /// Only these task drivers.
+    pub enabled_task_drivers: Vec<String>,
+    /// Not these task drivers.
+    pub disabled_task_drivers: Vec<String>,
+    /// Only these network modes.
+    pub enabled_network_modes: Vec<String>,
+    /// Not these network modes.
+    pub disabled_network_modes: Vec<String>,
+}
 
-    /// Task drivers and network modes that jobs of a namespace may use.
-    pub struct NamespaceCapabilities {
-        /// Only these task drivers.
-        pub enabled_task_drivers: Vec<String>,
-        /// Not these task drivers.
-        pub disabled_task_drivers: Vec<String>,
-        /// Only these network modes.
-        pub enabled_network_modes: Vec<String>,
-        /// Not these network modes.
-        pub disabled_network_modes: Vec<String>,
-    }
+/// Which pools or clusters jobs of a namespace may use.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct NamespacePools {
+    /// Default for jobs that name none.
+    pub default: String,
+    /// Only these.
+    pub allowed: Vec<String>,
+    /// Not these.
+    pub denied: Vec<String>,
+}
 
-    /// Which pools or clusters jobs of a namespace may use.
-    pub struct NamespacePools {
-        /// Default for jobs that name none.
-        pub default: String,
-        /// Only these.
-        pub allowed: Vec<String>,
-        /// Not these.
-        pub denied: Vec<String>,
-    }
+/// A pool of nodes.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct NodePool {
+    /// Its name.
+    pub name: String,
+    /// Description.
+    pub description: String,
+    /// Metadata.
+    pub meta: BTreeMap<String, String>,
+    /// Settings that differ from the cluster's.
+    pub scheduler_configuration: Option<NodePoolSchedulerConfiguration>,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Index of its last change.
+    pub modify_index: u64,
+}
 
-    /// A pool of nodes.
-    pub struct NodePool {
-        /// Its name.
-        pub name: String,
-        /// Description.
-        pub description: String,
-        /// Metadata.
-        pub meta: BTreeMap<String, String>,
-        /// Settings that differ from the cluster's.
-        pub scheduler_configuration: Option<NodePoolSchedulerConfiguration>,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Index of its last change.
-        pub modify_index: u64,
-    }
-
-    /// Settings of a pool that differ from the cluster's.
-    pub struct NodePoolSchedulerConfiguration {
-        /// `binpack` or `spread`.
-        pub scheduler_algorithm: String,
-        /// Whether tasks may use memory up to `memory_max`.
-        pub memory_oversubscription_enabled: Option<bool>,
-    }
+/// Settings of a pool that differ from the cluster's.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct NodePoolSchedulerConfiguration {
+    /// `binpack` or `spread`.
+    pub scheduler_algorithm: String,
+    /// Whether tasks may use memory up to `memory_max`.
+    pub memory_oversubscription_enabled: Option<bool>,
 }
 
 impl Namespace {

@@ -1,126 +1,134 @@
 //! Types for operators: Raft members, scheduler settings, and the brake on node loss.
 
+use orch_go_json::GoJson;
 use orch_model::operator::{Preemption, SchedulerConfig, UnknownAlgorithm};
 use orch_model::{Nanos, StateIndex};
 
-use crate::json::{Time, shape};
+use crate::json::Time;
 
-shape! {
-    /// The members of Raft.
-    pub struct RaftConfiguration {
-        /// The members.
-        pub servers: Vec<RaftServer>,
-        /// The index of this configuration.
-        pub index: u64,
-    }
+/// The members of Raft.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct RaftConfiguration {
+    /// The members.
+    pub servers: Vec<RaftServer>,
+    /// The index of this configuration.
+    pub index: u64,
+}
 
-    /// A member of Raft.
-    pub struct RaftServer {
-        /// Its id.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// Its name.
-        pub node: String,
-        /// Its RPC address.
-        pub address: String,
-        /// Whether it leads.
-        pub leader: bool,
-        /// Whether it votes.
-        pub voter: bool,
-        /// The version of the protocol.
-        pub raft_protocol: String,
-    }
+/// A member of Raft.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct RaftServer {
+    /// Its id.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// Its name.
+    pub node: String,
+    /// Its RPC address.
+    pub address: String,
+    /// Whether it leads.
+    pub leader: bool,
+    /// Whether it votes.
+    pub voter: bool,
+    /// The version of the protocol.
+    pub raft_protocol: String,
+}
 
-    /// Result of a transfer of leadership.
-    pub struct TransferLeadership {
-        /// The old leader.
-        pub from: RaftServer,
-        /// The new leader.
-        pub to: RaftServer,
-        /// Whether the new leader already led.
-        pub noop: bool,
-        /// Error; `null` if there is none.
-        pub err: Option<String>,
-    }
+/// Result of a transfer of leadership.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct TransferLeadership {
+    /// The old leader.
+    pub from: RaftServer,
+    /// The new leader.
+    pub to: RaftServer,
+    /// Whether the new leader already led.
+    pub noop: bool,
+    /// Error; `null` if there is none.
+    pub err: Option<String>,
+}
 
-    /// The scheduler's configuration, with the metadata of the response.
-    pub struct SchedulerConfigurationResponse {
-        /// The configuration.
-        pub scheduler_config: SchedulerConfiguration,
-        /// Index of the response.
-        pub index: u64,
-        /// Time since the server last heard from the leader, in nanoseconds.
-        pub last_contact: i64,
-        /// Whether there is a leader.
-        pub known_leader: bool,
-        /// Always empty.
-        pub next_token: String,
-    }
+/// The scheduler's configuration, with the metadata of the response.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct SchedulerConfigurationResponse {
+    /// The configuration.
+    pub scheduler_config: SchedulerConfiguration,
+    /// Index of the response.
+    pub index: u64,
+    /// Time since the server last heard from the leader, in nanoseconds.
+    pub last_contact: i64,
+    /// Whether there is a leader.
+    pub known_leader: bool,
+    /// Always empty.
+    pub next_token: String,
+}
 
-    /// The scheduler's configuration.
-    pub struct SchedulerConfiguration {
-        /// `binpack` or `spread`.
-        pub scheduler_algorithm: String,
-        /// Job types that may preempt allocations of lower priority.
-        pub preemption_config: PreemptionConfig,
-        /// Whether tasks may use memory up to `memory_max`.
-        pub memory_oversubscription_enabled: bool,
-        /// Whether registering jobs is rejected.
-        pub reject_job_registration: bool,
-        /// Whether evaluations are paused.
-        pub pause_eval_broker: bool,
-        /// For compatibility: the scheduler evaluates every node.
-        pub node_limit_for_feasibility_checks: u64,
-        /// Index of the first change.
-        pub create_index: u64,
-        /// Index of the last change.
-        pub modify_index: u64,
-    }
-
+/// The scheduler's configuration.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct SchedulerConfiguration {
+    /// `binpack` or `spread`.
+    pub scheduler_algorithm: String,
     /// Job types that may preempt allocations of lower priority.
-    pub struct PreemptionConfig {
-        /// System jobs.
-        pub system_scheduler_enabled: bool,
-        /// Sysbatch jobs.
-        pub sys_batch_scheduler_enabled: bool,
-        /// Batch jobs.
-        pub batch_scheduler_enabled: bool,
-        /// Service jobs.
-        pub service_scheduler_enabled: bool,
-    }
+    pub preemption_config: PreemptionConfig,
+    /// Whether tasks may use memory up to `memory_max`.
+    pub memory_oversubscription_enabled: bool,
+    /// Whether registering jobs is rejected.
+    pub reject_job_registration: bool,
+    /// Whether evaluations are paused.
+    pub pause_eval_broker: bool,
+    /// For compatibility: the scheduler evaluates every node.
+    pub node_limit_for_feasibility_checks: u64,
+    /// Index of the first change.
+    pub create_index: u64,
+    /// Index of the last change.
+    pub modify_index: u64,
+}
 
-    /// The brake that holds nodes back from being given up when many fall silent together.
-    pub struct BrakeStatus {
-        /// How many nodes may be given up now; a part of one is still filling.
-        pub tokens: f64,
-        /// How many may be given up at once.
-        pub capacity: f64,
-        /// How long an empty bucket takes to fill.
-        pub refill_period: Nanos,
-        /// How long a node is held back at most.
-        pub hold: Nanos,
-        /// The nodes that are held back, longest first.
-        pub held: Vec<HeldNode>,
-    }
+/// Job types that may preempt allocations of lower priority.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct PreemptionConfig {
+    /// System jobs.
+    pub system_scheduler_enabled: bool,
+    /// Sysbatch jobs.
+    pub sys_batch_scheduler_enabled: bool,
+    /// Batch jobs.
+    pub batch_scheduler_enabled: bool,
+    /// Service jobs.
+    pub service_scheduler_enabled: bool,
+}
 
-    /// A node that is silent and was not given up yet.
-    pub struct HeldNode {
-        /// The node.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// Its name.
-        pub name: String,
-        /// Since when it is held back.
-        pub since: Time,
-    }
+/// The brake that holds nodes back from being given up when many fall silent together.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct BrakeStatus {
+    /// How many nodes may be given up now; a part of one is still filling.
+    pub tokens: f64,
+    /// How many may be given up at once.
+    pub capacity: f64,
+    /// How long an empty bucket takes to fill.
+    pub refill_period: Nanos,
+    /// How long a node is held back at most.
+    pub hold: Nanos,
+    /// The nodes that are held back, longest first.
+    pub held: Vec<HeldNode>,
+}
 
-    /// Whether a conditional write of the scheduler's settings took place.
-    pub struct SchedulerSetResponse {
-        /// Whether it did.
-        pub updated: bool,
-        /// The index of the write.
-        pub index: u64,
-    }
+/// A node that is silent and was not given up yet.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HeldNode {
+    /// The node.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Since when it is held back.
+    pub since: Time,
+}
+
+/// Whether a conditional write of the scheduler's settings took place.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct SchedulerSetResponse {
+    /// Whether it did.
+    pub updated: bool,
+    /// The index of the write.
+    pub index: u64,
 }
 
 impl SchedulerConfiguration {

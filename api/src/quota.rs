@@ -1,89 +1,94 @@
 //! Quotas.
 
+use orch_go_json::GoJson;
 use orch_model::StateIndex;
 use orch_model::job::RequestedDevice;
 use orch_model::quota::{DeviceLimit, Limit, Quota, QuotaUsage as Used, RegionLimits};
 
-use crate::json::{Blob, shape};
+use crate::json::Blob;
 
 /// Bytes in a MiB.
 const MIB: u64 = 1 << 20;
 
-shape! {
-    /// A quota: limits for what namespaces use together.
-    pub struct QuotaSpec {
-        /// Its name.
-        pub name: String,
-        /// Description.
-        pub description: String,
-        /// Limits by region.
-        pub limits: Vec<QuotaLimit>,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Index of its last change.
-        pub modify_index: u64,
-    }
+/// A quota: limits for what namespaces use together.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct QuotaSpec {
+    /// Its name.
+    pub name: String,
+    /// Description.
+    pub description: String,
+    /// Limits by region.
+    pub limits: Vec<QuotaLimit>,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Index of its last change.
+    pub modify_index: u64,
+}
 
-    /// The limits of a quota in one region.
-    pub struct QuotaLimit {
-        /// The region.
-        pub region: String,
-        /// The limits: 0 for none, less to forbid a resource.
-        pub region_limit: Option<QuotaResources>,
-        /// Deprecated: `RegionLimit.Storage.VariablesMB`.
-        pub variables_limit: Option<i64>,
-        /// Identifies the limit in the usage of the quota.
-        pub hash: Blob,
-    }
+/// The limits of a quota in one region.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct QuotaLimit {
+    /// The region.
+    pub region: String,
+    /// The limits: 0 for none, less to forbid a resource.
+    pub region_limit: Option<QuotaResources>,
+    /// Deprecated: `RegionLimit.Storage.VariablesMB`.
+    pub variables_limit: Option<i64>,
+    /// Identifies the limit in the usage of the quota.
+    pub hash: Blob,
+}
 
-    /// Amounts of resources.
-    pub struct QuotaResources {
-        /// CPU in MHz.
-        #[serde(rename = "CPU")]
-        pub cpu: i64,
-        /// Reserved CPU cores.
-        pub cores: i64,
-        /// Memory in MiB.
-        #[serde(rename = "MemoryMB")]
-        pub memory_mb: i64,
-        /// Memory with oversubscription in MiB.
-        #[serde(rename = "MemoryMaxMB")]
-        pub memory_max_mb: i64,
-        /// Devices.
-        pub devices: Vec<QuotaDevice>,
-        /// Storage.
-        pub storage: Option<QuotaStorage>,
-    }
+/// Amounts of resources.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct QuotaResources {
+    /// CPU in MHz.
+    #[json(rename = "CPU")]
+    pub cpu: i64,
+    /// Reserved CPU cores.
+    pub cores: i64,
+    /// Memory in MiB.
+    #[json(rename = "MemoryMB")]
+    pub memory_mb: i64,
+    /// Memory with oversubscription in MiB.
+    #[json(rename = "MemoryMaxMB")]
+    pub memory_max_mb: i64,
+    /// Devices.
+    pub devices: Vec<QuotaDevice>,
+    /// Storage.
+    pub storage: Option<QuotaStorage>,
+}
 
-    /// An amount of devices.
-    pub struct QuotaDevice {
-        /// `type`, `vendor/type` or `vendor/type/model`.
-        pub name: String,
-        /// Number of devices.
-        pub count: Option<i64>,
-    }
+/// An amount of devices.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct QuotaDevice {
+    /// `type`, `vendor/type` or `vendor/type/model`.
+    pub name: String,
+    /// Number of devices.
+    pub count: Option<i64>,
+}
 
-    /// Amounts of storage.
-    pub struct QuotaStorage {
-        /// Encrypted size of all variables in MiB.
-        #[serde(rename = "VariablesMB")]
-        pub variables_mb: i64,
-        /// Requested size of all dynamic host volumes in MiB.
-        #[serde(rename = "HostVolumesMB")]
-        pub host_volumes_mb: i64,
-    }
+/// Amounts of storage.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct QuotaStorage {
+    /// Encrypted size of all variables in MiB.
+    #[json(rename = "VariablesMB")]
+    pub variables_mb: i64,
+    /// Requested size of all dynamic host volumes in MiB.
+    #[json(rename = "HostVolumesMB")]
+    pub host_volumes_mb: i64,
+}
 
-    /// What the namespaces of a quota use together.
-    pub struct QuotaUsage {
-        /// Name of the quota.
-        pub name: String,
-        /// Amounts in use, by the hash of the limit.
-        pub used: std::collections::BTreeMap<String, QuotaLimit>,
-        /// Index of the quota's creation.
-        pub create_index: u64,
-        /// Index of the quota's last change.
-        pub modify_index: u64,
-    }
+/// What the namespaces of a quota use together.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct QuotaUsage {
+    /// Name of the quota.
+    pub name: String,
+    /// Amounts in use, by the hash of the limit.
+    pub used: std::collections::BTreeMap<String, QuotaLimit>,
+    /// Index of the quota's creation.
+    pub create_index: u64,
+    /// Index of the quota's last change.
+    pub modify_index: u64,
 }
 
 impl QuotaSpec {

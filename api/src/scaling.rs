@@ -2,102 +2,104 @@
 
 use std::collections::BTreeMap;
 
+use orch_go_json::GoJson;
 use orch_model::job::ScalingPolicy;
 use serde_json::Value;
 
-use crate::json::shape;
+/// A scaling policy in a list.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct ScalingPolicyListStub {
+    /// ID of the policy.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// Whether it is active.
+    pub enabled: bool,
+    /// `horizontal` for a group.
+    pub r#type: String,
+    /// Namespace, job and group that it scales.
+    pub target: BTreeMap<String, String>,
+    /// Index of the job's creation.
+    pub create_index: u64,
+    /// Index of the last change to the job.
+    pub modify_index: u64,
+}
 
-shape! {
-    /// A scaling policy in a list.
-    pub struct ScalingPolicyListStub {
-        /// ID of the policy.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// Whether it is active.
-        pub enabled: bool,
-        /// `horizontal` for a group.
-        pub r#type: String,
-        /// Namespace, job and group that it scales.
-        pub target: BTreeMap<String, String>,
-        /// Index of the job's creation.
-        pub create_index: u64,
-        /// Index of the last change to the job.
-        pub modify_index: u64,
-    }
+/// Scaling status of a job.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct JobScaleStatus {
+    /// The job.
+    #[json(rename = "JobID")]
+    pub job_id: String,
+    /// Its namespace.
+    pub namespace: String,
+    /// Index of the job's creation.
+    pub job_create_index: u64,
+    /// Index of the last change of its specification.
+    pub job_modify_index: u64,
+    /// Whether it was stopped.
+    pub job_stopped: bool,
+    /// By name of the group.
+    pub task_groups: BTreeMap<String, TaskGroupScaleStatus>,
+}
 
-    /// Scaling status of a job.
-    pub struct JobScaleStatus {
-        /// The job.
-        #[serde(rename = "JobID")]
-        pub job_id: String,
-        /// Its namespace.
-        pub namespace: String,
-        /// Index of the job's creation.
-        pub job_create_index: u64,
-        /// Index of the last change of its specification.
-        pub job_modify_index: u64,
-        /// Whether it was stopped.
-        pub job_stopped: bool,
-        /// By name of the group.
-        pub task_groups: BTreeMap<String, TaskGroupScaleStatus>,
-    }
+/// Scaling status of a group.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct TaskGroupScaleStatus {
+    /// The group's count.
+    pub desired: u64,
+    /// Number of allocations that should run.
+    pub placed: u64,
+    /// Number of running allocations.
+    pub running: u64,
+    /// Number of healthy allocations.
+    pub healthy: u64,
+    /// Number of unhealthy allocations.
+    pub unhealthy: u64,
+    /// Recent scaling events, newest first.
+    pub events: Vec<ScalingEvent>,
+}
 
-    /// Scaling status of a group.
-    pub struct TaskGroupScaleStatus {
-        /// The group's count.
-        pub desired: u64,
-        /// Number of allocations that should run.
-        pub placed: u64,
-        /// Number of running allocations.
-        pub running: u64,
-        /// Number of healthy allocations.
-        pub healthy: u64,
-        /// Number of unhealthy allocations.
-        pub unhealthy: u64,
-        /// Recent scaling events, newest first.
-        pub events: Vec<ScalingEvent>,
-    }
+/// A scaling event: a new count, or only a message.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct ScalingEvent {
+    /// Time in nanoseconds since the epoch.
+    pub time: u64,
+    /// The new count; `null` if the event is only a message.
+    pub count: Option<i64>,
+    /// The count before.
+    pub previous_count: i64,
+    /// Reason for the change, or the message.
+    pub message: String,
+    /// Whether the event reports an error.
+    pub error: bool,
+    /// Further data about the event.
+    pub meta: BTreeMap<String, Value>,
+    /// The evaluation that was created, if one was.
+    #[json(rename = "EvalID")]
+    pub eval_id: Option<String>,
+    /// The index of the write.
+    pub create_index: u64,
+}
 
-    /// A scaling event: a new count, or only a message.
-    pub struct ScalingEvent {
-        /// Time in nanoseconds since the epoch.
-        pub time: u64,
-        /// The new count; `null` if the event is only a message.
-        pub count: Option<i64>,
-        /// The count before.
-        pub previous_count: i64,
-        /// Reason for the change, or the message.
-        pub message: String,
-        /// Whether the event reports an error.
-        pub error: bool,
-        /// Further data about the event.
-        pub meta: BTreeMap<String, Value>,
-        /// The evaluation that was created, if one was.
-        #[serde(rename = "EvalID")]
-        pub eval_id: Option<String>,
-        /// The index of the write.
-        pub create_index: u64,
-    }
-
-    /// Request to scale a group, or only to record a scaling event.
-    pub struct ScalingRequest {
-        /// The new count; `null` only records the event.
-        pub count: Option<i64>,
-        /// Target: `Group`, and optionally `Job` and `Namespace`, which must match the request.
-        pub target: BTreeMap<String, String>,
-        /// Reason for the change, or the message.
-        pub message: String,
-        /// Whether the event reports an error. Not allowed together with a count.
-        pub error: bool,
-        /// Further data to store with the event.
-        pub meta: BTreeMap<String, Value>,
-        /// Without effect.
-        pub policy_override: bool,
-        /// Whether to check `JobModifyIndex`.
-        pub enforce_index: bool,
-        /// Expected index of the job's specification.
-        pub job_modify_index: u64,
-    }
+/// Request to scale a group, or only to record a scaling event.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct ScalingRequest {
+    /// The new count; `null` only records the event.
+    pub count: Option<i64>,
+    /// Target: `Group`, and optionally `Job` and `Namespace`, which must match the request.
+    pub target: BTreeMap<String, String>,
+    /// Reason for the change, or the message.
+    pub message: String,
+    /// Whether the event reports an error. Not allowed together with a count.
+    pub error: bool,
+    /// Further data to store with the event.
+    pub meta: BTreeMap<String, Value>,
+    /// Without effect.
+    pub policy_override: bool,
+    /// Whether to check `JobModifyIndex`.
+    pub enforce_index: bool,
+    /// Expected index of the job's specification.
+    pub job_modify_index: u64,
 }
 
 impl ScalingPolicyListStub {

@@ -2,36 +2,34 @@
 
 use std::net::IpAddr;
 
+use orch_go_json::GoJson;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::json::shape;
-
-shape! {
-    /// The latest result of a health check.
-    pub struct CheckResult {
-        /// ID of the check.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// `healthiness`, or `readiness` if deployments ignore failures of the check.
-        pub mode: String,
-        /// `success`, `failure`, or `pending` before the first result.
-        pub status: String,
-        /// Status of the HTTP response; 0 for other checks.
-        pub status_code: u64,
-        /// What the service has answered, or the error.
-        pub output: String,
-        /// Time of the result, in seconds since the epoch.
-        pub timestamp: i64,
-        /// The group.
-        pub group: String,
-        /// The task; empty if the service is the group's.
-        pub task: String,
-        /// Name of the service.
-        pub service: String,
-        /// Name of the check.
-        pub check: String,
-    }
+/// The latest result of a health check.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct CheckResult {
+    /// ID of the check.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// `healthiness`, or `readiness` if deployments ignore failures of the check.
+    pub mode: String,
+    /// `success`, `failure`, or `pending` before the first result.
+    pub status: String,
+    /// Status of the HTTP response; 0 for other checks.
+    pub status_code: u64,
+    /// What the service has answered, or the error.
+    pub output: String,
+    /// Time of the result, in seconds since the epoch.
+    pub timestamp: i64,
+    /// The group.
+    pub group: String,
+    /// The task; empty if the service is the group's.
+    pub task: String,
+    /// Name of the service.
+    pub service: String,
+    /// Name of the check.
+    pub check: String,
 }
 
 /// The address of a node.

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use orch_go_json::GoJson;
 use orch_model::variable::{Variable as StoredVariable, VariableLock as StoredLock};
 use orch_model::{Nanos, keyring};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::json::{null_as_default, shape};
+use crate::json::null_as_default;
 
 /// A variable. Lists leave out its items.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
@@ -96,51 +97,54 @@ impl VariableLock {
     }
 }
 
-shape! {
-    /// A root key, without the key itself.
-    pub struct RootKeyMeta {
-        /// Its ID.
-        #[serde(rename = "KeyID")]
-        pub key_id: String,
-        /// Always `aes256-gcm`.
-        pub algorithm: String,
-        /// `active`, `inactive`, `prepublished` or `rekeying`.
-        pub state: String,
-        /// When it was created, in nanoseconds since 1970.
-        pub create_time: i64,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Index of its last change.
-        pub modify_index: u64,
-        /// When it becomes or became active, in nanoseconds since 1970; 0 for one that was not published before.
-        pub publish_time: i64,
-    }
+/// A root key, without the key itself.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct RootKeyMeta {
+    /// Its ID.
+    #[json(rename = "KeyID")]
+    pub key_id: String,
+    /// Always `aes256-gcm`.
+    pub algorithm: String,
+    /// `active`, `inactive`, `prepublished` or `rekeying`.
+    pub state: String,
+    /// When it was created, in nanoseconds since 1970.
+    pub create_time: i64,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Index of its last change.
+    pub modify_index: u64,
+    /// When it becomes or became active, in nanoseconds since 1970; 0 for one that was not published before.
+    pub publish_time: i64,
+}
 
-    /// Answer to a rotation of the root keys.
-    pub struct KeyringRotateResponse {
-        /// The new root key.
-        pub key: RootKeyMeta,
-        /// Index of the write.
-        pub index: u64,
-    }
+/// Answer to a rotation of the root keys.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct KeyringRotateResponse {
+    /// The new root key.
+    pub key: RootKeyMeta,
+    /// Index of the write.
+    pub index: u64,
+}
 
-    /// The key that opens the secrets in backups.
-    pub struct RecoveryKey {
-        /// The key itself.
-        pub recovery_key: String,
-    }
+/// The key that opens the secrets in backups.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct RecoveryKey {
+    /// The key itself.
+    pub recovery_key: String,
+}
 
-    /// The keys that a recovery key has opened.
-    pub struct RecoveredKeys {
-        /// IDs of the key-encryption keys.
-        pub key_ids: Vec<String>,
-    }
+/// The keys that a recovery key has opened.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct RecoveredKeys {
+    /// IDs of the key-encryption keys.
+    pub key_ids: Vec<String>,
+}
 
-    /// Answer to the removal of a root key.
-    pub struct KeyringDeleteResponse {
-        /// Index of the write.
-        pub index: u64,
-    }
+/// Answer to the removal of a root key.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct KeyringDeleteResponse {
+    /// Index of the write.
+    pub index: u64,
 }
 
 impl RootKeyMeta {

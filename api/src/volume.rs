@@ -2,179 +2,186 @@
 
 use std::collections::BTreeMap;
 
+use orch_go_json::GoJson;
 use orch_model::job::Constraint;
 use orch_model::volume::VolumeClaim;
 
 use crate::allocation::AllocListStub;
-use crate::json::shape;
 
-shape! {
-    /// A host volume.
-    pub struct HostVolume {
-        /// Its namespace.
-        pub namespace: String,
-        /// Its id.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// The name by which jobs ask for it.
-        pub name: String,
-        /// Plugin that creates the directory.
-        #[serde(rename = "PluginID")]
-        pub plugin_id: String,
-        /// The pool of its node.
-        pub node_pool: String,
-        /// Its node.
-        #[serde(rename = "NodeID")]
-        pub node_id: String,
-        /// Constraints on its node.
-        #[serde(skip_serializing_if = "Vec::is_empty")]
-        pub constraints: Vec<Constraint>,
-        /// Requested minimum size, in bytes.
-        pub requested_capacity_min_bytes: u64,
-        /// Requested maximum size, in bytes.
-        pub requested_capacity_max_bytes: u64,
-        /// Size in bytes; 0 if it is not limited.
-        pub capacity_bytes: u64,
-        /// Supported access and attachment modes.
-        pub requested_capabilities: Vec<HostVolumeCapability>,
-        /// Parameters for the plugin.
-        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-        pub parameters: BTreeMap<String, String>,
-        /// The directory on the node.
-        pub host_path: String,
-        /// `pending`, `ready` or `unavailable`.
-        pub state: String,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Time of its creation, in nanoseconds since the epoch.
-        pub create_time: i64,
-        /// Index of its last change.
-        pub modify_index: u64,
-        /// Time of its last change, in nanoseconds since the epoch.
-        pub modify_time: i64,
-        /// The allocations that use it.
-        #[serde(skip_serializing_if = "Vec::is_empty")]
-        pub allocations: Vec<AllocListStub>,
-    }
+/// A host volume.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostVolume {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its id.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// The name by which jobs ask for it.
+    pub name: String,
+    /// Plugin that creates the directory.
+    #[json(rename = "PluginID")]
+    pub plugin_id: String,
+    /// The pool of its node.
+    pub node_pool: String,
+    /// Its node.
+    #[json(rename = "NodeID")]
+    pub node_id: String,
+    /// Constraints on its node.
+    #[json(omit_empty)]
+    pub constraints: Vec<Constraint>,
+    /// Requested minimum size, in bytes.
+    pub requested_capacity_min_bytes: u64,
+    /// Requested maximum size, in bytes.
+    pub requested_capacity_max_bytes: u64,
+    /// Size in bytes; 0 if it is not limited.
+    pub capacity_bytes: u64,
+    /// Supported access and attachment modes.
+    pub requested_capabilities: Vec<HostVolumeCapability>,
+    /// Parameters for the plugin.
+    #[json(omit_empty)]
+    pub parameters: BTreeMap<String, String>,
+    /// The directory on the node.
+    pub host_path: String,
+    /// `pending`, `ready` or `unavailable`.
+    pub state: String,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Time of its creation, in nanoseconds since the epoch.
+    pub create_time: i64,
+    /// Index of its last change.
+    pub modify_index: u64,
+    /// Time of its last change, in nanoseconds since the epoch.
+    pub modify_time: i64,
+    /// The allocations that use it.
+    #[json(omit_empty)]
+    pub allocations: Vec<AllocListStub>,
+}
 
-    /// A host volume in a list.
-    pub struct HostVolumeStub {
-        /// Its namespace.
-        pub namespace: String,
-        /// Its id.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// The name by which jobs ask for it.
-        pub name: String,
-        /// Plugin that creates the directory.
-        #[serde(rename = "PluginID")]
-        pub plugin_id: String,
-        /// The pool of its node.
-        pub node_pool: String,
-        /// Its node.
-        #[serde(rename = "NodeID")]
-        pub node_id: String,
-        /// Its size, in bytes.
-        pub capacity_bytes: u64,
-        /// `pending`, `ready` or `unavailable`.
-        pub state: String,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Time of its creation, in nanoseconds since the epoch.
-        pub create_time: i64,
-        /// Index of its last change.
-        pub modify_index: u64,
-        /// Time of its last change, in nanoseconds since the epoch.
-        pub modify_time: i64,
-    }
+/// A host volume in a list.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostVolumeStub {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its id.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// The name by which jobs ask for it.
+    pub name: String,
+    /// Plugin that creates the directory.
+    #[json(rename = "PluginID")]
+    pub plugin_id: String,
+    /// The pool of its node.
+    pub node_pool: String,
+    /// Its node.
+    #[json(rename = "NodeID")]
+    pub node_id: String,
+    /// Its size, in bytes.
+    pub capacity_bytes: u64,
+    /// `pending`, `ready` or `unavailable`.
+    pub state: String,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Time of its creation, in nanoseconds since the epoch.
+    pub create_time: i64,
+    /// Index of its last change.
+    pub modify_index: u64,
+    /// Time of its last change, in nanoseconds since the epoch.
+    pub modify_time: i64,
+}
 
-    /// An access and attachment mode of a volume.
-    pub struct HostVolumeCapability {
-        /// `file-system` or `block-device`.
-        pub attachment_mode: String,
-        /// Such as `single-node-writer`.
-        pub access_mode: String,
-    }
+/// An access and attachment mode of a volume.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostVolumeCapability {
+    /// `file-system` or `block-device`.
+    pub attachment_mode: String,
+    /// Such as `single-node-writer`.
+    pub access_mode: String,
+}
 
-    /// A claim that binds an instance of a group to its sticky volume.
-    pub struct TaskGroupHostVolumeClaim {
-        /// Its id.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// The job's namespace.
-        pub namespace: String,
-        /// The job.
-        #[serde(rename = "JobID")]
-        pub job_id: String,
-        /// The group.
-        pub task_group_name: String,
-        /// ID of the allocation that uses it, or used it last.
-        #[serde(rename = "AllocID")]
-        pub alloc_id: String,
-        /// The volume.
-        #[serde(rename = "VolumeID")]
-        pub volume_id: String,
-        /// The volume's name.
-        pub volume_name: String,
-        /// Index of its creation.
-        pub create_index: u64,
-        /// Index of the last change of its allocation.
-        pub modify_index: u64,
-    }
+/// A claim that binds an instance of a group to its sticky volume.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct TaskGroupHostVolumeClaim {
+    /// Its id.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// The job's namespace.
+    pub namespace: String,
+    /// The job.
+    #[json(rename = "JobID")]
+    pub job_id: String,
+    /// The group.
+    pub task_group_name: String,
+    /// ID of the allocation that uses it, or used it last.
+    #[json(rename = "AllocID")]
+    pub alloc_id: String,
+    /// The volume.
+    #[json(rename = "VolumeID")]
+    pub volume_id: String,
+    /// The volume's name.
+    pub volume_name: String,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Index of the last change of its allocation.
+    pub modify_index: u64,
+}
 
-    /// Request to create or register a volume.
-    pub struct HostVolumeWriteRequest {
-        /// The volume.
-        pub volume: Option<HostVolume>,
-        /// Without effect: there are no policies to override.
-        pub policy_override: bool,
-    }
+/// Request to create or register a volume.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostVolumeWriteRequest {
+    /// The volume.
+    pub volume: Option<HostVolume>,
+    /// Without effect: there are no policies to override.
+    pub policy_override: bool,
+}
 
-    /// Result of creating or registering a volume.
-    pub struct HostVolumeWriteResponse {
-        /// The volume.
-        pub volume: Option<HostVolume>,
-        /// Warnings.
-        pub warnings: String,
-        /// Index of the write.
-        pub index: u64,
-    }
+/// Result of creating or registering a volume.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostVolumeWriteResponse {
+    /// The volume.
+    pub volume: Option<HostVolume>,
+    /// Warnings.
+    pub warnings: String,
+    /// Index of the write.
+    pub index: u64,
+}
 
-    /// Result of deleting a volume.
-    pub struct HostVolumeDeleteResponse {
-        /// Index of the write.
-        pub index: u64,
-    }
+/// Result of deleting a volume.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostVolumeDeleteResponse {
+    /// Index of the write.
+    pub index: u64,
+}
 
-    /// Request to a client to create or register a volume.
-    pub struct HostVolumeRequest {
-        /// The volume's id.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// Its name, unique on the node.
-        pub name: String,
-        /// Its namespace.
-        pub namespace: String,
-        /// Plugin that creates the directory.
-        #[serde(rename = "PluginID")]
-        pub plugin_id: String,
-        /// Existing directory to register; empty to create one.
-        pub host_path: String,
-        /// Minimum size in bytes; 0 for any.
-        pub capacity_min_bytes: u64,
-        /// Maximum size in bytes; 0 for any.
-        pub capacity_max_bytes: u64,
-        /// Parameters for the plugin.
-        pub parameters: BTreeMap<String, String>,
-    }
+/// Request to a client to create or register a volume.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostVolumeRequest {
+    /// The volume's id.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// Its name, unique on the node.
+    pub name: String,
+    /// Its namespace.
+    pub namespace: String,
+    /// Plugin that creates the directory.
+    #[json(rename = "PluginID")]
+    pub plugin_id: String,
+    /// Existing directory to register; empty to create one.
+    pub host_path: String,
+    /// Minimum size in bytes; 0 for any.
+    pub capacity_min_bytes: u64,
+    /// Maximum size in bytes; 0 for any.
+    pub capacity_max_bytes: u64,
+    /// Parameters for the plugin.
+    pub parameters: BTreeMap<String, String>,
+}
 
-    /// The volume that a client created or registered.
-    pub struct HostVolumeInfo {
-        /// The directory.
-        pub path: String,
-        /// Size in bytes; 0 if it is not limited.
-        pub capacity_bytes: u64,
-    }
+/// The volume that a client created or registered.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostVolumeInfo {
+    /// The directory.
+    pub path: String,
+    /// Size in bytes; 0 if it is not limited.
+    pub capacity_bytes: u64,
 }
 
 impl HostVolume {

@@ -18,12 +18,14 @@ struct Request {
 /// The first syntax or type error.
 pub fn parse_api_json(source: &Source) -> Result<Job, Diagnostics> {
     let at_start = |message: &str| Diagnostic::error(source, Span::new(0, 1), message);
-    let value: Value = serde_json::from_str(source.text()).map_err(|error| located(source, &error))?;
+    // As bytes, like the answers of the API, so that both need one decoder of jobs.
+    let text = source.text().as_bytes();
+    let value: Value = serde_json::from_slice(text).map_err(|error| located(source, &error))?;
     let Some(object) = value.as_object() else {
         return Err(at_start("a job is a JSON object, bare or as {\"Job\": {..}}").into());
     };
     if object.contains_key("Job") {
-        let request: Request = serde_json::from_str(source.text()).map_err(|error| located(source, &error))?;
+        let request: Request = serde_json::from_slice(text).map_err(|error| located(source, &error))?;
         return Ok(request.job);
     }
     if object.contains_key("job") {
@@ -32,7 +34,7 @@ pub fn parse_api_json(source: &Source) -> Result<Job, Diagnostics> {
             .with_help(help)
             .into());
     }
-    serde_json::from_str(source.text()).map_err(|error| located(source, &error).into())
+    serde_json::from_slice(text).map_err(|error| located(source, &error).into())
 }
 
 fn located(source: &Source, error: &serde_json::Error) -> Diagnostic {

@@ -37,6 +37,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
+use orch_go_json::Layout;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -216,7 +217,7 @@ impl Client {
         body: Option<&B>,
     ) -> Result<Bytes, Error> {
         let body = match body {
-            Some(body) => serde_json::to_vec(body).map_err(Error::Encode)?.into(),
+            Some(body) => orch_go_json::to_vec(body, Layout::Compact).map_err(Error::Encode)?.into(),
             None => Bytes::new(),
         };
         let query = Query::default().add_all(params).add_defaults(&self.config);

@@ -16,7 +16,7 @@ mod hash;
 pub mod identity;
 pub mod ids;
 pub mod interpolation;
-pub mod schema;
+mod json_fields;
 pub mod seed;
 pub mod time;
 pub mod units;

@@ -2,80 +2,82 @@
 
 use std::collections::BTreeMap;
 
+use orch_go_json::GoJson;
 use sha2::{Digest, Sha256};
 
 use crate::allocation::{ServiceInstance, ServiceStatus};
-use crate::job::nullable::document;
 
 /// The attribute in which a node with ingress tells the servers its default rule.
 pub const DEFAULT_RULE_ATTRIBUTE: &str = "orch.ingress.default_rule";
 
-document! {
-    /// An instance of a service.
-    pub struct ServiceRegistration {
-        /// ID of the instance.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// Name of the service.
-        pub service_name: String,
-        /// Namespace of its job.
-        pub namespace: String,
-        /// ID of its node.
-        #[serde(rename = "NodeID")]
-        pub node_id: String,
-        /// Name of its node.
-        pub node_name: String,
-        /// Datacenter of its node.
-        pub datacenter: String,
-        /// ID of its job.
-        #[serde(rename = "JobID")]
-        pub job_id: String,
-        /// Version of its job.
-        pub job_version: u64,
-        /// Index of the creation of its job.
-        pub job_create_index: u64,
-        /// ID of its allocation.
-        #[serde(rename = "AllocID")]
-        pub alloc_id: String,
-        /// Its tags.
-        pub tags: Vec<String>,
-        /// Its metadata.
-        pub meta: BTreeMap<String, String>,
-        /// Address at which it is reachable.
-        pub address: String,
-        /// Port at which it is reachable; 0 if it has none.
-        pub port: u16,
-        /// `starting` until it is ready for the first time, then `passing`, `warning` or `critical`.
-        pub status: ServiceStatus,
-        /// Its weight in SRV records.
-        pub weight: u16 = 1,
-        /// Whether it is a canary that was not promoted yet.
-        pub canary: bool,
-        /// Whether its tags are the service's `canary_tags`.
-        pub canary_tags: bool,
-        /// Whether its allocation has proven to work: its deployment found it healthy, or it has none.
-        pub proven: bool,
-        /// Index of the creation of its allocation.
-        pub create_index: u64,
-        /// Index of its last change.
-        pub modify_index: u64,
-    }
+/// An instance of a service.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct ServiceRegistration {
+    /// ID of the instance.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// Name of the service.
+    pub service_name: String,
+    /// Namespace of its job.
+    pub namespace: String,
+    /// ID of its node.
+    #[json(rename = "NodeID")]
+    pub node_id: String,
+    /// Name of its node.
+    pub node_name: String,
+    /// Datacenter of its node.
+    pub datacenter: String,
+    /// ID of its job.
+    #[json(rename = "JobID")]
+    pub job_id: String,
+    /// Version of its job.
+    pub job_version: u64,
+    /// Index of the creation of its job.
+    pub job_create_index: u64,
+    /// ID of its allocation.
+    #[json(rename = "AllocID")]
+    pub alloc_id: String,
+    /// Its tags.
+    pub tags: Vec<String>,
+    /// Its metadata.
+    pub meta: BTreeMap<String, String>,
+    /// Address at which it is reachable.
+    pub address: String,
+    /// Port at which it is reachable; 0 if it has none.
+    pub port: u16,
+    /// `starting` until it is ready for the first time, then `passing`, `warning` or `critical`.
+    pub status: ServiceStatus,
+    /// Its weight in SRV records.
+    #[json(default = 1)]
+    pub weight: u16,
+    /// Whether it is a canary that was not promoted yet.
+    pub canary: bool,
+    /// Whether its tags are the service's `canary_tags`.
+    pub canary_tags: bool,
+    /// Whether its allocation has proven to work: its deployment found it healthy, or it has none.
+    pub proven: bool,
+    /// Index of the creation of its allocation.
+    pub create_index: u64,
+    /// Index of its last change.
+    pub modify_index: u64,
+}
 
-    /// A service of a namespace.
-    pub struct ServiceStub {
-        /// Name of the service.
-        pub service_name: String,
-        /// Tags of all its instances.
-        pub tags: Vec<String>,
-    }
+/// A service of a namespace.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct ServiceStub {
+    /// Name of the service.
+    pub service_name: String,
+    /// Tags of all its instances.
+    pub tags: Vec<String>,
+}
 
-    /// The services of a namespace.
-    pub struct NamespaceServices {
-        /// Name of the namespace.
-        pub namespace: String,
-        /// Its services that have instances.
-        pub services: Vec<ServiceStub>,
-    }
+/// The services of a namespace.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct NamespaceServices {
+    /// Name of the namespace.
+    pub namespace: String,
+    /// Its services that have instances.
+    pub services: Vec<ServiceStub>,
 }
 
 impl ServiceRegistration {

@@ -1,17 +1,13 @@
 //! JSON output, for scripts.
 
 use anyhow::Context as _;
+use orch_go_json::Layout;
 use serde::Serialize;
-use serde_json::ser::{PrettyFormatter, Serializer};
 
 /// Renders `value` as JSON, indented by four spaces and ending with a newline.
 pub(crate) fn to_json(value: &impl Serialize) -> anyhow::Result<String> {
-    let mut bytes = Vec::new();
-    let mut serializer = Serializer::with_formatter(&mut bytes, PrettyFormatter::with_indent(b"    "));
-    value.serialize(&mut serializer).context("cannot write the result as JSON")?;
-    let mut text = String::from_utf8(bytes).context("cannot write the result as JSON")?;
-    text.push('\n');
-    Ok(text)
+    let bytes = orch_go_json::to_vec(value, Layout::Indented).context("cannot write the result as JSON")?;
+    String::from_utf8(bytes).context("cannot write the result as JSON")
 }
 
 #[cfg(test)]

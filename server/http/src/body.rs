@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use orch_go_json::Layout;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use serde_json::ser::PrettyFormatter;
 
 use crate::Body;
 use crate::error::Error;
@@ -44,15 +44,9 @@ pub(crate) fn decode<T: DeserializeOwned>(value: Value) -> Result<T, Error> {
 
 /// Renders `value` as JSON; `pretty` indents by four spaces and ends with a newline.
 pub(crate) fn render<T: Serialize + ?Sized>(value: &T, pretty: bool) -> Result<Vec<u8>, Error> {
-    let mut out = Vec::with_capacity(256);
-    let rendered = if pretty {
-        let formatter = PrettyFormatter::with_indent(b"    ");
-        let rendered = value.serialize(&mut serde_json::Serializer::with_formatter(&mut out, formatter));
-        out.push(b'\n');
-        rendered
-    } else {
-        serde_json::to_writer(&mut out, value)
-    };
-    rendered.map_err(|error| Error::internal(format!("cannot render the answer: {error}")))?;
-    Ok(out)
+    orch_go_json::to_vec(value, if pretty { Layout::Indented } else { Layout::Compact }).map_err(unrenderable)
+}
+
+fn unrenderable(error: serde_json::Error) -> Error {
+    Error::internal(format!("cannot render the answer: {error}"))
 }

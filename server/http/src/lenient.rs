@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use serde::de::{self, DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::{self, DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde::{Deserialize, forward_to_deserialize_any};
 use serde_json::{Map, Value};
 
@@ -65,6 +65,7 @@ impl From<serde_json::Error> for FieldError {
     }
 }
 
+/// Offers structs, maps and lists only their own kind of value: each further kind would be compiled for every type.
 struct Lenient(Value);
 
 impl<'de> Deserializer<'de> for Lenient {
@@ -74,9 +75,10 @@ impl<'de> Deserializer<'de> for Lenient {
         match self.0 {
             Value::Array(items) => visitor.visit_seq(Items { items: items.into_iter(), next: 0 }),
             Value::Object(entries) => visitor.visit_map(Entries::new(entries)),
-            plain @ (Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_)) => {
-                Ok(plain.deserialize_any(visitor)?)
-            }
+            Value::Null => visitor.visit_unit(),
+            Value::Bool(value) => visitor.visit_bool(value),
+            Value::Number(number) => Ok(number.deserialize_any(visitor)?),
+            Value::String(text) => visitor.visit_string(text),
         }
     }
 
@@ -109,16 +111,43 @@ impl<'de> Deserializer<'de> for Lenient {
     ) -> Result<V::Value, FieldError> {
         match self.0 {
             Value::Object(entries) => visitor.visit_map(Entries::new(with_exact_names(entries, fields))),
-            // By default, serde would take the elements for the fields in their order.
-            Value::Array(_) => Err(de::Error::invalid_type(de::Unexpected::Seq, &visitor)),
-            other => Self(other).deserialize_any(visitor),
+            other => Err(wrong_type(&other, &visitor)),
+        }
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, FieldError> {
+        match self.0 {
+            Value::Object(entries) => visitor.visit_map(Entries::new(entries)),
+            other => Err(wrong_type(&other, &visitor)),
+        }
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, FieldError> {
+        match self.0 {
+            Value::Array(items) => visitor.visit_seq(Items { items: items.into_iter(), next: 0 }),
+            other => Err(wrong_type(&other, &visitor)),
         }
     }
 
     forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
-        tuple_struct map identifier ignored_any
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct tuple
+        tuple_struct identifier ignored_any
     }
+}
+
+fn wrong_type(value: &Value, expected: &dyn de::Expected) -> FieldError {
+    let found = match value {
+        Value::Null => Unexpected::Unit,
+        Value::Bool(value) => Unexpected::Bool(*value),
+        Value::Number(number) => match number.as_i64() {
+            Some(whole) => Unexpected::Signed(whole),
+            None => Unexpected::Float(number.as_f64().unwrap_or_default()),
+        },
+        Value::String(text) => Unexpected::Str(text),
+        Value::Array(_) => Unexpected::Seq,
+        Value::Object(_) => Unexpected::Map,
+    };
+    de::Error::invalid_type(found, expected)
 }
 
 /// Renames entries whose name matches a field except for case.

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::{Allocation, ClientStatus};
 use crate::hash::Fnv;
 use crate::interpolation::replace_variables;
-use crate::job::nullable::Field;
 use crate::job::{Service, Task, TaskGroup};
 
 /// Status of a service of an allocation.
@@ -46,10 +45,6 @@ impl ServiceStatus {
             Self::Critical => "critical",
         }
     }
-}
-
-impl Field for ServiceStatus {
-    type Shown = Self;
 }
 
 impl fmt::Display for ServiceStatus {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use orch_go_json::GoJson;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::nullable::document;
 use super::{
     Affinity, Constraint, MigrateStrategy, NetworkResource, Reconcile, ReschedulePolicy, RestartPolicy, Service,
     Spread, Task, UpdateStrategy, VolumeRequest,
@@ -13,113 +13,118 @@ use super::{
 use crate::ids::{JobKey, StateIndex};
 use crate::time::Nanos;
 
-document! {
-    /// A group of tasks that run together on one node. Each instance of the group is an allocation.
-    pub struct TaskGroup {
-        /// Name of the group, unique in the job.
-        pub name: String,
-        /// Number of instances.
-        pub count: i64 = 1,
-        /// How updates replace the allocations.
-        pub update: Option<UpdateStrategy>,
-        /// How allocations are moved off a draining node.
-        pub migrate: Option<MigrateStrategy>,
-        /// Requirements for the node.
-        pub constraints: Vec<Constraint>,
-        /// Bounds for automatic scaling of the count.
-        pub scaling: Option<ScalingPolicy>,
-        /// How failed tasks are restarted on their node.
-        pub restart_policy: Option<RestartPolicy>,
-        /// What happens to an allocation while its node is disconnected.
-        pub disconnect: Option<DisconnectStrategy>,
-        /// Tasks, at least one.
-        pub tasks: Vec<Task>,
-        /// Disk space that the tasks share.
-        pub ephemeral_disk: Option<EphemeralDisk>,
-        /// Metadata, available to all tasks of the group.
-        pub meta: BTreeMap<String, String>,
-        /// How failed allocations are replaced on other nodes.
-        pub reschedule_policy: Option<ReschedulePolicy>,
-        /// Preferences for the node.
-        pub affinities: Vec<Affinity>,
-        /// Distribution of the allocations over the values of node attributes.
-        pub spreads: Vec<Spread>,
-        /// Network of the group. At most one is allowed.
-        pub networks: Vec<NetworkResource>,
-        /// Consul settings.
-        pub consul: Option<Consul>,
-        /// Services of the group.
-        pub services: Vec<Service>,
-        /// Volumes that the tasks can mount, by name.
-        pub volumes: BTreeMap<String, VolumeRequest>,
-        /// Delay between deregistering the services and stopping the tasks.
-        pub shutdown_delay: Option<Nanos>,
-        /// Maximum run time of an allocation. Only for `batch` and `sysbatch` jobs.
-        pub max_run_duration: Option<Nanos>,
-        /// Has no effect. Use `Disconnect`.
-        pub stop_after_client_disconnect: Option<Nanos>,
-        /// Has no effect. Use `Disconnect`.
-        pub max_client_disconnect: Option<Nanos>,
-        /// Has no effect. Use `Disconnect`.
-        pub prevent_reschedule_on_lost: bool,
-    }
-
+/// A group of tasks that run together on one node. Each instance of the group is an allocation.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct TaskGroup {
+    /// Name of the group, unique in the job.
+    pub name: String,
+    /// Number of instances.
+    #[json(default = 1)]
+    pub count: i64,
+    /// How updates replace the allocations.
+    pub update: Option<UpdateStrategy>,
+    /// How allocations are moved off a draining node.
+    pub migrate: Option<MigrateStrategy>,
+    /// Requirements for the node.
+    pub constraints: Vec<Constraint>,
+    /// Bounds for automatic scaling of the count.
+    pub scaling: Option<ScalingPolicy>,
+    /// How failed tasks are restarted on their node.
+    pub restart_policy: Option<RestartPolicy>,
     /// What happens to an allocation while its node is disconnected.
-    pub struct DisconnectStrategy {
-        /// How long the allocation has status `unknown` before it is `lost`. With 0 it is lost at once.
-        pub lost_after: Nanos,
-        /// Time after which the disconnected client stops the allocation.
-        pub stop_on_client_after: Option<Nanos>,
-        /// Whether to run a replacement in the meantime; default: true.
-        pub replace: Option<bool>,
-        /// Which allocation to keep when the node reconnects: `best_score` (default), `longest_running`,
-        /// `keep_original` or `keep_replacement`.
-        pub reconcile: String,
-    }
+    pub disconnect: Option<DisconnectStrategy>,
+    /// Tasks, at least one.
+    pub tasks: Vec<Task>,
+    /// Disk space that the tasks share.
+    pub ephemeral_disk: Option<EphemeralDisk>,
+    /// Metadata, available to all tasks of the group.
+    pub meta: BTreeMap<String, String>,
+    /// How failed allocations are replaced on other nodes.
+    pub reschedule_policy: Option<ReschedulePolicy>,
+    /// Preferences for the node.
+    pub affinities: Vec<Affinity>,
+    /// Distribution of the allocations over the values of node attributes.
+    pub spreads: Vec<Spread>,
+    /// Network of the group. At most one is allowed.
+    pub networks: Vec<NetworkResource>,
+    /// Consul settings.
+    pub consul: Option<Consul>,
+    /// Services of the group.
+    pub services: Vec<Service>,
+    /// Volumes that the tasks can mount, by name.
+    pub volumes: BTreeMap<String, VolumeRequest>,
+    /// Delay between deregistering the services and stopping the tasks.
+    pub shutdown_delay: Option<Nanos>,
+    /// Maximum run time of an allocation. Only for `batch` and `sysbatch` jobs.
+    pub max_run_duration: Option<Nanos>,
+    /// Has no effect. Use `Disconnect`.
+    pub stop_after_client_disconnect: Option<Nanos>,
+    /// Has no effect. Use `Disconnect`.
+    pub max_client_disconnect: Option<Nanos>,
+    /// Has no effect. Use `Disconnect`.
+    pub prevent_reschedule_on_lost: bool,
+}
 
-    /// Disk space that the tasks of an allocation share.
-    pub struct EphemeralDisk {
-        /// Whether to place a replacement on the same node if possible, and to move the data to it.
-        pub sticky: bool,
-        /// Size in MiB.
-        #[serde(rename = "SizeMB")]
-        pub size_mb: i64 = 300,
-        /// Whether to copy the data if the replacement is on another node.
-        pub migrate: bool,
-    }
+/// What happens to an allocation while its node is disconnected.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct DisconnectStrategy {
+    /// How long the allocation has status `unknown` before it is `lost`. With 0 it is lost at once.
+    pub lost_after: Nanos,
+    /// Time after which the disconnected client stops the allocation.
+    pub stop_on_client_after: Option<Nanos>,
+    /// Whether to run a replacement in the meantime; default: true.
+    pub replace: Option<bool>,
+    /// Which allocation to keep when the node reconnects: `best_score` (default), `longest_running`,
+    /// `keep_original` or `keep_replacement`.
+    pub reconcile: String,
+}
 
-    /// Bounds for automatic scaling, of the count of a group or of the resources of a task.
-    pub struct ScalingPolicy {
-        /// ID of the policy. Set by the servers.
-        #[serde(rename = "ID")]
-        pub id: String,
-        /// `horizontal` for a group, `vertical_cpu` or `vertical_mem` for a task.
-        pub r#type: String,
-        /// Namespace, job, group and task that the policy scales. Set by the servers.
-        pub target: BTreeMap<String, String>,
-        /// Settings for the autoscaler.
-        pub policy: BTreeMap<String, Value>,
-        /// Lower bound; default: the count of the group.
-        pub min: Option<i64>,
-        /// Upper bound. Required for groups.
-        pub max: Option<i64>,
-        /// Whether the policy is active.
-        pub enabled: bool = true,
-        /// Index of its creation.
-        pub create_index: StateIndex,
-        /// Index of its last change.
-        pub modify_index: StateIndex,
-    }
+/// Disk space that the tasks of an allocation share.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct EphemeralDisk {
+    /// Whether to place a replacement on the same node if possible, and to move the data to it.
+    pub sticky: bool,
+    /// Size in MiB.
+    #[json(rename = "SizeMB", default = 300)]
+    pub size_mb: i64,
+    /// Whether to copy the data if the replacement is on another node.
+    pub migrate: bool,
+}
 
-    /// Consul cluster, partition and namespace of a group or task.
-    pub struct Consul {
-        /// Consul namespace.
-        pub namespace: String,
-        /// Name of the Consul cluster.
-        pub cluster: String,
-        /// Consul partition.
-        pub partition: String,
-    }
+/// Bounds for automatic scaling, of the count of a group or of the resources of a task.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct ScalingPolicy {
+    /// ID of the policy. Set by the servers.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// `horizontal` for a group, `vertical_cpu` or `vertical_mem` for a task.
+    pub r#type: String,
+    /// Namespace, job, group and task that the policy scales. Set by the servers.
+    pub target: BTreeMap<String, String>,
+    /// Settings for the autoscaler.
+    pub policy: BTreeMap<String, Value>,
+    /// Lower bound; default: the count of the group.
+    pub min: Option<i64>,
+    /// Upper bound. Required for groups.
+    pub max: Option<i64>,
+    /// Whether the policy is active.
+    #[json(default = true)]
+    pub enabled: bool,
+    /// Index of its creation.
+    pub create_index: StateIndex,
+    /// Index of its last change.
+    pub modify_index: StateIndex,
+}
+
+/// Consul cluster, partition and namespace of a group or task.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct Consul {
+    /// Consul namespace.
+    pub namespace: String,
+    /// Name of the Consul cluster.
+    pub cluster: String,
+    /// Consul partition.
+    pub partition: String,
 }
 
 impl ScalingPolicy {

@@ -5,8 +5,6 @@
 //! as a job's type, are strings, so that validation can report an unknown value; accessors return them as enums. Doc
 //! comments of the fields are published in the description of the HTTP API.
 
-pub(crate) mod nullable;
-
 mod connect;
 mod disconnect;
 mod group;

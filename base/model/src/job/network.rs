@@ -2,79 +2,82 @@
 
 use std::collections::BTreeMap;
 
+use orch_go_json::GoJson;
+
 use super::NetworkMode;
-use super::nullable::{document, is_default};
 
-document! {
-    /// The network of a group. Empty fields are omitted.
-    pub struct NetworkResource {
-        /// `host` (default), `bridge`, `none` or `cni/<name>`.
-        #[serde(skip_serializing_if = "is_default")]
-        pub mode: String,
-        /// Name of an interface. Deprecated.
-        #[serde(skip_serializing_if = "is_default")]
-        pub device: String,
-        /// Address block. Deprecated.
-        #[serde(rename = "CIDR", skip_serializing_if = "is_default")]
-        pub cidr: String,
-        /// Assigned address, in an allocation.
-        #[serde(rename = "IP", skip_serializing_if = "is_default")]
-        pub ip: String,
-        /// Host name of the allocation in a bridge network.
-        #[serde(skip_serializing_if = "is_default")]
-        pub hostname: String,
-        /// Bandwidth. Deprecated, has no effect.
-        #[serde(rename = "MBits", skip_serializing_if = "is_default")]
-        pub mbits: i64,
-        /// DNS configuration.
-        #[serde(rename = "DNS", skip_serializing_if = "is_default")]
-        pub dns: Option<DnsConfig>,
-        /// Ports with a fixed number.
-        #[serde(skip_serializing_if = "is_default")]
-        pub reserved_ports: Vec<Port>,
-        /// Ports with a number that the scheduler assigns.
-        #[serde(skip_serializing_if = "is_default")]
-        pub dynamic_ports: Vec<Port>,
-        /// Arguments for CNI plugins.
-        #[serde(rename = "CNI", skip_serializing_if = "is_default")]
-        pub cni: Option<CniConfig>,
-    }
-
-    /// A port of a network. Empty fields are omitted.
-    pub struct Port {
-        /// Label, unique in the group.
-        #[serde(skip_serializing_if = "is_default")]
-        pub label: String,
-        /// Port on the host; 0 if the scheduler assigns it.
-        #[serde(skip_serializing_if = "is_default")]
-        pub value: i64,
-        /// Port inside the allocation's network. 0 and -1 mean the port on the host; with -1, allocations show its
-        /// number.
-        #[serde(skip_serializing_if = "is_default")]
-        pub to: i64,
-        /// Host network of the port; default: `default`.
-        #[serde(skip_serializing_if = "is_default")]
-        pub host_network: String,
-        /// Whether other allocations on the host may use the same port.
-        #[serde(skip_serializing_if = "is_default")]
-        pub ignore_collision: bool,
-    }
-
-    /// DNS configuration of an allocation.
-    pub struct DnsConfig {
-        /// Addresses of the name servers.
-        pub servers: Vec<String>,
-        /// Search domains.
-        pub searches: Vec<String>,
-        /// Resolver options.
-        pub options: Vec<String>,
-    }
-
+/// The network of a group. Empty fields are omitted.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct NetworkResource {
+    /// `host` (default), `bridge`, `none` or `cni/<name>`.
+    #[json(omit_empty)]
+    pub mode: String,
+    /// Name of an interface. Deprecated.
+    #[json(omit_empty)]
+    pub device: String,
+    /// Address block. Deprecated.
+    #[json(rename = "CIDR", omit_empty)]
+    pub cidr: String,
+    /// Assigned address, in an allocation.
+    #[json(rename = "IP", omit_empty)]
+    pub ip: String,
+    /// Host name of the allocation in a bridge network.
+    #[json(omit_empty)]
+    pub hostname: String,
+    /// Bandwidth. Deprecated, has no effect.
+    #[json(rename = "MBits", omit_empty)]
+    pub mbits: i64,
+    /// DNS configuration.
+    #[json(rename = "DNS", omit_empty)]
+    pub dns: Option<DnsConfig>,
+    /// Ports with a fixed number.
+    #[json(omit_empty)]
+    pub reserved_ports: Vec<Port>,
+    /// Ports with a number that the scheduler assigns.
+    #[json(omit_empty)]
+    pub dynamic_ports: Vec<Port>,
     /// Arguments for CNI plugins.
-    pub struct CniConfig {
-        /// Arguments by name.
-        pub args: BTreeMap<String, String>,
-    }
+    #[json(rename = "CNI", omit_empty)]
+    pub cni: Option<CniConfig>,
+}
+
+/// A port of a network. Empty fields are omitted.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct Port {
+    /// Label, unique in the group.
+    #[json(omit_empty)]
+    pub label: String,
+    /// Port on the host; 0 if the scheduler assigns it.
+    #[json(omit_empty)]
+    pub value: i64,
+    /// Port inside the allocation's network. 0 and -1 mean the port on the host; with -1, allocations show its
+    /// number.
+    #[json(omit_empty)]
+    pub to: i64,
+    /// Host network of the port; default: `default`.
+    #[json(omit_empty)]
+    pub host_network: String,
+    /// Whether other allocations on the host may use the same port.
+    #[json(omit_empty)]
+    pub ignore_collision: bool,
+}
+
+/// DNS configuration of an allocation.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct DnsConfig {
+    /// Addresses of the name servers.
+    pub servers: Vec<String>,
+    /// Search domains.
+    pub searches: Vec<String>,
+    /// Resolver options.
+    pub options: Vec<String>,
+}
+
+/// Arguments for CNI plugins.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct CniConfig {
+    /// Arguments by name.
+    pub args: BTreeMap<String, String>,
 }
 
 impl NetworkResource {

@@ -2,75 +2,78 @@
 //!
 //! `None` means inherited. Admission merges the levels, so every field is set in a stored job.
 
-use super::nullable::document;
+use orch_go_json::GoJson;
+
 use super::{DelayFunction, HealthCheck, RestartMode};
 use crate::time::Nanos;
 
-document! {
-    /// How an update replaces the allocations of a group.
-    pub struct UpdateStrategy {
-        /// Delay between steps of an update without a deployment.
-        pub stagger: Option<Nanos>,
-        /// Number of allocations that are replaced at the same time. 0 replaces all at once, without a deployment.
-        pub max_parallel: Option<i64>,
-        /// How the health of an allocation is determined: `checks` (default), `task_states` or `manual`.
-        pub health_check: String,
-        /// How long an allocation must be healthy before the update continues.
-        pub min_healthy_time: Option<Nanos>,
-        /// Time within which an allocation must become healthy.
-        pub healthy_deadline: Option<Nanos>,
-        /// Time within which the next allocation must become healthy, or the deployment fails. 0 fails the deployment
-        /// when the first allocation is unhealthy.
-        pub progress_deadline: Option<Nanos>,
-        /// Whether to return to the last stable version if the deployment fails.
-        pub auto_revert: Option<bool>,
-        /// Whether to promote the canaries when all are healthy.
-        pub auto_promote: Option<bool>,
-        /// Number of canaries: allocations of the new version that run beside the old ones until they are promoted.
-        pub canary: Option<i64>,
-    }
+/// How an update replaces the allocations of a group.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct UpdateStrategy {
+    /// Delay between steps of an update without a deployment.
+    pub stagger: Option<Nanos>,
+    /// Number of allocations that are replaced at the same time. 0 replaces all at once, without a deployment.
+    pub max_parallel: Option<i64>,
+    /// How the health of an allocation is determined: `checks` (default), `task_states` or `manual`.
+    pub health_check: String,
+    /// How long an allocation must be healthy before the update continues.
+    pub min_healthy_time: Option<Nanos>,
+    /// Time within which an allocation must become healthy.
+    pub healthy_deadline: Option<Nanos>,
+    /// Time within which the next allocation must become healthy, or the deployment fails. 0 fails the deployment
+    /// when the first allocation is unhealthy.
+    pub progress_deadline: Option<Nanos>,
+    /// Whether to return to the last stable version if the deployment fails.
+    pub auto_revert: Option<bool>,
+    /// Whether to promote the canaries when all are healthy.
+    pub auto_promote: Option<bool>,
+    /// Number of canaries: allocations of the new version that run beside the old ones until they are promoted.
+    pub canary: Option<i64>,
+}
 
-    /// How the allocations of a group are moved off a draining node.
-    pub struct MigrateStrategy {
-        /// Number of allocations that are moved at the same time.
-        pub max_parallel: Option<i64>,
-        /// How the health of a replacement is determined: `checks` (default) or `task_states`.
-        pub health_check: String,
-        /// How long a replacement must be healthy before the migration continues.
-        pub min_healthy_time: Option<Nanos>,
-        /// Time within which a replacement must become healthy.
-        pub healthy_deadline: Option<Nanos>,
-    }
+/// How the allocations of a group are moved off a draining node.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct MigrateStrategy {
+    /// Number of allocations that are moved at the same time.
+    pub max_parallel: Option<i64>,
+    /// How the health of a replacement is determined: `checks` (default) or `task_states`.
+    pub health_check: String,
+    /// How long a replacement must be healthy before the migration continues.
+    pub min_healthy_time: Option<Nanos>,
+    /// Time within which a replacement must become healthy.
+    pub healthy_deadline: Option<Nanos>,
+}
 
-    /// How a failed task is restarted on its node.
-    pub struct RestartPolicy {
-        /// Number of restarts allowed per interval.
-        pub attempts: Option<i64>,
-        /// Interval in which restarts are counted.
-        pub interval: Option<Nanos>,
-        /// Delay before a restart.
-        pub delay: Option<Nanos>,
-        /// What happens when the attempts are used up: `fail` the task (default), or `delay` until the next interval.
-        pub mode: String,
-        /// Whether to render templates again at a restart.
-        pub render_templates: Option<bool>,
-    }
+/// How a failed task is restarted on its node.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct RestartPolicy {
+    /// Number of restarts allowed per interval.
+    pub attempts: Option<i64>,
+    /// Interval in which restarts are counted.
+    pub interval: Option<Nanos>,
+    /// Delay before a restart.
+    pub delay: Option<Nanos>,
+    /// What happens when the attempts are used up: `fail` the task (default), or `delay` until the next interval.
+    pub mode: String,
+    /// Whether to render templates again at a restart.
+    pub render_templates: Option<bool>,
+}
 
-    /// How a failed allocation is replaced on another node.
-    pub struct ReschedulePolicy {
-        /// Number of replacements allowed per interval.
-        pub attempts: Option<i64>,
-        /// Interval in which replacements are counted.
-        pub interval: Option<Nanos>,
-        /// Delay before the first replacement.
-        pub delay: Option<Nanos>,
-        /// How the delay grows: `constant`, `exponential` or `fibonacci`.
-        pub delay_function: String,
-        /// Upper bound of the delay.
-        pub max_delay: Option<Nanos>,
-        /// Whether the number of replacements is unlimited.
-        pub unlimited: Option<bool>,
-    }
+/// How a failed allocation is replaced on another node.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct ReschedulePolicy {
+    /// Number of replacements allowed per interval.
+    pub attempts: Option<i64>,
+    /// Interval in which replacements are counted.
+    pub interval: Option<Nanos>,
+    /// Delay before the first replacement.
+    pub delay: Option<Nanos>,
+    /// How the delay grows: `constant`, `exponential` or `fibonacci`.
+    pub delay_function: String,
+    /// Upper bound of the delay.
+    pub max_delay: Option<Nanos>,
+    /// Whether the number of replacements is unlimited.
+    pub unlimited: Option<bool>,
 }
 
 impl UpdateStrategy {

@@ -2,183 +2,193 @@
 
 use std::collections::BTreeMap;
 
-use super::nullable::{document, is_default};
+use orch_go_json::GoJson;
+
 use super::{
     Affinity, Constraint, JobStatus, JobType, MigrateStrategy, ReschedulePolicy, Spread, TaskGroup, UpdateStrategy,
 };
 use crate::ids::{JobId, JobKey, JobVersionKey, Namespace, StateIndex};
 use crate::time::Timestamp;
 
-document! {
-    /// A job: the workload to run, how many instances of it, and the rules for placing and updating them.
-    pub struct Job {
-        /// Whether the job is stopped, and its allocations with it.
-        pub stop: bool,
-        /// Region that the job runs in.
-        pub region: String,
-        /// Namespace of the job.
-        pub namespace: Namespace,
-        /// ID of the job, unique in its namespace.
-        #[serde(rename = "ID")]
-        pub id: JobId,
-        /// ID of the periodic or parameterized job that this job was created from; empty for others.
-        #[serde(rename = "ParentID")]
-        pub parent_id: String,
-        /// Display name; default: the ID.
-        pub name: String,
-        /// `service`, `batch`, `system` or `sysbatch`; default: `service`.
-        pub r#type: String,
-        /// Priority from 1 to 100. Jobs with a higher priority are scheduled first. 0 selects the default.
-        pub priority: i64,
-        /// Whether to place all allocations of a plan or none.
-        pub all_at_once: bool,
-        /// Datacenters that the job may run in. `*` is a wildcard.
-        pub datacenters: Vec<String>,
-        /// Node pool that the job runs in.
-        pub node_pool: String,
-        /// Requirements for the nodes of all groups.
-        pub constraints: Vec<Constraint>,
-        /// Preferences for the nodes of all groups.
-        pub affinities: Vec<Affinity>,
-        /// Distribution of the allocations over the values of node attributes.
-        pub spreads: Vec<Spread>,
-        /// Task groups, at least one.
-        pub task_groups: Vec<TaskGroup>,
-        /// Defaults for the update strategies of the groups. In stored jobs, only `Stagger` and `MaxParallel` are set.
-        pub update: UpdateStrategy,
-        /// Defaults for the reschedule policies of the groups. Absent from stored jobs, whose groups have complete
-        /// ones.
-        #[serde(skip_serializing_if = "is_default")]
-        pub reschedule: Option<ReschedulePolicy>,
-        /// Defaults for the migration strategies of the groups. Absent from stored jobs, whose groups have complete
-        /// ones.
-        #[serde(skip_serializing_if = "is_default")]
-        pub migrate: Option<MigrateStrategy>,
-        /// Deployment to several regions.
-        pub multiregion: Option<Multiregion>,
-        /// Schedule of a periodic job.
-        pub periodic: Option<PeriodicConfig>,
-        /// Makes the job a template that is run by dispatching it with parameters.
-        pub parameterized_job: Option<ParameterizedJobConfig>,
-        /// Whether the job was created by dispatching a parameterized job.
-        pub dispatched: bool,
-        /// Idempotency token of the dispatch.
-        pub dispatch_idempotency_token: String,
-        /// Payload of the dispatch, in base64.
-        pub payload: Option<String>,
-        /// Metadata, available to all tasks.
-        pub meta: BTreeMap<String, String>,
-        /// Consul namespace.
-        pub consul_namespace: String,
-        /// Vault namespace.
-        pub vault_namespace: String,
-        /// Accessor ID of the token that registered the job.
-        #[serde(rename = "NomadTokenID")]
-        pub nomad_token_id: String,
-        /// Status of the job. Set by the servers.
-        pub status: JobStatus,
-        /// Explanation of the status.
-        pub status_description: String,
-        /// Whether a deployment of this version succeeded.
-        pub stable: bool,
-        /// Version of the job, from 0. Incremented with each change of the specification.
-        pub version: u64,
-        /// Time at which this version was registered.
-        pub submit_time: Timestamp,
-        /// Index of the first registration. A job that is purged and registered again gets a new one.
-        pub create_index: StateIndex,
-        /// Index of the last change of any field.
-        pub modify_index: StateIndex,
-        /// Index of the last change of the specification.
-        pub job_modify_index: StateIndex,
-        /// Description and links for the job's web page.
-        #[serde(rename = "UI")]
-        pub ui: Option<JobUiConfig>,
-        /// Tag of this version.
-        pub version_tag: Option<JobVersionTag>,
-    }
-
-    /// Description and links for the web page of a job.
-    pub struct JobUiConfig {
-        /// Description, at most 1000 characters.
-        pub description: String,
-        /// Links.
-        pub links: Vec<JobUiLink>,
-    }
-
-    /// A link on the web page of a job.
-    pub struct JobUiLink {
-        /// Text of the link.
-        pub label: String,
-        /// Target of the link.
-        pub url: String,
-    }
-
-    /// A tag of a job version.
-    pub struct JobVersionTag {
-        /// Name of the tag.
-        pub name: String,
-        /// Description of the tag.
-        pub description: String,
-        /// Time at which the version was tagged.
-        pub tagged_time: Timestamp,
-    }
-
+/// A job: the workload to run, how many instances of it, and the rules for placing and updating them.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct Job {
+    /// Whether the job is stopped, and its allocations with it.
+    pub stop: bool,
+    /// Region that the job runs in.
+    pub region: String,
+    /// Namespace of the job.
+    pub namespace: Namespace,
+    /// ID of the job, unique in its namespace.
+    #[json(rename = "ID")]
+    pub id: JobId,
+    /// ID of the periodic or parameterized job that this job was created from; empty for others.
+    #[json(rename = "ParentID")]
+    pub parent_id: String,
+    /// Display name; default: the ID.
+    pub name: String,
+    /// `service`, `batch`, `system` or `sysbatch`; default: `service`.
+    pub r#type: String,
+    /// Priority from 1 to 100. Jobs with a higher priority are scheduled first. 0 selects the default.
+    pub priority: i64,
+    /// Whether to place all allocations of a plan or none.
+    pub all_at_once: bool,
+    /// Datacenters that the job may run in. `*` is a wildcard.
+    pub datacenters: Vec<String>,
+    /// Node pool that the job runs in.
+    pub node_pool: String,
+    /// Requirements for the nodes of all groups.
+    pub constraints: Vec<Constraint>,
+    /// Preferences for the nodes of all groups.
+    pub affinities: Vec<Affinity>,
+    /// Distribution of the allocations over the values of node attributes.
+    pub spreads: Vec<Spread>,
+    /// Task groups, at least one.
+    pub task_groups: Vec<TaskGroup>,
+    /// Defaults for the update strategies of the groups. In stored jobs, only `Stagger` and `MaxParallel` are set.
+    pub update: UpdateStrategy,
+    /// Defaults for the reschedule policies of the groups. Absent from stored jobs, whose groups have complete
+    /// ones.
+    #[json(omit_empty)]
+    pub reschedule: Option<ReschedulePolicy>,
+    /// Defaults for the migration strategies of the groups. Absent from stored jobs, whose groups have complete
+    /// ones.
+    #[json(omit_empty)]
+    pub migrate: Option<MigrateStrategy>,
+    /// Deployment to several regions.
+    pub multiregion: Option<Multiregion>,
     /// Schedule of a periodic job.
-    pub struct PeriodicConfig {
-        /// Whether the schedule is active.
-        pub enabled: bool = true,
-        /// One cron expression. Deprecated, use `Specs`.
-        pub spec: String,
-        /// Cron expressions. The job is launched at the times of each.
-        pub specs: Vec<String>,
-        /// `cron`.
-        pub spec_type: String,
-        /// Whether to skip a launch while an earlier child job is running.
-        pub prohibit_overlap: bool,
-        /// Time zone of the cron expressions, as an IANA name; default: `UTC`.
-        pub time_zone: String,
-    }
+    pub periodic: Option<PeriodicConfig>,
+    /// Makes the job a template that is run by dispatching it with parameters.
+    pub parameterized_job: Option<ParameterizedJobConfig>,
+    /// Whether the job was created by dispatching a parameterized job.
+    pub dispatched: bool,
+    /// Idempotency token of the dispatch.
+    pub dispatch_idempotency_token: String,
+    /// Payload of the dispatch, in base64.
+    pub payload: Option<String>,
+    /// Metadata, available to all tasks.
+    pub meta: BTreeMap<String, String>,
+    /// Consul namespace.
+    pub consul_namespace: String,
+    /// Vault namespace.
+    pub vault_namespace: String,
+    /// Accessor ID of the token that registered the job.
+    #[json(rename = "NomadTokenID")]
+    pub nomad_token_id: String,
+    /// Status of the job. Set by the servers.
+    pub status: JobStatus,
+    /// Explanation of the status.
+    pub status_description: String,
+    /// Whether a deployment of this version succeeded.
+    pub stable: bool,
+    /// Version of the job, from 0. Incremented with each change of the specification.
+    pub version: u64,
+    /// Time at which this version was registered.
+    pub submit_time: Timestamp,
+    /// Index of the first registration. A job that is purged and registered again gets a new one.
+    pub create_index: StateIndex,
+    /// Index of the last change of any field.
+    pub modify_index: StateIndex,
+    /// Index of the last change of the specification.
+    pub job_modify_index: StateIndex,
+    /// Description and links for the job's web page.
+    #[json(rename = "UI")]
+    pub ui: Option<JobUiConfig>,
+    /// Tag of this version.
+    pub version_tag: Option<JobVersionTag>,
+}
 
-    /// Parameters of a parameterized job.
-    pub struct ParameterizedJobConfig {
-        /// Whether a dispatch has a payload: `optional` (default), `required` or `forbidden`.
-        pub payload: String,
-        /// Metadata keys that a dispatch must set.
-        pub meta_required: Vec<String>,
-        /// Metadata keys that a dispatch may set.
-        pub meta_optional: Vec<String>,
-    }
+/// Description and links for the web page of a job.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct JobUiConfig {
+    /// Description, at most 1000 characters.
+    pub description: String,
+    /// Links.
+    pub links: Vec<JobUiLink>,
+}
 
-    /// Deployment of a job to several regions.
-    pub struct Multiregion {
-        /// Order of the deployment.
-        pub strategy: Option<MultiregionStrategy>,
-        /// Regions.
-        pub regions: Vec<MultiregionRegion>,
-    }
+/// A link on the web page of a job.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct JobUiLink {
+    /// Text of the link.
+    pub label: String,
+    /// Target of the link.
+    pub url: String,
+}
 
-    /// Order in which a job is deployed to its regions.
-    pub struct MultiregionStrategy {
-        /// Number of regions that are deployed to at the same time; 0 for all.
-        pub max_parallel: i64,
-        /// Effect of a failed deployment on the other regions: `fail_all`, `fail_local` or empty.
-        pub on_failure: String,
-    }
+/// A tag of a job version.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct JobVersionTag {
+    /// Name of the tag.
+    pub name: String,
+    /// Description of the tag.
+    pub description: String,
+    /// Time at which the version was tagged.
+    pub tagged_time: Timestamp,
+}
 
-    /// One region of a multiregion job.
-    pub struct MultiregionRegion {
-        /// Name of the region.
-        pub name: String,
-        /// Count for groups that state none.
-        pub count: i64 = 1,
-        /// Datacenters in this region.
-        pub datacenters: Vec<String>,
-        /// Node pool in this region.
-        pub node_pool: String,
-        /// Metadata in addition to the job's.
-        pub meta: BTreeMap<String, String>,
-    }
+/// Schedule of a periodic job.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct PeriodicConfig {
+    /// Whether the schedule is active.
+    #[json(default = true)]
+    pub enabled: bool,
+    /// One cron expression. Deprecated, use `Specs`.
+    pub spec: String,
+    /// Cron expressions. The job is launched at the times of each.
+    pub specs: Vec<String>,
+    /// `cron`.
+    pub spec_type: String,
+    /// Whether to skip a launch while an earlier child job is running.
+    pub prohibit_overlap: bool,
+    /// Time zone of the cron expressions, as an IANA name; default: `UTC`.
+    pub time_zone: String,
+}
+
+/// Parameters of a parameterized job.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct ParameterizedJobConfig {
+    /// Whether a dispatch has a payload: `optional` (default), `required` or `forbidden`.
+    pub payload: String,
+    /// Metadata keys that a dispatch must set.
+    pub meta_required: Vec<String>,
+    /// Metadata keys that a dispatch may set.
+    pub meta_optional: Vec<String>,
+}
+
+/// Deployment of a job to several regions.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct Multiregion {
+    /// Order of the deployment.
+    pub strategy: Option<MultiregionStrategy>,
+    /// Regions.
+    pub regions: Vec<MultiregionRegion>,
+}
+
+/// Order in which a job is deployed to its regions.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct MultiregionStrategy {
+    /// Number of regions that are deployed to at the same time; 0 for all.
+    pub max_parallel: i64,
+    /// Effect of a failed deployment on the other regions: `fail_all`, `fail_local` or empty.
+    pub on_failure: String,
+}
+
+/// One region of a multiregion job.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct MultiregionRegion {
+    /// Name of the region.
+    pub name: String,
+    /// Count for groups that state none.
+    #[json(default = 1)]
+    pub count: i64,
+    /// Datacenters in this region.
+    pub datacenters: Vec<String>,
+    /// Node pool in this region.
+    pub node_pool: String,
+    /// Metadata in addition to the job's.
+    pub meta: BTreeMap<String, String>,
 }
 
 impl Job {

@@ -1,51 +1,52 @@
 //! Volumes that groups request and tasks mount.
 
-use super::nullable::document;
+use orch_go_json::GoJson;
 
-document! {
-    /// A volume that a group requests.
-    pub struct VolumeRequest {
-        /// Name of the volume in the group.
-        pub name: String,
-        /// `host` or `csi`.
-        pub r#type: String,
-        /// Name of the host volume, or ID of the CSI volume.
-        pub source: String,
-        /// Whether the volume is only read.
-        pub read_only: bool,
-        /// Whether replacements of an allocation use the same volume. Host volumes only.
-        pub sticky: bool,
-        /// Access mode, such as `single-node-writer`.
-        pub access_mode: String,
-        /// `file-system` or `block-device`.
-        pub attachment_mode: String,
-        /// Mount options. CSI volumes only.
-        pub mount_options: Option<CsiMountOptions>,
-        /// Whether each allocation uses a volume of its own, named `<source>[<index>]`.
-        pub per_alloc: bool,
-    }
+/// A volume that a group requests.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct VolumeRequest {
+    /// Name of the volume in the group.
+    pub name: String,
+    /// `host` or `csi`.
+    pub r#type: String,
+    /// Name of the host volume, or ID of the CSI volume.
+    pub source: String,
+    /// Whether the volume is only read.
+    pub read_only: bool,
+    /// Whether replacements of an allocation use the same volume. Host volumes only.
+    pub sticky: bool,
+    /// Access mode, such as `single-node-writer`.
+    pub access_mode: String,
+    /// `file-system` or `block-device`.
+    pub attachment_mode: String,
+    /// Mount options. CSI volumes only.
+    pub mount_options: Option<CsiMountOptions>,
+    /// Whether each allocation uses a volume of its own, named `<source>[<index>]`.
+    pub per_alloc: bool,
+}
 
-    /// A volume that is mounted in a task.
-    pub struct VolumeMount {
-        /// Name of the volume in the group.
-        pub volume: String,
-        /// Path inside the task.
-        pub destination: String,
-        /// Whether to mount the volume read-only.
-        pub read_only: bool,
-        /// `private` (default), `host-to-task` or `bidirectional`.
-        pub propagation_mode: String,
-        /// SELinux label: `z` (shared) or `Z` (private); default: none.
-        #[serde(rename = "SELinuxLabel")]
-        pub selinux_label: String,
-    }
+/// A volume that is mounted in a task.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct VolumeMount {
+    /// Name of the volume in the group.
+    pub volume: String,
+    /// Path inside the task.
+    pub destination: String,
+    /// Whether to mount the volume read-only.
+    pub read_only: bool,
+    /// `private` (default), `host-to-task` or `bidirectional`.
+    pub propagation_mode: String,
+    /// SELinux label: `z` (shared) or `Z` (private); default: none.
+    #[json(rename = "SELinuxLabel")]
+    pub selinux_label: String,
+}
 
-    /// Mount options of a CSI volume.
-    pub struct CsiMountOptions {
-        /// File system type.
-        #[serde(rename = "FSType")]
-        pub fs_type: String,
-        /// Mount flags.
-        pub mount_flags: Vec<String>,
-    }
+/// Mount options of a CSI volume.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct CsiMountOptions {
+    /// File system type.
+    #[json(rename = "FSType")]
+    pub fs_type: String,
+    /// Mount flags.
+    pub mount_flags: Vec<String>,
 }

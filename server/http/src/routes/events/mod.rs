@@ -173,7 +173,7 @@ impl Follower {
 fn lines(events: &[Events]) -> Result<Bytes, Error> {
     let mut text = Vec::new();
     for line in events {
-        serde_json::to_writer(&mut text, line).map_err(|error| Error::internal(error.to_string()))?;
+        text.extend(crate::body::render(line, false)?);
         text.push(b'\n');
     }
     Ok(text.into())
