@@ -144,6 +144,12 @@ impl Store {
 
     /// Waits until one of `scopes` has changed after index `after`, or until `deadline`.
     pub async fn wait(&self, scopes: &[Scope], after: StateIndex, deadline: Instant) {
+        // The caller compares indexes itself, so a timeout needs no special result.
+        drop(tokio::time::timeout_at(deadline.into(), self.changed(scopes, after)).await);
+    }
+
+    /// Waits until one of `scopes` has changed after index `after`, or the whole state was replaced.
+    pub async fn changed(&self, scopes: &[Scope], after: StateIndex) {
         // Register first and compare afterwards, or a change in between would be missed.
         let registration = Registration::new(self, scopes);
         let mut notified: Vec<_> = registration.notifies.iter().map(|notify| Box::pin(notify.notified())).collect();
@@ -155,9 +161,7 @@ impl Store {
             return;
         }
         drop(state);
-        let woken = futures::future::select_all(notified);
-        // The caller compares indexes itself, so a timeout needs no special result.
-        drop(tokio::time::timeout_at(deadline.into(), woken).await);
+        futures::future::select_all(notified).await;
     }
 
     /// Number of waiting queries.

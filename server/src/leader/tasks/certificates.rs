@@ -9,19 +9,14 @@ use orch_model::RaftId;
 use orch_model::enrolment::{AgentId, CertificateAuthority, CertificatesRequired, EnrolledAgent};
 use orch_model::node::NodeStatus;
 use orch_state::commands::{ChangeAuthority, CreateAuthority, EnrolAgent, RequireCertificates, RevokeAgent};
-use orch_state::{Command, RULES_WITH_CERTIFICATES, State};
+use orch_state::{Command, RULES_WITH_CERTIFICATES, State, Table};
 use tracing::{info, warn};
 
-use super::Task;
+use super::{BUSY, Task};
 use crate::consensus::{ConsensusError, MemberStatus};
 use crate::enrolment::authorities;
 use crate::leader::LeaderContext;
 use crate::metrics;
-
-/// Interval while a new cluster waits for its certificates.
-const INTERVAL_OF_NEW_CLUSTER: Duration = Duration::from_millis(10);
-
-const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The most nodes that a warning names.
 const NAMED_NODES: usize = 20;
@@ -43,15 +38,28 @@ impl Task for MaintainCertificates {
         "maintain_certificates"
     }
 
-    fn interval(&self, context: &LeaderContext) -> Duration {
+    fn needs_rules(&self) -> u16 {
+        RULES_WITH_CERTIFICATES
+    }
+
+    fn interval(&self, _: &LeaderContext) -> Duration {
+        BUSY
+    }
+
+    fn wakes_on(&self, context: &LeaderContext) -> &'static [Table] {
+        // Only while a new cluster waits for its certificates: a run reads all nodes.
         let state = context.store.snapshot();
         let is_new = state.nodes().next().is_none() && state.certificates_required() < CertificatesRequired::All;
-        if is_new { INTERVAL_OF_NEW_CLUSTER } else { INTERVAL }
+        if is_new { &[Table::RootKeys, Table::Enrolment] } else { &[] }
+    }
+
+    fn min_pause(&self) -> Duration {
+        Duration::ZERO
     }
 
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
         let state = context.store.snapshot();
-        if state.rules() < RULES_WITH_CERTIFICATES || !context.keyring.is_usable() {
+        if !context.keyring.is_usable() {
             return Ok(());
         }
         let Some(authority) = state.certificate_authority() else { return create_authority(context).await };

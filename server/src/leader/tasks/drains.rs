@@ -4,17 +4,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use orch_scheduler::DrainStep;
-use orch_state::Command;
+use orch_state::{Command, Table};
 use orch_state::commands::{CompleteDrain, MigrateAllocs};
 
-use super::Task;
+use super::{BUSY, IDLE, Task};
 use crate::clock::wall_clock;
 use crate::consensus::ConsensusError;
 use crate::leader::LeaderContext;
 
-const INTERVAL: Duration = Duration::from_secs(1);
-
-pub(super) struct DrainNodes;
+#[derive(Default)]
+pub(super) struct DrainNodes {
+    /// Whether a node was draining at the last run, so that allocations and deadlines matter.
+    is_draining: bool,
+}
 
 #[async_trait]
 impl Task for DrainNodes {
@@ -23,12 +25,21 @@ impl Task for DrainNodes {
     }
 
     fn interval(&self, _: &LeaderContext) -> Duration {
-        INTERVAL
+        if self.is_draining { BUSY } else { IDLE }
+    }
+
+    fn wakes_on(&self, _: &LeaderContext) -> &'static [Table] {
+        if self.is_draining { &[Table::Nodes, Table::Allocs] } else { &[Table::Nodes] }
+    }
+
+    fn min_pause(&self) -> Duration {
+        Duration::from_millis(100)
     }
 
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
         let state = context.store.snapshot();
         let DrainStep { migrate, stop, complete } = DrainStep::next(&state, wall_clock().max(state.now()));
+        self.is_draining = state.nodes().any(|node| node.drain.is_some());
         drop(state);
         if !migrate.is_empty() || !stop.is_empty() {
             let seed = rand::random();

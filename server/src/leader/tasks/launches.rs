@@ -7,17 +7,14 @@ use futures::StreamExt as _;
 use orch_model::{EvalId, JobKey, Timestamp};
 use orch_scheduler::LaunchCalendar;
 use orch_state::commands::LaunchJob;
-use orch_state::{Command, RULES_WITH_PERIODIC_JOBS};
+use orch_state::{Command, RULES_WITH_PERIODIC_JOBS, Table};
 use tracing::warn;
 use uuid::Uuid;
 
-use super::Task;
+use super::{BUSY, IDLE, Task};
 use crate::clock::wall_clock;
 use crate::consensus::ConsensusError;
 use crate::leader::LeaderContext;
-
-/// The longest pause: changed jobs are noticed after it.
-const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The shortest pause, for schedules with a launch every second.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
@@ -38,16 +35,22 @@ impl Task for LaunchJobs {
         "launch_jobs"
     }
 
+    fn needs_rules(&self) -> u16 {
+        RULES_WITH_PERIODIC_JOBS
+    }
+
     fn interval(&self, _: &LeaderContext) -> Duration {
-        let next = self.calendar.wakes_at().filter(|_| !self.has_failed).map(|at| at.since(wall_clock()).to_std());
-        next.unwrap_or(MAX_PAUSE).clamp(MIN_PAUSE, MAX_PAUSE)
+        // Even a distant launch is checked often, because the wall clock may be set.
+        let next = self.calendar.wakes_at().map(|at| at.since(wall_clock()).to_std().clamp(MIN_PAUSE, BUSY));
+        if self.has_failed { BUSY } else { next.unwrap_or(IDLE) }
+    }
+
+    fn wakes_on(&self, _: &LeaderContext) -> &'static [Table] {
+        &[Table::Jobs]
     }
 
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
         let state = context.store.snapshot();
-        if state.rules() < RULES_WITH_PERIODIC_JOBS {
-            return Ok(());
-        }
         // Not the replicated clock: after an entry with a wrong stamp, that stands still.
         let due = self.calendar.due(&state, wall_clock());
         drop(state);

@@ -1,4 +1,4 @@
-//! Periodic tasks of the leader: one file per task, listed in [`all`].
+//! Repeated tasks of the leader: one file per task, listed in [`all`].
 
 mod acl_tokens;
 mod certificates;
@@ -20,29 +20,36 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use orch_model::Timestamp;
+use orch_model::{StateIndex, Timestamp};
+use orch_state::{Scope, Table};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::LeaderContext;
 use crate::clock::wall_clock;
-use crate::consensus::ConsensusError;
+use crate::consensus::{ConsensusError, Store};
 use crate::metrics;
+
+/// Pause of a task that has nothing to do until the state changes.
+const IDLE: Duration = Duration::from_secs(60);
+
+/// Pause of a task that has failed, or that waits for something else than a change of the state.
+const BUSY: Duration = Duration::from_secs(1);
 
 /// Creates every task for a new leader.
 pub(super) fn all() -> Vec<Box<dyn Task>> {
     vec![
-        Box::new(drains::DrainNodes),
+        Box::new(drains::DrainNodes::default()),
         Box::new(launches::LaunchJobs::default()),
         Box::new(garbage::CollectGarbage),
         Box::new(certificates::MaintainCertificates::default()),
         Box::new(acl_tokens::DeleteExpiredTokens),
         Box::new(members::MaintainMembers::default()),
-        Box::new(root_keys::MaintainRootKeys::default()),
+        Box::new(root_keys::MaintainRootKeys),
         Box::new(wrapping::WrapRootKeys::default()),
         Box::new(resealing::ResealSecrets::default()),
-        Box::new(variable_locks::ExpireVariableLocks),
+        Box::new(variable_locks::ExpireVariableLocks::default()),
         Box::new(variable_rollouts::RollOutChangedVariables::default()),
         Box::new(service_certificates::IssueServiceCertificates::default()),
         Box::new(digest::CompareDigests::default()),
@@ -50,14 +57,29 @@ pub(super) fn all() -> Vec<Box<dyn Task>> {
     ]
 }
 
-/// A periodic task. It is dropped when leadership is lost.
+/// A task that runs after changes of the state, and at an interval. It is dropped when leadership is lost.
 #[async_trait]
 pub(super) trait Task: Send {
     /// Name in metrics and `agent-info`, in snake case.
     fn name(&self) -> &'static str;
 
-    /// Pause until the next run.
+    /// The rules that all servers must know before the first run.
+    fn needs_rules(&self) -> u16 {
+        0
+    }
+
+    /// Longest pause until the next run.
     fn interval(&self, context: &LeaderContext) -> Duration;
+
+    /// The tables whose changes end the pause.
+    fn wakes_on(&self, _: &LeaderContext) -> &'static [Table] {
+        &[]
+    }
+
+    /// Shortest pause between two runs for changes. It bounds the cost of a task whose tables change all the time.
+    fn min_pause(&self) -> Duration {
+        BUSY
+    }
 
     /// One run. It is cancelled at any `.await` when leadership is lost.
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError>;
@@ -68,7 +90,10 @@ pub(super) async fn repeat(mut task: Box<dyn Task>, context: LeaderContext, ende
     let name = task.name();
     let mut is_failing = false;
     let runs = async {
+        context.store.wait_rules(task.needs_rules()).await;
         loop {
+            // Before the run, so that no change during the run is missed.
+            let seen = context.store.snapshot().last_index();
             let (started, began) = (wall_clock(), Instant::now());
             let error = task.run(&context).await.err();
             let took = began.elapsed();
@@ -79,16 +104,35 @@ pub(super) async fn repeat(mut task: Box<dyn Task>, context: LeaderContext, ende
                 Some(_) | None => {}
             }
             is_failing = error.is_some();
-            let interval = task.interval(&context);
+            let (mut interval, mut tables) = (task.interval(&context), task.wakes_on(&context));
+            if is_failing && !tables.is_empty() {
+                // The change that the run has failed on does not come again.
+                (interval, tables) = (interval.min(BUSY), &[]);
+            }
             let error = error.map(|error| error.to_string());
             context.task_runs.put(name, TaskRun { interval, started, took, error });
-            tokio::time::sleep(interval).await;
+            tokio::select! {
+                () = tokio::time::sleep(interval) => {}
+                () = wait_for_change(&context.store, tables, seen, task.min_pause()) => {}
+            }
         }
     };
     tokio::select! {
         () = ended.cancelled() => {}
         () = runs => {}
     }
+}
+
+/// Waits until one of `tables` is newer than `seen`, and for `min_pause` at least.
+async fn wait_for_change(store: &Store, tables: &[Table], seen: StateIndex, min_pause: Duration) {
+    if tables.is_empty() {
+        return std::future::pending().await;
+    }
+    if !min_pause.is_zero() {
+        tokio::time::sleep(min_pause).await;
+    }
+    let scopes: Vec<_> = tables.iter().copied().map(Scope::Table).collect();
+    store.changed(&scopes, seen).await;
 }
 
 #[derive(Debug, Clone)]
@@ -128,5 +172,27 @@ impl TaskRun {
             ("last_duration".to_owned(), format!("{took:.1?}")),
             ("last_error".to_owned(), error.clone().unwrap_or_default()),
         ])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_state::{Changes, State};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_change_of_its_tables_ends_the_pause_of_a_task() {
+        let store = Store::new(State::default(), 0);
+        let change = |table| {
+            let changes = Changes { scopes: [Scope::Table(table)].into(), ..Changes::default() };
+            store.publish(State::default(), 1, changes);
+        };
+        let mut pause = Box::pin(wait_for_change(&store, &[Table::Nodes], StateIndex(1), BUSY));
+        assert!(tokio::time::timeout(IDLE, &mut pause).await.is_err());
+        change(Table::Jobs);
+        assert!(tokio::time::timeout(IDLE, &mut pause).await.is_err());
+        change(Table::Nodes);
+        assert!(tokio::time::timeout(IDLE, &mut pause).await.is_ok());
     }
 }

@@ -7,10 +7,10 @@ use async_trait::async_trait;
 use orch_model::keyring::RootKeyState;
 use orch_model::{Nanos, RootKeyId, Timestamp};
 use orch_state::commands::{ChangeRootKeys, Resealed};
-use orch_state::{Command, RULES_WITH_KEYRING, State};
+use orch_state::{Command, RULES_WITH_KEYRING, State, Table};
 use tracing::info;
 
-use super::Task;
+use super::{BUSY, Task};
 use super::root_keys::active_since;
 use crate::clock::wall_clock;
 use crate::consensus::ConsensusError;
@@ -33,15 +33,21 @@ impl Task for ResealSecrets {
         "reseal_secrets"
     }
 
-    fn interval(&self, _: &LeaderContext) -> Duration {
-        Duration::from_secs(1)
+    fn needs_rules(&self) -> u16 {
+        RULES_WITH_KEYRING
+    }
+
+    fn interval(&self, context: &LeaderContext) -> Duration {
+        let is_rekeying = context.store.snapshot().root_keys().any(|key| key.state == RootKeyState::Rekeying);
+        if is_rekeying { BUSY } else { context.config.gc.interval }
+    }
+
+    fn wakes_on(&self, _: &LeaderContext) -> &'static [Table] {
+        &[Table::RootKeys]
     }
 
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
         let state = context.store.snapshot();
-        if state.rules() < RULES_WITH_KEYRING {
-            return Ok(());
-        }
         let replaced = state.root_keys().filter(|key| key.state == RootKeyState::Rekeying);
         let replaced: BTreeSet<_> = replaced.map(|key| key.id).collect();
         if !replaced.is_empty() {

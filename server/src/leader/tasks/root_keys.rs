@@ -6,18 +6,15 @@ use async_trait::async_trait;
 use orch_model::keyring::{RootKey, RootKeyState};
 use orch_model::{Nanos, Timestamp};
 use orch_state::commands::{ChangeRootKeys, FormerKey};
-use orch_state::{Command, RULES_WITH_KEYRING, State};
+use orch_state::{Command, RULES_WITH_KEYRING, State, Table};
 use tracing::info;
 
-use super::Task;
+use super::{BUSY, IDLE, Task};
 use crate::clock::wall_clock;
 use crate::consensus::ConsensusError;
 use crate::leader::LeaderContext;
 
-#[derive(Default)]
-pub(super) struct MaintainRootKeys {
-    is_failing: bool,
-}
+pub(super) struct MaintainRootKeys;
 
 #[async_trait]
 impl Task for MaintainRootKeys {
@@ -25,23 +22,25 @@ impl Task for MaintainRootKeys {
         "maintain_root_keys"
     }
 
+    fn needs_rules(&self) -> u16 {
+        RULES_WITH_KEYRING
+    }
+
     fn interval(&self, context: &LeaderContext) -> Duration {
-        // Requests and certificates wait for the first key of a new cluster.
-        let is_urgent = context.store.snapshot().active_root_key().is_none() && !self.is_failing;
-        Duration::from_millis(if is_urgent { 10 } else { 1000 })
+        let due = next_due(&context.store.snapshot(), context.config.keyring.rotation_age.into());
+        due.map_or(BUSY, |at| at.since(wall_clock()).to_std()).clamp(BUSY, IDLE)
+    }
+
+    fn wakes_on(&self, _: &LeaderContext) -> &'static [Table] {
+        &[Table::RootKeys]
     }
 
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
         let state = context.store.snapshot();
-        if state.rules() < RULES_WITH_KEYRING {
-            return Ok(());
-        }
         let Some(step) = next_step(&state, wall_clock(), context.config.keyring.rotation_age.into()) else {
             return Ok(());
         };
-        let taken = take(context, step).await;
-        self.is_failing = taken.is_err();
-        taken
+        take(context, step).await
     }
 }
 
@@ -71,6 +70,13 @@ fn next_step(state: &State, now: Timestamp, rotation_age: Nanos) -> Option<Step>
     let since = active_since(active);
     let is_old = now.since(since) > Nanos(rotation_age.0 / 2);
     is_old.then(|| Step::Prepublish { at: since.plus(rotation_age).max(now) })
+}
+
+/// When [`next_step`] has a step; `None` if that does not depend on the time.
+fn next_due(state: &State, rotation_age: Nanos) -> Option<Timestamp> {
+    let active = state.active_root_key()?;
+    let prepublished = state.root_keys().filter(|key| key.state == RootKeyState::Prepublished);
+    prepublished.map(|key| key.publish_at).min().unwrap_or(Some(active_since(active).plus(Nanos(rotation_age.0 / 2))))
 }
 
 /// When the active root key became active.

@@ -1,4 +1,4 @@
-//! Removes locks of variables that have expired, so that those who wait for them are told.
+//! Removes locks of variables that have expired, which wakes the blocking queries that wait for them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,14 +7,17 @@ use async_trait::async_trait;
 use orch_model::Timestamp;
 use orch_model::variable::Variable;
 use orch_state::commands::{ChangeVariable, VariableChange};
-use orch_state::{Command, State};
+use orch_state::{Command, State, Table};
 
-use super::Task;
+use super::{BUSY, IDLE, Task};
 use crate::clock::wall_clock;
 use crate::consensus::ConsensusError;
 use crate::leader::LeaderContext;
 
-pub(super) struct ExpireVariableLocks;
+#[derive(Default)]
+pub(super) struct ExpireVariableLocks {
+    has_locks: bool,
+}
 
 /// Commands for the locks that others can acquire by now.
 fn expired(state: &State, now: Timestamp) -> Vec<ChangeVariable> {
@@ -32,11 +35,17 @@ impl Task for ExpireVariableLocks {
     }
 
     fn interval(&self, _: &LeaderContext) -> Duration {
-        Duration::from_secs(1)
+        if self.has_locks { BUSY } else { IDLE }
+    }
+
+    fn wakes_on(&self, _: &LeaderContext) -> &'static [Table] {
+        &[Table::Variables]
     }
 
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
-        for command in expired(&context.store.snapshot(), wall_clock()) {
+        let state = context.store.snapshot();
+        self.has_locks = state.variables().any(|variable| variable.lock.is_some());
+        for command in expired(&state, wall_clock()) {
             context.consensus.propose(Command::ChangeVariable(Box::new(command))).await?;
         }
         Ok(())

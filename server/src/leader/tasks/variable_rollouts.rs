@@ -11,7 +11,7 @@ use orch_state::{Command, State, Table};
 use tracing::info;
 use uuid::Uuid;
 
-use super::Task;
+use super::{IDLE, Task};
 use crate::consensus::ConsensusError;
 use crate::leader::LeaderContext;
 
@@ -28,7 +28,11 @@ impl Task for RollOutChangedVariables {
     }
 
     fn interval(&self, _: &LeaderContext) -> Duration {
-        Duration::from_secs(1)
+        IDLE
+    }
+
+    fn wakes_on(&self, _: &LeaderContext) -> &'static [Table] {
+        &[Table::Variables]
     }
 
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
