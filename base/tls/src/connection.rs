@@ -216,6 +216,12 @@ impl AgentTls {
     }
 }
 
+/// Whether a handshake has failed because the peer's certificate is from an unknown CA.
+pub fn is_unknown_issuer(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)))
+}
+
 /// Whether nothing answered, so that it is unknown what the agent speaks.
 pub fn is_unreachable(error: &io::Error) -> bool {
     matches!(

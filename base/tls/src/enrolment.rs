@@ -129,6 +129,7 @@ impl AgentTls {
         let exchange = async {
             let config = self.enrolling_config(trust, request).map_err(io::Error::other)?;
             let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
             let mut stream = TlsConnector::from(Arc::new(config)).connect(self.server_name(), stream).await?;
             send(&mut stream, request).await?;
             receive(&mut stream).await

@@ -27,7 +27,9 @@ mod verifier;
 
 pub use agent::{AgentTls, Membership, TlsError};
 pub use authority::{Authority, AuthorityError, LEAF_LIFETIME};
-pub use connection::{Accepted, AgentStream, BlockingStream, Member, Peer, TLS_FIRST_BYTE, is_unreachable};
+pub use connection::{
+    Accepted, AgentStream, BlockingStream, Member, Peer, TLS_FIRST_BYTE, is_unknown_issuer, is_unreachable,
+};
 pub use connector::AgentConnector;
 pub use der::{key_hash, public_key, validity};
 pub use enrolment::{Enrolled, Enrolment, EnrolmentReply, EnrolmentRequest, Trust};

@@ -111,7 +111,7 @@ async fn an_agent_enrols_with_the_cluster_that_its_token_names() {
     };
     let client = agent(Role::Client, None);
     let refused = client.enrol(&address, Trust::Root([1; 32]), &request).await.unwrap_err();
-    assert!(refused.to_string().contains("UnknownIssuer"), "{refused}");
+    assert!(orch_tls::is_unknown_issuer(&refused), "{refused}");
     let reply = client.enrol(&address, Trust::Root(root_hash(&authority)), &request).await.unwrap();
     let EnrolmentReply::Enrolled(enrolled) = reply else { panic!("{reply:?}") };
     client.install(enrolled.membership).unwrap();

@@ -27,6 +27,9 @@ use crate::consensus::{Consensus, Member, RaftNode};
 use crate::data_dir::{Formation, Identity, rejoin};
 use crate::transport::channels::{Channels, Purpose};
 
+/// Longest pause between steps of forming a cluster.
+const FORMATION_RETRY: Duration = Duration::from_millis(100);
+
 /// Time after startup until missing servers are reported as a problem.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
@@ -142,7 +145,7 @@ impl ClusterMembership {
 
     /// Completes the formation of a cluster that this server has promised.
     async fn complete_formation(&self, cluster_id: ClusterId, formation: &Formation) -> JoinStep {
-        let retry = JoinStep::RetryAfter(Duration::from_millis(100));
+        let retry = JoinStep::RetryAfter(FORMATION_RETRY);
         if !matches!(self.node.is_initialised().await, Ok(true)) {
             if formation.initialiser != self.identity.raft_id().0 {
                 return retry;
@@ -153,7 +156,8 @@ impl ClusterMembership {
                 return retry;
             }
         }
-        let leads = self.node.leadership().borrow().is_self;
+        let (mut leadership, applied) = (self.node.leadership(), self.node.store().applied());
+        let leads = leadership.borrow_and_update().is_self;
         let is_formed = self.node.store().snapshot().meta().cluster_id.is_some();
         if leads && !is_formed {
             let supported = self.node.members().iter().map(|status| status.member.supported_rules()).min();
@@ -168,7 +172,11 @@ impl ClusterMembership {
             self.announce().await;
         }
         if !is_formed {
-            return JoinStep::RetryAfter(Duration::from_millis(10));
+            tokio::select! {
+                Ok(()) = leadership.changed() => {}
+                _ = self.node.store().wait_applied(applied + 1, Instant::now() + FORMATION_RETRY) => {}
+            }
+            return JoinStep::RetryAfter(Duration::ZERO);
         }
         match self.record_join(cluster_id).await {
             JoinStep::Joined => self.announce().await,

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use orch_proto::v1::Empty;
 use orch_proto::v1::peers_client::PeersClient;
-use orch_state::RULES_WITH_CERTIFICATES;
-use orch_tls::{AgentTls, Enrolled, EnrolmentReply, EnrolmentRequest, Peer, Role, Trust};
+use orch_state::{RULES_WITH_CERTIFICATES, Scope, Table};
+use orch_tls::{AgentTls, Enrolled, EnrolmentReply, EnrolmentRequest, Peer, Role, Trust, is_unknown_issuer};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
@@ -22,6 +22,8 @@ use crate::transport::channels::{Channels, Purpose};
 
 const OTHER_TOKEN: &str = "the servers belong to another cluster than the join token: make one there with `orch node \
                            join-token -server`, or correct `retry_join`";
+
+const ENROLMENT: &[Scope] = &[Scope::Table(Table::Enrolment)];
 
 /// Pause between attempts to get a certificate, as soon as all servers know certificates. Until this one has its own, others
 /// that do cannot reach it.
@@ -103,6 +105,7 @@ impl OwnCertificate {
             return;
         }
         loop {
+            let seen = self.node.store().snapshot().last_index();
             let is_due = self.is_due();
             if self.node.has_leader_contact() {
                 last_contact = Instant::now();
@@ -125,6 +128,8 @@ impl OwnCertificate {
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 () = self.pause(is_due) => {}
+                // The first certificate waits for the CA.
+                () = self.node.store().changed(ENROLMENT, seen), if self.tls.membership().is_none() => {}
             }
         }
     }
@@ -212,7 +217,7 @@ impl OwnCertificate {
                 }
             }
             Ok(EnrolmentReply::NotReady { reason, .. }) => debug!(server = address, reason, "no certificate yet"),
-            Err(error) if self.config.join_token.is_some() && error.to_string().contains("UnknownIssuer") => {
+            Err(error) if self.config.join_token.is_some() && is_unknown_issuer(&error) => {
                 if *last_refusal != OTHER_TOKEN {
                     warn!(server = address, reason = OTHER_TOKEN, "cannot join");
                     OTHER_TOKEN.clone_into(last_refusal);
@@ -243,6 +248,7 @@ impl OwnCertificate {
         let tls = Arc::clone(&self.tls);
         match tokio::task::spawn_blocking(move || tls.install(enrolled.membership)).await {
             Ok(Ok(())) => {
+                self.service.certified.notify_waiters();
                 self.open.close_unless(|peer| !matches!(peer, Peer::Member(it) if self.tls.has_retired(&it.issuer)));
                 true
             }

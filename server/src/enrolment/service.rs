@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use orch_model::enrolment::{AgentId, CertificateAuthority, EnrolledAgent};
 use orch_model::node::secret::hash_of_stored;
@@ -13,6 +14,7 @@ use orch_tls::{
     secret_hash,
 };
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tracing::{debug, info, warn};
 
 use super::authorities;
@@ -21,6 +23,9 @@ use crate::consensus::{Consensus, ConsensusError, Store};
 use crate::data_dir::Identity;
 use crate::keyring::Keyring;
 use crate::transport::Refusals;
+
+/// How long a client waits for the leader of a new cluster to get its own certificate.
+const FIRST_CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Decides who gets a certificate, and signs it.
 #[derive(Debug)]
@@ -33,6 +38,8 @@ pub struct EnrolmentService {
     pub tls: Arc<AgentTls>,
     /// The authority with its decrypted key.
     pub authority: Mutex<Option<(StateIndex, Arc<Authority>)>>,
+    /// Notified when this server has got its own certificate.
+    pub certified: Notify,
     pub refusals: Refusals,
 }
 
@@ -69,6 +76,9 @@ impl EnrolmentService {
         let answered = async {
             let request = enrolment.request().await?;
             let proof = if enrolment.has_secret { Proof::Secret } else { Proof::None };
+            if request.role == Role::Client {
+                self.wait_for_own_certificate().await;
+            }
             let reply = self.answer(&request, &enrolment.public_key, proof).await;
             match &reply {
                 EnrolmentReply::Refused { reason } if self.refusals.is_news(address.ip(), reason) => {
@@ -83,16 +93,27 @@ impl EnrolmentService {
         }
     }
 
+    /// Waits if this server is about to get its first certificate, which is sooner than the client would ask again.
+    async fn wait_for_own_certificate(&self) {
+        let certified = self.certified.notified();
+        let lacks_certificate = self.tls.uses_own_authority() && !self.tls.is_encrypted();
+        if lacks_certificate && self.consensus.leadership().borrow().is_self && !self.has_legacy_member() {
+            // After a timeout, the client is told to come back.
+            drop(tokio::time::timeout(FIRST_CERTIFICATE_TIMEOUT, certified).await);
+        }
+    }
+
+    /// Whether a server predates certificates.
+    fn has_legacy_member(&self) -> bool {
+        self.consensus.members().iter().any(|status| status.member.supported_rules() < RULES_WITH_CERTIFICATES)
+    }
+
     /// Answers a request of the agent that holds the private key of `public_key`.
     pub async fn answer(&self, request: &EnrolmentRequest, public_key: &[u8], proof: Proof) -> EnrolmentReply {
         match self.enrol(request, public_key, proof).await {
             Ok(enrolled) => EnrolmentReply::Enrolled(Box::new(enrolled)),
             Err(Refusal::ForGood(reason)) => EnrolmentReply::Refused { reason },
-            Err(Refusal::NotReady(reason)) => {
-                let members = self.consensus.members();
-                let predates = members.iter().any(|status| status.member.supported_rules() < RULES_WITH_CERTIFICATES);
-                EnrolmentReply::NotReady { plain_text: predates, reason }
-            }
+            Err(Refusal::NotReady(reason)) => EnrolmentReply::NotReady { plain_text: self.has_legacy_member(), reason },
         }
     }
 

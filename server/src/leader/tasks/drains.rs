@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use orch_scheduler::DrainStep;
-use orch_state::{Command, Table};
 use orch_state::commands::{CompleteDrain, MigrateAllocs};
+use orch_state::{Command, Table};
 
 use super::{BUSY, IDLE, Task};
 use crate::clock::wall_clock;

@@ -10,8 +10,8 @@ use orch_state::commands::{ChangeRootKeys, Resealed};
 use orch_state::{Command, RULES_WITH_KEYRING, State, Table};
 use tracing::info;
 
-use super::{BUSY, Task};
 use super::root_keys::active_since;
+use super::{BUSY, Task};
 use crate::clock::wall_clock;
 use crate::consensus::ConsensusError;
 use crate::keyring::{Keyring, KeyringError};
