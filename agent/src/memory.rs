@@ -3,9 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use orch_host::memory::{release_free_heap, release_program_pages};
+use orch_host::memory::release_free_heap;
 use tokio::time::sleep;
-use tracing::debug;
 
 /// Time after which an agent has usually joined its cluster and examined its machine.
 const START_UP: Duration = Duration::from_secs(5);
@@ -16,10 +15,6 @@ const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
 /// Must run on the thread that has started the agent: only that can give up the blocks that it has freed.
 pub(super) async fn release_unused() -> Infallible {
     sleep(START_UP).await;
-    // Relocations, the parsers of flags and configuration, and much else are never read again.
-    if let Err(error) = release_program_pages() {
-        debug!(%error, "cannot release the pages of the program that only its start has needed");
-    }
     loop {
         release_free_heap();
         sleep(RELEASE_INTERVAL).await;
