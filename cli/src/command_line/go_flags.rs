@@ -16,7 +16,7 @@ pub(crate) enum UsageError {
     Flag { command: String, message: String },
 }
 
-/// Rewrites `args`, which begin after the program's name, for clap. `root` must have been built.
+/// Rewrites `args`, which begin after the program's name, for clap. The commands that they name must have been built.
 pub(crate) fn rewrite(root: &Command, args: impl IntoIterator<Item = OsString>) -> Result<Vec<OsString>, UsageError> {
     let mut rewriter =
         Rewriter { command: root, path: vec![root.get_name().to_owned()], positionals: 0, rewritten: Vec::new() };

@@ -5,7 +5,7 @@ mod go_flags;
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{CommandFactory as _, FromArgMatches as _};
+use clap::{Command, CommandFactory as _, FromArgMatches as _};
 
 use crate::commands::Cli;
 use crate::exit::{FAILURE, PLAN_FAILED, SUCCESS, UNKNOWN_COMMAND};
@@ -17,18 +17,35 @@ use go_flags::UsageError;
 /// Help and errors are printed here; `Err` is the exit code that goes with them, `failure` the one for wrong flags and
 /// arguments.
 pub(crate) fn parse(mut args: Vec<OsString>, failure: u8) -> Result<Cli, u8> {
-    let mut root = Cli::command().bin_name("orch");
-    root.build();
     let Some(first) = args.first() else {
-        terminal::err(with_single_dashes(&root.render_help().to_string()));
+        terminal::err(with_single_dashes(&command_tree(&[]).render_help().to_string()));
         return Err(UNKNOWN_COMMAND);
     };
     if ["-v", "-version", "--version"].iter().any(|flag| first == flag) {
         args = vec!["version".into()];
     }
+    let root = command_tree(&args);
     let args = go_flags::rewrite(&root, args).map_err(|error| report_usage(error, failure))?;
     let parsed = root.try_get_matches_from(std::iter::once(OsString::from("orch")).chain(args));
     parsed.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| report_clap(&error, failure))
+}
+
+/// The tree of commands, in which those that `args` may select have their inherited flags.
+fn command_tree(args: &[OsString]) -> Command {
+    // `Command::build` would copy the general options into each of some hundred commands.
+    fn build_named(command: &mut Command, args: &[OsString]) {
+        // Builds this command alone, as a side effect.
+        command.render_usage();
+        let is_named = |name: &str| args.iter().any(|argument| argument == name);
+        for subcommand in command.get_subcommands_mut() {
+            if is_named(subcommand.get_name()) || subcommand.get_all_aliases().any(is_named) {
+                build_named(subcommand, args);
+            }
+        }
+    }
+    let mut root = Cli::command().bin_name("orch");
+    build_named(&mut root, args);
+    root
 }
 
 /// Exit code for errors of the command in `args`: `job plan` has one of its own.
