@@ -106,7 +106,7 @@ impl Rewriter<'_> {
     }
 }
 
-fn find<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
+pub(super) fn find<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
     command.get_arguments().find(|flag| {
         let long = flag.get_long() == Some(name);
         let alias = flag.get_all_aliases().is_some_and(|aliases| aliases.contains(&name));
@@ -116,12 +116,12 @@ fn find<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
     })
 }
 
-fn takes_value(flag: &Arg) -> bool {
+pub(super) fn takes_value(flag: &Arg) -> bool {
     matches!(flag.get_action(), ArgAction::Set | ArgAction::Append)
 }
 
 /// Whether `-flag` stands for `-flag=true`, as for boolean flags that are on by default.
-fn is_value_optional(flag: &Arg) -> bool {
+pub(super) fn is_value_optional(flag: &Arg) -> bool {
     flag.get_num_args().is_some_and(|range| range.min_values() == 0)
 }
 

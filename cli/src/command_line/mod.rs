@@ -1,5 +1,6 @@
 //! Parsing the command line, and reporting mistakes in it.
 
+mod completion;
 mod go_flags;
 
 use std::ffi::OsString;
@@ -21,6 +22,10 @@ pub(crate) fn parse(mut args: Vec<OsString>, failure: u8) -> Result<Cli, u8> {
         terminal::err(with_single_dashes(&command_tree(&[]).render_help().to_string()));
         return Err(UNKNOWN_COMMAND);
     };
+    if first == completion::MODE {
+        completion::candidates(&command_tree(&args), &args[1..]).iter().for_each(terminal::line);
+        return Err(SUCCESS);
+    }
     if ["-v", "-version", "--version"].iter().any(|flag| first == flag) {
         args = vec!["version".into()];
     }

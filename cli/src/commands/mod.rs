@@ -4,6 +4,7 @@ mod acl;
 mod agent;
 mod agent_info;
 mod alloc;
+mod completion;
 mod deployment;
 mod dns;
 mod eval;
@@ -145,6 +146,8 @@ enum Command {
     },
     /// Show the status of any object by its ID, or list the jobs
     Status(status::StatusArgs),
+    /// Print a script that completes commands and flags in a shell
+    Completion(completion::CompletionArgs),
     /// Print the version
     Version,
 
@@ -191,6 +194,7 @@ pub(crate) fn run(cli: Cli, failure: u8) -> u8 {
         // An agent has a runtime of its own; the others need no agent to talk to.
         Command::Agent(args) => return agent::run(&args, general.region.as_deref()),
         Command::Version => version::run(),
+        Command::Completion(args) => completion::run(&args),
         Command::Init(args) => job::init::run(&args),
         Command::Tls { command } => tls::run(*command, &general),
         Command::Dns { command } => dns::run(&command),
@@ -267,7 +271,12 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::ServerMembers(args) => server::members(context, args).await,
         Command::ServerJoin(args) => server::join(context, args).await,
         Command::ServerForceLeave(args) => server::force_leave(context, args).await,
-        Command::Agent(_) | Command::Version | Command::Init(_) | Command::Tls { .. } | Command::Dns { .. } => {
+        Command::Agent(_)
+        | Command::Version
+        | Command::Completion(_)
+        | Command::Init(_)
+        | Command::Tls { .. }
+        | Command::Dns { .. } => {
             unreachable!("`run` handles these")
         }
     }

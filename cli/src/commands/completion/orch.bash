@@ -1,0 +1,9 @@
+# Completion of orch for bash: source <(orch completion bash)
+_orch() {
+    # Not COMP_WORDS, which are also split at the = and : of -address=http://host.
+    local line=${COMP_LINE:0:COMP_POINT} words
+    read -ra words <<<"$line"
+    [[ $line == *' ' ]] && words+=('')
+    mapfile -t COMPREPLY < <("$1" __complete "${words[@]:1}" 2>/dev/null)
+}
+complete -o default -F _orch orch
