@@ -2,6 +2,8 @@
 
 mod completion;
 mod go_flags;
+#[cfg(test)]
+mod reference;
 
 use std::ffi::OsString;
 
