@@ -159,7 +159,7 @@ pub fn read(archive: impl Read, dir: &Path) -> Result<(Manifest, File), BackupEr
 
 /// Number and total bytes of the records of each kind in `state`. Blocks.
 pub fn contents(state: File) -> Result<BTreeMap<String, (u64, u64)>, BackupError> {
-    Ok(snapshot::contents(BufReader::new(state))?)
+    Ok(snapshot::contents(&mut BufReader::new(state))?)
 }
 
 /// Parses `meta.json`. The format is checked first, because a newer one may have other fields.
@@ -254,8 +254,8 @@ mod tests {
     }
 
     fn opened(bytes: &[u8]) -> Result<(Manifest, State), BackupError> {
-        let (manifest, state) = read(bytes, &std::env::temp_dir())?;
-        Ok((manifest, snapshot::read(state)?))
+        let (manifest, mut state) = read(bytes, &std::env::temp_dir())?;
+        Ok((manifest, snapshot::read(&mut state)?))
     }
 
     /// CVE-2026-54250: names in a snapshot led out of the directory in which it was unpacked.

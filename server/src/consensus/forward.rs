@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use orch_model::{RaftId, document};
+use orch_model::RaftId;
 use orch_proto::v1::peers_client::PeersClient;
 use orch_state::Command;
-use serde::{Deserialize, Serialize};
+use orch_state::forwarded::ForwardedResult;
 use tonic::{Code, Status};
 use tracing::debug;
 
@@ -28,32 +28,22 @@ pub(crate) enum ProposeError {
     Failed(ConsensusError),
 }
 
-/// The leader's response to a forwarded proposal, as sent between servers.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum ForwardedResult {
-    Done(EntryResult),
-    NotLeader,
-    Lost,
-    Failed(String),
+/// The leader's response to a forwarded proposal.
+pub(crate) fn to_forwarded_result(result: Result<EntryResult, ProposeError>) -> ForwardedResult {
+    match result {
+        Ok(answer) => ForwardedResult::Done(answer),
+        Err(ProposeError::NotLeader) => ForwardedResult::NotLeader,
+        Err(ProposeError::Lost) => ForwardedResult::Lost,
+        Err(ProposeError::Failed(error)) => ForwardedResult::Failed(error.to_string()),
+    }
 }
 
-impl ForwardedResult {
-    pub(crate) fn new(result: Result<EntryResult, ProposeError>) -> Self {
-        match result {
-            Ok(answer) => Self::Done(answer),
-            Err(ProposeError::NotLeader) => Self::NotLeader,
-            Err(ProposeError::Lost) => Self::Lost,
-            Err(ProposeError::Failed(error)) => Self::Failed(error.to_string()),
-        }
-    }
-
-    fn into_result(self) -> Result<EntryResult, ProposeError> {
-        match self {
-            Self::Done(answer) => Ok(answer),
-            Self::NotLeader => Err(ProposeError::NotLeader),
-            Self::Lost => Err(ProposeError::Lost),
-            Self::Failed(message) => Err(ProposeError::Failed(ConsensusError::Internal(message))),
-        }
+fn from_forwarded_result(result: ForwardedResult) -> Result<EntryResult, ProposeError> {
+    match result {
+        ForwardedResult::Done(answer) => Ok(answer),
+        ForwardedResult::NotLeader => Err(ProposeError::NotLeader),
+        ForwardedResult::Lost => Err(ProposeError::Lost),
+        ForwardedResult::Failed(message) => Err(ProposeError::Failed(ConsensusError::Internal(message))),
     }
 }
 
@@ -65,8 +55,8 @@ impl RaftNode {
         command: &Command,
     ) -> Result<EntryResult, ProposeError> {
         let failed = |message: String| ProposeError::Failed(ConsensusError::Internal(message));
-        let envelope =
-            envelope::seal(&self.identity, leader.0, command).map_err(|error| failed(error_chain(&error)))?;
+        let encoded = command.encode().map_err(|error| failed(error_chain(&error)))?;
+        let envelope = envelope::seal_encoded(&self.identity, leader.0, encoded);
         // The leader would refuse it too, but its response does not distinguish this error from others.
         check_size(envelope.document.len()).map_err(ProposeError::Failed)?;
         let channel = self.channels.to(addr, Purpose::General).map_err(|error| failed(error.to_string()))?;
@@ -75,9 +65,9 @@ impl RaftNode {
         let response = tokio::time::timeout(LEADER_TIMEOUT, client.propose(envelope)).await;
         match response.map_err(|_| ProposeError::Lost)? {
             Ok(envelope) => {
-                let result: ForwardedResult =
-                    document::decode(&envelope.into_inner().document).map_err(|error| failed(error_chain(&error)))?;
-                result.into_result()
+                let result = ForwardedResult::decode(&envelope.into_inner().document)
+                    .map_err(|error| failed(error_chain(&error)))?;
+                from_forwarded_result(result)
             }
             Err(status) => Err(propose_error(&status)),
         }

@@ -33,7 +33,7 @@ mod types;
 mod tests;
 
 pub use addresses::MemberAddresses;
-pub(crate) use forward::ForwardedResult;
+pub(crate) use forward::to_forwarded_result;
 pub use leadership::LeaderContact;
 pub use node::RaftNode;
 pub use raft_service::RaftService;

@@ -4,9 +4,9 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use orch_model::StateIndex;
 use orch_state::entry::EntryError;
-use orch_state::{Entry, Reply, State};
+pub(crate) use orch_state::forwarded::EntryResult;
+use orch_state::{Entry, State};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 openraft::declare_raft_types!(
@@ -106,14 +106,6 @@ impl<'de> Deserialize<'de> for Proposal {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(Self { encoded: Bytes::deserialize(deserializer)?, entry: OnceLock::new() })
     }
-}
-
-/// Result of applying a log entry.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct EntryResult {
-    pub index: StateIndex,
-    /// `None` if the entry contains no command, or if applying it panicked.
-    pub reply: Option<Reply>,
 }
 
 /// A complete snapshot file.

@@ -43,7 +43,7 @@ impl ServerControlPlane {
         let (dir, rules) = (self.config.data_dir.clone(), self.node.store().snapshot().rules());
         let checked = spawn_blocking(move || {
             let (manifest, mut state) = backup::read(BufReader::new(archive), &dir)?;
-            snapshot::read(BufReader::new(&state))?;
+            snapshot::read(&mut BufReader::new(&state))?;
             state.seek(SeekFrom::Start(0))?;
             Ok::<_, BackupError>((manifest, state))
         });

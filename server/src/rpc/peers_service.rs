@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use super::clients_service::{ByteStream, tunnel};
 use crate::cluster::Discovery;
-use crate::consensus::{Consensus, ConsensusError, ForwardedResult, Member, RaftNode};
+use crate::consensus::{Consensus, ConsensusError, Member, RaftNode, to_forwarded_result};
 use crate::data_dir::{Formation, Identity};
 use crate::keyring::{KeyEncryptionKey, Keyring};
 use crate::sessions::SessionContext;
@@ -154,11 +154,11 @@ impl Peers for PeersService {
 
     async fn propose(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let from = request.get_ref().from;
-        let command: Command = envelope::open(&self.identity, request.get_ref())?;
-        let result = ForwardedResult::new(self.node.propose_forwarded(command).await);
-        envelope::seal(&self.identity, from, &result)
-            .map(Response::new)
-            .map_err(|error| Status::internal(error.to_string()))
+        let encoded = envelope::open_encoded(&self.identity, request.get_ref())?;
+        let command = Command::decode(encoded).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let result = to_forwarded_result(self.node.propose_forwarded(command).await);
+        let encoded = result.encode().map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(envelope::seal_encoded(&self.identity, from, encoded)))
     }
 
     async fn read_index(&self, request: Request<Envelope>) -> Result<Response<ReadIndexReply>, Status> {

@@ -13,19 +13,24 @@ use crate::data_dir::Identity;
 
 /// Wraps `value` in an envelope from this server to the server with Raft id `to`.
 pub fn seal<T: Serialize>(identity: &Identity, to: u64, value: &T) -> Result<Envelope, document::Error> {
-    Ok(Envelope {
-        cluster_id: identity.cluster_id_text(),
-        from: identity.raft_id().0,
-        document: document::encode(value)?,
-        to,
-    })
+    Ok(seal_encoded(identity, to, document::encode(value)?))
+}
+
+/// Like [`seal`], for a value that is already encoded.
+pub fn seal_encoded(identity: &Identity, to: u64, document: Vec<u8>) -> Envelope {
+    Envelope { cluster_id: identity.cluster_id_text(), from: identity.raft_id().0, document, to }
 }
 
 /// Decodes the content of an envelope. Fails if it was not addressed to this server.
 pub fn open<T: DeserializeOwned>(identity: &Identity, envelope: &Envelope) -> Result<T, Status> {
+    document::decode(open_encoded(identity, envelope)?).map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+/// Like [`open`], but leaves the content encoded.
+pub fn open_encoded<'a>(identity: &Identity, envelope: &'a Envelope) -> Result<&'a [u8], Status> {
     check_cluster(identity, &envelope.cluster_id)?;
     check_receiver(identity, envelope.to)?;
-    document::decode(&envelope.document).map_err(|error| Status::invalid_argument(error.to_string()))
+    Ok(&envelope.document)
 }
 
 /// Refuses a request for another server. Older senders leave `to` at 0.

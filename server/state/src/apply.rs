@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use orch_model::StateIndex;
 
-use crate::commands::{Command, Reply, discard_stalled_restore};
+use crate::commands::{Reply, discard_stalled_restore};
 use crate::digest::{CHECKPOINT_EVERY, Digest, DigestTag};
 use crate::entry::Entry;
 use crate::rules::{RULES, RULES_WITH_DEPLOYMENTS};
@@ -42,7 +42,7 @@ pub fn apply(state: &mut State, log_index: u64, entry: &Entry) -> Applied {
     digest.number(DigestTag::Entry, &[index.0, now.0.cast_unsigned()]);
     let mut tx =
         Tx { state, index, now, rules, digest, changes: Changes::default(), deployments_written: BTreeSet::new() };
-    let reply = dispatch(&mut tx, &entry.command);
+    let reply = entry.command.apply(&mut tx);
     // Restoring a backup moves the entry to a higher index.
     let Tx { state, index, mut digest, mut changes, deployments_written, .. } = tx;
     let written = deployments_written.iter().filter_map(|id| state.deployments.get(id));
@@ -64,61 +64,4 @@ pub fn apply(state: &mut State, log_index: u64, entry: &Entry) -> Applied {
 fn crosses_checkpoint(meta: &Meta, index: StateIndex) -> bool {
     let period = |index: StateIndex| index.0.saturating_sub(meta.index_base) / CHECKPOINT_EVERY;
     period(meta.last_index) != period(index)
-}
-
-fn dispatch(tx: &mut Tx<'_>, command: &Command) -> Reply {
-    match command {
-        Command::FormCluster(command) => command.apply(tx),
-        Command::RegisterJob(command) => command.apply(tx),
-        Command::DeregisterJob(command) => command.apply(tx),
-        Command::EvaluateJob(command) => command.apply(tx),
-        Command::RegisterNode(command) => command.apply(tx),
-        Command::DescribeNode(command) => command.apply(tx),
-        Command::NodeTransitions(command) => command.apply(tx),
-        Command::SetEligibility(command) => command.apply(tx),
-        Command::EvaluateNode(command) => command.apply(tx),
-        Command::PurgeNode(command) => command.apply(tx),
-        Command::ApplyPlans(command) => command.apply(tx),
-        Command::UpdateAllocs(command) => command.apply(tx),
-        Command::StopAlloc(command) => command.apply(tx),
-        Command::PutEvals(command) => command.apply(tx),
-        Command::Reap(command) => command.apply(tx),
-        Command::SetSchedulerConfig(command) => command.apply(tx),
-        Command::RaiseVersion(command) => command.apply(tx),
-        Command::ChangeDeployment(command) => command.apply(tx),
-        Command::SetAllocHealth(command) => command.apply(tx),
-        Command::RescheduleAllocs(command) => command.apply(tx),
-        Command::SetJobStability(command) => command.apply(tx),
-        Command::RevertJob(command) => command.apply(tx),
-        Command::ScaleJob(command) => command.apply(tx),
-        Command::CheckDigest(command) => command.apply(tx),
-        Command::PutHostVolume(command) => command.apply(tx),
-        Command::DeleteHostVolume(command) => command.apply(tx),
-        Command::DeleteVolumeClaim(command) => command.apply(tx),
-        Command::RestoreState(command) => command.apply(tx),
-        Command::PutNamespace(command) => command.apply(tx),
-        Command::DeleteNamespace(command) => command.apply(tx),
-        Command::PutNodePool(command) => command.apply(tx),
-        Command::DeleteNodePool(command) => command.apply(tx),
-        Command::SetDrain(command) => command.apply(tx),
-        Command::MigrateAllocs(command) => command.apply(tx),
-        Command::CompleteDrain(command) => command.apply(tx),
-        Command::DispatchJob(command) => command.apply(tx),
-        Command::LaunchJob(command) => command.apply(tx),
-        Command::TagJobVersion(command) => command.apply(tx),
-        Command::CreateAuthority(command) => command.apply(tx),
-        Command::CloseCluster(command) => command.apply(tx),
-        Command::ChangeAuthority(command) => command.apply(tx),
-        Command::CreateJoinToken(command) => command.apply(tx),
-        Command::EnrolAgent(command) => command.apply(tx),
-        Command::RevokeAgent(command) => command.apply(tx),
-        Command::RequireCertificates(command) => command.apply(tx),
-        Command::ChangeRootKeys(command) => command.apply(tx),
-        Command::AddSigningKey(command) => command.apply(tx),
-        Command::RollOutVariables(command) => command.apply(tx),
-        Command::ChangeAcl(command) => command.apply(tx),
-        Command::ChangeLogin(command) => command.apply(tx),
-        Command::ChangeQuota(command) => command.apply(tx),
-        Command::ChangeVariable(command) => command.apply(tx),
-    }
 }

@@ -7,39 +7,10 @@ use uuid::Uuid;
 
 use orch_model::JobKey;
 
+pub(crate) use crate::table_list::DigestTag;
+
 /// Number of entries between checkpoints, at which servers compare their digests.
 pub const CHECKPOINT_EVERY: u64 = 10_000;
-
-/// Kind of a hashed write. The numbers are part of the digest.
-#[derive(Debug, Clone, Copy)]
-#[repr(u64)]
-pub(crate) enum DigestTag {
-    Entry = 1,
-    Job,
-    Row,
-    Eval,
-    Alloc,
-    Node,
-    Deployment,
-    Gone,
-    Volume,
-    Claim,
-    Namespace,
-    NodePool,
-    Enrolment,
-    RootKey,
-    Variable = 29,
-    AclPolicy = 30,
-    AclRole,
-    AclToken,
-    AuthMethod,
-    BindingRule,
-    OneTimeToken,
-    SigningKey = 40,
-    NamedItems,
-    Quota = 50,
-    Service = 60,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Digest {

@@ -4,12 +4,15 @@
 //! they replay the log. Clocks, randomness, files, locks and async code don't belong here. A command that the state
 //! cannot honour gets the reply [`Reply::Rejected`]. Side effects are returned as data, in [`Changes`].
 //!
-//! Modules in the order of their dependence, which is also a good order to read them: [`rules`], [`scope`], [`row`],
+//! Modules in the order of their dependence, which is also a good order to read them: [`rules`], `table_list`, [`scope`], [`row`],
 //! `restore`, [`usage`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`differences`], [`snapshot`],
-//! [`commands`], [`entry`], [`apply`](mod@apply), [`invariants`].
+//! [`commands`], [`entry`], [`forwarded`], [`apply`](mod@apply), [`invariants`].
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 #![warn(clippy::wildcard_enum_match_arm)]
+
+#[macro_use]
+mod macros;
 
 pub mod apply;
 pub mod commands;
@@ -17,6 +20,7 @@ pub mod differences;
 pub mod digest;
 pub mod entry;
 pub mod fits;
+pub mod forwarded;
 pub mod invariants;
 pub mod row;
 pub mod rules;
@@ -27,6 +31,7 @@ pub mod usage;
 
 mod records;
 mod restore;
+mod table_list;
 mod tables;
 mod tx;
 

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::rules::RULES;
+pub(crate) use crate::table_list::RecordTag;
 
 const MAGIC: &[u8; 8] = b"ORCHSNAP";
 
@@ -47,105 +48,22 @@ pub enum SnapshotError {
     },
 }
 
-/// The kind of a record. `orch operator snapshot inspect` shows the names of the variants.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub(crate) enum RecordTag {
-    End = 0,
-    Meta = 1,
-    Version = 2,
-    Job = 3,
-    Submission = 4,
-    Node = 5,
-    Alloc = 6,
-    Eval = 7,
-    TableIndex = 8,
-    NamespaceIndex = 9,
-    NodeAllocsIndex = 10,
-    /// A job version that is no longer in the history, but still used by an allocation.
-    RunVersion = 11,
-    Deployment = 12,
-    HostVolume = 13,
-    VolumeClaim = 14,
-    /// A received part of a backup that is being restored.
-    RestorePart = 15,
-    Namespace = 16,
-    NodePool = 17,
-    Quota = 50,
-    Authority = 20,
-    EnrolledAgent = 21,
-    JoinToken = 22,
-    RootKey = 18,
-    SigningKey = 40,
-    NamedItems = 41,
-    AclPolicy = 30,
-    AclRole = 31,
-    AclToken = 32,
-    AuthMethod = 33,
-    BindingRule = 34,
-    OneTimeToken = 35,
-    Variable = 19,
-    ServiceIndex = 60,
-}
-
-impl RecordTag {
-    fn from_byte(byte: u8) -> Option<Self> {
-        [
-            Self::End,
-            Self::Meta,
-            Self::Version,
-            Self::Job,
-            Self::Submission,
-            Self::Node,
-            Self::Alloc,
-            Self::Eval,
-            Self::TableIndex,
-            Self::NamespaceIndex,
-            Self::NodeAllocsIndex,
-            Self::RunVersion,
-            Self::Deployment,
-            Self::HostVolume,
-            Self::VolumeClaim,
-            Self::RestorePart,
-            Self::Namespace,
-            Self::NodePool,
-            Self::Quota,
-            Self::Authority,
-            Self::EnrolledAgent,
-            Self::JoinToken,
-            Self::RootKey,
-            Self::SigningKey,
-            Self::NamedItems,
-            Self::AclPolicy,
-            Self::AclRole,
-            Self::AclToken,
-            Self::AuthMethod,
-            Self::BindingRule,
-            Self::OneTimeToken,
-            Self::Variable,
-            Self::ServiceIndex,
-        ]
-        .into_iter()
-        .find(|tag| *tag as u8 == byte)
-    }
-}
-
 #[derive(Debug, Serialize, Deserialize)]
 struct EndRecord {
     records: u64,
     crc32: u32,
 }
 
-pub(crate) struct RecordWriter<W: Write> {
-    out: zstd::Encoder<'static, W>,
+pub(crate) struct RecordWriter<'a> {
+    out: zstd::Encoder<'static, &'a mut dyn Write>,
     buffer: Vec<u8>,
     records: u64,
     crc: crc32fast::Hasher,
 }
 
-impl<W: Write> RecordWriter<W> {
+impl<'a> RecordWriter<'a> {
     /// Writes the header.
-    pub(crate) fn begin(mut out: W, rules: u16) -> Result<Self, SnapshotError> {
+    pub(crate) fn begin(out: &'a mut dyn Write, rules: u16) -> Result<Self, SnapshotError> {
         out.write_all(MAGIC)?;
         out.write_all(&rules.to_le_bytes())?;
         let mut encoder = zstd::Encoder::new(out, 1)?;
@@ -182,8 +100,8 @@ impl<W: Write> RecordWriter<W> {
     }
 }
 
-pub(crate) struct RecordReader<R: Read> {
-    input: zstd::Decoder<'static, io::BufReader<R>>,
+pub(crate) struct RecordReader<'a> {
+    input: zstd::Decoder<'static, io::BufReader<&'a mut dyn Read>>,
     /// The current record.
     buffer: Vec<u8>,
     /// Number of records read so far.
@@ -191,9 +109,9 @@ pub(crate) struct RecordReader<R: Read> {
     crc: crc32fast::Hasher,
 }
 
-impl<R: Read> RecordReader<R> {
+impl<'a> RecordReader<'a> {
     /// Reads and checks the header.
-    pub(crate) fn begin(mut input: R) -> Result<Self, SnapshotError> {
+    pub(crate) fn begin(input: &'a mut dyn Read) -> Result<Self, SnapshotError> {
         let mut head = [0_u8; 10];
         input.read_exact(&mut head).map_err(|_| SnapshotError::NotASnapshot)?;
         let (magic, rules) = head.split_at(8);

@@ -2,65 +2,7 @@
 
 use orch_model::{AllocId, DeploymentId, EvalId, HostVolumeId, JobKey, Namespace, NodeId};
 
-/// A table that the API lists.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Table {
-    /// Jobs, with their summaries and scaling events.
-    Jobs,
-    Evals,
-    Allocs,
-    Nodes,
-    SchedulerConfig,
-    Deployments,
-    /// Dynamic host volumes.
-    HostVolumes,
-    /// Claims on dynamic host volumes.
-    VolumeClaims,
-    Namespaces,
-    NodePools,
-    /// Quotas and their usage.
-    Quotas,
-    /// Certificate authorities, agents with certificates, and join tokens.
-    Enrolment,
-    RootKeys,
-    /// Keys that sign workload identities.
-    SigningKeys,
-    AclPolicies,
-    AclRoles,
-    AclTokens,
-    /// Ways to log in.
-    AuthMethods,
-    BindingRules,
-    Variables,
-    /// Instances of services.
-    Services,
-}
-
-impl Table {
-    pub const ALL: [Self; 21] = [
-        Self::Jobs,
-        Self::Evals,
-        Self::Allocs,
-        Self::Nodes,
-        Self::SchedulerConfig,
-        Self::Deployments,
-        Self::HostVolumes,
-        Self::VolumeClaims,
-        Self::Namespaces,
-        Self::NodePools,
-        Self::Quotas,
-        Self::Enrolment,
-        Self::RootKeys,
-        Self::SigningKeys,
-        Self::AclPolicies,
-        Self::AclRoles,
-        Self::AclTokens,
-        Self::AuthMethods,
-        Self::BindingRules,
-        Self::Variables,
-        Self::Services,
-    ];
-}
+pub use crate::table_list::Table;
 
 /// A part of the state. A change wakes the blocking queries of its scopes, and no others.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

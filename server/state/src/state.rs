@@ -195,26 +195,7 @@ impl State {
                 (Some(row), Table::Deployments) => row.deployments_index.max(row.job.create_index),
                 // No index of the job's row was higher than these two before it was purged.
                 (None, _) => self.table_index(*table).max(self.table_index(Table::Jobs)),
-                (
-                    Some(_),
-                    Table::Nodes
-                    | Table::SchedulerConfig
-                    | Table::HostVolumes
-                    | Table::VolumeClaims
-                    | Table::Namespaces
-                    | Table::NodePools
-                    | Table::Quotas
-                    | Table::Enrolment
-                    | Table::RootKeys
-                    | Table::SigningKeys
-                    | Table::AclPolicies
-                    | Table::AclRoles
-                    | Table::AclTokens
-                    | Table::AuthMethods
-                    | Table::BindingRules
-                    | Table::Variables
-                    | Table::Services,
-                ) => self.table_index(*table),
+                (Some(_), _) => self.table_index(*table),
             },
             Scope::Node(Table::Allocs, node) => self.node_allocs_index(node),
             Scope::Node(table, node) => self.node(node).map_or(self.table_index(*table), |node| node.modify_index),

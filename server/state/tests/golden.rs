@@ -269,7 +269,7 @@ fn the_present_format_matches_its_golden_files() {
     check(&state, RULES);
     assert_eq!(read(&golden(RULES, "log")), write_log(&history()), "the encoding of entries has changed");
     // Compressed bytes may differ between versions of the compressor; what is compressed must not.
-    let loaded = snapshot::read(&read(&golden(RULES, "snapshot"))[..]).unwrap();
+    let loaded = snapshot::read(&mut &read(&golden(RULES, "snapshot"))[..]).unwrap();
     assert_eq!(snapshot_of(&loaded), snapshot_of(&state), "what snapshots hold has changed");
 }
 
@@ -278,7 +278,7 @@ fn logs_and_snapshots_of_every_format_still_load() {
     for format in FORMATS {
         let replayed = replay(&read_log(&read(&golden(format, "log"))));
         check(&replayed, format);
-        let loaded = snapshot::read(&read(&golden(format, "snapshot"))[..]).unwrap();
+        let loaded = snapshot::read(&mut &read(&golden(format, "snapshot"))[..]).unwrap();
         check(&loaded, format);
         assert_eq!(snapshot_of(&loaded), snapshot_of(&replayed), "format {format}");
     }
@@ -292,7 +292,7 @@ fn files_of_newer_rules_are_rejected_with_an_explanation() {
     assert!(error.to_string().contains("run a newer orch"), "{error}");
     let mut bytes = read(&golden(RULES, "snapshot"));
     bytes[8] = u8::try_from(RULES).unwrap() + 1;
-    let error = snapshot::read(&bytes[..]).unwrap_err();
+    let error = snapshot::read(&mut &bytes[..]).unwrap_err();
     assert!(error.to_string().contains("run a newer orch"), "{error}");
-    assert!(snapshot::read(&b"PK\x03\x04 something else"[..]).unwrap_err().to_string().contains("not a snapshot"));
+    assert!(snapshot::read(&mut &b"PK\x03\x04 something else"[..]).unwrap_err().to_string().contains("not a snapshot"));
 }

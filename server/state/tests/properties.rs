@@ -60,7 +60,7 @@ proptest! {
             held.push((again.clone(), bytes(&again)));
             apply(&mut again, index, entry);
             if index == cut {
-                resumed = snapshot::read(&bytes(&again)[..]).unwrap();
+                resumed = snapshot::read(&mut &bytes(&again)[..]).unwrap();
             } else if index > cut || cut == 0 {
                 apply(&mut resumed, index, entry);
             }
@@ -79,7 +79,7 @@ proptest! {
             prop_assert_eq!(&Entry::decode(&entry.encode().unwrap()).unwrap(), entry);
         }
         let first = bytes(&world.state);
-        let read = snapshot::read(&first[..]).unwrap();
+        let read = snapshot::read(&mut &first[..]).unwrap();
         prop_assert_eq!(orch_state::invariants::check(&read), Vec::<String>::new());
         prop_assert_eq!(bytes(&read), first);
         for row in world.state.jobs() {
@@ -106,15 +106,15 @@ proptest! {
         for (at, mask) in damage {
             let mut damaged = whole.clone();
             damaged[at.index(whole.len())] ^= mask;
-            if let Ok(state) = snapshot::read(&damaged[..]) {
+            if let Ok(state) = snapshot::read(&mut &damaged[..]) {
                 prop_assert_eq!(&bytes(&state), &whole, "byte {} under mask {}", at.index(whole.len()), mask);
             }
         }
         for cut in cuts {
-            prop_assert!(snapshot::read(&whole[..cut.index(whole.len())]).is_err());
+            prop_assert!(snapshot::read(&mut &whole[..cut.index(whole.len())]).is_err());
         }
         let longer = [&whole[..], b"x"].concat();
-        prop_assert!(snapshot::read(&longer[..]).is_err());
+        prop_assert!(snapshot::read(&mut &longer[..]).is_err());
     }
 
     #[test]

@@ -149,7 +149,7 @@ impl Cluster {
         if self.chance(50) {
             // As on a server that installed a snapshot.
             let snapshot = self.snapshot();
-            self.state = snapshot::read(&snapshot[..]).unwrap();
+            self.state = snapshot::read(&mut &snapshot[..]).unwrap();
             assert!(self.snapshot() == snapshot, "the snapshot of a restored state differs from the original");
         }
         let now = self.now();

@@ -244,8 +244,9 @@ impl Snapshots {
 
     /// Blocks.
     pub(super) fn read(path: &Path) -> Result<(Meta, State), SnapshotError> {
-        let (meta, file) = Self::read_meta(path)?;
-        let state = snapshot::read(file).map_err(|source| SnapshotError::State { path: path.to_owned(), source })?;
+        let (meta, mut file) = Self::read_meta(path)?;
+        let state =
+            snapshot::read(&mut file).map_err(|source| SnapshotError::State { path: path.to_owned(), source })?;
         Ok((meta, state))
     }
 

@@ -82,173 +82,109 @@ pub use variables::{ChangeVariable, VariableChange};
 
 pub use crate::restore::{PART_BYTES, RestoreState, Restored};
 
-/// A change to the state.
-///
-/// The proposer chooses the IDs of new records. A command that is delivered twice is recognised by them, and gets the
-/// same reply again.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Command {
+// The names of the variants are stored in the log. Each payload has `fn apply(&self, tx: &mut Tx<'_>) -> Reply`.
+commands! {
     /// Create a cluster: its first entry.
-    FormCluster(FormCluster),
+    FormCluster(FormCluster) = "form_cluster",
     /// Write a new version of a job.
-    RegisterJob(Box<RegisterJob>),
+    RegisterJob(Box<RegisterJob>) = "register_job",
     /// Stop or purge a job.
-    DeregisterJob(DeregisterJob),
+    DeregisterJob(DeregisterJob) = "deregister_job",
     /// Create an evaluation of a job.
-    EvaluateJob(EvaluateJob),
+    EvaluateJob(EvaluateJob) = "evaluate_job",
     /// Register a node that has opened a session.
-    RegisterNode(RegisterNode),
+    RegisterNode(RegisterNode) = "register_node",
     /// Update the description of a node.
-    DescribeNode(DescribeNode),
+    DescribeNode(DescribeNode) = "describe_node",
     /// Mark silent nodes as down or disconnected.
-    NodeTransitions(NodeTransitions),
+    NodeTransitions(NodeTransitions) = "node_transitions",
     /// Set whether a node is eligible for scheduling.
-    SetEligibility(SetEligibility),
+    SetEligibility(SetEligibility) = "set_eligibility",
     /// Create an evaluation of each job on a node.
-    EvaluateNode(EvaluateNode),
+    EvaluateNode(EvaluateNode) = "evaluate_node",
     /// Purge a node.
-    PurgeNode(PurgeNode),
+    PurgeNode(PurgeNode) = "purge_node",
     /// Commit plans of the scheduler.
-    ApplyPlans(ApplyPlans),
+    ApplyPlans(ApplyPlans) = "apply_plans",
     /// Update allocations with reports of their clients.
-    UpdateAllocs(UpdateAllocs),
+    UpdateAllocs(UpdateAllocs) = "update_allocs",
     /// Stop an allocation.
-    StopAlloc(StopAlloc),
+    StopAlloc(StopAlloc) = "stop_alloc",
     /// Write evaluations.
-    PutEvals(PutEvals),
+    PutEvals(PutEvals) = "put_evals",
     /// Garbage collect records that have ended.
-    Reap(Reap),
+    Reap(Reap) = "reap",
     /// Set the configuration of the scheduler.
-    SetSchedulerConfig(SetSchedulerConfig),
+    SetSchedulerConfig(SetSchedulerConfig) = "set_scheduler_config",
     /// Raise the rules to those that all servers know.
-    RaiseVersion(RaiseVersion),
+    RaiseVersion(RaiseVersion) = "raise_version",
     /// Pause, resume, promote or end a deployment.
-    ChangeDeployment(ChangeDeployment),
+    ChangeDeployment(ChangeDeployment) = "change_deployment",
     /// Set the health of allocations of a deployment manually.
-    SetAllocHealth(SetAllocHealth),
+    SetAllocHealth(SetAllocHealth) = "set_alloc_health",
     /// Reschedule failed allocations now.
-    RescheduleAllocs(RescheduleAllocs),
+    RescheduleAllocs(RescheduleAllocs) = "reschedule_allocs",
     /// Mark a version of a job as stable or not.
-    SetJobStability(SetJobStability),
+    SetJobStability(SetJobStability) = "set_job_stability",
     /// Revert a job to an earlier version.
-    RevertJob(RevertJob),
+    RevertJob(RevertJob) = "revert_job",
     /// Change the count of a group.
-    ScaleJob(ScaleJob),
+    ScaleJob(ScaleJob) = "scale_job",
     /// Compare the digest of each server's state with the leader's.
-    CheckDigest(CheckDigest),
+    CheckDigest(CheckDigest) = "check_digest",
     /// Create or update a dynamic host volume.
-    PutHostVolume(Box<PutHostVolume>),
+    PutHostVolume(Box<PutHostVolume>) = "put_host_volume",
     /// Delete a dynamic host volume, in steps.
-    DeleteHostVolume(DeleteHostVolume),
+    DeleteHostVolume(DeleteHostVolume) = "delete_host_volume",
     /// Delete a claim on a host volume.
-    DeleteVolumeClaim(DeleteVolumeClaim),
+    DeleteVolumeClaim(DeleteVolumeClaim) = "delete_volume_claim",
     /// Replace the state by that of a backup.
-    RestoreState(RestoreState),
+    RestoreState(RestoreState) = "restore_state",
     /// Create or update a namespace.
-    PutNamespace(PutNamespace),
+    PutNamespace(PutNamespace) = "put_namespace",
     /// Delete a namespace.
-    DeleteNamespace(DeleteNamespace),
+    DeleteNamespace(DeleteNamespace) = "delete_namespace",
     /// Create or update a node pool.
-    PutNodePool(PutNodePool),
+    PutNodePool(PutNodePool) = "put_node_pool",
     /// Delete a node pool.
-    DeleteNodePool(DeleteNodePool),
+    DeleteNodePool(DeleteNodePool) = "delete_node_pool",
     /// Start or cancel the drain of a node.
-    SetDrain(SetDrain),
+    SetDrain(SetDrain) = "set_drain",
     /// Move allocations off nodes that are being drained.
-    MigrateAllocs(MigrateAllocs),
+    MigrateAllocs(MigrateAllocs) = "migrate_allocs",
     /// Complete the drain of a node.
-    CompleteDrain(CompleteDrain),
+    CompleteDrain(CompleteDrain) = "complete_drain",
     /// Run a parameterized job.
-    DispatchJob(Box<DispatchJob>),
+    DispatchJob(Box<DispatchJob>) = "dispatch_job",
     /// Launch a periodic job.
-    LaunchJob(LaunchJob),
+    LaunchJob(LaunchJob) = "launch_job",
     /// Name a version of a job.
-    TagJobVersion(TagJobVersion),
+    TagJobVersion(TagJobVersion) = "tag_job_version",
     /// Create the certificate authority of the cluster.
-    CreateAuthority(CreateAuthority),
+    CreateAuthority(CreateAuthority) = "create_authority",
     /// Replace the certificate authority.
-    ChangeAuthority(ChangeAuthority),
+    ChangeAuthority(ChangeAuthority) = "change_authority",
     /// Create a token with which agents join.
-    CreateJoinToken(CreateJoinToken),
+    CreateJoinToken(CreateJoinToken) = "create_join_token",
     /// Admit an agent to the cluster.
-    EnrolAgent(EnrolAgent),
+    EnrolAgent(EnrolAgent) = "enrol_agent",
     /// Revoke the certificate of an agent.
-    RevokeAgent(RevokeAgent),
+    RevokeAgent(RevokeAgent) = "revoke_agent",
     /// Refuse connections in plain text.
-    RequireCertificates(RequireCertificates),
+    RequireCertificates(RequireCertificates) = "require_certificates",
     /// Add, activate or delete root keys.
-    ChangeRootKeys(ChangeRootKeys),
-    AddSigningKey(AddSigningKey),
-    RollOutVariables(RollOutVariables),
+    ChangeRootKeys(ChangeRootKeys) = "change_root_keys",
+    AddSigningKey(AddSigningKey) = "add_signing_key",
+    RollOutVariables(RollOutVariables) = "roll_out_variables",
     /// Change the policies, tokens and roles of access control.
-    ChangeAcl(Box<ChangeAcl>),
-    ChangeLogin(ChangeLogin),
+    ChangeAcl(Box<ChangeAcl>) = "change_acl",
+    ChangeLogin(ChangeLogin) = "change_login",
     /// Require tokens for requests and new agents.
-    CloseCluster(Box<CloseCluster>),
+    CloseCluster(Box<CloseCluster>) = "close_cluster",
     /// Write, delete or lock a variable.
-    ChangeVariable(Box<ChangeVariable>),
+    ChangeVariable(Box<ChangeVariable>) = "change_variable",
     /// Create, update or delete a quota.
-    ChangeQuota(ChangeQuota),
-}
-
-impl Command {
-    /// Name for logs and metrics.
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::FormCluster(_) => "form_cluster",
-            Self::RegisterJob(_) => "register_job",
-            Self::DeregisterJob(_) => "deregister_job",
-            Self::EvaluateJob(_) => "evaluate_job",
-            Self::RegisterNode(_) => "register_node",
-            Self::DescribeNode(_) => "describe_node",
-            Self::NodeTransitions(_) => "node_transitions",
-            Self::SetEligibility(_) => "set_eligibility",
-            Self::EvaluateNode(_) => "evaluate_node",
-            Self::PurgeNode(_) => "purge_node",
-            Self::ApplyPlans(_) => "apply_plans",
-            Self::UpdateAllocs(_) => "update_allocs",
-            Self::StopAlloc(_) => "stop_alloc",
-            Self::PutEvals(_) => "put_evals",
-            Self::Reap(_) => "reap",
-            Self::SetSchedulerConfig(_) => "set_scheduler_config",
-            Self::RaiseVersion(_) => "raise_version",
-            Self::ChangeDeployment(_) => "change_deployment",
-            Self::SetAllocHealth(_) => "set_alloc_health",
-            Self::RescheduleAllocs(_) => "reschedule_allocs",
-            Self::SetJobStability(_) => "set_job_stability",
-            Self::RevertJob(_) => "revert_job",
-            Self::ScaleJob(_) => "scale_job",
-            Self::CheckDigest(_) => "check_digest",
-            Self::PutHostVolume(_) => "put_host_volume",
-            Self::DeleteHostVolume(_) => "delete_host_volume",
-            Self::DeleteVolumeClaim(_) => "delete_volume_claim",
-            Self::RestoreState(_) => "restore_state",
-            Self::PutNamespace(_) => "put_namespace",
-            Self::DeleteNamespace(_) => "delete_namespace",
-            Self::PutNodePool(_) => "put_node_pool",
-            Self::DeleteNodePool(_) => "delete_node_pool",
-            Self::SetDrain(_) => "set_drain",
-            Self::MigrateAllocs(_) => "migrate_allocs",
-            Self::CompleteDrain(_) => "complete_drain",
-            Self::DispatchJob(_) => "dispatch_job",
-            Self::LaunchJob(_) => "launch_job",
-            Self::TagJobVersion(_) => "tag_job_version",
-            Self::CreateAuthority(_) => "create_authority",
-            Self::ChangeAuthority(_) => "change_authority",
-            Self::CreateJoinToken(_) => "create_join_token",
-            Self::EnrolAgent(_) => "enrol_agent",
-            Self::RevokeAgent(_) => "revoke_agent",
-            Self::RequireCertificates(_) => "require_certificates",
-            Self::ChangeRootKeys(_) => "change_root_keys",
-            Self::AddSigningKey(_) => "add_signing_key",
-            Self::RollOutVariables(_) => "roll_out_variables",
-            Self::ChangeAcl(_) => "change_acl",
-            Self::ChangeLogin(_) => "change_login",
-            Self::CloseCluster(_) => "close_cluster",
-            Self::ChangeVariable(_) => "change_variable",
-            Self::ChangeQuota(_) => "change_quota",
-        }
-    }
+    ChangeQuota(ChangeQuota) = "change_quota",
 }
 
 /// The reply to a command.

@@ -45,7 +45,7 @@ impl RestoreState {
             parts.push(self.clone());
         }
         if parts.len() == self.parts as usize {
-            return match snapshot::read(BackupReader::of(&parts)) {
+            return match snapshot::read(&mut BackupReader::of(&parts)) {
                 Ok(backup) => replace(tx, backup, self.id),
                 Err(error) => Reply::invalid(format!("cannot read the backup: {error}")),
             };

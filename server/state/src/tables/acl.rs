@@ -1,6 +1,5 @@
 //! The tables of access control: policies, tokens and roles.
 
-use std::io::Write;
 use std::sync::Arc;
 
 use orch_model::acl::{AclPolicy, AclRole, AclToken, SecretHash};
@@ -135,7 +134,7 @@ pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
     }
 }
 
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.acl_policies().try_for_each(|policy| writer.put(RecordTag::AclPolicy, &**policy))?;
     state.acl_roles().try_for_each(|role| writer.put(RecordTag::AclRole, &**role))?;
     state.acl_tokens().try_for_each(|token| writer.put(RecordTag::AclToken, &**token))

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::io::{Read, Write};
 use std::net::IpAddr;
 use std::ops::RangeBounds;
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use orch_model::{AllocId, Allocation, JobKey, JobVersionKey, NodeId, StateIndex}
 
 use super::{SnapshotLoader, services};
 use crate::digest::{Digest, DigestTag};
-use crate::records::{RecordReader, RecordTag, RecordWriter, SnapshotError};
+use crate::records::{RecordTag, RecordWriter, SnapshotError};
 use crate::rules::RULES_WITH_RESTARTS;
 use crate::scope::{Scope, Table};
 use crate::state::{ByCreation, State};
@@ -326,23 +325,22 @@ fn check_creation<Id: Ord + Clone + Debug>(
 }
 
 /// Saves allocations without their jobs: those are saved as versions.
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.allocs().try_for_each(|alloc| writer.put(RecordTag::Alloc, &alloc.to_record()))
 }
 
 /// Saves the index of the last change to the allocations of each node.
-pub(crate) fn save_indexes<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save_indexes(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     let mut indexes = state.allocs_by_node.iter().map(|(node, allocs)| (node, allocs.index));
     indexes.try_for_each(|record| writer.put(RecordTag::NodeAllocsIndex, &record))
 }
 
-pub(crate) fn load<R: Read>(loader: &mut SnapshotLoader, reader: &RecordReader<R>) -> Result<(), SnapshotError> {
-    let record: Allocation<JobVersionKey> = reader.document()?;
+pub(crate) fn load(loader: &mut SnapshotLoader, record: Allocation<JobVersionKey>) -> Result<(), String> {
     let job = loader
         .versions
         .get(&record.job)
         .cloned()
-        .ok_or_else(|| reader.damaged(format!("the job version of allocation {} is missing", record.id)))?;
+        .ok_or_else(|| format!("the job version of allocation {} is missing", record.id))?;
     let alloc = Arc::new(record.with_job(job));
     let state = &mut loader.state;
     state.allocs_by_job.entry(alloc.job_key()).or_default().insert(alloc.id, Arc::clone(&alloc));

@@ -1,6 +1,5 @@
 //! The table of deployments, and the counts of their placed and healthy allocations.
 
-use std::io::Write;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
@@ -392,7 +391,7 @@ pub(crate) fn check_deployments(state: &State, breaches: &mut Vec<String>) {
     }
 }
 
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.deployments().try_for_each(|deployment| writer.put(RecordTag::Deployment, &**deployment))
 }
 

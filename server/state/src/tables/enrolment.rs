@@ -1,6 +1,5 @@
 //! The certificate authorities of the cluster, and the agents that have a certificate.
 
-use std::io::Write;
 use std::sync::Arc;
 
 use orch_model::StateIndex;
@@ -139,7 +138,7 @@ pub(crate) fn sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedReco
     })
 }
 
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.authorities.values().try_for_each(|authority| writer.put(RecordTag::Authority, &**authority))?;
     state.enrolled.values().try_for_each(|agent| writer.put(RecordTag::EnrolledAgent, &**agent))?;
     state.join_tokens.values().try_for_each(|token| writer.put(RecordTag::JoinToken, &**token))

@@ -1,7 +1,6 @@
 //! The table of evaluations.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
@@ -169,7 +168,7 @@ fn set_queued(row: &mut JobRow, queued: &BTreeMap<String, u32>, index: StateInde
     true
 }
 
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.evals().try_for_each(|eval| writer.put(RecordTag::Eval, &**eval))
 }
 

@@ -1,7 +1,6 @@
 //! The tables of dynamic host volumes and the claims on them.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::sync::Arc;
 
 use orch_model::ids::VolumeClaimId;
@@ -240,7 +239,7 @@ pub(crate) fn check_volumes(state: &State, breaches: &mut Vec<String>) {
     }
 }
 
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.host_volumes().try_for_each(|volume| writer.put(RecordTag::HostVolume, &**volume))?;
     state.volume_claims().try_for_each(|claim| writer.put(RecordTag::VolumeClaim, &**claim))
 }

@@ -1,7 +1,6 @@
 //! The table of jobs, with their version history and the submitted source texts.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 use std::sync::Arc;
 
 use orch_model::allocation::ClientStatus;
@@ -353,7 +352,7 @@ pub(crate) fn check_rows(state: &State, breaches: &mut Vec<String>) {
 }
 
 /// Saves versions first, because rows and allocations refer to them.
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     save_versions(state, writer)?;
     for row in state.jobs() {
         writer.put(RecordTag::Job, &job_record(row))?;
@@ -365,7 +364,7 @@ pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Res
 }
 
 /// Saves the version history, and the older versions that allocations still use.
-fn save_versions<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+fn save_versions(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     for job in state.versions.values() {
         writer.put(RecordTag::Version, &**job)?;
     }

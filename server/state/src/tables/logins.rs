@@ -1,6 +1,5 @@
 //! The tables of logins: auth methods, binding rules and one-time tokens.
 
-use std::io::Write;
 use std::sync::Arc;
 
 use orch_model::acl_login::{AuthMethod, AuthMethodKind, BindingRule, OneTimeToken};
@@ -121,7 +120,7 @@ pub(crate) fn sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedReco
     state.auth_methods().filter_map(move |method| Some((method.config.client_secret.as_ref()?, secret(method))))
 }
 
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.auth_methods().try_for_each(|method| writer.put(RecordTag::AuthMethod, &**method))?;
     state.binding_rules().try_for_each(|rule| writer.put(RecordTag::BindingRule, &**rule))?;
     state.one_time_tokens.values().try_for_each(|token| writer.put(RecordTag::OneTimeToken, &**token))

@@ -1,17 +1,15 @@
 //! The tables of the state. Each file has the reads, writes, snapshot records and invariants of a table.
 //!
-//! A new table needs a file here, maps in [`State`], a [`Table`](crate::scope::Table), a
-//! [`RecordTag`](crate::records::RecordTag), and a line in each list of this file.
+//! A new table needs a file here, an entry in `table_list.rs`, and its maps in [`State`].
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use orch_model::keyring::{Sealed, SealedRecord};
 use orch_model::{Job, JobKey, JobVersionKey};
 
-use crate::records::{RecordWriter, SnapshotError};
+use crate::records::{RecordReader, RecordTag, RecordWriter, SnapshotError};
 use crate::row::JobRow;
 use crate::state::State;
 use crate::tx::Tx;
@@ -25,6 +23,7 @@ pub(crate) mod evals;
 pub(crate) mod host_volumes;
 pub(crate) mod jobs;
 pub(crate) mod logins;
+pub(crate) mod meta;
 pub(crate) mod named_items;
 pub(crate) mod namespaces;
 pub(crate) mod node_pools;
@@ -35,24 +34,23 @@ pub(crate) mod services;
 pub(crate) mod signing_keys;
 pub(crate) mod variables;
 
-/// Saves all tables. Jobs come first, because allocations refer to their versions.
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
-    jobs::save(state, writer)?;
-    nodes::save(state, writer)?;
-    allocs::save(state, writer)?;
-    evals::save(state, writer)?;
-    deployments::save(state, writer)?;
-    host_volumes::save(state, writer)?;
-    namespaces::save(state, writer)?;
-    node_pools::save(state, writer)?;
-    quotas::save(state, writer)?;
-    enrolment::save(state, writer)?;
-    root_keys::save(state, writer)?;
-    signing_keys::save(state, writer)?;
-    variables::save(state, writer)?;
-    named_items::save(state, writer)?;
-    acl::save(state, writer)?;
-    logins::save(state, writer)
+crate::table_list::table_functions!();
+
+/// The return value of a function that loads a record: nothing, or a result that describes the record's damage.
+trait LoadOutcome {
+    fn into_result(self) -> Result<(), String>;
+}
+
+impl LoadOutcome for () {
+    fn into_result(self) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+impl LoadOutcome for Result<(), String> {
+    fn into_result(self) -> Result<(), String> {
+        self
+    }
 }
 
 /// A state that is being read from a snapshot.
@@ -104,14 +102,9 @@ impl State {
 
     /// All encrypted data with its records. Its root keys must not be deleted.
     ///
-    /// A table that stores [`Sealed`] values adds them here, and to `Tx::reseal`.
+    /// A table that stores [`Sealed`] values has `sealed` in its entry, and an arm in `Tx::reseal`.
     pub fn sealed(&self) -> impl Iterator<Item = (&Sealed, SealedRecord)> {
-        enrolment::sealed(self)
-            .chain(signing_keys::sealed(self))
-            .chain(acl::sealed(self))
-            .chain(logins::sealed(self))
-            .chain(variables::sealed(self))
-            .chain(named_items::sealed(self))
+        all_sealed(self)
     }
 }
 
@@ -139,20 +132,4 @@ impl Tx<'_> {
         self.create_named_namespaces();
         self.create_named_node_pools();
     }
-}
-
-/// Checks the invariants of all tables.
-pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
-    allocs::check_nodes(state, breaches);
-    allocs::check_indexes(state, breaches);
-    jobs::check_rows(state, breaches);
-    deployments::check_deployments(state, breaches);
-    host_volumes::check_volumes(state, breaches);
-    services::check(state, breaches);
-    namespaces::check(state, breaches);
-    node_pools::check(state, breaches);
-    quotas::check(state, breaches);
-    root_keys::check(state, breaches);
-    named_items::check(state, breaches);
-    acl::check(state, breaches);
 }

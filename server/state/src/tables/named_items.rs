@@ -1,6 +1,5 @@
 //! Former items of variables, which are kept as long as a version of a job renders them.
 
-use std::io::Write;
 use std::sync::Arc;
 
 use orch_model::job::PinnedVariable;
@@ -112,7 +111,7 @@ pub(crate) fn sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedReco
     })
 }
 
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.named_items().try_for_each(|named| writer.put(RecordTag::NamedItems, &**named))
 }
 

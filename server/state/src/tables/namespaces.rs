@@ -1,7 +1,6 @@
 //! The table of namespaces. It is empty under rules before 6, when any name was valid.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::sync::Arc;
 
 use orch_model::Namespace;
@@ -67,7 +66,7 @@ pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
     }
 }
 
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.namespaces().try_for_each(|namespace| writer.put(RecordTag::Namespace, &**namespace))
 }
 

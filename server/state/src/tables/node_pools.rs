@@ -1,7 +1,6 @@
 //! The table of node pools. It is empty under rules before 6, when any name was valid.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::sync::Arc;
 
 use orch_model::operator::Algorithm;
@@ -80,7 +79,7 @@ pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
     }
 }
 
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.node_pools().try_for_each(|pool| writer.put(RecordTag::NodePool, &**pool))
 }
 

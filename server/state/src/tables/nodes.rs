@@ -1,6 +1,5 @@
 //! The table of nodes.
 
-use std::io::Write;
 use std::sync::Arc;
 
 use orch_model::ids::RaftId;
@@ -155,7 +154,7 @@ impl Tx<'_> {
     }
 }
 
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.nodes().try_for_each(|node| writer.put(RecordTag::Node, &**node))
 }
 

@@ -1,6 +1,5 @@
 //! The table of quotas, and what their namespaces use.
 
-use std::io::Write;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -180,7 +179,7 @@ pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
     }
 }
 
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.quotas().try_for_each(|quota| writer.put(RecordTag::Quota, &**quota))
 }
 

@@ -1,6 +1,5 @@
 //! The table of root keys, which encrypt the secrets in the state.
 
-use std::io::Write;
 use std::sync::Arc;
 
 use orch_model::RootKeyId;
@@ -67,7 +66,7 @@ pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
     }
 }
 
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.root_keys().try_for_each(|key| writer.put(RecordTag::RootKey, &**key))
 }
 

@@ -1,7 +1,6 @@
 //! The catalogue of services. It has no records of its own: instances follow from allocations and their job versions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, ServiceInstance};
@@ -165,7 +164,7 @@ fn names(alloc: &Allocation) -> BTreeSet<String> {
 }
 
 /// Saves the index of the last change to each service.
-pub(crate) fn save_indexes<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save_indexes(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     let mut rows = state.services.iter();
     rows.try_for_each(|((namespace, name), row)| writer.put(RecordTag::ServiceIndex, &(namespace, name, row.index)))
 }

@@ -1,6 +1,5 @@
 //! The table of keys that sign workload identities.
 
-use std::io::Write;
 use std::sync::Arc;
 
 use orch_model::identity::{SigningAlgorithm, SigningKey};
@@ -59,7 +58,7 @@ pub(crate) fn sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedReco
     state.signing_keys().map(|key| (&key.private, SealedRecord::SigningKey(key.id)))
 }
 
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.signing_keys().try_for_each(|key| writer.put(RecordTag::SigningKey, &**key))
 }
 

@@ -1,6 +1,5 @@
 //! The table of variables.
 
-use std::io::Write;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -91,7 +90,7 @@ pub(crate) fn sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedReco
     })
 }
 
-pub(crate) fn save<W: Write>(state: &State, writer: &mut RecordWriter<W>) -> Result<(), SnapshotError> {
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.variables().try_for_each(|variable| writer.put(RecordTag::Variable, &**variable))
 }
 

@@ -18,7 +18,7 @@ fn replaying_a_log_gives_the_same_digest_even_from_a_snapshot() {
     assert_eq!(history().state.meta().digest, log.state.meta().digest);
     let mut bytes = Vec::new();
     crate::snapshot::write(&log.state, &mut bytes).unwrap();
-    let mut resumed = Log { state: crate::snapshot::read(&bytes[..]).unwrap(), index: log.index, now: log.now };
+    let mut resumed = Log { state: crate::snapshot::read(&mut &bytes[..]).unwrap(), index: log.index, now: log.now };
     let mut log = log;
     for log in [&mut log, &mut resumed] {
         log.report(2, ClientStatus::Failed);

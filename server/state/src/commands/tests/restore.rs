@@ -127,7 +127,7 @@ fn a_snapshot_contains_the_parts_received_so_far() {
     log.apply(parts[1].clone());
     let mut bytes = Vec::new();
     snapshot::write(&log.state, &mut bytes).unwrap();
-    log.state = snapshot::read(&bytes[..]).unwrap();
+    log.state = snapshot::read(&mut &bytes[..]).unwrap();
     assert_eq!(log.apply(parts[2].clone()).reply, Reply::Done);
     assert!(log.state.meta().restored.is_some());
 }

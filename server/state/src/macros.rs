@@ -1,0 +1,138 @@
+//! The macros behind the lists of tables (`table_list.rs`) and of commands (`commands/mod.rs`).
+//!
+//! They declare no modules, because rustfmt would not find the files of those modules.
+
+/// Generates `Command` with its `name` and `apply`, from entries of the form `Variant(Payload) = "name"`.
+macro_rules! commands {
+    ($($(#[$doc:meta])* $variant:ident($payload:ty) = $name:literal,)*) => {
+        /// A change to the state.
+        ///
+        /// The proposer chooses the IDs of new records. A command that is delivered twice is recognised by them, and
+        /// gets the same reply again.
+        #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+        pub enum Command {
+            $($(#[$doc])* $variant($payload),)*
+        }
+
+        impl Command {
+            /// Name for logs and metrics.
+            pub const fn name(&self) -> &'static str {
+                match self {
+                    $(Self::$variant(_) => $name,)*
+                }
+            }
+
+            pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
+                match self {
+                    $(Self::$variant(command) => command.apply(tx),)*
+                }
+            }
+        }
+    };
+}
+
+/// Generates `Table`, `DigestTag`, `RecordTag`, and a macro for the functions that visit all tables. An entry is a
+/// module with:
+///
+/// - `tables`: its variants of `Table`, with their numbers in index records;
+/// - `digest`: its variants of `DigestTag`, with their numbers in the digest;
+/// - `records`: its variants of `RecordTag`, with their numbers in snapshots and the functions that load them;
+/// - `save` (optional): the position in a snapshot of the records that its function `save` writes;
+/// - `check` (optional): the functions that check its invariants;
+/// - `sealed` (optional): the function that lists its encrypted data.
+macro_rules! tables {
+    ($($module:ident {
+        tables: [$($(#[$table_doc:meta])* $table:ident = $code:literal),* $(,)?],
+        digest: [$($write:ident = $number:literal),* $(,)?],
+        records: [$($(#[$record_doc:meta])* $record:ident = $tag:literal => $load:ident),* $(,)?],
+        $(save: $position:literal,)?
+        $(check: [$($check:ident),+],)?
+        $(sealed: $sealed:ident,)?
+    })*) => {
+        /// A table that the API lists.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum Table {
+            $($($(#[$table_doc])* $table,)*)*
+        }
+
+        impl Table {
+            pub const ALL: [Self; [$($(stringify!($table),)*)*].len()] = [$($(Self::$table,)*)*];
+
+            /// The number of the table in index records.
+            pub(crate) const fn code(self) -> u8 {
+                match self {
+                    $($(Self::$table => $code,)*)*
+                }
+            }
+
+            pub(crate) const fn from_code(code: u8) -> Option<Self> {
+                match code {
+                    $($($code => Some(Self::$table),)*)*
+                    _ => None,
+                }
+            }
+        }
+
+        /// Kind of a hashed write. The numbers are part of the digest.
+        #[derive(Debug, Clone, Copy)]
+        #[repr(u64)]
+        pub(crate) enum DigestTag {
+            $($($write = $number,)*)*
+        }
+
+        /// The kind of a record. `orch operator snapshot inspect` shows the names of the variants.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[repr(u8)]
+        pub(crate) enum RecordTag {
+            End = 0,
+            $($($(#[$record_doc])* $record = $tag,)*)*
+        }
+
+        impl RecordTag {
+            pub(crate) const fn from_byte(byte: u8) -> Option<Self> {
+                match byte {
+                    0 => Some(Self::End),
+                    $($($tag => Some(Self::$record),)*)*
+                    _ => None,
+                }
+            }
+        }
+
+        /// Defines the functions in `tables`, which depends on the modules that use the enums above.
+        macro_rules! table_functions {
+            () => {
+                /// Saves all tables.
+                pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
+                    type Save = fn(&State, &mut RecordWriter<'_>) -> Result<(), SnapshotError>;
+                    let mut saves = [$($(($position, $module::save as Save),)?)*];
+                    saves.sort_by_key(|(position, _)| *position);
+                    saves.into_iter().try_for_each(|(_, save)| save(state, writer))
+                }
+
+                /// Adds the current record of `reader` to the state.
+                pub(crate) fn load(
+                    loader: &mut SnapshotLoader,
+                    tag: RecordTag,
+                    reader: &RecordReader<'_>,
+                ) -> Result<(), SnapshotError> {
+                    let loaded = match tag {
+                        RecordTag::End => Ok(()),
+                        $($(RecordTag::$record => $module::$load(loader, reader.document()?).into_result(),)*)*
+                    };
+                    loaded.map_err(|damage| reader.damaged(damage))
+                }
+
+                /// Checks the invariants of all tables.
+                pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
+                    $($($($module::$check(state, breaches);)+)?)*
+                }
+
+                /// The encrypted data of all tables.
+                fn all_sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedRecord)> {
+                    std::iter::empty()$($(.chain($module::$sealed(state)))?)*
+                }
+            };
+        }
+        pub(crate) use table_functions;
+    };
+}

@@ -1,0 +1,173 @@
+//! The list of tables. Each entry names a file in `tables/`; `macros.rs` explains its fields.
+
+// All numbers are stored. So is the order of the entries, which is the order of the index records: add new entries at
+// the end. Jobs are saved first, because allocations refer to their versions.
+tables! {
+    jobs {
+        tables: [
+            /// Jobs, with their summaries and scaling events.
+            Jobs = 1,
+        ],
+        digest: [Job = 2, Row = 3],
+        records: [
+            Version = 2 => load_version,
+            Job = 3 => load,
+            Submission = 4 => load_submission,
+            /// A job version that is no longer in the history, but still used by an allocation.
+            RunVersion = 11 => load_run_version,
+        ],
+        save: 1,
+        check: [check_rows],
+    }
+    evals {
+        tables: [Evals = 2],
+        digest: [Eval = 4],
+        records: [Eval = 7 => load],
+        save: 4,
+    }
+    allocs {
+        tables: [Allocs = 3],
+        digest: [Alloc = 5],
+        records: [Alloc = 6 => load, NodeAllocsIndex = 10 => load_index],
+        save: 3,
+        check: [check_nodes, check_indexes],
+    }
+    nodes {
+        tables: [Nodes = 4],
+        digest: [Node = 6],
+        records: [Node = 5 => load],
+        save: 2,
+    }
+    meta {
+        tables: [SchedulerConfig = 5],
+        digest: [Entry = 1, Gone = 8],
+        records: [
+            Meta = 1 => load,
+            TableIndex = 8 => load_table_index,
+            NamespaceIndex = 9 => load_namespace_index,
+            /// A received part of a backup that is being restored.
+            RestorePart = 15 => load_restore_part,
+        ],
+    }
+    deployments {
+        tables: [Deployments = 6],
+        digest: [Deployment = 7],
+        records: [Deployment = 12 => load],
+        save: 5,
+        check: [check_deployments],
+    }
+    host_volumes {
+        tables: [
+            /// Dynamic host volumes.
+            HostVolumes = 7,
+            /// Claims on dynamic host volumes.
+            VolumeClaims = 8,
+        ],
+        digest: [Volume = 9, Claim = 10],
+        records: [HostVolume = 13 => load, VolumeClaim = 14 => load_claim],
+        save: 6,
+        check: [check_volumes],
+    }
+    namespaces {
+        tables: [Namespaces = 9],
+        digest: [Namespace = 11],
+        records: [Namespace = 16 => load],
+        save: 7,
+        check: [check],
+    }
+    node_pools {
+        tables: [NodePools = 10],
+        digest: [NodePool = 12],
+        records: [NodePool = 17 => load],
+        save: 8,
+        check: [check],
+    }
+    quotas {
+        tables: [
+            /// Quotas and their usage.
+            Quotas = 50,
+        ],
+        digest: [Quota = 50],
+        records: [Quota = 50 => load],
+        save: 9,
+        check: [check],
+    }
+    enrolment {
+        tables: [
+            /// Certificate authorities, agents with certificates, and join tokens.
+            Enrolment = 20,
+        ],
+        digest: [Enrolment = 13],
+        records: [
+            Authority = 20 => load_authority,
+            EnrolledAgent = 21 => load_agent,
+            JoinToken = 22 => load_join_token,
+        ],
+        save: 10,
+        sealed: sealed,
+    }
+    root_keys {
+        tables: [RootKeys = 11],
+        digest: [RootKey = 14],
+        records: [RootKey = 18 => load],
+        save: 11,
+        check: [check],
+    }
+    signing_keys {
+        tables: [
+            /// Keys that sign workload identities.
+            SigningKeys = 40,
+        ],
+        digest: [SigningKey = 40],
+        records: [SigningKey = 40 => load],
+        save: 12,
+        sealed: sealed,
+    }
+    acl {
+        tables: [AclPolicies = 30, AclRoles = 31, AclTokens = 32],
+        digest: [AclPolicy = 30, AclRole = 31, AclToken = 32],
+        records: [AclPolicy = 30 => load_policy, AclRole = 31 => load_role, AclToken = 32 => load_token],
+        save: 15,
+        check: [check],
+        sealed: sealed,
+    }
+    logins {
+        tables: [
+            /// Ways to log in.
+            AuthMethods = 33,
+            BindingRules = 34,
+        ],
+        digest: [AuthMethod = 33, BindingRule = 34, OneTimeToken = 35],
+        records: [
+            AuthMethod = 33 => load_auth_method,
+            BindingRule = 34 => load_binding_rule,
+            OneTimeToken = 35 => load_one_time_token,
+        ],
+        save: 16,
+        sealed: sealed,
+    }
+    variables {
+        tables: [Variables = 12],
+        digest: [Variable = 29],
+        records: [Variable = 19 => load],
+        save: 13,
+        sealed: sealed,
+    }
+    named_items {
+        tables: [],
+        digest: [NamedItems = 41],
+        records: [NamedItems = 41 => load],
+        save: 14,
+        check: [check],
+        sealed: sealed,
+    }
+    services {
+        tables: [
+            /// Instances of services.
+            Services = 60,
+        ],
+        digest: [Service = 60],
+        records: [ServiceIndex = 60 => load_index],
+        check: [check],
+    }
+}
