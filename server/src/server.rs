@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
+use orch_http::control::ClusterSecurity as _;
 use orch_http::{ControlPlane, Routers};
 use orch_proto::v1::clients_server::ClientsServer;
 use orch_proto::v1::peers_server::PeersServer;

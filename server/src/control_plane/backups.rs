@@ -5,8 +5,9 @@ use std::io::{BufReader, Read, Seek, SeekFrom};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use async_trait::async_trait;
 use futures::StreamExt;
-use orch_http::control::Backup;
+use orch_http::control::{Backup, Backups};
 use orch_http::{Body, Consistency, Kind};
 use orch_state::commands::{PART_BYTES, RestoreState};
 use orch_state::{Command, RULES_WITH_RESTORE, snapshot};
@@ -22,8 +23,9 @@ use crate::consensus::{Consensus, ConsensusError};
 /// Time to commit one part. It must cover elections and the installation of a large state.
 const PART_TIMEOUT: Duration = Duration::from_secs(120);
 
-impl ServerControlPlane {
-    pub(super) async fn save(&self, consistency: Consistency) -> HttpResult<Backup> {
+#[async_trait]
+impl Backups for ServerControlPlane {
+    async fn save_snapshot(&self, consistency: Consistency) -> HttpResult<Backup> {
         if consistency == Consistency::Linearizable {
             self.node.read_barrier().await.map_err(to_http_error)?;
         }
@@ -35,7 +37,7 @@ impl ServerControlPlane {
     }
 
     /// Verifies the complete backup before its first part is written to the log.
-    pub(super) async fn restore(&self, body: Body) -> HttpResult<()> {
+    async fn restore_snapshot(&self, body: Body) -> HttpResult<()> {
         self.check_servers()?;
         // Fail now without a leader, not after minutes of retrying the first part.
         self.node.read_barrier().await.map_err(to_http_error)?;
@@ -59,7 +61,9 @@ impl ServerControlPlane {
         warn!("restored a backup: nodes have 5 minutes to reconnect before they are given up");
         Ok(())
     }
+}
 
+impl ServerControlPlane {
     /// Fails if some servers are too old to restore backups.
     fn check_servers(&self) -> HttpResult<()> {
         if self.node.store().snapshot().rules() >= RULES_WITH_RESTORE {

@@ -1,9 +1,11 @@
-//! Replacing the certificate authority, and closing the cluster.
+//! Rotating the built-in CA, and securing the cluster.
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use orch_http::{ControlPlane as _, Kind};
+use async_trait::async_trait;
+use orch_http::Kind;
+use orch_http::control::{AclBootstrapFiles, ClusterSecurity, StateAccess as _};
 use orch_model::StateIndex;
 use orch_model::acl::AclToken;
 use orch_model::enrolment::CertificateAuthority;
@@ -12,19 +14,20 @@ use orch_state::commands::{ChangeAuthority, CloseCluster};
 use orch_state::{Command, Scope, Table};
 
 use super::keyring::{CREATION_TIMEOUT, to_http_error};
-use super::{HttpResult, ServerControlPlane};
+use super::{HttpResult, ServerControlPlane, acl};
 use crate::consensus::Consensus as _;
 use crate::enrolment::authorities::{self, UnusableAuthority};
 use crate::keyring::KeyringError;
 
-impl ServerControlPlane {
-    pub(super) async fn replace_authority(&self) -> HttpResult<StateIndex> {
+#[async_trait]
+impl ClusterSecurity for ServerControlPlane {
+    async fn rotate_authority(&self) -> HttpResult<StateIndex> {
         let (former, next) = self.next_authority()?;
         let change = ChangeAuthority::Replace { authority: Box::new(next), former };
         Ok(self.propose(Command::ChangeAuthority(change)).await?.index)
     }
 
-    pub(super) async fn close(&self, token: AclToken) -> HttpResult<StateIndex> {
+    async fn close_cluster(&self, token: AclToken) -> HttpResult<StateIndex> {
         self.wait_for_authority().await;
         let (authority, next) = self.next_authority()?;
         let key = self.node.store().snapshot().active_root_key().map(|key| key.id);
@@ -37,6 +40,20 @@ impl ServerControlPlane {
         Ok(self.propose(Command::CloseCluster(Box::new(command))).await?.index)
     }
 
+    fn is_closed(&self) -> bool {
+        self.node.store().snapshot().is_closed()
+    }
+
+    fn ingress_pools(&self) -> &[String] {
+        &self.config.ingress_pools
+    }
+
+    fn acl_bootstrap_files(&self) -> AclBootstrapFiles {
+        acl::bootstrap_files(&self.config.data_dir)
+    }
+}
+
+impl ServerControlPlane {
     /// Waits a moment for the authority, which the leader of a new cluster makes last.
     async fn wait_for_authority(&self) {
         let (store, scopes) = (self.node.store(), [Scope::Table(Table::Enrolment)]);

@@ -1,15 +1,40 @@
-//! Dry run of a job registration on a copy of the state.
+//! Runs the scheduler without storing its result: for `job plan`, and to explain unplaced groups.
 
 use std::sync::Arc;
 
-use orch_http::control::DryRun;
+use async_trait::async_trait;
+use orch_http::control::{DryRun, JobPlanning, rejected};
+use orch_model::evaluation::Unplaced;
 use orch_model::seed::Seed;
-use orch_model::{EvalId, Job};
+use orch_model::{EvalId, Job, JobKey};
 use orch_scheduler::{Memo, Overlay, Request, schedule};
 use orch_state::{Command, Entry, RULES, Rejection, Reply, State, apply, commands};
 
+use super::{HttpResult, ServerControlPlane, random_seed, to_http_error};
+use crate::consensus::Consensus as _;
+
+#[async_trait]
+impl JobPlanning for ServerControlPlane {
+    async fn plan_job(&self, job: Arc<Job>) -> HttpResult<DryRun> {
+        self.node.read_barrier().await.map_err(to_http_error)?;
+        let state = self.node.store().snapshot();
+        tokio::task::spawn_blocking(move || run(&state, &job, random_seed()))
+            .await
+            .map_err(|error| orch_http::Error::internal(error.to_string()))?
+            .map_err(|rejection| rejected(&rejection))
+    }
+
+    async fn unplaced(&self, state: Arc<State>, job: JobKey) -> HttpResult<Vec<Unplaced>> {
+        tokio::task::spawn_blocking(move || {
+            orch_scheduler::unplaced(&state, &job, state.now(), Seed::new(random_seed()))
+        })
+        .await
+        .map_err(|error| orch_http::Error::internal(error.to_string()))
+    }
+}
+
 /// Registers `job` on a copy of the state and runs the scheduler there. Nothing is stored.
-pub(super) fn run(state: &State, job: &Arc<Job>, seed: u64) -> Result<DryRun, Rejection> {
+fn run(state: &State, job: &Arc<Job>, seed: u64) -> Result<DryRun, Rejection> {
     let stored = state.job(&job.key()).cloned();
     let mut copy = state.clone();
     let mut ids = Seed::new(seed);

@@ -1,11 +1,13 @@
-//! Creating root keys, and requests about secrets that this server cannot answer.
+//! Encrypting secrets, and creating and recovering keys.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use orch_http::{ControlPlane as _, Kind, Request, Response};
+use async_trait::async_trait;
+use orch_http::Kind;
+use orch_http::control::{Forwarding as _, KeyManagement, StateAccess as _};
 use orch_model::ids::Secret;
-use orch_model::keyring::{RootKey, RootKeyState};
+use orch_model::keyring::{RootKey, RootKeyState, Sealed};
 use orch_model::{RootKeyId, StateIndex, Timestamp};
 use orch_proto::v1::KeyEncryptionKeysMessage;
 use orch_proto::v1::peers_client::PeersClient;
@@ -27,7 +29,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 const HANDOVER_PAUSE: Duration = Duration::from_millis(100);
 
 /// How long a request waits for a key management service.
-pub(super) const DECRYPTION_TIMEOUT: Duration = Duration::from_secs(5);
+const DECRYPTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn to_http_error(error: KeyringError) -> orch_http::Error {
     match error {
@@ -53,24 +55,54 @@ fn internal(error: impl std::fmt::Display) -> orch_http::Error {
     orch_http::Error::internal(error.to_string())
 }
 
-impl ServerControlPlane {
-    /// Waits until the leader of a new cluster has created the keyring, unless some servers are too old for one.
-    pub(super) async fn wait_for_keyring(&self) {
-        let state = self.node.store().snapshot();
-        if state.active_root_key().is_some() || state.rules() < RULES_WITH_KEYRING {
-            return;
+#[async_trait]
+impl KeyManagement for ServerControlPlane {
+    async fn needs_keys_of_leader(&self) -> bool {
+        self.wait_for_keyring().await;
+        if self.leads() {
+            // There is no one else to ask.
+            self.keyring.wait_for_services(tokio::time::Instant::now() + DECRYPTION_TIMEOUT).await;
+            return false;
         }
-        let keys = [Scope::Table(Table::RootKeys)];
-        let known = state.scope_index(&keys[0]);
-        drop(state);
-        self.node.store().wait(&keys, known, Instant::now() + CREATION_TIMEOUT).await;
+        !self.keyring.is_usable()
     }
 
-    pub(super) async fn rotate(
-        &self,
-        rekey: bool,
-        publish_at: Option<Timestamp>,
-    ) -> HttpResult<(RootKeyId, StateIndex)> {
+    async fn wait_for_keys(&self) {
+        self.wait_for_keyring().await;
+        self.keyring.wait_until_usable(tokio::time::Instant::now() + DECRYPTION_TIMEOUT).await;
+    }
+
+    async fn new_recovery_key(&self, replace: bool) -> HttpResult<Secret<String>> {
+        let keyring = Arc::clone(&self.keyring);
+        let created = spawn_blocking(move || keyring.new_recovery_key()).await;
+        let (text, key) = created.map_err(internal)?.map_err(to_http_error)?;
+        let state = self.node.store().snapshot();
+        if !replace && state.meta().recoverable.iter().any(|known| known.id == key.id) {
+            return Err(orch_http::Error::new(
+                Kind::Conflict,
+                "there is a recovery key already, which cannot be shown again: `-replace` creates another, and later \
+                 backups need that one",
+            ));
+        }
+        self.propose(Command::ChangeRootKeys(ChangeRootKeys::PutRecoverable(key))).await?;
+        Ok(Secret::new(text.to_string()))
+    }
+
+    async fn recover_keys(&self, recovery_key: Secret<String>) -> HttpResult<Vec<String>> {
+        let keyring = Arc::clone(&self.keyring);
+        let recovered = spawn_blocking(move || keyring.recover(recovery_key.reveal())).await;
+        recovered.map_err(internal)?.map_err(to_http_error)
+    }
+
+    fn seal(&self, context: &[u8], plain: &[u8]) -> HttpResult<Sealed> {
+        self.keyring.seal(context, plain).map_err(to_http_error)
+    }
+
+    fn open(&self, context: &[u8], sealed: &Sealed) -> HttpResult<Vec<u8>> {
+        self.keyring.open_sealed(context, sealed).map_err(to_http_error)
+    }
+
+    async fn rotate_root_key(&self, rekey: bool, publish_at: Option<Timestamp>) -> HttpResult<(RootKeyId, StateIndex)> {
         // The leader creates the first key, so that there is one key-encryption key.
         let active = self.node.store().snapshot().active_root_key().map(|key| key.id);
         let former = FormerKey { id: Some(active.ok_or_else(|| to_http_error(KeyringError::NoKeyring))?), rekey };
@@ -80,6 +112,20 @@ impl ServerControlPlane {
         let (id, key) = (key.id, RootKey { publish_at, ..key });
         let committed = self.propose(Command::ChangeRootKeys(ChangeRootKeys::Add { key, former })).await?;
         Ok((id, committed.index))
+    }
+}
+
+impl ServerControlPlane {
+    /// Waits until the leader of a new cluster has created the keyring, unless some servers are too old for one.
+    async fn wait_for_keyring(&self) {
+        let state = self.node.store().snapshot();
+        if state.active_root_key().is_some() || state.rules() < RULES_WITH_KEYRING {
+            return;
+        }
+        let keys = [Scope::Table(Table::RootKeys)];
+        let known = state.scope_index(&keys[0]);
+        drop(state);
+        self.node.store().wait(&keys, known, Instant::now() + CREATION_TIMEOUT).await;
     }
 
     /// Makes a key-encryption key, and gives it to a majority of the servers before any secret depends on it.
@@ -118,32 +164,5 @@ impl ServerControlPlane {
         });
         let holders = 1 + futures::future::join_all(sent).await.into_iter().flatten().count();
         2 * holders > members.len()
-    }
-
-    pub(super) async fn create_recovery_key(&self, replace: bool) -> HttpResult<Secret<String>> {
-        let keyring = Arc::clone(&self.keyring);
-        let created = spawn_blocking(move || keyring.new_recovery_key()).await;
-        let (text, key) = created.map_err(internal)?.map_err(to_http_error)?;
-        let state = self.node.store().snapshot();
-        if !replace && state.meta().recoverable.iter().any(|known| known.id == key.id) {
-            return Err(orch_http::Error::new(
-                Kind::Conflict,
-                "there is a recovery key already, which cannot be shown again: `-replace` creates another, and later \
-                 backups need that one",
-            ));
-        }
-        self.propose(Command::ChangeRootKeys(ChangeRootKeys::PutRecoverable(key))).await?;
-        Ok(Secret::new(text.to_string()))
-    }
-
-    pub(super) async fn recover(&self, recovery_key: Secret<String>) -> HttpResult<Vec<String>> {
-        let keyring = Arc::clone(&self.keyring);
-        let recovered = spawn_blocking(move || keyring.recover(recovery_key.reveal())).await;
-        recovered.map_err(internal)?.map_err(to_http_error)
-    }
-
-    pub(super) async fn forward_to_leader(&self, request: Request) -> HttpResult<Response> {
-        let leader = self.node.leadership().borrow().leader_addr.clone();
-        self.forward(&leader.ok_or_else(orch_http::Error::no_leader)?, request).await
     }
 }

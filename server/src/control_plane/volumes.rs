@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 use orch_api::volume::{HostVolumeInfo, HostVolumeRequest};
-use orch_http::control::{DeleteHostVolume, HostVolumeWritten, PutHostVolume};
-use orch_http::{Body, ControlPlane, Error, FORWARDED, Kind};
+use orch_http::control::{
+    DeleteHostVolume, Forwarding as _, HostVolumeWritten, PutHostVolume, StateAccess as _, VolumeManagement,
+};
+use orch_http::{Body, Error, FORWARDED, Kind};
 use orch_model::seed::Seed;
 use orch_model::volume::VolumeState;
 use orch_model::{HostVolume, NodeId, StateIndex};
@@ -14,7 +17,7 @@ use orch_scheduler::{VolumeRequirements, volume_node};
 use orch_state::commands::DeleteStep;
 use orch_state::{Command, State, commands};
 
-use super::operators::response_error;
+use super::forwarding::response_error;
 use super::{HttpResult, ServerControlPlane, random_seed, to_http_error};
 use crate::consensus::Consensus;
 
@@ -24,11 +27,12 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Size limit of responses from nodes.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
-impl ServerControlPlane {
+#[async_trait]
+impl VolumeManagement for ServerControlPlane {
     /// Stores the volume as pending, creates it on its node, then stores it as ready.
     ///
     /// An interruption leaves a pending volume. It becomes ready when its node reports it, and can be deleted.
-    pub(super) async fn put_volume(&self, request: PutHostVolume) -> HttpResult<HostVolumeWritten> {
+    async fn put_host_volume(&self, request: PutHostVolume) -> HttpResult<HostVolumeWritten> {
         self.node.read_barrier().await.map_err(to_http_error)?;
         let state = self.node.store().snapshot();
         let volume = resolve(&state, request)?;
@@ -67,7 +71,7 @@ impl ServerControlPlane {
     }
 
     /// Stops new claims of the volume, deletes it on its node, then deletes it from the state.
-    pub(super) async fn delete_volume(&self, request: DeleteHostVolume) -> HttpResult<StateIndex> {
+    async fn delete_host_volume(&self, request: DeleteHostVolume) -> HttpResult<StateIndex> {
         let DeleteHostVolume { id, namespace, force } = request;
         self.node.read_barrier().await.map_err(to_http_error)?;
         let known = self.node.store().snapshot().host_volume(&id).cloned();
@@ -85,7 +89,9 @@ impl ServerControlPlane {
         }
         self.delete_step(&volume, DeleteStep::Finish).await
     }
+}
 
+impl ServerControlPlane {
     async fn store_volume(&self, volume: HostVolume) -> HttpResult<StateIndex> {
         let command = Command::PutHostVolume(Box::new(commands::PutHostVolume { volume }));
         self.propose(command).await.map(|committed| committed.index)

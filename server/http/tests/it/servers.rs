@@ -10,8 +10,9 @@ use async_trait::async_trait;
 use orch_api::operator::HeldNode;
 use orch_api::{AgentMember, BrakeStatus, PartHealth, RaftConfiguration, TransferLeadership};
 use orch_http::control::{
-    AclBootstrapFiles, Backup, DeleteHostVolume, DryRun, HostVolumeWritten, Joined, LeadershipTarget, PutHostVolume,
-    rejected,
+    AclBootstrapFiles, Backup, Backups, ClusterSecurity, DeleteHostVolume, DryRun, Forwarding, HostVolumeWritten,
+    JobPlanning, Joined, KeyManagement, LeadershipTarget, Operations, PutHostVolume, ServerMembership, StateAccess,
+    VolumeManagement, rejected,
 };
 use orch_http::{Body, Consistency, ControlPlane, Error, Request, Response, Scope, View};
 use orch_model::acl::AclToken;
@@ -191,8 +192,10 @@ pub fn placement(number: u32) -> Placement {
     }
 }
 
+impl ControlPlane for Servers {}
+
 #[async_trait]
-impl ControlPlane for Servers {
+impl StateAccess for Servers {
     async fn view(&self, _: Consistency) -> Result<View, Error> {
         Ok(View { state: self.state(), known_leader: true, last_contact: Duration::ZERO })
     }
@@ -206,35 +209,14 @@ impl ControlPlane for Servers {
     async fn propose(&self, command: Command) -> Result<Committed, Error> {
         self.apply(command).map_err(|rejection| rejected(&rejection))
     }
+}
+
+#[async_trait]
+impl KeyManagement for Servers {
     async fn needs_keys_of_leader(&self) -> bool {
         self.leader.is_some()
     }
     async fn wait_for_keys(&self) {}
-    fn ingress_pools(&self) -> &[String] {
-        &[]
-    }
-    fn leads(&self) -> bool {
-        self.leader.is_none()
-    }
-    async fn leader_http(&self, request: Request) -> Result<Response, Error> {
-        ask(self.leader.ok_or_else(Error::no_leader)?, request).await
-    }
-    async fn rotate_root_key(&self, rekey: bool, _: Option<Timestamp>) -> Result<(RootKeyId, StateIndex), Error> {
-        let former = FormerKey { id: self.state().active_root_key().map(|key| key.id), rekey };
-        let key = testing::root_key(RootKeyId::from_uuid(Uuid::new_v4()), RootKeyState::Active);
-        let id = key.id;
-        let added = self.propose(Command::ChangeRootKeys(ChangeRootKeys::Add { key, former })).await?;
-        Ok((id, added.index))
-    }
-    async fn rotate_authority(&self) -> Result<StateIndex, Error> {
-        Err(Error::no_leader())
-    }
-    async fn close_cluster(&self, _: AclToken) -> Result<StateIndex, Error> {
-        Err(Error::no_leader())
-    }
-    fn is_closed(&self) -> bool {
-        self.state().is_closed()
-    }
     async fn new_recovery_key(&self, _: bool) -> Result<Secret<String>, Error> {
         Ok(Secret::new("orch-recovery-1".into()))
     }
@@ -260,6 +242,36 @@ impl ControlPlane for Servers {
         let secret = plain.strip_prefix(context).ok_or_else(|| Error::internal("this is another record's secret"))?;
         Ok(secret.to_vec())
     }
+    async fn rotate_root_key(&self, rekey: bool, _: Option<Timestamp>) -> Result<(RootKeyId, StateIndex), Error> {
+        let former = FormerKey { id: self.state().active_root_key().map(|key| key.id), rekey };
+        let key = testing::root_key(RootKeyId::from_uuid(Uuid::new_v4()), RootKeyState::Active);
+        let id = key.id;
+        let added = self.propose(Command::ChangeRootKeys(ChangeRootKeys::Add { key, former })).await?;
+        Ok((id, added.index))
+    }
+}
+
+#[async_trait]
+impl ClusterSecurity for Servers {
+    async fn rotate_authority(&self) -> Result<StateIndex, Error> {
+        Err(Error::no_leader())
+    }
+    async fn close_cluster(&self, _: AclToken) -> Result<StateIndex, Error> {
+        Err(Error::no_leader())
+    }
+    fn is_closed(&self) -> bool {
+        self.state().is_closed()
+    }
+    fn ingress_pools(&self) -> &[String] {
+        &[]
+    }
+    fn acl_bootstrap_files(&self) -> AclBootstrapFiles {
+        self.bootstrap_files.lock().clone()
+    }
+}
+
+#[async_trait]
+impl JobPlanning for Servers {
     async fn plan_job(&self, job: Arc<Job>) -> Result<DryRun, Error> {
         let state = self.state();
         let failed = Explanation { nodes_evaluated: 3, nodes_filtered: 3, ..Explanation::default() };
@@ -281,6 +293,10 @@ impl ControlPlane for Servers {
         let near_misses = vec![NearMiss { change: "with 120 MiB less memory".into(), nodes: 2 }];
         Ok(vec![Unplaced { group: job.job_id.to_string(), count: 2, explanation, near_misses }])
     }
+}
+
+#[async_trait]
+impl VolumeManagement for Servers {
     async fn put_host_volume(&self, request: PutHostVolume) -> Result<HostVolumeWritten, Error> {
         let PutHostVolume { mut volume, node, exists: _ } = request;
         volume.node_id = node.unwrap_or(testing::node(1).build().id);
@@ -295,9 +311,10 @@ impl ControlPlane for Servers {
         let removed = step(DeleteStep::Begin { force }).and_then(|_| step(DeleteStep::Finish));
         removed.map(|committed| committed.index).map_err(|rejection| rejected(&rejection))
     }
-    async fn system_gc(&self) -> Result<(), Error> {
-        Ok(())
-    }
+}
+
+#[async_trait]
+impl Backups for Servers {
     async fn save_snapshot(&self, _: Consistency) -> Result<Backup, Error> {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(b"a backup").unwrap();
@@ -308,6 +325,10 @@ impl ControlPlane for Servers {
         let bytes = axum::body::to_bytes(backup, 1 << 20).await.unwrap();
         if bytes == "a backup" { Ok(()) } else { Err(Error::invalid("this is not a whole backup")) }
     }
+}
+
+#[async_trait]
+impl ServerMembership for Servers {
     async fn raft_configuration(&self, _: Consistency) -> Result<RaftConfiguration, Error> {
         Ok(RaftConfiguration::default())
     }
@@ -328,6 +349,39 @@ impl ControlPlane for Servers {
         let errors = bad.iter().map(|address| format!("{address} does not answer")).collect();
         Ok(Joined { joined: good.len(), errors })
     }
+    async fn leader(&self) -> Option<String> {
+        Some("127.0.0.1:4647".into())
+    }
+    async fn peers(&self) -> Result<Vec<String>, Error> {
+        Ok(vec!["127.0.0.1:4647".into()])
+    }
+}
+
+#[async_trait]
+impl Forwarding for Servers {
+    fn leads(&self) -> bool {
+        self.leader.is_none()
+    }
+    async fn leader_http(&self, request: Request) -> Result<Response, Error> {
+        ask(self.leader.ok_or_else(Error::no_leader)?, request).await
+    }
+    async fn node_http(&self, node: NodeId, request: Request) -> Result<Response, Error> {
+        if self.state().node(&node).is_none() {
+            return Err(Error::not_found("No path to node"));
+        }
+        let agent = self.agents.lock().get(&node).copied();
+        match agent {
+            Some(agent) => ask(agent, request).await,
+            None => Ok(Response::new(Body::from(format!("node {node} answers {}", request.uri())))),
+        }
+    }
+}
+
+#[async_trait]
+impl Operations for Servers {
+    async fn system_gc(&self) -> Result<(), Error> {
+        Ok(())
+    }
     async fn brake_status(&self) -> Result<BrakeStatus, Error> {
         let released = self.asked.lock().iter().any(|asked| asked == "release");
         let held = HeldNode { id: "a".into(), name: "node-1".into(), since: Timestamp(EPOCH).into() };
@@ -343,25 +397,6 @@ impl ControlPlane for Servers {
     async fn brake_release(&self) -> Result<BrakeStatus, Error> {
         self.asked.lock().push("release".into());
         self.brake_status().await
-    }
-    async fn leader(&self) -> Option<String> {
-        Some("127.0.0.1:4647".into())
-    }
-    async fn peers(&self) -> Result<Vec<String>, Error> {
-        Ok(vec!["127.0.0.1:4647".into()])
-    }
-    async fn node_http(&self, node: NodeId, request: Request) -> Result<Response, Error> {
-        if self.state().node(&node).is_none() {
-            return Err(Error::not_found("No path to node"));
-        }
-        let agent = self.agents.lock().get(&node).copied();
-        match agent {
-            Some(agent) => ask(agent, request).await,
-            None => Ok(Response::new(Body::from(format!("node {node} answers {}", request.uri())))),
-        }
-    }
-    fn acl_bootstrap_files(&self) -> AclBootstrapFiles {
-        self.bootstrap_files.lock().clone()
     }
     async fn health(&self) -> PartHealth {
         PartHealth::well()

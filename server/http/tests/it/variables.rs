@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use http::{Method, StatusCode};
-use orch_http::{Body, ControlPlane as _, Request};
+use orch_http::control::KeyManagement as _;
+use orch_http::{Body, Request};
 use orch_model::allocation::ClientStatus;
 use orch_model::enrolment::CertificateAuthority;
 use orch_model::keyring::RootKeyState;

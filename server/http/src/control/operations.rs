@@ -1,0 +1,27 @@
+//! Garbage collection, the brake of the failure detector, health and counters.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use orch_api::{BrakeStatus, PartHealth};
+
+use crate::error::Error;
+
+/// A part of [`ControlPlane`](super::ControlPlane).
+#[async_trait]
+pub trait Operations {
+    /// Runs garbage collection now.
+    async fn system_gc(&self) -> Result<(), Error>;
+
+    /// Status of the brake that limits how many nodes are marked down at once.
+    async fn brake_status(&self) -> Result<BrakeStatus, Error>;
+
+    /// Marks the nodes that the brake holds back as down. Returns the new status.
+    async fn brake_release(&self) -> Result<BrakeStatus, Error>;
+
+    /// Health of this server.
+    async fn health(&self) -> PartHealth;
+
+    /// Counters for `agent info`, by group and name.
+    fn stats(&self) -> BTreeMap<String, BTreeMap<String, String>>;
+}

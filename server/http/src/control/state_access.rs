@@ -1,0 +1,31 @@
+//! Reading the replicated state, waiting for changes, and proposing commands.
+
+use async_trait::async_trait;
+use orch_model::StateIndex;
+use orch_state::{Command, Committed};
+use tokio::time::Instant;
+
+use super::{Consistency, Scope, View};
+use crate::error::Error;
+
+/// A part of [`ControlPlane`](super::ControlPlane).
+#[async_trait]
+pub trait StateAccess {
+    /// Takes a snapshot of the state.
+    ///
+    /// Errors: `NotLeader` for a linearizable read without a leader.
+    async fn view(&self, consistency: Consistency) -> Result<View, Error>;
+
+    /// Waits until the index of one of `scopes` exceeds `after`, but no longer than until `deadline`.
+    ///
+    /// It misses no change between the caller's last view and the call, because it compares the indexes after it has
+    /// registered for changes. It also returns when a backup has been restored, or the server shuts down.
+    async fn wait(&self, scopes: &[Scope], after: StateIndex, deadline: Instant);
+
+    /// Proposes a command to the leader, and returns once this server's own state contains the result.
+    ///
+    /// A proposal with an unknown outcome can be repeated: commands contain the IDs that they create, so the repetition
+    /// returns the first result. If the state rejects the command, the error has the matching kind. Other errors are
+    /// `NotLeader` and `TooMany`.
+    async fn propose(&self, command: Command) -> Result<Committed, Error>;
+}
