@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use orch_go_json::GoJson;
 use orch_model::StateIndex;
-use orch_model::partition::{NamespaceSpec, NodePool as NodePoolSpec, Permitted};
+use orch_model::namespace::{NamespaceSpec, Permitted};
+use orch_model::node_pool::NodePool as NodePoolSpec;
 
 /// A namespace.
 #[derive(Debug, Clone, PartialEq, GoJson)]

@@ -61,8 +61,8 @@ impl Config {
         self.secret.is_some()
     }
 
-    /// Whether all agents have certificates that an operator has made.
-    pub fn has_foreign_certificates(&self) -> bool {
+    /// Whether all agents have certificates of an external CA.
+    pub fn uses_external_ca(&self) -> bool {
         self.operator_certificate.as_ref().is_some_and(|certificate| !certificate.accepts_cluster_certificates())
     }
 }

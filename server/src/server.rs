@@ -259,7 +259,7 @@ impl Server {
         Arc::new(AccessControl {
             store: Arc::clone(self.node.store()),
             region: self.config.region.clone(),
-            refuses_plain_text: self.config.has_secret() || self.config.has_foreign_certificates(),
+            refuses_plain_text: self.config.has_secret() || self.config.uses_external_ca(),
         })
     }
 

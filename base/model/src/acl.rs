@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{AclRoleId, AclTokenId, JobId, Namespace, StateIndex};
 use crate::keyring::Sealed;
-use crate::partition::{check_description, check_name};
+use crate::naming::{check_description, check_name};
 use crate::time::Timestamp;
 
 /// Name of the policy for requests without a token.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{AclBindingRuleId, AclTokenId, StateIndex};
 use crate::keyring::Sealed;
-use crate::partition::{check_description, check_name};
+use crate::naming::{check_description, check_name};
 use crate::time::{Nanos, Timestamp};
 
 /// How people and programs log in.

@@ -6,7 +6,7 @@
 //!
 //! Newcomers can read the modules in this order: [`ids`], [`units`], [`time`], [`seed`], [`document`], [`job`],
 //! [`admission`], [`diff`], [`node`], [`allocation`], [`deployment`], [`evaluation`], [`plan`], [`scaling`],
-//! [`operator`], [`partition`], [`volume`], [`keyring`], [`variable`], [`enrolment`], [`acl`].
+//! [`operator`], [`namespace`], [`node_pool`], [`volume`], [`keyring`], [`variable`], [`enrolment`], [`acl`].
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 #![warn(clippy::wildcard_enum_match_arm)]
@@ -35,8 +35,10 @@ pub mod keyring;
 
 pub mod acl;
 pub mod acl_login;
+pub mod namespace;
+mod naming;
+pub mod node_pool;
 pub mod operator;
-pub mod partition;
 pub mod plan;
 pub mod quota;
 pub mod scaling;
@@ -45,6 +47,13 @@ pub mod variable;
 pub mod volume;
 
 pub mod testing;
+
+/// Another path to types that `orch-api` returns. Its users may depend on it.
+#[doc(hidden)]
+pub mod partition {
+    pub use crate::namespace::{NamespaceSpec, Permitted};
+    pub use crate::node_pool::NodePool;
+}
 
 pub use allocation::Allocation;
 pub use deployment::Deployment;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::StateIndex;
 use crate::job::TaskGroup;
-use crate::partition::{check_description, check_name};
+use crate::naming::{check_description, check_name};
 
 /// Bytes in a MiB.
 const MIB: u64 = 1 << 20;

@@ -164,8 +164,8 @@ impl AgentTls {
         self.operator.is_some()
     }
 
-    /// Whether the agent uses certificates that the cluster issues.
-    pub fn uses_own_authority(&self) -> bool {
+    /// Whether the agent uses certificates of the built-in CA.
+    pub fn uses_built_in_ca(&self) -> bool {
         self.operator.as_ref().is_none_or(|operator| operator.accepts_cluster_certificates())
     }
 

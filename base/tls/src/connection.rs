@@ -178,7 +178,7 @@ impl AgentTls {
             }
             // Refusals are sent over this protocol, too.
             Some(ENROLMENT) => Arc::new(self.enrolment_config()?),
-            Some(_) | None if !self.uses_own_authority() => {
+            Some(_) | None if !self.uses_built_in_ca() => {
                 return Err(refused("only certificates signed by `tls.ca_file` are accepted"));
             }
             Some(FORMATION | SECRET_ENROLMENT) => {

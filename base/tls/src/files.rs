@@ -41,7 +41,7 @@ pub enum FileError {
         certificate.display(),
         authorities.display()
     )]
-    Foreign { certificate: PathBuf, authorities: PathBuf },
+    UnknownIssuer { certificate: PathBuf, authorities: PathBuf },
     #[error("the certificate in {} expired on {}: replace it", path.display(), shown(*not_after))]
     Expired { path: PathBuf, not_after: Timestamp },
     #[error("the certificate in {} is not valid before {}: wait, or check the clock of this machine", path.display(), shown(*not_before))]

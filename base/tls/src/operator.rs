@@ -32,7 +32,7 @@ pub struct RpcFiles {
     pub key: PathBuf,
     /// Whether the certificates of servers must have the name `server.<region>.nomad`.
     pub verify_server_name: bool,
-    /// Whether agents with certificates of the cluster's own authority are accepted as well.
+    /// Whether agents with certificates of the built-in CA are accepted as well.
     pub accepts_cluster_certificates: bool,
     pub min_version: MinVersion,
     pub cipher_suites: CipherSuites,
@@ -43,7 +43,7 @@ pub struct RpcFiles {
 pub struct OperatorCertificate {
     loaded: ArcSwap<Loaded>,
     accepts_cluster_certificates: bool,
-    /// Whether the last agent that was connected to accepts only certificates of the cluster's own authority.
+    /// Whether the last agent that was connected to accepts only certificates of the built-in CA.
     prefers_cluster_certificate: AtomicBool,
 }
 
@@ -76,7 +76,7 @@ impl OperatorCertificate {
         Ok(())
     }
 
-    /// Whether agents with certificates of the cluster's own authority are accepted as well.
+    /// Whether agents with certificates of the built-in CA are accepted as well.
     pub const fn accepts_cluster_certificates(&self) -> bool {
         self.accepts_cluster_certificates
     }
@@ -112,9 +112,9 @@ impl Loaded {
     fn read(files: &RpcFiles) -> Result<Self, FileError> {
         let identity = CertifiedIdentity::load(&files.certificate, &files.key)?;
         let roots = Arc::new(files::authorities(&files.authorities)?);
-        if is_foreign(&identity.key.cert, &roots) {
+        if has_unknown_issuer(&identity.key.cert, &roots) {
             let (certificate, authorities) = (files.certificate.clone(), files.authorities.clone());
-            return Err(FileError::Foreign { certificate, authorities });
+            return Err(FileError::UnknownIssuer { certificate, authorities });
         }
         let malformed = |path: &PathBuf, reason: String| FileError::Malformed { path: path.clone(), reason };
         let mut provider = (*crate::provider()).clone();
@@ -148,8 +148,8 @@ impl Loaded {
     }
 }
 
-/// Whether none of the authorities has signed the certificate, so that no other agent would accept it.
-fn is_foreign(chain: &[CertificateDer<'_>], roots: &RootCertStore) -> bool {
+/// Whether none of the trusted CAs has signed the certificate, so that no other agent would accept it.
+fn has_unknown_issuer(chain: &[CertificateDer<'_>], roots: &RootCertStore) -> bool {
     let Some((leaf, others)) = chain.split_first() else { return false };
     let (Ok(parsed), Some((begin, _))) = (ParsedCertificate::try_from(leaf), validity(leaf)) else { return false };
     // It may have expired, which is another question.

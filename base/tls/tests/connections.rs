@@ -234,7 +234,7 @@ async fn certificates_of_an_operator_take_the_place_of_those_of_the_cluster() {
     assert!(read.is_err(), "the certificate of a client is not that of a server");
     let authority = Authority::generate("a").unwrap();
     let (peer, read) = meet(server(), &self::member(&authority, Role::Client, "n1")).await;
-    assert!(peer.is_err() && read.is_err(), "a certificate of the cluster's own authority");
+    assert!(peer.is_err() && read.is_err(), "a certificate of the built-in CA");
 }
 
 /// Agents change one by one, from the cluster's certificates to the operator's and back.

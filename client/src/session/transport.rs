@@ -151,7 +151,7 @@ impl Transport {
         let is_other = certified.is_some_and(|id| id != self.request.id);
         let needs_certificate = (has_ended || is_other) && !self.tls.has_operator_certificate();
         let may_be_refused = self.may_be_refused.swap(false, Ordering::Relaxed);
-        if self.tls.uses_own_authority() && (has_ended || is_other || may_be_refused) {
+        if self.tls.uses_built_in_ca() && (has_ended || is_other || may_be_refused) {
             let is_final = |error: &ConnectError| {
                 matches!(error, ConnectError::Refused(_)) && !self.tls.has_operator_certificate()
             };
@@ -200,7 +200,7 @@ impl Transport {
 
     /// Waits until the client has a new certificate with which it should connect again.
     pub(crate) async fn renewed(&self, address: &str) {
-        if !self.tls.uses_own_authority() {
+        if !self.tls.uses_built_in_ca() {
             return std::future::pending().await;
         }
         let mut has_failed = false;

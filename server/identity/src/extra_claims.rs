@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use orch_model::Allocation;
 use orch_model::job::{Task, WorkloadIdentity};
+use orch_model::namespace::NamespaceSpec;
 use orch_model::node::Node;
-use orch_model::partition::NamespaceSpec;
 
 /// A task and where it runs, to which the templates of claims refer.
 #[derive(Debug, Clone, Copy)]

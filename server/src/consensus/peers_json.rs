@@ -136,7 +136,7 @@ fn parse(text: &str, own: RaftId, known: &RaftMembership) -> Result<RaftMembersh
 mod tests {
     use super::*;
 
-    fn known() -> RaftMembership {
+    fn stored_membership() -> RaftMembership {
         let member =
             |id: u64| Member { name: format!("s{id}"), rpc_addr: format!("10.0.0.{id}:4647"), ..Member::default() };
         let nodes: BTreeMap<_, _> = (1..=3).map(|id| (id, member(id))).collect();
@@ -144,14 +144,14 @@ mod tests {
     }
 
     fn refusal(text: &str) -> String {
-        parse(text, RaftId(1), &known()).unwrap_err()
+        parse(text, RaftId(1), &stored_membership()).unwrap_err()
     }
 
     #[test]
     fn the_listed_servers_become_the_membership() {
         let text = r#"[{"id": "0000000000000001", "address": "10.0.0.9:4647", "non_voter": false},
                        {"id": "0000000000000003", "address": "10.0.0.3:4647", "non_voter": true}]"#;
-        let members = parse(text, RaftId(1), &known()).unwrap();
+        let members = parse(text, RaftId(1), &stored_membership()).unwrap();
         assert_eq!(members.voter_ids().collect::<Vec<_>>(), [1]);
         let nodes: Vec<_> = members.nodes().map(|(_, member)| member.to_string()).collect();
         assert_eq!(nodes, ["s1 at 10.0.0.9:4647", "s3 at 10.0.0.3:4647"]);

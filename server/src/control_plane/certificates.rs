@@ -75,7 +75,7 @@ impl ServerControlPlane {
         let none =
             || orch_http::Error::new(Kind::Unavailable, "the cluster has no certificate authority yet: try again");
         let current = state.certificate_authority().map(Arc::clone).ok_or_else(none)?;
-        let next = authorities::succeed(&self.keyring, &current).map_err(|error| match error {
+        let next = authorities::rotate(&self.keyring, &current).map_err(|error| match error {
             UnusableAuthority::Keyring(error) => to_http_error(error),
             UnusableAuthority::Certificate(error) => orch_http::Error::internal(error.to_string()),
         })?;

@@ -64,7 +64,7 @@ impl SecurityAnnouncement {
 }
 
 fn announced(state: &State, requires_tokens: bool) -> Security {
-    let KnownAuthorities { valid, former } = authorities::known(state);
+    let KnownAuthorities { valid, former } = authorities::list_known(state);
     let bytes = |hashes: Vec<[u8; 32]>| hashes.into_iter().map(Vec::from).collect();
     let requires_tokens = requires_tokens || state.is_closed();
     Security { authorities: bytes(valid), former_authorities: bytes(former), requires_tokens }

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::keyring::{Keyring, KeyringError};
 
-/// What the encryption of an authority's key is bound to.
+/// Associated data (AAD) for sealing the CA's private key.
 fn context() -> Vec<u8> {
     SealedRecord::CertificateAuthority(StateIndex(0)).seal_context()
 }
@@ -39,9 +39,9 @@ pub fn create(keyring: &Keyring) -> Result<CertificateAuthority, UnusableAuthori
     })
 }
 
-/// Makes the successor of `current`. All former authorities whose keys this server can use vouch for it.
-pub fn succeed(keyring: &Keyring, current: &CertificateAuthority) -> Result<CertificateAuthority, UnusableAuthority> {
-    // Without the vote of the present authority, its agents would not accept the next one.
+/// Makes the successor of `current`. Each former CA whose key this server can use cross-signs it.
+pub fn rotate(keyring: &Keyring, current: &CertificateAuthority) -> Result<CertificateAuthority, UnusableAuthority> {
+    // Without a cross-signature of the current CA, its agents would not accept the next CA.
     open(keyring, &current.certificate, &current.key)?;
     let next = create(keyring)?;
     let former =
@@ -52,7 +52,7 @@ pub fn succeed(keyring: &Keyring, current: &CertificateAuthority) -> Result<Cert
     Ok(CertificateAuthority { predecessors, ..next })
 }
 
-/// Has those `predecessors` of the authority `certificate` vouch for it that have not yet, if this server can use their keys.
+/// Cross-signs `certificate` with each former CA that has not signed it yet, if this server can use that CA's key.
 pub fn cross_sign(keyring: &Keyring, certificate: &str, predecessors: &[FormerAuthority]) -> Vec<FormerAuthority> {
     let sign = |former: &FormerAuthority| {
         if former.cross_signed.is_some() {
@@ -69,7 +69,7 @@ pub fn open(keyring: &Keyring, certificate: &str, key: &Sealed) -> Result<Author
     Ok(Authority::restore(certificate, &keyring.open_sealed(&context(), key)?)?)
 }
 
-/// What agents show after a certificate of `authority`, so that those who only know a former one accept it.
+/// The intermediate chain that agents present in the handshake, so that peers that trust only a former CA accept them.
 pub fn intermediates(authority: &CertificateAuthority) -> String {
     let vouching = authority.predecessors.iter().filter_map(|former| Some((former, former.cross_signed.as_ref()?)));
     vouching.flat_map(|(former, signed)| [signed.as_str(), former.certificate.as_str()]).collect()
@@ -81,7 +81,7 @@ pub fn roots(state: &State) -> String {
 }
 
 /// The authorities that `state` knows.
-pub fn known(state: &State) -> KnownAuthorities {
+pub fn list_known(state: &State) -> KnownAuthorities {
     let predecessors = state.certificate_authorities().flat_map(|authority| &authority.predecessors);
     KnownAuthorities {
         valid: state.certificate_authorities().filter_map(|authority| root_hash(&authority.certificate)).collect(),
@@ -93,5 +93,5 @@ pub fn known(state: &State) -> KnownAuthorities {
 pub fn is_outdated(membership: &Membership, state: &State) -> bool {
     let Some(newest) = state.certificate_authority() else { return false };
     let is_complete = membership.roots != roots(state) || membership.chain.ends_with(&intermediates(newest));
-    !is_complete || membership.is_outdated(&known(state))
+    !is_complete || membership.is_outdated(&list_known(state))
 }

@@ -73,7 +73,7 @@ impl OwnCertificate {
             };
             // The first server that answers may lack the same key.
             for address in self.other_addresses() {
-                let keys = match self.tls.uses_own_authority() {
+                let keys = match self.tls.uses_built_in_ca() {
                     true => {
                         self.ask(&address, &self.request(), &mut last_refusal).await.map(|it| it.key_encryption_keys)
                     }
@@ -101,7 +101,7 @@ impl OwnCertificate {
     async fn renew(&self, shutdown: &CancellationToken) {
         let mut last_refusal = String::new();
         let mut last_contact = Instant::now();
-        if !self.tls.uses_own_authority() {
+        if !self.tls.uses_built_in_ca() {
             return;
         }
         loop {

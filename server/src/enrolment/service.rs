@@ -96,7 +96,7 @@ impl EnrolmentService {
     /// Waits if this server is about to get its first certificate, which is sooner than the client would ask again.
     async fn wait_for_own_certificate(&self) {
         let certified = self.certified.notified();
-        let lacks_certificate = self.tls.uses_own_authority() && !self.tls.is_encrypted();
+        let lacks_certificate = self.tls.uses_built_in_ca() && !self.tls.is_encrypted();
         if lacks_certificate && self.consensus.leadership().borrow().is_self && !self.has_legacy_member() {
             // After a timeout, the client is told to come back.
             drop(tokio::time::timeout(FIRST_CERTIFICATE_TIMEOUT, certified).await);
@@ -124,7 +124,7 @@ impl EnrolmentService {
                 self.config.region, request.region
             )));
         }
-        if !self.tls.uses_own_authority() {
+        if !self.tls.uses_built_in_ca() {
             return Err(Refusal::ForGood(
                 "this cluster has certificates of its operator: get one, and set `tls { rpc = true }` with its files"
                     .into(),

@@ -4,7 +4,7 @@
 //! which lies in a file of each server and never enters log, snapshots or answers, or by key management services. So
 //! neither a stolen backup nor a copy of the log reveals a secret.
 //!
-//! A root key is decrypted once and stays in memory, so a service that is away stops nobody who has asked it before.
+//! A root key is decrypted once and stays in memory, so an unreachable KMS does not stop a server that has it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,15 +27,15 @@ use crate::data_dir::DataDirError;
 mod cipher;
 mod key_encryption_key;
 mod key_files;
+mod kms;
 mod recovery;
-mod services;
 #[cfg(test)]
 mod tests;
 
 use self::cipher::{Cipher, Secret};
 pub use self::key_encryption_key::KeyEncryptionKey;
 use self::key_files::{KeyFiles, is_file_key};
-use self::services::KmsService;
+use self::kms::KmsService;
 
 /// The keyring cannot encrypt or decrypt.
 #[derive(Debug, thiserror::Error)]

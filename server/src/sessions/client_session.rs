@@ -20,7 +20,7 @@ use tonic::Streaming;
 use tracing::{debug, info, warn};
 use uuid::Uuid;
 
-use super::services::Follower;
+use super::services::Subscription;
 use super::{Session, SessionContext, Sessions, UnsentChanges};
 
 /// Received frames that wait to be processed; when full, reading pauses.
@@ -81,7 +81,7 @@ impl ServedSession<'_> {
             withheld_until: opened.withheld_until,
             security: opened.is_certified.then(|| context.security.subscribe()),
         };
-        let services = Follower::new(&context.services);
+        let services = Subscription::new(&context.services);
         let read = async {
             read(incoming, &context.sessions, session, &services, queue).await;
             // Frames that were queued before the client closed its stream are still processed.
@@ -362,7 +362,7 @@ async fn read(
     mut incoming: Streaming<ClientFrame>,
     sessions: &Sessions,
     session: &Session,
-    services: &Follower<'_>,
+    services: &Subscription<'_>,
     queue: mpsc::Sender<client_frame::Frame>,
 ) {
     while let Ok(Some(frame)) = incoming.message().await {
@@ -391,7 +391,7 @@ async fn read(
 
 /// Sends changes of the followed services. Never returns: frames that the client has sent are processed even if its
 /// connection is closed.
-async fn send_services(services: &Follower<'_>, session: &Session) {
+async fn send_services(services: &Subscription<'_>, session: &Session) {
     loop {
         for frame in services.next_frames().await {
             session.send(Frame::Services(frame)).await;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use orch_model::acl::{AclPolicy, AclRole, AclToken};
-use orch_model::partition::NodePool;
+use orch_model::node_pool::NodePool;
 use orch_model::variable::Variable;
 use orch_model::{Allocation, Deployment, Evaluation, HostVolume, Namespace, Node};
 

@@ -9,8 +9,9 @@ use orch_model::enrolment::{AgentId, CertificateAuthority, CertificatesRequired,
 use orch_model::identity::SigningKey;
 use orch_model::ids::{AclBindingRuleId, AclRoleId, AclTokenId, ClusterId, SigningKeyId};
 use orch_model::keyring::{RecoverableKey, RootKey};
+use orch_model::namespace::NamespaceSpec;
+use orch_model::node_pool::NodePool;
 use orch_model::operator::SchedulerConfig;
-use orch_model::partition::{NamespaceSpec, NodePool};
 use orch_model::quota::{Quota, QuotaUsage};
 use orch_model::variable::{NamedItems, Variable};
 use orch_model::volume::VolumeClaim;

@@ -39,7 +39,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "/v1/acl/policy/{policy_name}",
             Access::Token,
             "Read a policy; needs `management` unless the token has it",
-            one,
+            read_policy,
         )
         .reads::<AclPolicy>(),
         Route::put("/v1/acl/policy/{policy_name}", Access::Management, "Create or update a policy", put)
@@ -123,7 +123,7 @@ async fn own(call: Call) -> Result<Response, Error> {
     .await
 }
 
-async fn one(call: Call, name: String) -> Result<Response, Error> {
+async fn read_policy(call: Call, name: String) -> Result<Response, Error> {
     must_be_enabled(&call)?;
     query::object::<AclPolicy>(&call, &POLICIES, |view| {
         match readable(&call, view).iter().find(|policy| policy.name == name) {

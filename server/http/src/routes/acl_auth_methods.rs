@@ -30,7 +30,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::put("/v1/acl/auth-method", Access::Management, "Create an auth method", |call| put(call, String::new()))
             .takes::<AclAuthMethod>()
             .answers::<AclAuthMethod>(),
-        Route::get("/v1/acl/auth-method/{method_name}", Access::Management, "Read an auth method", one)
+        Route::get("/v1/acl/auth-method/{method_name}", Access::Management, "Read an auth method", read_auth_method)
             .reads::<AclAuthMethod>(),
         Route::put("/v1/acl/auth-method/{method_name}", Access::Management, "Update an auth method", put)
             .takes::<AclAuthMethod>()
@@ -77,7 +77,7 @@ async fn all(call: Call) -> Result<Response, Error> {
     .await
 }
 
-async fn one(call: Call, name: String) -> Result<Response, Error> {
+async fn read_auth_method(call: Call, name: String) -> Result<Response, Error> {
     must_be_enabled(&call)?;
     query::object(&call, &SCOPES, |view| shape(view.auth_method(&name).ok_or_else(|| Error::not_found(MISSING))?)).await
 }

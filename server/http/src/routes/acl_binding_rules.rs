@@ -32,7 +32,7 @@ pub(crate) fn routes() -> Vec<Route> {
         })
         .takes::<AclBindingRule>()
         .answers::<AclBindingRule>(),
-        Route::get("/v1/acl/binding-rule/{rule_id}", Access::Management, "Read a binding rule", one)
+        Route::get("/v1/acl/binding-rule/{rule_id}", Access::Management, "Read a binding rule", read_binding_rule)
             .reads::<AclBindingRule>(),
         Route::put("/v1/acl/binding-rule/{rule_id}", Access::Management, "Update a binding rule", put)
             .takes::<AclBindingRule>()
@@ -63,7 +63,7 @@ async fn all(call: Call) -> Result<Response, Error> {
     .await
 }
 
-async fn one(call: Call, id: String) -> Result<Response, Error> {
+async fn read_binding_rule(call: Call, id: String) -> Result<Response, Error> {
     must_be_enabled(&call)?;
     let id = id.parse().map_err(|_| Error::not_found(MISSING))?;
     query::object(&call, &SCOPES, |view| shape(view.binding_rule(&id).ok_or_else(|| Error::not_found(MISSING))?)).await

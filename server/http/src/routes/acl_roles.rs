@@ -32,11 +32,11 @@ pub(crate) fn routes() -> Vec<Route> {
             .takes::<AclRole>()
             .answers::<AclRole>(),
         Route::get("/v1/acl/role/{role_id}", Access::Token, READ, |call, id| {
-            one(call, move |role| role.id.to_string() == id)
+            read_role(call, move |role| role.id.to_string() == id)
         })
         .reads::<AclRole>(),
         Route::get("/v1/acl/role/name/{role_name}", Access::Token, READ, |call, name| {
-            one(call, move |role| role.name == name)
+            read_role(call, move |role| role.name == name)
         })
         .reads::<AclRole>(),
         Route::put("/v1/acl/role/{role_id}", Access::Management, "Update a role", put)
@@ -78,7 +78,7 @@ async fn all(call: Call) -> Result<Response, Error> {
     .await
 }
 
-async fn one(call: Call, is_wanted: impl Fn(&StoredRole) -> bool) -> Result<Response, Error> {
+async fn read_role(call: Call, is_wanted: impl Fn(&StoredRole) -> bool) -> Result<Response, Error> {
     must_be_enabled(&call)?;
     query::object::<AclRole>(&call, &SCOPES, |view| match readable(&call, view).iter().find(|role| is_wanted(role)) {
         Some(role) => shape(role),

@@ -58,7 +58,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "/v1/acl/token/{accessor_id}",
             Access::Token,
             "Read a token; needs `management` unless it is that of the request",
-            one,
+            read_token,
         )
         .reads::<AclToken>(),
         Route::put(
@@ -138,7 +138,7 @@ async fn own(call: Call) -> Result<Response, Error> {
     read(&call, accessor).await
 }
 
-async fn one(call: Call, id: String) -> Result<Response, Error> {
+async fn read_token(call: Call, id: String) -> Result<Response, Error> {
     let accessor = id.parse().ok();
     must_own(&call, accessor)?;
     read(&call, accessor).await

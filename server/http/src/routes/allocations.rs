@@ -40,7 +40,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/allocations", Access::READ_JOB, "List allocations", all)
             .lists::<AllocListStub>()
             .params(&PARTS),
-        Route::get("/v1/allocation/{alloc_id}", READ, "Read an allocation", one).reads::<AllocationShape>(),
+        Route::get("/v1/allocation/{alloc_id}", READ, "Read an allocation", read_allocation).reads::<AllocationShape>(),
         Route::put("/v1/allocation/{alloc_id}/stop", LIFECYCLE, "Stop an allocation, so that it is replaced", stop)
             .params(&[
                 flag("no_shutdown_delay", "Skip the shutdown delays of its group and tasks"),
@@ -106,7 +106,7 @@ pub(crate) fn node_name(view: &View, node: NodeId) -> String {
     view.node(&node).map(|node| node.described.name.clone()).unwrap_or_default()
 }
 
-async fn one(call: Call, id: String) -> Result<Response, Error> {
+async fn read_allocation(call: Call, id: String) -> Result<Response, Error> {
     let id: AllocId = ids::parse(&id, MISSING)?;
     query::object(&call, &[Scope::Alloc(id)], |view| {
         view.alloc(&id).map(|alloc| full(view, alloc)).ok_or_else(|| Error::not_found(MISSING))

@@ -37,7 +37,8 @@ pub(crate) fn routes() -> Vec<Route> {
         Access::Object(Object::Deployment, &[Capability::SubmitJob, Capability::SetAllocHealthDeployment]);
     vec![
         Route::get("/v1/deployments", Access::READ_JOB, "List deployments", all).lists::<DeploymentShape>(),
-        Route::get("/v1/deployment/{deployment_id}", READ, "Read a deployment", one).reads::<DeploymentShape>(),
+        Route::get("/v1/deployment/{deployment_id}", READ, "Read a deployment", read_deployment)
+            .reads::<DeploymentShape>(),
         Route::get(
             "/v1/deployment/allocations/{deployment_id}",
             READ,
@@ -113,7 +114,7 @@ pub(crate) fn rows(
     )
 }
 
-async fn one(call: Call, id: String) -> Result<Response, Error> {
+async fn read_deployment(call: Call, id: String) -> Result<Response, Error> {
     let id: DeploymentId = parse(&id)?;
     query::object(&call, &[Scope::Deployment(id)], |view| {
         view.deployment(&id).map(|deployment| DeploymentShape::of(deployment)).ok_or_else(missing)

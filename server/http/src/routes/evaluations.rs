@@ -32,7 +32,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .reads::<EvalCountResponse>()
             .params(&FILTERS)
             .params(&[PREFIX, FILTER]),
-        Route::get("/v1/evaluation/{eval_id}", READ, "Read an evaluation", one)
+        Route::get("/v1/evaluation/{eval_id}", READ, "Read an evaluation", read_evaluation)
             .reads::<EvaluationShape>()
             .params(&[flag("related", "Include the evaluations before and after it")]),
         Route::get(
@@ -125,7 +125,7 @@ pub(crate) fn rows(
     )
 }
 
-async fn one(call: Call, id: String) -> Result<Response, Error> {
+async fn read_evaluation(call: Call, id: String) -> Result<Response, Error> {
     let id: EvalId = ids::parse(&id, MISSING)?;
     let related = call.params.flag("related")?.unwrap_or(false);
     query::object(&call, &[Scope::Eval(id)], |view| {

@@ -22,7 +22,7 @@ pub(crate) fn routes() -> Vec<Route> {
             put(call, String::new())
         })
         .takes::<Namespace>(),
-        Route::get("/v1/namespace/{namespace}", ANY, "Read a namespace", one).reads::<Namespace>(),
+        Route::get("/v1/namespace/{namespace}", ANY, "Read a namespace", read_namespace).reads::<Namespace>(),
         Route::put("/v1/namespace/{namespace}", Access::Management, "Create or update a namespace", put)
             .takes::<Namespace>(),
         Route::delete("/v1/namespace/{namespace}", Access::Management, "Delete a namespace without jobs", delete),
@@ -31,7 +31,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn all(call: Call) -> Result<Response, Error> {
     query::list(&call, &SCOPES, |view, read| {
-        let mut namespaces = known(view);
+        let mut namespaces = collect_namespaces(view);
         let acl = &read.visible.acl;
         namespaces.retain(|it| it.name.starts_with(&read.prefix) && acl.knows_namespace(&it.name));
         page(
@@ -49,14 +49,14 @@ async fn all(call: Call) -> Result<Response, Error> {
 }
 
 /// All namespaces by name. Before an upgrade is complete there are no records, only the default namespace.
-pub(crate) fn known(view: &View) -> Vec<Namespace> {
+pub(crate) fn collect_namespaces(view: &View) -> Vec<Namespace> {
     let stored: Vec<_> = view.namespaces().map(|namespace| Namespace::of(namespace)).collect();
     if stored.is_empty() { vec![Namespace::builtin()] } else { stored }
 }
 
-async fn one(call: Call, name: String) -> Result<Response, Error> {
+async fn read_namespace(call: Call, name: String) -> Result<Response, Error> {
     query::object(&call, &SCOPES, |view| {
-        let namespace = known(view).into_iter().find(|namespace| namespace.name == name);
+        let namespace = collect_namespaces(view).into_iter().find(|namespace| namespace.name == name);
         namespace.ok_or_else(|| Error::not_found(format!("Namespace {name:?} not found")))
     })
     .await

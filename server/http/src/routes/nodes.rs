@@ -34,7 +34,7 @@ pub(crate) fn routes() -> Vec<Route> {
     const WRITE: Access = Access::Node(Level::Write);
     vec![
         Route::get("/v1/nodes", READ, "List nodes", all).lists::<NodeListStub>().params(&PARTS),
-        Route::get("/v1/node/{node_id}", READ, "Read a node", one).reads::<NodeShape>(),
+        Route::get("/v1/node/{node_id}", READ, "Read a node", read_node).reads::<NodeShape>(),
         Route::get(
             "/v1/node/{node_id}/allocations",
             READ,
@@ -93,7 +93,7 @@ pub(crate) fn stubs(read: &Read, nodes: Vec<Arc<Node>>, parts: NodeListParts) ->
     )
 }
 
-async fn one(call: Call, id: String) -> Result<Response, Error> {
+async fn read_node(call: Call, id: String) -> Result<Response, Error> {
     let id: NodeId = ids::parse(&id, MISSING)?;
     query::object(&call, &[Scope::Node(Table::Nodes, id)], |view| {
         view.node(&id).map(|node| NodeShape::of(node)).ok_or_else(|| Error::not_found(MISSING))

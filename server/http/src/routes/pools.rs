@@ -24,7 +24,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/node/pools", READ, "List node pools", all).lists::<NodePool>(),
         Route::put("/v1/node/pools", WRITE, "Create or update a node pool", |call| put(call, String::new()))
             .takes::<NodePool>(),
-        Route::get("/v1/node/pool/{node_pool}", READ, "Read a node pool", one).reads::<NodePool>(),
+        Route::get("/v1/node/pool/{node_pool}", READ, "Read a node pool", read_pool).reads::<NodePool>(),
         Route::put("/v1/node/pool/{node_pool}", WRITE, "Create or update a node pool", put).takes::<NodePool>(),
         Route::delete(
             "/v1/node/pool/{node_pool}",
@@ -53,7 +53,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn all(call: Call) -> Result<Response, Error> {
     query::list(&call, &SCOPES, |view, read| {
-        let mut pools = known(view);
+        let mut pools = collect_pools(view);
         let acl = &read.visible.acl;
         pools.retain(|pool| {
             pool.name.starts_with(&read.prefix) && acl.allows_node_pool(&pool.name, NodePoolCapability::Read)
@@ -73,7 +73,7 @@ async fn all(call: Call) -> Result<Response, Error> {
 }
 
 /// All pools by name. Before an upgrade is complete there are no records, and pools are derived from the nodes.
-pub(crate) fn known(view: &View) -> Vec<NodePool> {
+pub(crate) fn collect_pools(view: &View) -> Vec<NodePool> {
     let stored: Vec<_> = view.node_pools().map(|pool| NodePool::of(pool)).collect();
     if !stored.is_empty() {
         return stored;
@@ -84,11 +84,11 @@ pub(crate) fn known(view: &View) -> Vec<NodePool> {
 }
 
 fn find(view: &View, name: &str) -> Result<NodePool, Error> {
-    let pool = known(view).into_iter().find(|pool| pool.name == name);
+    let pool = collect_pools(view).into_iter().find(|pool| pool.name == name);
     pool.ok_or_else(|| Error::not_found("node pool not found"))
 }
 
-async fn one(call: Call, name: String) -> Result<Response, Error> {
+async fn read_pool(call: Call, name: String) -> Result<Response, Error> {
     query::object(&call, &SCOPES, |view| find(view, &name)).await
 }
 

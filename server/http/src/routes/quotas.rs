@@ -25,7 +25,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/quotas", read, "List quotas", all).lists::<QuotaSpec>(),
         Route::put("/v1/quota", write, "Create or update a quota", |call| put(call, String::new()))
             .takes::<QuotaSpec>(),
-        Route::get("/v1/quota/{quota}", read, "Read a quota", one).reads::<QuotaSpec>(),
+        Route::get("/v1/quota/{quota}", read, "Read a quota", read_quota).reads::<QuotaSpec>(),
         Route::put("/v1/quota/{quota}", write, "Create or update a quota", put).takes::<QuotaSpec>(),
         Route::delete("/v1/quota/{quota}", write, "Delete a quota that no namespace uses", delete),
         Route::get("/v1/quota-usages", read, "List what the quotas' namespaces use", usages).lists::<QuotaUsage>(),
@@ -79,7 +79,7 @@ async fn usages(call: Call) -> Result<Response, Error> {
     .await
 }
 
-async fn one(call: Call, name: String) -> Result<Response, Error> {
+async fn read_quota(call: Call, name: String) -> Result<Response, Error> {
     query::object(&call, &SCOPES, |view| find(view, &name).map(spec)).await
 }
 

@@ -23,7 +23,8 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/scaling/policies", LIST, "List the scaling policies of jobs", all)
             .lists::<ScalingPolicyListStub>()
             .params(&[text("job", "Only those of this job"), text("type", "Only those of this type")]),
-        Route::get("/v1/scaling/policy/{policy_id}", READ, "Read a scaling policy", one).reads::<ScalingPolicy>(),
+        Route::get("/v1/scaling/policy/{policy_id}", READ, "Read a scaling policy", read_scaling_policy)
+            .reads::<ScalingPolicy>(),
     ]
 }
 
@@ -66,7 +67,7 @@ async fn all(call: Call) -> Result<Response, Error> {
     .await
 }
 
-async fn one(call: Call, id: String) -> Result<Response, Error> {
+async fn read_scaling_policy(call: Call, id: String) -> Result<Response, Error> {
     let read = call.read()?;
     query::object(&call, &SCOPES, |view| {
         let mut found = policies(view, |job| read.visible.includes(&job.namespace))

@@ -108,11 +108,11 @@ impl Search<'_> {
                 jobs.iter().take(limits::SEARCH_MATCHES + 1).map(|row| row.job.id.to_string()).collect()
             }
             "namespaces" => {
-                let names = namespaces::known(self.view).into_iter().map(|namespace| namespace.name);
+                let names = namespaces::collect_namespaces(self.view).into_iter().map(|namespace| namespace.name);
                 named(names.filter(|name| self.acl.knows_namespace(name)).collect())
             }
             "node_pools" => {
-                let names = pools::known(self.view).into_iter().map(|pool| pool.name);
+                let names = pools::collect_pools(self.view).into_iter().map(|pool| pool.name);
                 named(names.filter(|name| self.acl.allows_node_pool(name, NodePoolCapability::Read)).collect())
             }
             _ => self.matches_of_uuids(context),

@@ -27,7 +27,7 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/vars", Access::Variable(VariableCapability::List), "List variables, without their items", all)
             .lists::<Variable>(),
-        Route::get("/v1/var/{path*}", Access::Variable(VariableCapability::Read), "Read a variable", one)
+        Route::get("/v1/var/{path*}", Access::Variable(VariableCapability::Read), "Read a variable", read_variable)
             .reads::<Variable>(),
         Route::put(
             "/v1/var/{path*}",
@@ -78,7 +78,7 @@ async fn all(call: Call) -> Result<Response, Error> {
     .await
 }
 
-async fn one(call: Call, path: String) -> Result<Response, Error> {
+async fn read_variable(call: Call, path: String) -> Result<Response, Error> {
     let call = match to_keyring(call).await? {
         Answerer::Here(call) => call,
         Answerer::Forwarded(response) => return Ok(response),

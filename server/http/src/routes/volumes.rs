@@ -72,7 +72,8 @@ pub(crate) fn routes() -> Vec<Route> {
         })
         .takes::<HostVolumeWriteRequest>()
         .answers::<HostVolumeWriteResponse>(),
-        Route::get("/v1/volume/host/{volume_id}", READ_ONE, "Read a host volume", one).reads::<HostVolumeShape>(),
+        Route::get("/v1/volume/host/{volume_id}", READ_ONE, "Read a host volume", read_volume)
+            .reads::<HostVolumeShape>(),
         Route::delete("/v1/volume/host/{volume_id}", DELETE, "Delete a host volume and its data", delete)
             .params(&[flag("force", "Delete it even if it is claimed or its node does not respond")])
             .answers::<HostVolumeDeleteResponse>(),
@@ -158,7 +159,7 @@ fn rows(read: &Read, volumes: Vec<Arc<HostVolume>>) -> Result<Page<HostVolumeStu
     )
 }
 
-async fn one(call: Call, id: String) -> Result<Response, Error> {
+async fn read_volume(call: Call, id: String) -> Result<Response, Error> {
     let id: HostVolumeId = id.parse().map_err(|_| missing())?;
     let namespace = call.params.namespace();
     // The response lists allocations, so a blocking query also waits for changes of the node's allocations.

@@ -456,7 +456,7 @@ async fn the_namespace_in_a_body_counts_not_that_of_the_query() {
 #[tokio::test]
 async fn lists_over_all_namespaces_show_what_the_token_may_read() {
     let servers = small_cluster();
-    let namespace = orch_model::partition::NamespaceSpec::named(&"other".into());
+    let namespace = orch_model::namespace::NamespaceSpec::named(&"other".into());
     servers.write(Command::PutNamespace(orch_state::commands::PutNamespace { namespace: namespace.into() }));
     let mut hidden = job("web-hidden");
     hidden.namespace = "other".into();

@@ -6,7 +6,7 @@ use orch_model::allocation::{ClientStatus, RescheduleEvent};
 use orch_model::deployment::GroupRollout;
 use orch_model::evaluation::{Evaluation, Trigger};
 use orch_model::job::JobType;
-use orch_model::partition::NamespaceSpec;
+use orch_model::namespace::NamespaceSpec;
 use orch_model::plan::{FollowUp, Placement, Plan};
 use orch_model::{Deployment, DeploymentId, Job, JobKey, Nanos, NodeId, StateIndex, Timestamp};
 use orch_state::Command;

@@ -59,7 +59,7 @@ fn command(command: &str, tty: bool) -> ExecOptions {
     ExecOptions { task: "app".into(), command: vec![command.into()], tty }
 }
 
-fn one() -> String {
+fn first_alloc_id() -> String {
     uuid(1).to_string()
 }
 
@@ -84,7 +84,7 @@ async fn to_the_end(mut output: orch_api::client::ExecReader) -> (Vec<u8>, Vec<u
 async fn a_command_exchanges_data_and_ends_through_every_agent() {
     let agents = agents(small_cluster()).await;
     for agent in [agents.node, agents.server, agents.elsewhere] {
-        let mut exec = client(agent).exec(&one(), &command("cat", false)).await.unwrap();
+        let mut exec = client(agent).exec(&first_alloc_id(), &command("cat", false)).await.unwrap();
         // More than the command, the queue and the sockets' messages hold at once.
         let much: Vec<u8> = (0..600_000_u32).map(|n| n.to_le_bytes()[1]).collect();
         let sent = much.clone();
@@ -99,7 +99,7 @@ async fn a_command_exchanges_data_and_ends_through_every_agent() {
         assert!(out == much && err.is_empty() && code == 0, "{} bytes, {code}", out.len());
         writing.await.unwrap();
 
-        let failed = client(agent).exec(&one(), &command("fail", false)).await.unwrap();
+        let failed = client(agent).exec(&first_alloc_id(), &command("fail", false)).await.unwrap();
         assert_eq!(to_the_end(failed.output).await, (vec![], b"no\n".to_vec(), 3));
     }
 }
@@ -107,7 +107,7 @@ async fn a_command_exchanges_data_and_ends_through_every_agent() {
 #[tokio::test]
 async fn a_terminal_has_the_size_of_the_users_terminal() {
     let agents = agents(small_cluster()).await;
-    let mut exec = client(agents.elsewhere).exec(&one(), &command("sizes", true)).await.unwrap();
+    let mut exec = client(agents.elsewhere).exec(&first_alloc_id(), &command("sizes", true)).await.unwrap();
     for (height, width, shown) in [(24, 80, "24x80\n"), (0, 100_000, "1x65535\n")] {
         exec.input.send(&ExecInput { tty_size: Some(TtySize { height, width }), ..Default::default() }).await.unwrap();
         let output = loop {
@@ -126,11 +126,11 @@ async fn a_terminal_has_the_size_of_the_users_terminal() {
 #[tokio::test]
 async fn a_command_ends_with_its_connection_and_reports_its_exit() {
     let agents = agents(small_cluster()).await;
-    let exec = client(agents.elsewhere).exec(&one(), &command("sleep", false)).await.unwrap();
+    let exec = client(agents.elsewhere).exec(&first_alloc_id(), &command("sleep", false)).await.unwrap();
     drop(exec);
     agents.running.task.left.notified().await;
     // A background process still holds the outputs open; the client must not wait for it.
-    let exec = client(agents.server).exec(&one(), &command("daemon", false)).await.unwrap();
+    let exec = client(agents.server).exec(&first_alloc_id(), &command("daemon", false)).await.unwrap();
     assert_eq!(to_the_end(exec.output).await, (vec![], vec![], 0));
 }
 
@@ -140,7 +140,7 @@ async fn a_command_that_cannot_run_is_refused_with_the_reason() {
     for agent in [agents.node, agents.server, agents.elsewhere] {
         let client = client(agent);
         let close = async |options: &ExecOptions| {
-            let mut exec = client.exec(&one(), options).await.unwrap();
+            let mut exec = client.exec(&first_alloc_id(), options).await.unwrap();
             match exec.output.next().await.unwrap_err() {
                 Error::Ended { message } => message,
                 other => panic!("{other:?}"),
@@ -156,9 +156,9 @@ async fn a_command_that_cannot_run_is_refused_with_the_reason() {
             other => panic!("{other:?}"),
         };
         let without_task = ExecOptions { task: String::new(), ..command("cat", false) };
-        assert_eq!(refused(&one(), without_task).await, (400, "must provide task name".into()));
+        assert_eq!(refused(&first_alloc_id(), without_task).await, (400, "must provide task name".into()));
         let nothing = ExecOptions { command: vec![], ..command("", false) };
-        assert!(refused(&one(), nothing).await.1.starts_with("must provide a command"));
+        assert!(refused(&first_alloc_id(), nothing).await.1.starts_with("must provide a command"));
         let unknown = refused(&uuid(77).to_string(), command("cat", false)).await;
         assert_eq!(unknown, (404, format!("Unknown allocation \"{}\"", uuid(77))));
         assert_eq!(refused("x", command("cat", false)).await.0, 404);
@@ -227,7 +227,7 @@ async fn either_end_of_a_forwarded_connection_may_end_before_the_other() {
     let agents = agents(small_cluster()).await;
     for agent in [agents.node, agents.server, agents.elsewhere] {
         let client = client(agent);
-        let mut connection = client.connect_port(&one(), "http", "").await.unwrap();
+        let mut connection = client.connect_port(&first_alloc_id(), "http", "").await.unwrap();
         connection.write_all(&[7; 100_000]).await.unwrap();
         connection.shutdown().await.unwrap();
         let mut answer = String::new();
@@ -239,9 +239,9 @@ async fn either_end_of_a_forwarded_connection_may_end_before_the_other() {
             Err(other) => panic!("{other:?}"),
             Ok(_) => panic!("connected"),
         };
-        assert_eq!(refused(&one(), "shut").await, (500, "nobody listens at port \"shut\"".into()));
-        assert_eq!(refused(&one(), "22").await, (404, "the allocation has no port \"22\"".into()));
-        assert_eq!(refused(&one(), "").await.0, 400);
+        assert_eq!(refused(&first_alloc_id(), "shut").await, (500, "nobody listens at port \"shut\"".into()));
+        assert_eq!(refused(&first_alloc_id(), "22").await, (404, "the allocation has no port \"22\"".into()));
+        assert_eq!(refused(&first_alloc_id(), "").await.0, 400);
         assert_eq!(refused(&uuid(77).to_string(), "http").await.0, 404);
     }
 }
@@ -281,7 +281,7 @@ async fn an_action_runs_in_an_allocation_of_its_job() {
         task: task.into(),
         ..ActionOptions::default()
     };
-    for options in [run("break", "", ""), run("break", &one(), "app")] {
+    for options in [run("break", "", ""), run("break", &first_alloc_id(), "app")] {
         let exec = client.run_action("web", &options).await.unwrap();
         assert_eq!(to_the_end(exec.output).await, (vec![], b"no\n".to_vec(), 3));
     }

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use http::Method;
 use orch_model::allocation::AllocDevice;
-use orch_model::partition::NamespaceSpec;
+use orch_model::namespace::NamespaceSpec;
 use orch_model::plan::{Placement, Plan};
 use orch_model::{Job, testing};
 use orch_state::Command;

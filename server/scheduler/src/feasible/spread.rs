@@ -31,10 +31,10 @@ impl SpreadRule {
     /// Compiles the spreads of a job and its group for `count` allocations.
     pub(crate) fn compile<'s>(spreads: impl Iterator<Item = &'s Spread> + Clone, count: f64) -> Vec<Self> {
         let total_weight: f64 = spreads.clone().map(|spread| spread.weight as f64).sum();
-        spreads.map(|spread| Self::one(spread, count, total_weight)).collect()
+        spreads.map(|spread| Self::from_spread(spread, count, total_weight)).collect()
     }
 
-    fn one(spread: &Spread, count: f64, total_weight: f64) -> Self {
+    fn from_spread(spread: &Spread, count: f64, total_weight: f64) -> Self {
         let target = Target::parse(&spread.attribute);
         if spread.spread_target.is_empty() {
             return Self { target, distribution: Distribution::Even };

@@ -42,7 +42,7 @@ pub fn due(policy: &ReschedulePolicy, failed: &Allocation) -> Option<Timestamp> 
     let has_attempts = if policy.unlimited() {
         true
     } else {
-        let attempts = counted(policy, &failed.reschedules, at).len();
+        let attempts = select_attempts(policy, &failed.reschedules, at).len();
         i64::try_from(attempts).unwrap_or(i64::MAX) < policy.attempts()
     };
     has_attempts.then(|| at.plus(next_delay(policy, &failed.reschedules, at)))
@@ -56,7 +56,7 @@ pub(super) fn is_now(due: Timestamp, now: Timestamp) -> bool {
 /// The reschedule history for the replacement of `failed`, with this failure added.
 pub(super) fn history(policy: &ReschedulePolicy, failed: &Allocation, now: Timestamp) -> Arc<[RescheduleEvent]> {
     let at = failed_at(failed);
-    let earlier = counted(policy, &failed.reschedules, at);
+    let earlier = select_attempts(policy, &failed.reschedules, at);
     let earlier = if policy.unlimited() { last(earlier, HISTORY_LENGTH - 1) } else { earlier };
     let delay = next_delay(policy, &failed.reschedules, at);
     let event = RescheduleEvent { at: now, alloc: failed.id, node: failed.node_id, delay };
@@ -86,7 +86,11 @@ fn failed_at(alloc: &Allocation) -> Timestamp {
 }
 
 /// The earlier failures that count as attempts for a failure at `at`.
-fn counted<'e>(policy: &ReschedulePolicy, events: &'e [RescheduleEvent], at: Timestamp) -> &'e [RescheduleEvent] {
+fn select_attempts<'e>(
+    policy: &ReschedulePolicy,
+    events: &'e [RescheduleEvent],
+    at: Timestamp,
+) -> &'e [RescheduleEvent] {
     let is_old = |event: &RescheduleEvent| at.since(event.at) >= policy.interval();
     if policy.unlimited() || policy.interval() <= Nanos::ZERO {
         return events;

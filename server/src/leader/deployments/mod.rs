@@ -5,7 +5,7 @@
 //! they wait for a user, or for room for an allocation that was evicted.
 
 mod observe;
-mod service;
+mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use orch_model::{AllocId, DeploymentId, JobKey, Nanos, Timestamp};
 use orch_state::commands::DeploymentFailure;
 
 pub use observe::observe;
-pub(super) use service::watch;
+pub(super) use watcher::watch;
 
 /// The shortest interval between two evaluations of a deployment. They are needed when allocations become healthy.
 pub const EVAL_INTERVAL: Duration = Duration::from_millis(250);

@@ -69,7 +69,7 @@ impl Task for MaintainCertificates {
         if context.config.operator_certificate.is_none() {
             self.report_uncertified(&state);
         }
-        let required = match context.config.has_foreign_certificates() {
+        let required = match context.config.uses_external_ca() {
             true => CertificatesRequired::All,
             false => required(&state, &context.consensus.members()),
         };

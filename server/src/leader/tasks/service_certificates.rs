@@ -24,7 +24,7 @@ use crate::leader::LeaderContext;
 /// The account at the authority.
 const ACCOUNT: &str = "ingress/account";
 
-/// Time for nodes with ingress to learn what they have to answer.
+/// Time for an ACME challenge response to reach the ingress nodes.
 const PROPAGATION: Duration = Duration::from_secs(2);
 
 /// Pause after the first failure in seconds. It is four times as long after each other one, up to a day: authorities
@@ -91,7 +91,7 @@ impl Task for IssueServiceCertificates {
                         variables.delete(ACCOUNT).await?;
                     }
                     let failures = number(&attempt, "failures");
-                    // At once with a new account, but not again and again.
+                    // Retry immediately after replacing the account, once; then back off.
                     let pause =
                         if is_unknown_account && failures == 0 { 0 } else { FIRST_PAUSE << (2 * failures).min(20) };
                     let next = now + pause.min(LONGEST_PAUSE);

@@ -1,7 +1,8 @@
 //! Pushes changes of services to the clients that follow them.
 //!
-//! One task per server keeps a `Revision` of each followed service, and hands each new one to its followers. A follower
-//! sends the difference from the revision that it sent last. So nothing queues up for a slow client: it skips revisions.
+//! One task per server keeps a `Revision` of each followed service, and hands each new one to its subscriptions. A
+//! subscription sends the difference from the revision that it sent last. So nothing queues up for a slow client: it
+//! skips revisions.
 
 use std::time::{Duration, Instant};
 
@@ -9,12 +10,12 @@ use orch_state::{Scope, Table};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-pub use self::follower::Follower;
+pub use self::subscription::Subscription;
 use self::topics::{Request, Topics};
 use crate::consensus::Store;
 
-mod follower;
 mod revision;
+mod subscription;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -39,7 +40,7 @@ impl ServiceFeed {
         self.requested.notify_one();
     }
 
-    /// Serves followers until the future is dropped.
+    /// Serves subscriptions until the future is dropped.
     pub async fn run(&self, store: &Store) {
         let scope = Scope::Table(Table::Services);
         let mut topics = Topics::default();

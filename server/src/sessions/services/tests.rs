@@ -95,10 +95,10 @@ impl World {
         requests.into_iter().for_each(|request| self.topics.apply(request, &self.state));
     }
 
-    /// The frames that a follower sends after the next step.
-    fn frames(&mut self, feed: &ServiceFeed, follower: &Follower<'_>) -> Vec<ServiceChanges> {
+    /// The frames that a subscription sends after the next step.
+    fn frames(&mut self, feed: &ServiceFeed, subscription: &Subscription<'_>) -> Vec<ServiceChanges> {
         self.step(feed);
-        follower.next_frames().now_or_never().unwrap_or_default()
+        subscription.next_frames().now_or_never().unwrap_or_default()
     }
 
     fn instances(&self) -> Vec<ServiceRegistration> {
@@ -107,10 +107,10 @@ impl World {
     }
 }
 
-fn following<'a>(feed: &'a ServiceFeed, name: &str, version: u64) -> Follower<'a> {
-    let follower = Follower::new(feed);
-    follower.follow(FollowServices { added: [(name.to_owned(), version)].into(), ..FollowServices::default() });
-    follower
+fn following<'a>(feed: &'a ServiceFeed, name: &str, version: u64) -> Subscription<'a> {
+    let subscription = Subscription::new(feed);
+    subscription.follow(FollowServices { added: [(name.to_owned(), version)].into(), ..FollowServices::default() });
+    subscription
 }
 
 /// What a client has of one service, by allocation.
@@ -141,23 +141,23 @@ impl Received {
 }
 
 #[test]
-fn a_follower_gets_all_instances_and_then_only_those_that_change() {
+fn a_subscription_gets_all_instances_and_then_only_those_that_change() {
     let (mut world, feed) = (World::new("a"), ServiceFeed::default());
     (1..=3).for_each(|number| world.report(number, Some(ServiceStatus::Passing)));
-    let follower = following(&feed, "shop", 0);
+    let subscription = following(&feed, "shop", 0);
     let counts = |frames: Vec<ServiceChanges>| {
         let change = &frames[0].services[0];
         (change.complete, change.replaced_allocs.len(), change.instances.len())
     };
-    assert_eq!(counts(world.frames(&feed, &follower)), (true, 0, 3));
-    assert_eq!(world.frames(&feed, &follower), []);
+    assert_eq!(counts(world.frames(&feed, &subscription)), (true, 0, 3));
+    assert_eq!(world.frames(&feed, &subscription), []);
     world.report(2, Some(ServiceStatus::Critical));
-    assert_eq!(counts(world.frames(&feed, &follower)), (false, 1, 1));
+    assert_eq!(counts(world.frames(&feed, &subscription)), (false, 1, 1));
     world.report(3, None);
-    assert_eq!(counts(world.frames(&feed, &follower)), (false, 1, 0));
-    follower.follow(FollowServices { removed: vec!["shop".into()], ..FollowServices::default() });
+    assert_eq!(counts(world.frames(&feed, &subscription)), (false, 1, 0));
+    subscription.follow(FollowServices { removed: vec!["shop".into()], ..FollowServices::default() });
     world.report(1, None);
-    assert_eq!(world.frames(&feed, &follower), []);
+    assert_eq!(world.frames(&feed, &subscription), []);
     assert!(world.topics.is_empty());
 }
 
@@ -168,10 +168,10 @@ fn a_client_that_comes_from_another_server_gets_nothing_that_it_has() {
     let version = world.frames(&feed, &following(&feed, "shop", 0))[0].services[0].version;
     world.step(&feed);
     assert!(world.topics.is_empty(), "the session has ended");
-    let follower = following(&feed, "shop", version);
-    assert_eq!(world.frames(&feed, &follower), []);
+    let subscription = following(&feed, "shop", version);
+    assert_eq!(world.frames(&feed, &subscription), []);
     world.report(2, Some(ServiceStatus::Passing));
-    assert_eq!(world.frames(&feed, &follower)[0].services[0].instances.len(), 1);
+    assert_eq!(world.frames(&feed, &subscription)[0].services[0].instances.len(), 1);
     assert_eq!(world.frames(&feed, &following(&feed, "shop", version))[0].services[0].instances.len(), 2);
 }
 
@@ -187,10 +187,10 @@ fn a_service_without_instances_is_withdrawn_unless_a_job_has_it() {
 #[test]
 fn the_list_is_sent_again_only_when_names_or_tags_change() {
     let (mut world, feed) = (World::new("a"), ServiceFeed::default());
-    let follower = Follower::new(&feed);
-    follower.follow(FollowServices { list: true, ..FollowServices::default() });
+    let subscription = Subscription::new(&feed);
+    subscription.follow(FollowServices { list: true, ..FollowServices::default() });
     let names = |world: &mut World| {
-        let list: Vec<NamespaceServices> = document::decode(&world.frames(&feed, &follower).pop()?.list?).unwrap();
+        let list: Vec<NamespaceServices> = document::decode(&world.frames(&feed, &subscription).pop()?.list?).unwrap();
         Some(list.iter().flat_map(|it| &it.services).map(|it| it.service_name.as_str()).collect::<String>())
     };
     assert_eq!(names(&mut world).as_deref(), Some(""));
@@ -217,24 +217,24 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn a_follower_that_skips_revisions_ends_with_the_instances_of_the_state(
+    fn a_subscription_that_skips_revisions_ends_with_the_instances_of_the_state(
         steps in prop::collection::vec((1..150_u32, 0..4_u8, 0..20_u8), 1..300),
     ) {
         let (mut world, feed, mut received) = (World::new("a"), ServiceFeed::default(), Received::default());
-        let follower = following(&feed, "shop", 0);
+        let subscription = following(&feed, "shop", 0);
         for (number, status, reader) in steps {
             let statuses = [None, Some(ServiceStatus::Starting), Some(ServiceStatus::Passing), Some(ServiceStatus::Critical)];
             world.report(number, statuses[usize::from(status)]);
             match reader {
                 0 => {
-                    received.apply(world.frames(&feed, &follower));
+                    received.apply(world.frames(&feed, &subscription));
                     prop_assert_eq!(received.instances(), world.instances());
                 }
                 1..10 => world.step(&feed),
                 _ => {}
             }
         }
-        received.apply(world.frames(&feed, &follower));
+        received.apply(world.frames(&feed, &subscription));
         prop_assert_eq!(received.instances(), world.instances());
     }
 }

@@ -1,4 +1,4 @@
-//! The followed services, with their newest revisions and their followers.
+//! The followed services, with their newest revisions and their subscriptions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,8 +9,8 @@ use orch_model::service::ServiceStub;
 use orch_state::differences::ServiceTable;
 use orch_state::{State, by_namespace};
 
-use super::follower::Mailbox;
 use super::revision::{Revision, shared_document};
+use super::subscription::Mailbox;
 
 /// A change of what one client follows.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub(super) struct Request {
 }
 
 /// By the address of the mailbox.
-type Followers = BTreeMap<usize, Arc<Mailbox>>;
+type Subscriptions = BTreeMap<usize, Arc<Mailbox>>;
 
 #[derive(Debug, Default)]
 pub(super) struct Topics {
@@ -35,7 +35,7 @@ pub(super) struct Topics {
 #[derive(Debug)]
 struct Topic {
     revision: Revision,
-    followers: Followers,
+    subscriptions: Subscriptions,
 }
 
 /// The list of all services.
@@ -43,7 +43,7 @@ struct Topic {
 struct ListTopic {
     stubs: BTreeMap<(Namespace, String), Vec<ServiceStub>>,
     document: Bytes,
-    followers: Followers,
+    subscriptions: Subscriptions,
 }
 
 impl Topics {
@@ -51,7 +51,7 @@ impl Topics {
         self.services.is_empty() && self.list.is_none()
     }
 
-    /// Brings all topics up to `state`. Returns whether a follower has got something.
+    /// Brings all topics up to `state`. Returns whether a subscription has got something.
     pub(super) fn refresh(&mut self, state: &State) -> bool {
         let old = std::mem::replace(&mut self.table, state.service_table());
         if self.is_empty() {
@@ -62,14 +62,14 @@ impl Topics {
         for key @ (_, name) in self.table.changed_since(&old) {
             if let Some(topic) = self.services.get_mut(name) {
                 topic.revision = topic.revision.updated(state, name);
-                topic.followers.values().for_each(|mailbox| mailbox.put(name, &topic.revision));
+                topic.subscriptions.values().for_each(|mailbox| mailbox.put(name, &topic.revision));
                 has_changes = true;
             }
             is_list_changed |= self.list.as_mut().is_some_and(|list| list.update(state, key));
         }
         if let Some(list) = self.list.as_mut().filter(|_| is_list_changed) {
             list.encode();
-            list.followers.values().for_each(|mailbox| mailbox.put_list(&list.document));
+            list.subscriptions.values().for_each(|mailbox| mailbox.put_list(&list.document));
         }
         has_changes || is_list_changed
     }
@@ -79,24 +79,25 @@ impl Topics {
         let id = Arc::as_ptr(&mailbox).addr();
         for name in removed {
             let Some(topic) = self.services.get_mut(&name) else { continue };
-            topic.followers.remove(&id);
-            if topic.followers.is_empty() {
+            topic.subscriptions.remove(&id);
+            if topic.subscriptions.is_empty() {
                 self.services.remove(&name);
             }
         }
         for name in added {
-            let new = || Topic { revision: Revision::default().updated(state, &name), followers: Followers::new() };
+            let new =
+                || Topic { revision: Revision::default().updated(state, &name), subscriptions: Subscriptions::new() };
             let topic = self.services.entry(name.clone()).or_insert_with(new);
-            topic.followers.insert(id, Arc::clone(&mailbox));
+            topic.subscriptions.insert(id, Arc::clone(&mailbox));
             mailbox.put(&name, &topic.revision);
         }
         if follows_list {
             let list = self.list.get_or_insert_with(|| ListTopic::new(state));
-            if list.followers.insert(id, Arc::clone(&mailbox)).is_none() {
+            if list.subscriptions.insert(id, Arc::clone(&mailbox)).is_none() {
                 mailbox.put_list(&list.document);
             }
         } else {
-            self.list.take_if(|list| list.followers.remove(&id).is_some() && list.followers.is_empty());
+            self.list.take_if(|list| list.subscriptions.remove(&id).is_some() && list.subscriptions.is_empty());
         }
     }
 }
@@ -106,7 +107,7 @@ impl ListTopic {
         let stubs = state
             .services()
             .map(|(namespace, name)| ((namespace.clone(), name.to_owned()), state.service_stubs(namespace, name)));
-        let mut list = Self { stubs: stubs.collect(), document: Bytes::new(), followers: Followers::new() };
+        let mut list = Self { stubs: stubs.collect(), document: Bytes::new(), subscriptions: Subscriptions::new() };
         list.encode();
         list
     }

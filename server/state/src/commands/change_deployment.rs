@@ -81,7 +81,7 @@ impl ChangeDeployment {
             DeploymentChange::Resume => resume(tx, &deployment),
             DeploymentChange::Promote { groups } => promote(tx, &deployment, groups),
             DeploymentChange::Fail(failure) => fail(tx, &deployment, *failure),
-            DeploymentChange::Succeed => succeed(tx, &deployment),
+            DeploymentChange::Succeed => mark_successful(tx, &deployment),
         };
         if let Err(refusal) = done {
             return refusal;
@@ -176,7 +176,7 @@ fn promote(tx: &mut Tx<'_>, deployment: &Deployment, wanted: &[String]) -> Resul
     Ok(())
 }
 
-fn succeed(tx: &mut Tx<'_>, deployment: &Deployment) -> Result<(), Reply> {
+fn mark_successful(tx: &mut Tx<'_>, deployment: &Deployment) -> Result<(), Reply> {
     if !deployment.is_complete() {
         return Err(Reply::conflict("the deployment is not complete: not every group is healthy"));
     }

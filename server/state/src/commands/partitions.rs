@@ -1,7 +1,8 @@
 //! Creating, updating and deleting namespaces and node pools.
 
 use orch_model::job::JobStatus;
-use orch_model::partition::{NamespaceSpec, NodePool};
+use orch_model::namespace::NamespaceSpec;
+use orch_model::node_pool::NodePool;
 use orch_model::{Job, Namespace};
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use orch_model::Namespace;
 use orch_model::job::JobStatus;
-use orch_model::partition::NamespaceSpec;
+use orch_model::namespace::NamespaceSpec;
 
 use super::SnapshotLoader;
 use crate::digest::DigestTag;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use orch_model::node_pool::NodePool;
 use orch_model::operator::Algorithm;
-use orch_model::partition::NodePool;
 
 use super::SnapshotLoader;
 use crate::digest::DigestTag;

@@ -23,9 +23,10 @@ use orch_model::job::{
     VolumeRequest,
 };
 use orch_model::keyring::Sealed;
+use orch_model::namespace::{NamespaceSpec, Permitted};
 use orch_model::node::{ComputedClass, DrainDeadline, Eligibility, NodeStatus, NodeVolume};
+use orch_model::node_pool::NodePool;
 use orch_model::operator::{Algorithm, Preemption, SchedulerConfig};
-use orch_model::partition::{NamespaceSpec, NodePool, Permitted};
 use orch_model::plan::{FollowUp, InPlaceUpdate, Placement, Plan, Stop};
 use orch_model::units::Usage;
 use orch_model::volume::VolumeState;

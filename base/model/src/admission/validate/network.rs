@@ -10,7 +10,7 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup) {
     if group.networks.len() > 1 {
         checks.refuse_block("a group has at most one network block");
     }
-    checks.each("network", &group.networks, one);
+    checks.each("network", &group.networks, check_network);
     let of_tasks = group.tasks.iter().flat_map(|task| task.resources.iter().flat_map(|resources| &resources.networks));
     let ports: Vec<&Port> = group.networks.iter().chain(of_tasks).flat_map(NetworkResource::ports).collect();
     checks.unique("port", ports.iter().map(|port| port.label.as_str()));
@@ -18,7 +18,7 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup) {
 }
 
 /// Rules about one network, of a group or, in the deprecated form, of a task's resources.
-pub(super) fn one(checks: &mut Checks<'_>, network: &NetworkResource) {
+pub(super) fn check_network(checks: &mut Checks<'_>, network: &NetworkResource) {
     let mode = network.mode();
     if mode.is_none() {
         checks.refuse("mode", format!("{:?} is not one of host, bridge, none, cni/<name>", network.mode));

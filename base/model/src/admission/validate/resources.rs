@@ -22,7 +22,7 @@ pub(super) fn check(checks: &mut Checks<'_>, resources: &Resources) {
         }
         let is_host = network.mode().is_none_or(|mode| mode == NetworkMode::Host);
         checks.refuse_if(!is_host, "mode", "is only possible in a network block of the group");
-        network::one(checks, network);
+        network::check_network(checks, network);
     });
     for device in &resources.devices {
         checks.block("device", &device.name, |checks| self::device(checks, device));

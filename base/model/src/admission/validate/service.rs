@@ -11,7 +11,7 @@ use crate::job::{NetworkMode, NetworkResource, Service, ServiceCheck, ServicePro
 /// Rules about a group's own services, and rules that span those of its tasks too.
 pub(super) fn of_group(checks: &mut Checks<'_>, group: &TaskGroup) {
     let owner = ServiceOwner { ports: port_labels(&group.networks), task: None, group };
-    checks.each("service", &group.services, |checks, service| one(checks, service, &owner));
+    checks.each("service", &group.services, |checks, service| check_service(checks, service, &owner));
     let of_tasks =
         group.tasks.iter().flat_map(|task| task.services.iter().map(move |service| (service, task.name.as_str())));
     let all: Vec<_> = group.services.iter().map(|service| (service, "group")).chain(of_tasks).collect();
@@ -33,7 +33,7 @@ pub(super) fn of_task(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
     let mut ports = port_labels(&group.networks);
     ports.extend(networks.flat_map(|network| network.ports()).map(|port| port.label.as_str()));
     let owner = ServiceOwner { ports, task: Some(&task.name), group };
-    checks.each("service", &task.services, |checks, service| one(checks, service, &owner));
+    checks.each("service", &task.services, |checks, service| check_service(checks, service, &owner));
 }
 
 /// The group or task that contains a service.
@@ -47,7 +47,7 @@ fn port_labels(networks: &[NetworkResource]) -> BTreeSet<&str> {
     networks.iter().flat_map(NetworkResource::ports).map(|port| port.label.as_str()).collect()
 }
 
-fn one(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwner<'_>) {
+fn check_service(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwner<'_>) {
     if !is_dns_label(&without_interpolation(&service.name)) {
         checks.refuse(
             "name",
@@ -97,7 +97,7 @@ fn routes(checks: &mut Checks<'_>, attribute: &'static str, service: &str, tags:
     }
 }
 
-/// Settings beside the tags that keep the proxy from doing what they ask for.
+/// Warns if `meta` or `address_mode` would break the service's routes.
 fn ingress(checks: &mut Checks<'_>, service: &Service, group: &TaskGroup) {
     for (attribute, meta) in [("meta", &service.meta), ("canary_meta", &service.canary_meta)] {
         if let Some(problem) = orch_ingress_tags::canary_share(meta).err().filter(|problem| !is_interpolated(problem)) {
@@ -244,7 +244,7 @@ fn check(
             checks.refuse_if(check.command.is_empty(), "command", "a script check needs a command");
             checks.refuse_if(check.task_name.is_empty(), "task", "a group's script check must name its task");
             let task = &check.task_name;
-            // The service's own `task` has its message.
+            // An unknown `service.task` is reported by the caller.
             if !task.is_empty()
                 && *task != service.task_name
                 && !is_interpolated(task)

@@ -16,11 +16,11 @@ const ATTACHMENT: [&str; 2] = ["file-system", "block-device"];
 
 pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup) {
     for (name, volume) in &group.volumes {
-        checks.block("volume", name, |checks| one(checks, group, volume));
+        checks.block("volume", name, |checks| check_volume(checks, group, volume));
     }
 }
 
-fn one(checks: &mut Checks<'_>, group: &TaskGroup, volume: &VolumeRequest) {
+fn check_volume(checks: &mut Checks<'_>, group: &TaskGroup, volume: &VolumeRequest) {
     checks.refuse_if(volume.source.is_empty(), "source", "a volume needs a source");
     match volume.r#type.as_str() {
         "host" => {

@@ -1,7 +1,8 @@
 //! Namespaces and node pools.
 
+use orch_model::namespace::NamespaceSpec;
+use orch_model::node_pool::NodePool;
 use orch_model::operator::Algorithm;
-use orch_model::partition::{NamespaceSpec, NodePool};
 
 use super::*;
 

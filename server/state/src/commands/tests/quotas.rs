@@ -1,7 +1,7 @@
 //! Quotas, and what they refuse.
 
 use orch_model::allocation::StopReason;
-use orch_model::partition::NamespaceSpec;
+use orch_model::namespace::NamespaceSpec;
 use orch_model::plan::{Misfit, Stop};
 use orch_model::quota::{Limit, Quota, RegionLimits};
 

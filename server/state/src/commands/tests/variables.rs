@@ -123,7 +123,7 @@ fn a_namespace_with_variables_is_kept() {
     let apps = ChangeVariable { namespace: "apps".into(), path: "a".into(), change: put(1, None, None) };
     let write = |log: &mut Log| rejected(&log.apply(Command::ChangeVariable(Box::new(apps.clone()))));
     assert_eq!(write(&mut log), Some(RejectionKind::Invalid));
-    let namespace = orch_model::partition::NamespaceSpec::named(&"apps".into());
+    let namespace = orch_model::namespace::NamespaceSpec::named(&"apps".into());
     log.apply(Command::PutNamespace(PutNamespace { namespace: namespace.into() }));
     assert_eq!(write(&mut log), None);
     let deleted = log.apply(Command::DeleteNamespace(DeleteNamespace { name: "apps".into() }));

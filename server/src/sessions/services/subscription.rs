@@ -15,7 +15,7 @@ use super::topics::Request;
 /// Services that one client may follow; further ones get no answer.
 const MAX_NAMES: usize = 100_000;
 
-/// The newest revisions that a follower has not taken yet.
+/// The newest revisions that a subscription has not taken yet.
 #[derive(Debug, Default)]
 pub(super) struct Mailbox {
     unsent: Mutex<Unsent>,
@@ -48,15 +48,15 @@ enum Sent {
     Revision(Revision),
 }
 
-/// One client's view of the feed. Dropping it ends its subscriptions.
+/// One client's view of the feed. Dropping it unsubscribes from all services.
 #[derive(Debug)]
-pub struct Follower<'a> {
+pub struct Subscription<'a> {
     feed: &'a ServiceFeed,
     mailbox: Arc<Mailbox>,
     sent: Mutex<BTreeMap<String, Sent>>,
 }
 
-impl<'a> Follower<'a> {
+impl<'a> Subscription<'a> {
     /// A client that follows nothing yet.
     pub fn new(feed: &'a ServiceFeed) -> Self {
         Self { feed, mailbox: Arc::default(), sent: Mutex::default() }
@@ -92,7 +92,7 @@ impl<'a> Follower<'a> {
     }
 }
 
-impl Drop for Follower<'_> {
+impl Drop for Subscription<'_> {
     fn drop(&mut self) {
         let removed = std::mem::take(self.sent.get_mut()).into_keys().collect();
         let mailbox = Arc::clone(&self.mailbox);

@@ -1,4 +1,4 @@
-//! Namespaces, which divide the jobs, and node pools, which divide the nodes.
+//! Namespaces, which divide the jobs.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{Namespace, StateIndex};
 use crate::job::Job;
-use crate::operator::Algorithm;
-
-/// Maximum length of a description, in characters.
-const MAX_DESCRIPTION: usize = 256;
-
-/// Maximum length of a name, in bytes.
-const MAX_NAME: usize = 128;
+use crate::naming::{check_description, check_name};
 
 /// A namespace, with rules for its jobs. Names of jobs and volumes are unique per namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -107,71 +101,6 @@ impl NamespaceSpec {
     }
 }
 
-/// A pool of nodes. Each job runs in one pool.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct NodePool {
-    pub name: String,
-    pub description: String,
-    /// Metadata.
-    pub meta: BTreeMap<String, String>,
-    /// Scheduler algorithm; `None` for that of the cluster.
-    pub algorithm: Option<Algorithm>,
-    /// Whether memory oversubscription is enabled; `None` for the setting of the cluster.
-    pub memory_oversubscription: Option<bool>,
-    pub create_index: StateIndex,
-    pub modify_index: StateIndex,
-}
-
-impl NodePool {
-    /// The pool that contains all nodes.
-    pub const ALL: &'static str = "all";
-    /// The pool of the nodes and jobs that state none.
-    pub const DEFAULT: &'static str = "default";
-
-    /// Whether the pool always exists.
-    pub fn is_built_in(name: &str) -> bool {
-        [Self::ALL, Self::DEFAULT].contains(&name)
-    }
-
-    /// A pool with the settings of the cluster.
-    pub fn named(name: &str) -> Self {
-        let description = match name {
-            Self::ALL => "Node pool with all nodes in the cluster.",
-            Self::DEFAULT => "Default node pool.",
-            _ => "",
-        };
-        Self { name: name.to_owned(), description: description.to_owned(), ..Self::default() }
-    }
-
-    /// Validates name and description.
-    pub fn check(&self) -> Result<(), String> {
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-        check_name("node pool", &self.name, is_plain, "letters, digits, - and _")?;
-        check_description(&self.description)
-    }
-}
-
-pub(crate) fn check_name(
-    kind: &str,
-    name: &str,
-    is_plain: impl Fn(char) -> bool,
-    alphabet: &str,
-) -> Result<(), String> {
-    if name.is_empty() || name.len() > MAX_NAME || !name.chars().all(is_plain) {
-        return Err(format!("invalid {kind} name {name:?}: it needs 1 to {MAX_NAME} {alphabet}"));
-    }
-    Ok(())
-}
-
-pub(crate) fn check_description(description: &str) -> Result<(), String> {
-    let length = description.chars().count();
-    if length > MAX_DESCRIPTION {
-        return Err(format!("the description has {length} characters, more than {MAX_DESCRIPTION}"));
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -184,10 +113,6 @@ mod tests {
         for bad in ["", "a_b", "a b", "größe", &"x".repeat(129)] {
             assert!(namespace(bad).is_err(), "{bad}");
         }
-        assert!(NodePool::named("gpu_a-1").check().is_ok());
-        assert!(NodePool::named("a/b").check().is_err());
-        let talkative = NodePool { description: "x".repeat(257), ..NodePool::named("gpu") };
-        assert!(talkative.check().unwrap_err().contains("257"));
     }
 
     #[test]
