@@ -16,10 +16,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-ingress-tags", &["orch-go-syntax"]),
     ("orch-model", &["orch-go-json", "orch-go-syntax", "orch-ingress-tags"]),
     ("orch-hcl", &["orch-go-syntax"]),
+    // Error chains and delays between retries, for every crate that does I/O.
     ("orch-failure", &[]),
     ("orch-go-json", &["orch-go-json-derive"]),
     ("orch-go-json-derive", &[]),
-    ("orch-wal", &[]),
+    ("orch-wal", &["orch-failure"]),
     ("orch-tls", &[]),
     ("orch-audit", &[]),
     // What clients of other programs share.
@@ -37,7 +38,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // Tokens depend on keys and the clock only; the servers store the keys.
     ("orch-identity", &["orch-model"]),
     // Speaks with identity providers, and knows nothing of tokens and the state.
-    ("orch-oidc", &["orch-model"]),
+    ("orch-oidc", &["orch-failure", "orch-model"]),
     ("orch-api", &["orch-go-json", "orch-model"]),
     // Handlers read snapshots of the state and propose its commands.
     (
@@ -69,6 +70,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "orch-server",
         &[
+            "orch-failure",
             "orch-kms",
             "orch-acme",
             // Which host names services ask for.
@@ -87,7 +89,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // Devices need the library of their vendor, and no knowledge of jobs.
     ("orch-devices", &["orch-driver", "orch-model"]),
     // Downloads and templates need large libraries, and no knowledge of jobs.
-    ("orch-artifact", &["orch-host"]),
+    ("orch-artifact", &["orch-failure", "orch-host"]),
     ("orch-template", &["orch-model", "orch-go-syntax"]),
     // The services that a node follows, for its templates and its DNS server.
     ("orch-catalog", &["orch-model"]),
@@ -102,6 +104,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "orch-client",
         &[
+            "orch-failure",
             "orch-model",
             "orch-proto",
             "orch-wal",
@@ -125,13 +128,13 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-http-client",
         ],
     ),
-    ("orch-driver", &["orch-model"]),
+    ("orch-driver", &["orch-failure", "orch-model"]),
     ("orch-host", &[]),
-    ("orch-supervisor", &["orch-driver", "orch-model", "orch-host"]),
-    ("orch-driver-raw-exec", &["orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
+    ("orch-supervisor", &["orch-failure", "orch-driver", "orch-model", "orch-host"]),
+    ("orch-driver-raw-exec", &["orch-failure", "orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
     ("orch-driver-mock", &["orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
-    ("orch-driver-exec", &["orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
-    ("orch-driver-docker", &["orch-driver", "orch-model", "orch-host"]),
+    ("orch-driver-exec", &["orch-failure", "orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
+    ("orch-driver-docker", &["orch-failure", "orch-driver", "orch-model", "orch-host"]),
     ("orch-driver-wasm", &["orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
     (
         "orch-config",

@@ -64,15 +64,3 @@ impl Error {
         move |source| Self::Io { action, path, source }
     }
 }
-
-/// Formats an error with its causes, separated by colons.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
-}

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use orch_consul::Token;
 use orch_driver::TaskHandle;
+use orch_failure::ErrorChain;
 use orch_model::allocation::{AllocServices, TaskState};
 use orch_model::{AllocId, Allocation, DeploymentId, HostVolumeId, StateIndex, Timestamp, document};
 use orch_network::{Attachment, cni};
@@ -23,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
 use crate::config::Config;
-use crate::error::{Error, chain};
+use crate::error::Error;
 
 /// Format version of the records. A newer one refuses to open.
 const FORMAT: u32 = 1;
@@ -270,15 +271,15 @@ impl LocalState {
         let journal = Arc::clone(&self.journal);
         match tokio::task::spawn_blocking(move || journal.sync()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => error!(error = chain(&error), "cannot sync the local state to disk"),
+            Ok(Err(error)) => error!(error = ErrorChain(&error).to_string(), "cannot sync the local state to disk"),
             Err(error) => error!(%error, "sync of the local state panicked"),
         }
     }
 
     fn put<T: Serialize>(&self, key: &[u8], value: &T) {
         let written = document::encode(value)
-            .map_err(|error| chain(&error))
-            .and_then(|bytes| self.journal.put(key, &bytes).map_err(|error| chain(&error)));
+            .map_err(|error| ErrorChain(&error).to_string())
+            .and_then(|bytes| self.journal.put(key, &bytes).map_err(|error| ErrorChain(&error).to_string()));
         if let Err(error) = written {
             error!(key = %String::from_utf8_lossy(key), error, "cannot write to the local state");
         }
@@ -287,7 +288,7 @@ impl LocalState {
 
     fn delete(&self, key: &[u8]) {
         if let Err(error) = self.journal.delete(key) {
-            error!(key = %String::from_utf8_lossy(key), error = chain(&error), "cannot write to the local state");
+            error!(key = %String::from_utf8_lossy(key), error = ErrorChain(&error).to_string(), "cannot write to the local state");
         }
         self.written.notify_one();
     }
@@ -364,7 +365,9 @@ impl RecordKey {
 fn read_all(journal: &Journal) -> StoredState {
     let mut stored = StoredState::default();
     for (key, value) in journal.iter() {
-        let read = value.map_err(|error| chain(&error)).and_then(|value| read_record(&mut stored, &key, &value));
+        let read = value
+            .map_err(|error| ErrorChain(&error).to_string())
+            .and_then(|value| read_record(&mut stored, &key, &value));
         if let Err(error) = read {
             warn!(key = %String::from_utf8_lossy(&key), error, "skipping an unreadable record of the local state");
         }
@@ -373,7 +376,7 @@ fn read_all(journal: &Journal) -> StoredState {
 }
 
 fn read_record(stored: &mut StoredState, key: &[u8], value: &[u8]) -> Result<(), String> {
-    let undecodable = |error: document::Error| chain(&error);
+    let undecodable = |error: document::Error| ErrorChain(&error).to_string();
     match RecordKey::parse(key).ok_or("unknown key")? {
         RecordKey::Meta => stored.meta = document::decode(value).map_err(undecodable)?,
         RecordKey::Alloc(id) => {

@@ -21,7 +21,7 @@ pub mod spec;
 pub use capabilities::{Capabilities, FsIsolation};
 pub use config::ConfigReader;
 pub use driver::{Driver, Fingerprint, Health};
-pub use error::{Error, ErrorChain};
+pub use error::Error;
 pub use exec::{ExecControl, ExecSession, ExecSpec, TerminalSize};
 pub use handle::{ExitStatus, TaskHandle, TaskStats};
 pub use spec::{

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use orch_failure::ErrorChain;
+
 /// An error of a log, journal or slot file.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -90,7 +92,7 @@ pub enum Error {
 impl Error {
     /// Converts the error to an `io::Error` whose message includes all causes.
     pub fn to_io(&self) -> io::Error {
-        io::Error::new(self.kind(), self.chain())
+        io::Error::new(self.kind(), ErrorChain(self).to_string())
     }
 
     pub(crate) fn kind(&self) -> io::ErrorKind {
@@ -102,20 +104,6 @@ impl Error {
             Error::NotConsecutive { .. } | Error::TooLarge { .. } => io::ErrorKind::InvalidInput,
             Error::Failed { kind, .. } => *kind,
             Error::Closed => io::ErrorKind::BrokenPipe,
-        }
-    }
-
-    pub(crate) fn chain(&self) -> String {
-        match self {
-            Error::Io { source, .. } => format!("{self}: {source}"),
-            Error::Damaged { .. }
-            | Error::Missing { .. }
-            | Error::Newer { .. }
-            | Error::InUse { .. }
-            | Error::NotConsecutive { .. }
-            | Error::TooLarge { .. }
-            | Error::Failed { .. }
-            | Error::Closed => self.to_string(),
         }
     }
 }

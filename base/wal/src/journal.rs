@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use orch_failure::ErrorChain;
+
 use crate::disk::{self, LogDisk, NamedFile};
 use crate::error::Error;
 use crate::format::{self, ALIGN, FormatVersion, VERSION, to_usize, u32_at};
@@ -241,7 +243,7 @@ impl Journal {
     fn rewrite_if_possible(&self, state: &mut JournalState) {
         if let Err(error) = self.rewrite(state) {
             state.rewrite_at = 2 * (state.position - FILE_HEADER - state.live_bytes);
-            tracing::warn!(file = %state.file.path.display(), error = %error.chain(), "failed to rewrite the journal");
+            tracing::warn!(file = %state.file.path.display(), error = %ErrorChain(&error), "failed to rewrite the journal");
         }
     }
 
@@ -256,7 +258,7 @@ impl Journal {
             match read_value(&state.file, key, *location) {
                 Ok(value) => fresh.append(key, Some(&value), self.options.grow_bytes)?,
                 Err(error) => {
-                    tracing::error!(error = %error.chain(), "journal record is damaged and lost");
+                    tracing::error!(error = %ErrorChain(&error), "journal record is damaged and lost");
                 }
             }
         }
@@ -405,7 +407,11 @@ fn read_around_damage(file: &NamedFile, damage: &mut Vec<Damage>) -> Result<Vec<
         let offset = (number * READ_BLOCK) as u64;
         if let Err(error) = file.read_at(block, offset) {
             block.fill(0);
-            damage.push(damage_at(file, offset, format!("{} bytes cannot be read: {}", block.len(), error.chain())));
+            damage.push(damage_at(
+                file,
+                offset,
+                format!("{} bytes cannot be read: {}", block.len(), ErrorChain(&error)),
+            ));
         }
     }
     Ok(bytes)
@@ -422,7 +428,7 @@ fn set_aside(disk: &dyn LogDisk, name: &str, names: &[String], damage: &mut Vec<
 }
 
 fn report_failed_sync(damage: &mut Vec<Damage>, file: &NamedFile, error: &Error) -> Result<(), Error> {
-    damage.push(damage_at(file, 0, format!("the file is rewritten, because a sync failed: {}", error.chain())));
+    damage.push(damage_at(file, 0, format!("the file is rewritten, because a sync failed: {}", ErrorChain(error))));
     Ok(())
 }
 

@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
+use orch_failure::ErrorChain;
+
 use crate::disk::{self, LogDisk};
 use crate::error::Error;
 use crate::format::{self, BATCH_HEADER, BatchAddress, BatchHeader, RecordKind};
@@ -294,7 +296,7 @@ impl Writer {
 
     /// Fails the log: calls all callbacks with the error, then `on_fatal`.
     fn fail(&mut self, error: &Error, ops: VecDeque<Op>) {
-        let failure = (error.kind(), error.chain());
+        let failure = (error.kind(), ErrorChain(error).to_string());
         let waiting = self.shared.refuse(failure.clone());
         let (kind, message) = failure;
         let error = Error::Failed { kind, message };

@@ -46,17 +46,3 @@ impl Failure {
         move |error| Self::new(FailureKind::Local, format!("{what}: {error}"))
     }
 }
-
-/// The message of an error with those of its causes, without repetitions.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let part = error.to_string();
-        if !text.contains(&part) {
-            text = format!("{text}: {part}");
-        }
-        cause = error.source();
-    }
-    text
-}

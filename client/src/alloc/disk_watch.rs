@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_failure::ErrorChain;
 use orch_model::allocation::EventKind;
 use orch_model::{AllocId, MebiBytes};
 use tokio::time::{MissedTickBehavior, interval};
@@ -17,7 +18,6 @@ use crate::alloc::dir::AllocDir;
 use crate::alloc::registry::{AllocView, Registry};
 use crate::alloc::runner::{KillReason, RunningTask, TaskInput};
 use crate::context::Context;
-use crate::error::chain;
 use crate::metrics;
 
 /// Number of directory entries after which the scan pauses, to leave disk and CPU to the tasks.
@@ -68,7 +68,7 @@ async fn driver_usage(view: &AllocView) -> u64 {
         match driver.disk_usage(&id).await {
             Ok(used) => bytes = bytes.saturating_add(used),
             Err(error) => {
-                let error = chain(&error);
+                let error = ErrorChain(&error).to_string();
                 debug!(alloc_id = %id.alloc_id, task = id.task, error, "cannot measure the disk usage of a task");
             }
         }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use orch_api::AllocResourceUsage;
 use orch_api::stats::{CpuStats, IoStats, MemoryStats, ResourceUsage, TaskResourceUsage};
 use orch_driver::{TaskId, TaskStats};
+use orch_failure::ErrorChain;
 use orch_model::{AllocId, Timestamp};
 use parking_lot::Mutex;
 
 use crate::alloc::registry::{AllocView, Registry};
 use crate::alloc::runner::{RunningTask, TaskRequestError};
 use crate::context::Context;
-use crate::error::chain;
 use crate::metrics::float;
 use crate::node::host_stats::core_capacity;
 
@@ -65,7 +65,7 @@ impl TaskMeter {
                 Ok(stats) => stats,
                 // The task has just ended.
                 Err(orch_driver::Error::UnknownTask(_)) => continue,
-                Err(error) => return Err(TaskRequestError::Driver(chain(&error))),
+                Err(error) => return Err(TaskRequestError::Driver(ErrorChain(&error).to_string())),
             };
             let time = self.context.clock.now();
             let is_known = |alloc| self.registry.get(alloc).is_some();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use orch_failure::ErrorChain;
 use orch_model::AllocId;
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::Instant;
@@ -10,7 +11,6 @@ use tracing::{debug, error, warn};
 use super::EventLoop;
 use crate::alloc::dir::AllocDir;
 use crate::alloc::runner::KillReason;
-use crate::error::chain;
 use crate::metrics;
 
 impl EventLoop {
@@ -52,7 +52,7 @@ impl EventLoop {
             match spawn_blocking(move || dir.remove()).await {
                 Ok(Ok(())) => metrics::dir_removed(began.elapsed()),
                 Ok(Err(error)) => {
-                    warn!(alloc_id = %id, error = chain(&error), "cannot remove an allocation directory");
+                    warn!(alloc_id = %id, error = ErrorChain(&error).to_string(), "cannot remove an allocation directory");
                 }
                 Err(error) => error!(alloc_id = %id, %error, "removing an allocation directory panicked"),
             }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use orch_driver::{Driver, TaskHandle, TaskId};
+use orch_failure::ErrorChain;
 use orch_model::allocation::TaskRunState;
 use orch_model::job::JobType;
 use orch_model::{AllocId, Allocation};
@@ -15,7 +16,6 @@ use tracing::{info, warn};
 use super::EventLoop;
 use crate::alloc::runner::destroy;
 use crate::alloc::{dir, job_type};
-use crate::error::chain;
 use crate::state::StoredTask;
 
 /// How long a driver may take to list its tasks.
@@ -61,7 +61,9 @@ impl EarlierTasks {
                         .into_iter()
                         .map(|handle| (handle.id.clone(), ListedTask { handle, driver: Arc::clone(driver) })),
                 ),
-                Ok(Err(error)) => warn!(driver = name, error = chain(&error), "driver failed to list its tasks"),
+                Ok(Err(error)) => {
+                    warn!(driver = name, error = ErrorChain(&error).to_string(), "driver failed to list its tasks")
+                }
                 Err(_elapsed) => warn!(driver = name, "driver did not list its tasks in time"),
             }
         }
@@ -198,7 +200,11 @@ impl EventLoop {
                     Ok(removed) => {
                         removed.into_iter().for_each(|what| warn!(driver = name, what, "removed a leftover"))
                     }
-                    Err(error) => warn!(driver = name, error = chain(&error), "driver failed to remove its leftovers"),
+                    Err(error) => warn!(
+                        driver = name,
+                        error = ErrorChain(&error).to_string(),
+                        "driver failed to remove its leftovers"
+                    ),
                 }
                 None
             });

@@ -2,13 +2,13 @@
 
 use std::io::{self, ErrorKind};
 
+use orch_failure::ErrorChain;
 use orch_model::AllocId;
 use orch_node_api::{Error, Kind};
 use rustix::io::Errno;
 use tokio::task::JoinError;
 
 use crate::alloc::runner::TaskRequestError;
-use crate::error::chain;
 use crate::node::volumes::HostVolumeError;
 use crate::session::TunnelError;
 
@@ -142,7 +142,7 @@ impl RequestError {
 
 impl From<RequestError> for Error {
     fn from(error: RequestError) -> Self {
-        let message = chain(&error);
+        let message = ErrorChain(&error).to_string();
         match error {
             RequestError::Tunnel(TunnelError::OutcomeUnknown(_)) => Self::outcome_unknown(message),
             error => Self::new(error.kind(), message),

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_driver::{Driver, TaskNetwork};
+use orch_failure::ErrorChain;
 use orch_model::AllocId;
 use orch_model::job::DnsConfig;
 use orch_network::{Bridge, cni, namespace};
@@ -25,7 +26,6 @@ use tracing::{info, warn};
 use self::listeners::Listeners;
 pub(crate) use self::set_up::NetworkAsk;
 use crate::config::{CniConfig, Config};
-use crate::error::chain;
 use crate::state::{LocalState, StoredNetwork, StoredState};
 
 /// How often the rules of the bridge are checked. Other programs may flush them.
@@ -68,7 +68,7 @@ impl Networks {
         }
         let attached = records.iter().filter_map(|(id, record)| Some((id.to_string(), record.bridge.clone()?)));
         if let Err(error) = bridge.restore(attached.collect()) {
-            warn!(error = chain(&error), "cannot take over the bridge of an earlier agent");
+            warn!(error = ErrorChain(&error).to_string(), "cannot take over the bridge of an earlier agent");
         }
         let listeners = Listeners::new(config.bridge.subnet.gateway().into());
         for (alloc, record) in records.iter().filter(|(_, record)| record.is_complete) {
@@ -152,7 +152,10 @@ impl Networks {
         self.write(alloc, &StoredNetwork { is_complete: false, ..record.clone() });
         self.listeners.close(alloc, &record);
         if let Some(member) = &record.cni {
-            member.delete(&self.cni.path, &self.namespace(alloc)).await.map_err(|error| chain(&error))?;
+            member
+                .delete(&self.cni.path, &self.namespace(alloc))
+                .await
+                .map_err(|error| ErrorChain(&error).to_string())?;
         }
         let bridge = Arc::clone(&self.bridge);
         blocking(move || bridge.detach(&alloc.to_string())).await?;
@@ -176,7 +179,7 @@ impl Networks {
         }
         failures.extend(blocking(move || namespace::remove(&path)).await.err());
         for driver in drivers.values() {
-            failures.extend(driver.remove_network(alloc).await.err().map(|error| chain(&error)));
+            failures.extend(driver.remove_network(alloc).await.err().map(|error| ErrorChain(&error).to_string()));
         }
         for error in failures.into_iter().filter(|_| !is_repeated) {
             warn!(alloc_id = %alloc, error, "cannot remove all of an allocation's network");
@@ -248,7 +251,7 @@ where
     E: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
 {
     match spawn_blocking(work).await {
-        Ok(result) => result.map_err(|error| chain(&*error.into())),
+        Ok(result) => result.map_err(|error| ErrorChain(&*error.into()).to_string()),
         Err(error) => Err(error.to_string()),
     }
 }

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use orch_driver::Driver;
+use orch_failure::ErrorChain;
 use orch_model::job::NetworkMode;
 use orch_model::{AllocId, Namespace};
 use orch_network::{PortForward, cni, namespace};
@@ -13,7 +14,6 @@ use orch_relay::Destination;
 
 use super::listeners::PRIVATE_DNS;
 use super::{Networks, blocking};
-use crate::error::chain;
 use crate::state::StoredNetwork;
 
 /// The network that an allocation needs.
@@ -80,7 +80,7 @@ impl Networks {
         let mut source = None;
         for driver in &ask.drivers {
             let created = driver.create_network(ask.alloc, ask.hostname.as_deref()).await;
-            source = source.or(created.map_err(|error| chain(&error))?);
+            source = source.or(created.map_err(|error| ErrorChain(&error).to_string())?);
         }
         blocking(move || source.map_or_else(|| namespace::create(&path), |source| namespace::adopt(&path, &source)))
             .await
@@ -103,7 +103,7 @@ impl Networks {
         };
         // Before the first plugin runs, so that its work is undone after a failure or a crash.
         self.write(ask.alloc, &StoredNetwork { cni: Some(member.clone()), ..StoredNetwork::default() });
-        member.add(&self.cni.path, &self.namespace(ask.alloc)).await.map_err(|error| chain(&error))?;
+        member.add(&self.cni.path, &self.namespace(ask.alloc)).await.map_err(|error| ErrorChain(&error).to_string())?;
         Ok(member)
     }
 

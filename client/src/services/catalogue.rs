@@ -7,11 +7,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orch_api::service::NodeAddress;
 use orch_dns::{NodeDirectory, Server, Sources, Unavailable};
+use orch_failure::ErrorChain;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::context::Context;
-use crate::error::chain;
 use crate::server_request;
 
 /// How long a starting agent waits for a server before it uses the services on its disk. They may be old, and a template that
@@ -82,7 +82,7 @@ pub(crate) async fn serve_dns(context: Arc<Context>, shutdown: CancellationToken
     let (server, failed) = Server::bind(&context.config.dns_addresses, dns_sources(&context)).await;
     for error in failed {
         warn!(
-            error = chain(&error),
+            error = ErrorChain(&error).to_string(),
             "services cannot be found by DNS at this address: if another program uses it, set ports.dns"
         );
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use orch_failure::ErrorChain;
 use orch_model::allocation::AllocUpdate;
 use orch_model::{AllocId, Allocation, Job, JobVersionKey, StateIndex, document};
 use orch_proto::v1;
@@ -10,7 +11,6 @@ use tracing::error;
 use uuid::Uuid;
 
 use crate::config::ShutdownDrain;
-use crate::error::chain;
 
 /// An event for the agent's loop.
 #[derive(Debug)]
@@ -88,7 +88,7 @@ impl ClientMessage {
 /// Encodes a document. Failures are logged, and the document is not sent.
 pub(super) fn encode<T: serde::Serialize>(value: &T) -> Option<Vec<u8>> {
     document::encode(value)
-        .inspect_err(|failure| error!(error = chain(failure), "cannot encode a message to the server"))
+        .inspect_err(|failure| error!(error = ErrorChain(failure).to_string(), "cannot encode a message to the server"))
         .ok()
 }
 
@@ -113,7 +113,9 @@ pub(super) fn delta(frame: &v1::Allocs) -> SessionEvent {
 
 pub(super) fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     document::decode(bytes)
-        .inspect_err(|failure| error!(error = chain(failure), "cannot decode a message from the server"))
+        .inspect_err(|failure| {
+            error!(error = ErrorChain(failure).to_string(), "cannot decode a message from the server")
+        })
         .ok()
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use axum::Router;
 use orch_catalog::Catalog;
+use orch_failure::ErrorChain;
 use orch_model::NodeId;
 use orch_model::node::NodeDescription;
 use orch_proto::heartbeat::Preamble;
@@ -46,7 +47,6 @@ use self::contact::SentAt;
 use self::heartbeat::Heartbeat;
 use self::services::Subscription;
 use self::transport::ConnectError;
-use crate::error::chain;
 use crate::metrics;
 
 /// Timeout of each step of opening a session.
@@ -304,7 +304,7 @@ impl Session {
         if let Err(ConnectError::Refused(reason)) = &connected {
             self.log_refusal(address, reason);
         }
-        let failure = connected.as_ref().err().map(|error| chain(error)).unwrap_or_default();
+        let failure = connected.as_ref().err().map(|error| ErrorChain(error).to_string()).unwrap_or_default();
         if failure.contains("UnknownIssuer") {
             let advice = match (self.transport.has_operator_certificate(), self.transport.relies_on_token()) {
                 (true, _) => FOREIGN_AUTHORITY,

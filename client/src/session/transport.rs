@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
+use orch_failure::ErrorChain;
 use orch_proto::v1;
 use orch_tls::{
     AgentConnector, AgentTls, EnrolmentReply, EnrolmentRequest, JoinToken, KnownAuthorities, Membership, Role,
@@ -18,7 +19,6 @@ use tracing::{debug, info, warn};
 
 use crate::Error;
 use crate::config::Config;
-use crate::error::chain;
 use crate::node::identity::Identity;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -74,7 +74,7 @@ impl Transport {
         let tls = match open() {
             Err(error @ TlsError::Damaged { .. }) => {
                 // The node's secret proves who it is, so it gets a certificate for another key.
-                warn!(error = chain(&error), "starting over with a new key and certificate");
+                warn!(error = ErrorChain(&error).to_string(), "starting over with a new key and certificate");
                 std::fs::remove_dir_all(&dir).map_err(Error::io("remove", &dir))?;
                 open()
             }
@@ -158,7 +158,7 @@ impl Transport {
             match self.enrol(address).await {
                 Err(error) if needs_certificate || is_final(&error) => return Err(error),
                 // The present certificate may be good, and the server unable to issue another.
-                Err(error) => debug!(server = address, error = chain(&error), "no new certificate"),
+                Err(error) => debug!(server = address, error = ErrorChain(&error).to_string(), "no new certificate"),
                 Ok(()) => {}
             }
         }
@@ -233,7 +233,10 @@ impl Transport {
                 }
                 Err(error) => {
                     if !has_failed {
-                        warn!(error = chain(&error), "cannot renew the certificate of this client: retrying");
+                        warn!(
+                            error = ErrorChain(&error).to_string(),
+                            "cannot renew the certificate of this client: retrying"
+                        );
                         has_failed = true;
                     }
                     if is_outdated {

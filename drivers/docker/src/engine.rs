@@ -5,6 +5,7 @@ use std::time::Duration;
 use bollard::errors::Error as EngineError;
 use bollard::{API_DEFAULT_VERSION, Docker};
 use orch_driver::Error;
+use orch_failure::ErrorChain;
 use parking_lot::Mutex;
 
 use crate::config::{Config, Tls};
@@ -99,8 +100,7 @@ pub(crate) fn describe(error: &EngineError) -> String {
         EngineError::DockerStreamError { error } => error.trim().to_owned(),
         EngineError::SocketNotFoundError(path) => format!("Failed to connect to docker daemon: there is no {path}"),
         EngineError::RequestTimeoutError => "the engine did not answer in time".to_owned(),
-        other => std::iter::successors(std::error::Error::source(other), |cause| cause.source())
-            .fold(other.to_string(), |text, cause| format!("{text}: {cause}")),
+        other => ErrorChain(other).to_string(),
     }
 }
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use orch_driver::{Error, ErrorChain, TaskDevice, TaskDirs, TaskMount, TaskSpec};
+use orch_driver::{Error, TaskDevice, TaskDirs, TaskMount, TaskSpec};
+use orch_failure::ErrorChain;
 use orch_host::cgroup::Limits;
 use orch_host::programs::DEFAULT_PATH;
 use orch_host::users::{self, Denied, UserIds};

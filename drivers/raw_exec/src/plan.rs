@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use orch_driver::{Error, ErrorChain, TaskDirs, TaskLimits, TaskSpec};
+use orch_driver::{Error, TaskDirs, TaskLimits, TaskSpec};
+use orch_failure::ErrorChain;
 use orch_host::cgroup::Hierarchies;
 use orch_host::users::{self, Denied};
 use orch_supervisor::{CgroupSpec, DriverTasks, LogSpec, NetworkSpec, SpawnSpec, TaskPlanner, limits_of};

@@ -3,12 +3,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_failure::ErrorChain;
 use orch_model::{AllocId, MebiBytes, Mhz};
 use uuid::Uuid;
 
 use super::{Config, Fixture, Program};
 use crate::driver::Driver;
-use crate::error::{Error, ErrorChain};
+use crate::error::Error;
 use crate::handle::{ExitStatus, TaskHandle};
 use crate::spec::{LogSpec, TaskDirs, TaskId, TaskLimits, TaskSpec};
 

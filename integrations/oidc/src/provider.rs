@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use jsonwebtoken::jwk::JwkSet;
+use orch_failure::ErrorChain;
 use orch_model::acl_login::AuthMethodConfig;
 use parking_lot::Mutex;
 use reqwest::redirect::Policy;
@@ -45,12 +46,7 @@ pub struct Providers {
 
 fn unavailable(what: &str, error: &reqwest::Error) -> LoginError {
     // The chain says whether the name, the connection or the certificate was the problem.
-    let mut reason = error.to_string();
-    let mut source = std::error::Error::source(error);
-    while let Some(error) = source {
-        reason = format!("{reason}: {error}");
-        source = error.source();
-    }
+    let reason = ErrorChain(error);
     LoginError::Unavailable(format!("cannot ask the identity provider for {what}: {reason}"))
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use orch_failure::ErrorChain;
 use orch_model::RaftId;
 use orch_proto::v1::peers_client::PeersClient;
 use orch_state::Command;
@@ -10,7 +11,7 @@ use tonic::{Code, Status};
 use tracing::debug;
 
 use super::ConsensusError;
-use super::node::{LEADER_TIMEOUT, RaftNode, check_size, error_chain};
+use super::node::{LEADER_TIMEOUT, RaftNode, check_size};
 use super::types::EntryResult;
 use crate::transport::channels::{MAX_MESSAGE, Purpose};
 use crate::transport::envelope;
@@ -55,7 +56,7 @@ impl RaftNode {
         command: &Command,
     ) -> Result<EntryResult, ProposeError> {
         let failed = |message: String| ProposeError::Failed(ConsensusError::Internal(message));
-        let encoded = command.encode().map_err(|error| failed(error_chain(&error)))?;
+        let encoded = command.encode().map_err(|error| failed(ErrorChain(&error).to_string()))?;
         let envelope = envelope::seal_encoded(&self.identity, leader.0, encoded);
         // The leader would refuse it too, but its response does not distinguish this error from others.
         check_size(envelope.document.len()).map_err(ProposeError::Failed)?;
@@ -66,7 +67,7 @@ impl RaftNode {
         match response.map_err(|_| ProposeError::Lost)? {
             Ok(envelope) => {
                 let result = ForwardedResult::decode(&envelope.into_inner().document)
-                    .map_err(|error| failed(error_chain(&error)))?;
+                    .map_err(|error| failed(ErrorChain(&error).to_string()))?;
                 from_forwarded_result(result)
             }
             Err(status) => Err(propose_error(&status)),
@@ -76,7 +77,7 @@ impl RaftNode {
     /// Asks the leader for the log index that a linearizable read must wait for.
     pub(super) async fn forward_read_index(&self, (leader, addr): (RaftId, &str)) -> Result<u64, ConsensusError> {
         let envelope = envelope::seal(&self.identity, leader.0, &())
-            .map_err(|error| ConsensusError::Internal(error_chain(&error)))?;
+            .map_err(|error| ConsensusError::Internal(ErrorChain(&error).to_string()))?;
         let channel =
             self.channels.to(addr, Purpose::Heartbeat).map_err(|error| ConsensusError::Internal(error.to_string()))?;
         let mut client = PeersClient::new(channel);

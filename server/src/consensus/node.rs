@@ -13,6 +13,7 @@ use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ReadPolicy;
 use openraft::{ChangeMembers, Config, RaftMetrics, SnapshotPolicy};
+use orch_failure::ErrorChain;
 use orch_model::RaftId;
 use orch_state::{Command, Entry, Reply};
 use orch_wal::{Log, LogDisk};
@@ -191,7 +192,8 @@ impl RaftNode {
     ) -> Result<EntryResult, ProposeError> {
         let _pending = PendingProposal::new(&self.pending_proposals);
         let failed = |error: ConsensusError| ProposeError::Failed(error);
-        let encoded = entry.encode().map_err(|error| failed(ConsensusError::Internal(error_chain(&error))))?;
+        let encoded =
+            entry.encode().map_err(|error| failed(ConsensusError::Internal(ErrorChain(&error).to_string())))?;
         check_size(encoded.len()).map_err(failed)?;
         let stopped = |error: &dyn std::fmt::Display| failed(ConsensusError::Stopped(error.to_string()));
         let (responder, response) = ProgressResponder::complete_only();
@@ -324,18 +326,6 @@ impl RaftNode {
             warn!(%error, "cannot purge the raft log");
         }
     }
-}
-
-/// Formats an error and its causes in one line.
-pub(super) fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text.push_str(": ");
-        text.push_str(&error.to_string());
-        cause = error.source();
-    }
-    text
 }
 
 fn timing_factor(options: &RaftOptions) -> u64 {

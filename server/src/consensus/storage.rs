@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use orch_failure::ErrorChain;
 use orch_wal::{Log, LogDisk, OnFatal, Options};
 use tracing::warn;
 
 use super::log_store::LogStore;
-use super::node::error_chain;
 use super::peers_json;
 use super::snapshots::{SnapshotError, Snapshots};
 use super::state_machine::StateMachine;
@@ -35,8 +35,10 @@ impl Storage {
         // `RecentEntries` caches the newest entries, so the log needs only a small cache of its own.
         let options = Options { on_fatal: Some(on_fatal), tail_bytes: 256 << 10, ..Options::default() };
         let (log, recovery) = Log::open(disk, options).map_err(|error| match error {
-            orch_wal::Error::Damaged { .. } | orch_wal::Error::Missing { .. } => damaged(&error_chain(&error)),
-            other => error_chain(&other),
+            orch_wal::Error::Damaged { .. } | orch_wal::Error::Missing { .. } => {
+                damaged(&ErrorChain(&error).to_string())
+            }
+            other => ErrorChain(&other).to_string(),
         })?;
         if let Some(torn) = &recovery.torn {
             warn!(path = %torn.path.display(), offset = torn.offset, detail = torn.detail,
@@ -49,16 +51,16 @@ impl Storage {
             let path = dir.join("cluster");
             return Err(damaged(&format!("{} is missing although the log beside it is not new", path.display())));
         }
-        let snapshots = Snapshots::open(dir.join("snapshots")).map_err(|error| error_chain(&error))?;
+        let snapshots = Snapshots::open(dir.join("snapshots")).map_err(|error| ErrorChain(&error).to_string())?;
         let (machine, store) = StateMachine::open(snapshots.clone(), log.purged_to()).map_err(|error| {
             if error.is_damage() || matches!(error, SnapshotError::LogStartsLater { .. }) {
-                damaged(&error_chain(&error))
+                damaged(&ErrorChain(&error).to_string())
             } else {
-                error_chain(&error)
+                ErrorChain(&error).to_string()
             }
         })?;
         peers_json::recover(&dir.join("raft"), identity.raft_id(), &entries, &machine)
-            .map_err(|error| error_chain(&error))?;
+            .map_err(|error| ErrorChain(&error).to_string())?;
         Ok(Self { log, machine, store, snapshots })
     }
 }

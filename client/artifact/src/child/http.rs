@@ -4,12 +4,13 @@ use std::fs::File;
 use std::io::Write;
 use std::time::Duration;
 
+use orch_failure::ErrorChain;
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, LOCATION};
 use reqwest::redirect::Policy;
 use reqwest::{Client, NoProxy, Proxy, Response, StatusCode, Url};
 
 use super::{DOWNLOAD, content_encoding, download_too_large};
-use crate::failure::{Failure, FailureKind, chain};
+use crate::failure::{Failure, FailureKind};
 use crate::protocol::FetchSpec;
 use crate::source::Location;
 
@@ -131,10 +132,12 @@ fn client(spec: &FetchSpec) -> Result<Client, Failure> {
         .timeout(spec.limits.http_timeout)
         .no_proxy()
         .tls_danger_accept_invalid_certs(spec.insecure);
-    for proxy in proxies().map_err(|error| Failure::new(FailureKind::Local, chain(&error.without_url())))? {
+    for proxy in
+        proxies().map_err(|error| Failure::new(FailureKind::Local, ErrorChain(&error.without_url()).to_string()))?
+    {
         builder = builder.proxy(proxy);
     }
-    builder.build().map_err(|error| Failure::new(FailureKind::Local, chain(&error)))
+    builder.build().map_err(|error| Failure::new(FailureKind::Local, ErrorChain(&error).to_string()))
 }
 
 /// Proxies from the environment variables that the agent passed on.
@@ -180,5 +183,5 @@ fn request_failure(error: reqwest::Error, spec: &FetchSpec) -> Failure {
     } else {
         FailureKind::Transient
     };
-    Failure::new(kind, chain(&error))
+    Failure::new(kind, ErrorChain(&error).to_string())
 }

@@ -10,10 +10,11 @@ use futures::StreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path as Key;
 use object_store::{ClientOptions, GetOptions, ObjectStore, RetryConfig};
+use orch_failure::ErrorChain;
 
 use super::{DOWNLOAD, Fetched, download_too_large};
 use crate::dir::Dir;
-use crate::failure::{Failure, FailureKind, chain};
+use crate::failure::{Failure, FailureKind};
 use crate::protocol::{FetchSpec, OUT};
 use crate::request::Mode;
 use crate::source::S3Location;
@@ -90,7 +91,7 @@ impl Bucket<'_> {
 
     fn failure(&self, error: &object_store::Error) -> Failure {
         use object_store::Error;
-        let message = chain(error);
+        let message = ErrorChain(error).to_string();
         let kind = match error {
             Error::NotFound { .. } | Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
                 FailureKind::Fetch
@@ -170,7 +171,7 @@ fn build_store(spec: &FetchSpec, s3: &S3Location) -> Result<AmazonS3, Failure> {
         }
     }
     builder = builder.with_skip_signature(is_anonymous(spec));
-    builder.build().map_err(|error| Failure::new(FailureKind::Malformed, chain(&error)))
+    builder.build().map_err(|error| Failure::new(FailureKind::Malformed, ErrorChain(&error).to_string()))
 }
 
 /// Whether neither the source nor the inherited environment has credentials. The request is not signed then.

@@ -5,17 +5,19 @@ use std::io::{Read, Seek};
 use std::os::unix::ffi::OsStrExt;
 
 use nix::sys::stat::SFlag;
+use orch_failure::ErrorChain;
 use zip::ZipArchive;
 
 use super::TreeWriter;
-use crate::failure::{Failure, chain};
+use crate::failure::Failure;
 
 /// `PATH_MAX`: no symbolic link can be longer.
 const MAX_LINK_BYTES: u64 = 4096;
 
 pub(super) fn unpack(packed: impl Read + Seek, tree: &mut TreeWriter<'_>) -> Result<(), Failure> {
-    let damaged =
-        |error: zip::result::ZipError| Failure::content(format!("it is not a valid zip archive ({})", chain(&error)));
+    let damaged = |error: zip::result::ZipError| {
+        Failure::content(format!("it is not a valid zip archive ({})", ErrorChain(&error)))
+    };
     let mut archive = ZipArchive::new(packed).map_err(damaged)?;
     for index in 0..archive.len() {
         let mut entry = archive.by_index(index).map_err(damaged)?;

@@ -257,7 +257,10 @@ mod tests {
         fs::remove_dir(dir.shared().join("data")).unwrap();
         std::os::unix::fs::symlink(&victim, dir.shared().join("data")).unwrap();
         let error = dir.create_shared(false).unwrap_err();
-        assert!(crate::error::chain(&error).contains("a symbolic link or a file is in its place"), "{error}");
+        assert!(
+            orch_failure::ErrorChain(&error).to_string().contains("a symbolic link or a file is in its place"),
+            "{error}"
+        );
         assert_eq!(mode(&victim), 0o700);
     }
 }

@@ -6,12 +6,12 @@ use std::path::Path;
 use async_trait::async_trait;
 use futures::StreamExt;
 use orch_artifact::{Mode, Request};
+use orch_failure::ErrorChain;
 use orch_model::allocation::EventKind;
 use orch_model::job::TaskArtifact;
 
 use super::interpolate::Variables;
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
-use crate::error::chain;
 
 /// Parallel downloads per task.
 const PARALLEL: usize = 3;
@@ -55,7 +55,7 @@ impl TaskHook for ArtifactsHook {
                 }
                 Err(error) => {
                     permanent |= !error.is_recoverable();
-                    failures.push(chain(&error));
+                    failures.push(ErrorChain(&error).to_string());
                 }
             }
         }
@@ -106,7 +106,7 @@ fn request(
         headers: interpolate(getter_headers),
         mode,
         insecure: *getter_insecure,
-        destination: destination.map_err(|error| PrepareError::Invalid(chain(&error)))?,
+        destination: destination.map_err(|error| PrepareError::Invalid(ErrorChain(&error).to_string()))?,
         root: setup.dir.root().to_owned(),
         owner,
         chown: *chown,

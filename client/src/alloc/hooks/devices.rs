@@ -1,10 +1,10 @@
 //! Devices that the scheduler has assigned to a task.
 
 use async_trait::async_trait;
+use orch_failure::ErrorChain;
 use tokio::task::spawn_blocking;
 
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
-use crate::error::chain;
 
 /// Reserves the devices of a task, and adds the variables by which it finds them.
 pub(super) struct DevicesHook;
@@ -30,7 +30,7 @@ impl TaskHook for DevicesHook {
         let devices = setup.context.devices.clone();
         let reserved = spawn_blocking(move || devices.reserve(&own.iter().collect::<Vec<_>>())).await;
         let reserved = reserved.map_err(|error| PrepareError::Setup(error.to_string()))?;
-        let reservation = reserved.map_err(|error| PrepareError::Setup(chain(&error)))?;
+        let reservation = reserved.map_err(|error| PrepareError::Setup(ErrorChain(&error).to_string()))?;
         prepared.variables.env.extend(reservation.env);
         prepared.devices = reservation.devices;
         Ok(())

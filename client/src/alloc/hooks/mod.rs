@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orch_driver::{Driver, FsIsolation, TaskDevice, TaskMount, TaskSpec};
+use orch_failure::ErrorChain;
 use orch_model::Allocation;
 use orch_model::job::{Task, TaskGroup};
 use tokio::task::spawn_blocking;
@@ -53,7 +54,7 @@ use self::vault::VaultHook;
 use self::volumes::VolumesHook;
 use crate::alloc::dir::{AllocDir, SecretsReader};
 use crate::context::Context;
-use crate::error::{Error, chain};
+use crate::error::Error;
 use crate::metrics;
 
 /// Default size of a task's secrets directory, in MiB.
@@ -204,7 +205,7 @@ pub(crate) async fn resume(setup: &TaskSetup) -> Result<(), PrepareError> {
 pub(crate) async fn stop(dir: &AllocDir, alloc: &Allocation, task: &str) {
     for hook in HOOKS.iter().rev() {
         if let Err(error) = hook.stop(dir, task).await {
-            warn!(alloc_id = %alloc.id, task, hook = hook.name(), error = chain(&error), "task hook failed to stop");
+            warn!(alloc_id = %alloc.id, task, hook = hook.name(), error = ErrorChain(&error).to_string(), "task hook failed to stop");
         }
     }
 }
@@ -253,7 +254,7 @@ impl TaskHook for DirectoriesHook {
         });
         match created.await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(PrepareError::Setup(chain(&error))),
+            Ok(Err(error)) => Err(PrepareError::Setup(ErrorChain(&error).to_string())),
             Err(error) => Err(PrepareError::Setup(error.to_string())),
         }
     }
@@ -360,7 +361,7 @@ impl TaskHook for ConfigHook {
     }
 
     async fn prestart(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
-        let invalid = |error: &dyn std::error::Error| PrepareError::Invalid(chain(error));
+        let invalid = |error: &dyn std::error::Error| PrepareError::Invalid(ErrorChain(error).to_string());
         let task = setup.task()?;
         prepared.config = prepared.variables.interpolate_config(&task.config).map_err(|error| invalid(&error))?;
         driver(&setup.context, task)?.validate(&prepared.config).map_err(|error| invalid(&error))

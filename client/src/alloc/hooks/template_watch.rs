@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_failure::ErrorChain;
 use orch_model::allocation::EventKind;
 use orch_model::job::ChangeScript;
 use orch_template::{Change, Config, DataSource, Manager, Sandbox, Template, Update};
@@ -18,7 +19,6 @@ use super::effects::{Changed, Effects};
 use super::task_values::TaskValues;
 use super::{PrepareError, TaskReport, TaskReporter};
 use crate::config::TemplateConfig;
-use crate::error::chain;
 
 /// The job's `change_mode` of a template.
 #[derive(Debug, Clone, PartialEq)]
@@ -183,7 +183,7 @@ impl UpdateHandler {
                 self.schedule(&templates);
             }
             Update::Failed(error) => {
-                let message = format!("Template failed: {}", chain(&error));
+                let message = format!("Template failed: {}", ErrorChain(&error));
                 let was_pending = matches!(*self.state.borrow(), RenderState::Pending);
                 let failure = PrepareError::Template { message: message.clone(), permanent: error.permanent };
                 self.state.send_replace(RenderState::Failed(failure));

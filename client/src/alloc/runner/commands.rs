@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use orch_failure::ErrorChain;
 use orch_model::allocation::{ScheduleOverride, SchedulePause};
 use tokio::sync::oneshot;
 
 use super::machine::{AllocInput, KillReason, TaskInput};
 use super::{AllocCommand, AllocRunner, ExecTarget, IoResult, RunningTask, TaskRequestError, hooks};
 use crate::alloc::hooks::TaskReport;
-use crate::error::chain;
 
 impl AllocRunner {
     /// Executes a command. Replies are sent without checking whether the requester still waits.
@@ -105,7 +105,7 @@ impl AllocRunner {
             let mut outcome = Ok(());
             for target in targets {
                 if let Err(error) = target.driver.signal(&target.id, &signal).await {
-                    outcome = Err(TaskRequestError::Driver(chain(&error)));
+                    outcome = Err(TaskRequestError::Driver(ErrorChain(&error).to_string()));
                 }
             }
             let _requester_gone = reply.send(outcome);

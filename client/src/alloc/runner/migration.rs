@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use orch_failure::ErrorChain;
 use orch_model::AllocId;
 use orch_model::allocation::EventKind;
 use orch_node_api::Body;
@@ -19,7 +20,6 @@ use super::AllocRunner;
 use super::machine::{AllocInput, TaskInput};
 use crate::alloc::dir::{AllocDir, snapshot};
 use crate::context::Context;
-use crate::error::chain;
 use crate::session::tunnel;
 
 /// How long to wait for the previous allocation to end, before starting without its data.
@@ -107,7 +107,7 @@ impl Migration {
                 let moved = spawn_blocking(move || dir.take_data(&source, &tasks)).await;
                 moved
                     .map_err(|error| error.to_string())
-                    .and_then(|moved| moved.map_err(|error| chain(&error)))
+                    .and_then(|moved| moved.map_err(|error| ErrorChain(&error).to_string()))
                     .map_err(|error| format!("Data of allocation {} could not be taken over: {error}", id.short()))?;
                 Ok(format!("Took over the data of allocation {}", id.short()))
             }
@@ -176,7 +176,7 @@ impl Migration {
         let archive = SyncIoBridge::new(StreamReader::new(body));
         match spawn_blocking(move || snapshot::unpack(&dir, &tasks, archive)).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(DownloadError::Temporary(chain(&error))),
+            Ok(Err(error)) => Err(DownloadError::Temporary(ErrorChain(&error).to_string())),
             Err(error) => Err(DownloadError::Temporary(error.to_string())),
         }
     }

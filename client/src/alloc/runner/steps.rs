@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use orch_driver::{Driver, ExecSpec, TaskId, TaskSpec};
+use orch_failure::ErrorChain;
 use orch_model::Nanos;
 use orch_model::allocation::EventKind;
 use orch_model::job::{ChangeScript, TaskGroup};
@@ -16,7 +17,6 @@ use super::machine::{AllocInput, KillReason, TaskAction, TaskInput};
 use super::{AllocRunner, IoResult, RunningTask, shutdown_delay};
 use crate::alloc::hooks::interpolate::Variables;
 use crate::alloc::hooks::{self, Changed, Effects, PrepareError, TaskSetup};
-use crate::error::chain;
 
 /// Bytes of a command's output that are kept, of each stream.
 const KEPT_OUTPUT: u64 = 3 << 10;
@@ -61,7 +61,7 @@ impl AllocRunner {
                     None => TaskInput::Cancelled,
                     Some(Err(error)) => {
                         let recoverable = error.is_recoverable();
-                        TaskInput::StartFailed { message: chain(&error), recoverable }
+                        TaskInput::StartFailed { message: ErrorChain(&error).to_string(), recoverable }
                     }
                 })
             }),
@@ -70,7 +70,7 @@ impl AllocRunner {
                     Ok(()) => TaskInput::Recovered,
                     Err(error) => {
                         let gone = matches!(error, orch_driver::Error::UnknownTask(_));
-                        TaskInput::RecoverFailed { gone, message: chain(&error) }
+                        TaskInput::RecoverFailed { gone, message: ErrorChain(&error).to_string() }
                     }
                 })
             }),
@@ -87,7 +87,7 @@ impl AllocRunner {
                     tokio::time::sleep(leave_time.to_std()).await;
                     done(match driver.stop(&id, signal.as_deref(), timeout.to_std()).await {
                         Ok(()) | Err(orch_driver::Error::UnknownTask(_)) => TaskInput::Stopped { run },
-                        Err(error) => TaskInput::StopFailed { run, message: chain(&error) },
+                        Err(error) => TaskInput::StopFailed { run, message: ErrorChain(&error).to_string() },
                     })
                 })
             }
@@ -96,7 +96,7 @@ impl AllocRunner {
                 Box::pin(async move {
                     let input = match driver.confine(&id, &cores).await {
                         Ok(()) | Err(orch_driver::Error::UnknownTask(_)) => None,
-                        Err(error) => Some(TaskInput::Note(EventKind::Driver(chain(&error).into()))),
+                        Err(error) => Some(TaskInput::Note(EventKind::Driver(ErrorChain(&error).to_string().into()))),
                     };
                     IoResult { index, queued: true, input, ..IoResult::default() }
                 })
@@ -178,7 +178,7 @@ impl AllocRunner {
             let mut failure = None;
             for signal in signals {
                 if let Err(error) = driver.signal(id, &signal).await {
-                    failure = Some(what.failure(&format!("sending {signal} failed: {}", chain(&error))));
+                    failure = Some(what.failure(&format!("sending {signal} failed: {}", ErrorChain(&error))));
                 }
             }
             for script in scripts {
@@ -216,7 +216,7 @@ impl AllocRunner {
         let id = self.task_id(index, run);
         self.io.push(Box::pin(async move {
             let status = driver.wait(&id).await.unwrap_or_else(|error| orch_driver::ExitStatus {
-                message: chain(&error),
+                message: ErrorChain(&error).to_string(),
                 ..orch_driver::ExitStatus::default()
             });
             IoResult { index, input: Some(TaskInput::Exited { run, status }), ..IoResult::default() }
@@ -245,7 +245,7 @@ pub(super) async fn run_in_task(
         code.map(|code| (code, out))
     };
     match tokio::time::timeout(timeout, run).await {
-        Ok(ended) => ended.map_err(|error| chain(&error)),
+        Ok(ended) => ended.map_err(|error| ErrorChain(&error).to_string()),
         Err(_late) => Err(format!("it took longer than {}", Nanos::from(timeout))),
     }
 }
@@ -275,7 +275,7 @@ pub(crate) async fn destroy(driver: &dyn Driver, id: &TaskId) {
     match driver.destroy(id).await {
         Ok(()) | Err(orch_driver::Error::UnknownTask(_)) => {}
         Err(error) => {
-            let error = chain(&error);
+            let error = ErrorChain(&error).to_string();
             warn!(alloc_id = %id.alloc_id, task = id.task, error, "driver failed to destroy a task");
         }
     }

@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
+use orch_failure::ErrorChain;
 use orch_model::node::{NodeAddress, NodeDescription, NodeNetwork};
 
 use super::host::text;
 use super::interfaces::{Interface, default_interface, interfaces};
 use crate::config::Config;
-use crate::error::chain;
 
 /// Assumed speed of an interface that doesn't report it, in Mbit/s.
 const UNKNOWN_SPEED: u32 = 1_000;
@@ -61,7 +61,7 @@ pub(super) fn describe(config: &Config, node: &mut NodeDescription) {
 pub(super) fn describe_cni(config: &Config, node: &mut NodeDescription) {
     let (networks, errors) = orch_network::cni::read_networks(&config.cni.config_dir);
     for error in errors {
-        tracing::warn!(error = chain(&error), "ignoring a CNI network");
+        tracing::warn!(error = ErrorChain(&error).to_string(), "ignoring a CNI network");
     }
     let described = |name| NodeNetwork { mode: format!("cni/{name}"), ..NodeNetwork::default() };
     node.resources.networks.extend(networks.into_keys().map(described));

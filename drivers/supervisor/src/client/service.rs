@@ -3,7 +3,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use orch_driver::ErrorChain;
+use orch_failure::ErrorChain;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};

@@ -6,7 +6,8 @@ mod limits;
 
 use std::time::Duration;
 
-use orch_driver::{ConfigReader, Error, ErrorChain, ExecSession, ExecSpec, ExitStatus, TaskHandle, TaskId, TaskStats};
+use orch_driver::{ConfigReader, Error, ExecSession, ExecSpec, ExitStatus, TaskHandle, TaskId, TaskStats};
+use orch_failure::ErrorChain;
 use orch_host::signals;
 use orch_host::users::IdRanges;
 use orch_model::{Nanos, Timestamp};

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use openraft::alias::SnapshotMetaOf;
+use orch_failure::ErrorChain;
 use orch_model::document;
 use orch_state::{State, snapshot};
 use parking_lot::Mutex;
@@ -18,7 +19,6 @@ pub(super) mod send;
 mod throttle;
 
 use self::throttle::ThrottledWriter;
-use super::node::error_chain;
 use super::types::TypeConfig;
 use crate::metrics;
 
@@ -131,7 +131,7 @@ impl Snapshots {
             drop(fs::remove_file(&part));
             metrics::snapshot_failed();
             if self.failed_at.lock().replace(Instant::now()).is_none() {
-                error!(error = error_chain(&error), "cannot write a snapshot: retrying");
+                error!(error = ErrorChain(&error).to_string(), "cannot write a snapshot: retrying");
             }
             return Err(error);
         }
@@ -237,7 +237,7 @@ impl Snapshots {
         for (path, error) in damaged {
             let aside = path.with_extension("damaged");
             fs::rename(&path, &aside).map_err(|source| self.error("set aside", &path, source))?;
-            warn!(path = %aside.display(), error = error_chain(&error), "set a damaged snapshot aside: recovering from an older one and the log");
+            warn!(path = %aside.display(), error = ErrorChain(&error).to_string(), "set a damaged snapshot aside: recovering from an older one and the log");
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orch_acme::{ChallengeKind, Client, Order, Settings};
 use orch_api::ingress::{CERTIFICATES, Certificate, ORDERS};
+use orch_failure::ErrorChain;
 use orch_ingress_tags::RouterKind;
 use orch_model::service::DEFAULT_RULE_ATTRIBUTE;
 use orch_model::variable::{Items, Variable};
@@ -123,17 +124,7 @@ impl From<ConsensusError> for Failure {
 
 impl From<orch_acme::Error> for Failure {
     fn from(error: orch_acme::Error) -> Self {
-        let mut text = error.to_string();
-        let mut cause = std::error::Error::source(&error);
-        while let Some(error) = cause {
-            // Some errors repeat their source.
-            let reason = error.to_string();
-            if !text.contains(&reason) {
-                text = format!("{text}: {reason}");
-            }
-            cause = error.source();
-        }
-        Self::Authority { error: text, is_unknown_account: error.is_unknown_account() }
+        Self::Authority { error: ErrorChain(&error).to_string(), is_unknown_account: error.is_unknown_account() }
     }
 }
 
