@@ -96,7 +96,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-dns", &["orch-catalog", "orch-model", "orch-host"]),
     // Answers what others would ask Consul.
     ("orch-consul-api", &["orch-catalog", "orch-model"]),
-    ("orch-ingress", &["orch-api", "orch-catalog", "orch-model", "orch-ingress-tags", "orch-tls", "orch-host"]),
+    (
+        "orch-ingress",
+        &["orch-failure", "orch-api", "orch-catalog", "orch-model", "orch-ingress-tags", "orch-tls", "orch-host"],
+    ),
     // Chooses instances, and is started, like the proxy for ingress.
     ("orch-relay", &["orch-catalog", "orch-dns", "orch-ingress", "orch-model"]),
     // Knows namespaces, addresses and ports, not allocations.

@@ -1,5 +1,7 @@
-//! Reporting failures, the same way in every crate.
+//! Reporting failures and retrying after them, the same way in every crate.
 
+mod backoff;
 mod chain;
 
+pub use backoff::Backoff;
 pub use chain::ErrorChain;

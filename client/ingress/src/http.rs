@@ -14,6 +14,7 @@ use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use orch_failure::Backoff;
 use orch_ingress_tags::Scheme;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -129,7 +130,7 @@ impl Proxy {
         exchange: &mut Option<Exchange>,
     ) -> Result<Reply, Box<Reply>> {
         let began = Instant::now();
-        let mut retry_delay = FIRST_RETRY_DELAY;
+        let mut backoff = Backoff::new(FIRST_RETRY_DELAY, LONGEST_RETRY_DELAY);
         let mut tried = Vec::new();
         let mut was_broken = false;
         let mut permit = None;
@@ -164,9 +165,9 @@ impl Proxy {
                 if Instant::now() >= deadline || permit.is_none() {
                     return Err(refusal(StatusCode::SERVICE_UNAVAILABLE));
                 }
-                let next = if tried.is_empty() { deadline } else { deadline.min(Instant::now() + retry_delay) };
+                let delay = backoff.next_delay();
+                let next = if tried.is_empty() { deadline } else { deadline.min(Instant::now() + delay) };
                 Box::pin(self.next_table(&current, next)).await;
-                retry_delay = (retry_delay * 2).min(LONGEST_RETRY_DELAY);
                 tried.clear();
                 continue;
             };

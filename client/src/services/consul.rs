@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use orch_api::identity::IdentityToken;
 use orch_consul::{AgentFacts, REPAIR_INTERVAL, Registrar, Registration, Token};
+use orch_failure::Backoff;
 use orch_model::AllocId;
 use orch_model::node::NodeDescription;
 use tokio::sync::watch;
@@ -104,7 +105,8 @@ async fn log_out(context: &Context, consul: &ConsulAgent, registrar: &Registrar)
 
 async fn log_services_in(context: &Context) {
     let mut changes = context.consul.wanted.subscribe();
-    let (mut delay, mut logged) = (FIRST_RETRY_DELAY, None);
+    let mut backoff = Backoff::new(FIRST_RETRY_DELAY, REPAIR_INTERVAL);
+    let mut logged = None;
     loop {
         let mut holders = Vec::new();
         for (alloc, services) in changes.borrow_and_update().iter() {
@@ -120,15 +122,16 @@ async fn log_services_in(context: &Context) {
         }
         context.consul.set_refusals(ConsulStep::Login, failures.clone());
         let Some((alloc, error)) = failures.pop() else {
-            (delay, logged) = (FIRST_RETRY_DELAY, None);
+            backoff.reset();
+            logged = None;
             drop(changes.changed().await);
             continue;
         };
-        if delay > Duration::from_secs(1) && logged.replace(error.clone()).as_ref() != Some(&error) {
+        if backoff.limit() > Duration::from_secs(1) && logged.replace(error.clone()).as_ref() != Some(&error) {
             warn!(alloc_id = %alloc, error, "a service cannot log in to Consul, and is not registered there: retrying");
         }
-        if timeout(delay, changes.changed()).await.is_err() {
-            delay = (delay * 2).min(REPAIR_INTERVAL);
+        if timeout(backoff.delay(), changes.changed()).await.is_err() {
+            backoff.double();
         }
     }
 }

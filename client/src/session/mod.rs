@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use axum::Router;
 use orch_catalog::Catalog;
-use orch_failure::ErrorChain;
+use orch_failure::{Backoff, ErrorChain};
 use orch_model::NodeId;
 use orch_model::node::NodeDescription;
 use orch_proto::heartbeat::Preamble;
@@ -28,7 +28,6 @@ use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 use tracing::{debug, error, info, warn};
 
-mod backoff;
 mod contact;
 mod frames;
 mod grpc_io;
@@ -42,13 +41,14 @@ pub(crate) use self::frames::{AllocDelta, ClientMessage, SessionEvent, UpdateBat
 pub(crate) use self::streams::{TunnelError, tunnel};
 pub(crate) use self::transport::Transport;
 
-use self::backoff::Backoff;
 use self::contact::SentAt;
 use self::heartbeat::Heartbeat;
 use self::services::Subscription;
 use self::transport::ConnectError;
 use crate::metrics;
 
+const FIRST_RECONNECT_DELAY: Duration = Duration::from_millis(25);
+const LONGEST_RECONNECT_DELAY: Duration = Duration::from_secs(3);
 /// Timeout of each step of opening a session.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of queueing a frame while the connection is congested.
@@ -163,7 +163,7 @@ impl ServerConnection {
 impl Session {
     /// Keeps a session open until `shutdown`, or until a server rejects the client permanently.
     pub(crate) async fn run(mut self, shutdown: CancellationToken) {
-        let mut backoff = Backoff::default();
+        let mut backoff = Backoff::new(FIRST_RECONNECT_DELAY, LONGEST_RECONNECT_DELAY);
         let (mut disconnected_since, mut last_server) = (Instant::now(), None);
         // The outage that was logged last.
         let mut told = None;
@@ -199,7 +199,7 @@ impl Session {
                 );
             }
             tokio::select! {
-                () = tokio::time::sleep(backoff.next()) => {}
+                () = tokio::time::sleep(backoff.next_delay()) => {}
                 () = shutdown.cancelled() => return,
             }
         }

@@ -10,6 +10,7 @@ use bollard::query_parameters::{
     StartContainerOptions,
 };
 use orch_driver::{Error, TaskId};
+use orch_failure::Backoff;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -84,7 +85,7 @@ async fn create(
     plan: &ContainerPlan,
     attempts: u32,
 ) -> Result<Created, Error> {
-    let mut delay = RETRY_DELAY;
+    let mut backoff = Backoff::new(RETRY_DELAY, MAX_RETRY_DELAY);
     let mut attempt = 1;
     loop {
         let options = CreateContainerOptions { name: Some(plan.name.clone()), platform: plan.platform.clone() };
@@ -98,8 +99,7 @@ async fn create(
             Err(error) => return Err(start_failed("creating the container", &error)),
         }
         if attempt > 1 {
-            sleep(delay).await;
-            delay = (delay * 2).min(MAX_RETRY_DELAY);
+            sleep(backoff.next_delay()).await;
         }
         attempt += 1;
     }

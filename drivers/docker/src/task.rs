@@ -7,6 +7,7 @@ use bollard::models::{ContainerInspectResponse, ContainerState, ContainerStateSt
 use bollard::query_parameters::{InspectContainerOptions, WaitContainerOptions};
 use futures::StreamExt;
 use orch_driver::{ExitStatus, TaskId};
+use orch_failure::Backoff;
 use orch_model::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -115,14 +116,14 @@ async fn watch_until_exit(
 
 /// Waits until the engine reports that the container has exited or does not exist.
 async fn wait_for_exit(engine: &Engine, container: &str) -> ExitStatus {
-    let mut delay = RETRY_DELAY;
+    let mut backoff = Backoff::new(RETRY_DELAY, MAX_RETRY_DELAY);
     loop {
         match try_wait_for_exit(engine, container).await {
             Ok(Some(status)) => return status,
-            Ok(None) => delay = RETRY_DELAY,
-            Err(_unreachable) => delay = (delay * 2).min(MAX_RETRY_DELAY),
+            Ok(None) => backoff.reset(),
+            Err(_unreachable) => backoff.double(),
         }
-        sleep(delay).await;
+        sleep(backoff.delay()).await;
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use orch_failure::Backoff;
 use orch_proto::v1::Empty;
 use orch_proto::v1::peers_client::PeersClient;
 use orch_state::{RULES_WITH_CERTIFICATES, Scope, Table};
@@ -30,8 +31,8 @@ const ENROLMENT: &[Scope] = &[Scope::Table(Table::Enrolment)];
 const RETRY: Duration = Duration::from_millis(50);
 /// The same while some servers predate certificates.
 const RETRY_EARLY: Duration = Duration::from_secs(1);
-/// Pauses between questions for missing key-encryption keys. They double from the first to the second.
-const KEY_RETRIES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+/// Pauses between requests for missing key-encryption keys.
+const KEY_RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
 /// Pause between checks whether the certificate must be renewed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time without a leader after which this server asks the others for a certificate: they may accept its own no longer.
@@ -58,17 +59,17 @@ impl OwnCertificate {
 
     /// Asks the other servers for key-encryption keys that this one lacks.
     async fn collect_keys(&self, shutdown: &CancellationToken) {
-        let (mut last_refusal, mut missing, mut pause) = (String::new(), None, KEY_RETRIES.0);
+        let (mut last_refusal, mut missing, mut backoff) = (String::new(), None, KEY_RETRIES);
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(backoff.limit()) => {}
             }
             let Some(key) = self.keyring.missing_key().filter(|_| self.tls.is_encrypted()) else {
                 if missing.take().is_some() {
                     info!("this server has all key-encryption keys again");
                 }
-                pause = KEY_RETRIES.0;
+                backoff.reset();
                 continue;
             };
             // The first server that answers may lack the same key.
@@ -94,7 +95,7 @@ impl OwnCertificate {
                 );
             }
             missing = Some(key);
-            pause = (pause * 2).min(KEY_RETRIES.1);
+            backoff.double();
         }
     }
 

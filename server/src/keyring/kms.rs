@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use orch_failure::Backoff;
 use orch_kms::{KmsError, KmsKey};
 use orch_model::RootKeyId;
 use orch_model::keyring::{RootKey, WrappedKey};
@@ -101,7 +102,7 @@ impl Keyring {
             return;
         }
         let scopes = [Scope::Table(Table::RootKeys)];
-        let mut pause = RETRIES.0;
+        let mut backoff = Backoff::new(RETRIES.0, RETRIES.1);
         loop {
             let state = self.store.snapshot();
             let index = state.scope_index(&scopes[0]);
@@ -116,16 +117,13 @@ impl Keyring {
                             "cannot decrypt the root keys: secrets are unavailable on this server until a retry succeeds"
                         );
                     }
-                    // Servers that were started together do not ask together.
-                    let wait = pause.mul_f64(rand::random_range(0.5..1.0));
-                    pause = (pause * 2).min(RETRIES.1);
-                    wait
+                    backoff.next_delay()
                 }
                 None => {
                     if former.is_some() {
                         info!("decrypted the root keys");
                     }
-                    pause = RETRIES.0;
+                    backoff.reset();
                     WATCH
                 }
             };

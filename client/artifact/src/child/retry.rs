@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use orch_failure::Backoff;
+
 use crate::failure::{Failure, FailureKind};
 use crate::protocol::FetchSpec;
 
@@ -22,15 +24,13 @@ where
     F: Future<Output = Result<T, Failure>>,
 {
     let max_attempts = spec.limits.attempts.max(1);
-    let mut backoff = spec.limits.backoff;
+    let mut backoff = Backoff::new(spec.limits.backoff, MAX_BACKOFF);
     for _ in 1..max_attempts {
         match attempt().await {
             Err(failure) if failure.kind == FailureKind::Transient => {}
             result => return result,
         }
-        // Jitter, so that tasks that failed together do not retry together.
-        tokio::time::sleep(backoff.mul_f64(rand::random_range(0.5..=1.0))).await;
-        backoff = (backoff * 2).min(MAX_BACKOFF);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
     let tries = if max_attempts == 1 { String::new() } else { format!(" (tried {max_attempts} times)") };
     attempt().await.map_err(|failure| match failure.kind {

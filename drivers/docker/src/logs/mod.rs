@@ -17,6 +17,7 @@ use bollard::container::LogOutput;
 use bollard::errors::Error as EngineError;
 use bollard::query_parameters::{InspectContainerOptions, LogsOptions};
 use futures::{Stream, StreamExt};
+use orch_failure::Backoff;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -89,7 +90,7 @@ impl LogCollector {
 
     /// Copies all output, and starts again after each temporary error.
     async fn copy(&mut self, mut exited: watch::Receiver<bool>) {
-        let mut delay = RETRY_DELAY;
+        let mut backoff = Backoff::new(RETRY_DELAY, MAX_RETRY_DELAY);
         loop {
             // Read before copying: if the container has exited by now, this pass copies all that is left.
             let last = *exited.borrow();
@@ -105,7 +106,7 @@ impl LogCollector {
             let id = &self.label.id;
             match copied {
                 Ok(()) if last => return,
-                Ok(()) => delay = RETRY_DELAY,
+                Ok(()) => backoff.reset(),
                 Err(CollectError::Permanent(why)) => {
                     info!(alloc_id = %id.alloc_id, task = id.task, why, "not collecting the output of a container");
                     return;
@@ -114,14 +115,16 @@ impl LogCollector {
                     // After the exit the delay only grows, so that `stalled` detects an engine that fails again and
                     // again.
                     if !last && began.elapsed() > MAX_RETRY_DELAY {
-                        delay = RETRY_DELAY;
+                        backoff.reset();
                     }
-                    if delay == RETRY_DELAY {
+                    if backoff.limit() == RETRY_DELAY {
                         warn!(alloc_id = %id.alloc_id, task = id.task, error, "cannot collect the output of a container, retrying");
                     }
-                    delay = (delay * 2).min(MAX_RETRY_DELAY);
+                    backoff.double();
                 }
             }
+            // Without jitter: the delay has to reach the timeout of `stalled`.
+            let delay = backoff.limit();
             if last {
                 sleep(delay).await;
             } else {

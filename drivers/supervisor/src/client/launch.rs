@@ -4,6 +4,7 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use orch_failure::Backoff;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Options;
@@ -24,7 +25,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 /// Connects to a supervisor of our protocol version, and starts or upgrades one if necessary.
 pub(super) async fn establish(options: &Options) -> Result<FrameStream, Error> {
     let deadline = Instant::now() + DEADLINE;
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
     let mut upgrade_requested = false;
     loop {
         let reason = match socket::connect(&options.socket, &options.node_mark) {
@@ -55,8 +56,7 @@ pub(super) async fn establish(options: &Options) -> Result<FrameStream, Error> {
         if Instant::now() >= deadline {
             return Err(Error::Connect { socket: options.socket.clone(), source: reason });
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        sleep(backoff.next_delay()).await;
     }
 }
 

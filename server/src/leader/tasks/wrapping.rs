@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use orch_failure::Backoff;
 use orch_state::commands::ChangeRootKeys;
 use orch_state::{Command, RULES_WITH_KEYRING};
 use tracing::info;
@@ -12,16 +13,16 @@ use crate::consensus::ConsensusError;
 use crate::keyring::KeyringError;
 use crate::leader::LeaderContext;
 
-/// Pauses between runs. They double from the first to the second while a key management service fails.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// Pauses between runs. They double while a key management service fails.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 pub(super) struct WrapRootKeys {
-    pause: Duration,
+    pauses: Backoff,
 }
 
 impl Default for WrapRootKeys {
     fn default() -> Self {
-        Self { pause: PAUSES.0 }
+        Self { pauses: PAUSES }
     }
 }
 
@@ -32,12 +33,16 @@ impl Task for WrapRootKeys {
     }
 
     fn interval(&self, _: &LeaderContext) -> Duration {
-        self.pause
+        self.pauses.limit()
     }
 
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
         let wrapped = wrap_all(context).await;
-        self.pause = if wrapped.is_ok() { PAUSES.0 } else { (self.pause * 2).min(PAUSES.1) };
+        if wrapped.is_ok() {
+            self.pauses.reset()
+        } else {
+            self.pauses.double()
+        }
         wrapped
     }
 }

@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use orch_failure::Backoff;
 use orch_model::allocation::EventKind;
 use orch_model::ids::Secret;
 use orch_model::{Nanos, Timestamp};
 use orch_vault::{VaultError, VaultToken};
-use rand::RngExt as _;
 use serde::{Deserialize, Serialize};
 
 use super::super::identity::request_token;
@@ -68,8 +68,7 @@ impl HeldToken {
 
 /// The pause after a number of failures: it grows to a limit, and has jitter.
 pub(super) fn retry_delay(failures: u32) -> Duration {
-    let limit = MIN_DELAY.saturating_mul(1 << failures.min(8)).min(MAX_DELAY);
-    rand::rng().random_range(limit / 2..=limit)
+    Backoff::new(MIN_DELAY, MAX_DELAY).delay_after(failures)
 }
 
 /// Why a task has no token yet.
