@@ -21,7 +21,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-go-json", &["orch-go-json-derive"]),
     ("orch-go-json-derive", &[]),
     ("orch-wal", &["orch-failure"]),
-    ("orch-tls", &[]),
+    // Replaces the files of keys and certificates atomically.
+    ("orch-tls", &["orch-host"]),
     ("orch-audit", &[]),
     // What clients of other programs share.
     ("orch-http-client", &[]),
@@ -70,6 +71,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "orch-server",
         &[
+            // Replaces the files of the data directory atomically.
+            "orch-host",
             "orch-failure",
             "orch-kms",
             "orch-acme",

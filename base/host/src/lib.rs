@@ -4,7 +4,7 @@
 //! - [`cgroup`] limits, measures and kills groups of processes.
 //! - [`limits`] has resource limits, [`oom`] the out-of-memory score.
 //! - [`signals`] and [`capabilities`] list names, [`users`] resolves users and groups.
-//! - [`mounts`] lists and unmounts file systems.
+//! - [`mounts`] lists and unmounts file systems, and [`files`] replaces files atomically.
 //! - [`udp`] replies from the address that was asked.
 //! - [`memory`] returns what this process does not use to the system.
 //! - [`logs`] names rotated log files, and [`programs`] makes downloaded programs executable.
@@ -17,6 +17,7 @@
 
 pub mod capabilities;
 pub mod cgroup;
+pub mod files;
 pub mod limits;
 pub mod logs;
 pub mod memory;

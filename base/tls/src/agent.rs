@@ -1,14 +1,15 @@
 //! The key and the certificates of an agent, and its encrypted connections to others.
 
 use std::fs;
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwapOption;
+use orch_host::files::{self, Durability, Mode};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData as _};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
@@ -329,13 +330,9 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
 
 /// Replaces a file that only the agent may read, atomically and durably.
 fn write_private(path: &Path, bytes: &[u8]) -> Result<(), TlsError> {
-    let part = path.with_extension("part");
-    let write = || {
-        let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&part, path)?;
-        fs::File::open(path.parent().unwrap_or(path))?.sync_all()
-    };
-    write().map_err(|source| TlsError::File { action: "write", path: path.to_owned(), source })
+    files::replace(path, bytes, Mode::OwnerOnly, Durability::Synced).map_err(|source| TlsError::File {
+        action: "write",
+        path: path.to_owned(),
+        source,
+    })
 }

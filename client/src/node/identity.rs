@@ -3,11 +3,12 @@
 //! Each is stored twice, so that one damaged file does no harm: with a new ID, the machine would be another node, and
 //! the tasks of the old one orphaned.
 
-use std::fs::{self, OpenOptions};
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use orch_host::files::{self, Durability, Mode};
 use orch_model::NodeId;
 use tracing::warn;
 use uuid::Uuid;
@@ -77,7 +78,8 @@ fn generate(path: &Path) -> Result<Uuid, Error> {
 
 fn store(path: &Path, id: Uuid) -> Result<(), Error> {
     for file in [path.with_extension("copy"), path.to_owned()] {
-        write(&file, id).map_err(Error::io("write", &file))?;
+        files::replace(&file, id.to_string().as_bytes(), Mode::OwnerOnly, Durability::Synced)
+            .map_err(Error::io("write", &file))?;
     }
     Ok(())
 }
@@ -94,15 +96,6 @@ fn read(path: &Path) -> IdFile {
             IdFile::Damaged
         }
     }
-}
-
-/// Replaces the file atomically, so that a crash leaves no partial ID.
-fn write(path: &Path, id: Uuid) -> std::io::Result<()> {
-    let part = path.with_extension("part");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part)?;
-    file.write_all(id.to_string().as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&part, path)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use orch_api::service::NodeAddress;
 use orch_dns::{NodeDirectory, Server, Sources, Unavailable};
 use orch_failure::ErrorChain;
+use orch_host::files::{self, Durability, Mode};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -38,8 +39,7 @@ pub(crate) async fn keep_on_disk(context: Arc<Context>) {
         changes.mark_unchanged();
         let (catalog, file) = (Arc::clone(&context.catalog), file.clone());
         let saved = tokio::task::spawn_blocking(move || {
-            std::fs::write(file.with_extension("new"), serde_json::to_vec(&catalog.snapshot())?)?;
-            std::fs::rename(file.with_extension("new"), file)
+            files::replace(&file, &serde_json::to_vec(&catalog.snapshot())?, Mode::Ordinary, Durability::Unsynced)
         });
         let error = saved.await.unwrap_or_else(|error| Err(error.into())).err();
         if let Some(error) = error.as_ref().filter(|_| !is_failing) {

@@ -352,8 +352,10 @@ fn remove_abandoned(lock: &Path) -> io::Result<()> {
     };
     match file.try_lock() {
         Ok(()) => {
-            // The unfinished output of a compiler that crashed.
-            let _absent = std::fs::remove_file(lock.with_extension("tmp"));
+            // The unfinished output of a compiler that crashed. Up to 0.2.0, its extension is `tmp`.
+            for extension in [orch_host::files::TEMPORARY_EXTENSION, "tmp"] {
+                let _absent = std::fs::remove_file(lock.with_extension(extension));
+            }
             std::fs::remove_file(lock)
         }
         Err(TryLockError::WouldBlock) => Ok(()),

@@ -3,10 +3,10 @@
 //! The Raft log and the snapshots beside them belong to the module `consensus`.
 
 use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io;
 use std::path::{Path, PathBuf};
 
+use orch_host::files::{self, Durability, Mode};
 use orch_model::ids::ClusterId;
 
 pub mod identity;
@@ -68,30 +68,16 @@ pub(crate) fn read_text(path: &Path) -> Result<Option<String>, DataDirError> {
 
 /// Replaces a small file atomically and durably: after a power loss it has either its old or its new content.
 pub(crate) fn write_text(path: &Path, text: &str) -> Result<(), DataDirError> {
-    write_with_mode(path, text, 0o666)
+    write_with_mode(path, text, Mode::Ordinary)
 }
 
 /// Like [`write_text`], for a file that only its owner can read.
 pub(crate) fn write_secret(path: &Path, text: &str) -> Result<(), DataDirError> {
-    write_with_mode(path, text, 0o600)
+    write_with_mode(path, text, Mode::OwnerOnly)
 }
 
-fn write_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), DataDirError> {
-    let part = path.with_extension("part");
-    // The mode counts only for a new file, and an interrupted write may have left one.
-    if let Err(source) = fs::remove_file(&part)
-        && source.kind() != io::ErrorKind::NotFound
-    {
-        return Err(io_error("remove", &part, source));
-    }
-    let created = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&part);
-    let mut file = created.map_err(|source| io_error("create", &part, source))?;
-    file.write_all(text.as_bytes())
-        .and_then(|()| file.sync_all())
-        .map_err(|source| io_error("write", &part, source))?;
-    fs::rename(&part, path).map_err(|source| io_error("rename", &part, source))?;
-    let dir = path.parent().unwrap_or(path);
-    fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(|source| io_error("sync", dir, source))
+fn write_with_mode(path: &Path, text: &str, mode: Mode) -> Result<(), DataDirError> {
+    files::replace(path, text.as_bytes(), mode, Durability::Synced).map_err(|source| io_error("write", path, source))
 }
 
 /// Refuses a directory of a newer layout, and marks a new one with the current layout.

@@ -1,10 +1,10 @@
 //! Files in the directory `private/` of a task, which only the agent can read.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
+use std::io;
 use std::path::PathBuf;
 
+use orch_host::files::{self, Durability, Mode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::task::spawn_blocking;
@@ -29,12 +29,7 @@ impl PrivateFile {
 
     pub(super) async fn write<T: Serialize + ?Sized>(&self, content: &T) -> io::Result<()> {
         let content = serde_json::to_vec(content)?;
-        let (path, temporary) = (self.0.clone(), self.0.with_extension("new"));
-        let write = move || -> io::Result<()> {
-            let mut options = OpenOptions::new();
-            options.write(true).create(true).truncate(true).mode(0o600).open(&temporary)?.write_all(&content)?;
-            fs::rename(temporary, path)
-        };
-        spawn_blocking(write).await?
+        let path = self.0.clone();
+        spawn_blocking(move || files::replace(&path, &content, Mode::OwnerOnly, Durability::Unsynced)).await?
     }
 }

@@ -2,10 +2,11 @@
 //! task.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
+use orch_host::files::{self, Durability, Mode};
 use wasmtime::{Engine, Precompiled};
 
 use crate::cache::{self, CacheEntry};
@@ -98,11 +99,7 @@ fn lock(path: &Path) -> io::Result<EntryLock<'_>> {
 
 /// Creates or replaces a file atomically.
 fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let temporary = path.with_extension("tmp");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(bytes)?;
-    file.sync_data()?;
-    std::fs::rename(&temporary, path)
+    files::replace(path, bytes, Mode::OwnerOnly, Durability::Synced)
 }
 
 /// Compiles a module. The error says why it is invalid.
