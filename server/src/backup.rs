@@ -84,7 +84,7 @@ pub fn write(state: &State, version: &str, dir: &Path) -> Result<Archive, Backup
         needs_key: state.unrecoverable_key().map(str::to_owned),
     };
     let meta = serde_json::to_vec_pretty(&manifest).map_err(io::Error::other)?;
-    let sums = format!("{}  {META}\n{}  {STATE}\n", hex(&Sha256::digest(&meta)), hex(&state_sum));
+    let sums = format!("{}  {META}\n{}  {STATE}\n", hex::encode(Sha256::digest(&meta)), hex::encode(state_sum));
     let out = HashingWriter::new(BufWriter::new(tempfile::tempfile_in(dir)?));
     // The state is already compressed.
     let mut tar = tar::Builder::new(GzEncoder::new(out, Compression::fast()));
@@ -123,7 +123,7 @@ pub fn read(archive: impl Read, dir: &Path) -> Result<(Manifest, File), BackupEr
             let mut body = HashingWriter::new(BufWriter::new(tempfile::tempfile_in(dir)?));
             copy(&mut entry, &mut body)?;
             let (body, _, sum) = body.finish();
-            found.insert(name, hex(&sum));
+            found.insert(name, hex::encode(sum));
             state = Some(body.into_inner().map_err(io::IntoInnerError::into_error)?);
             continue;
         }
@@ -137,7 +137,7 @@ pub fn read(archive: impl Read, dir: &Path) -> Result<(Manifest, File), BackupEr
             SUMS => sums = Some(String::from_utf8_lossy(&content).into_owned()),
             _ => {}
         }
-        found.insert(name, hex(&Sha256::digest(&content)));
+        found.insert(name, hex::encode(Sha256::digest(&content)));
     }
     let missing = |name: &str| BackupError::Damaged(format!("{name} is missing"));
     for line in sums.ok_or_else(|| missing(SUMS))?.lines() {
@@ -185,10 +185,6 @@ fn copy(from: &mut impl Read, to: &mut impl Write) -> Result<(), BackupError> {
             read => to.write_all(&buffer[..read])?,
         }
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// A writer that counts and hashes the bytes it passes on.
@@ -323,7 +319,7 @@ mod tests {
         };
         let newer = archive(&[(META, r#"{"format": 2, "keys": []}"#)]);
         assert!(matches!(opened(&newer), Err(BackupError::NewerFormat { found: 2 })));
-        let sum = |text: &str| hex(&Sha256::digest(text.as_bytes()));
+        let sum = |text: &str| hex::encode(Sha256::digest(text.as_bytes()));
         let meta = r#"{"format": 1, "version": "9", "rules": 1, "index": 3, "cluster_id": null, "time": 0, "new": 1}"#;
         let sums = format!("{}  {META}\n{}  {STATE}\n{}  keys\n", sum(meta), sum("state"), sum("k"));
         let files = [("keys", "k"), (META, meta), (STATE, "state"), (SUMS, sums.as_str())];

@@ -18,7 +18,7 @@ impl Link {
 
     /// The hash of a line without its end.
     pub(crate) fn of(line: &[u8]) -> Self {
-        Self(Sha256::digest(line).iter().map(|byte| format!("{byte:02x}")).collect())
+        Self(hex::encode(Sha256::digest(line)))
     }
 
     pub(crate) fn is_in(&self, record: &Value) -> bool {

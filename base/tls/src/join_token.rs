@@ -59,13 +59,11 @@ impl FromStr for JoinToken {
     fn from_str(text: &str) -> Result<Self, InvalidJoinToken> {
         let parts: Vec<_> = text.trim().split('.').collect();
         let [PREFIX, digits, secret] = parts[..] else { return Err(InvalidJoinToken) };
-        if digits.len() != 64 || !digits.is_ascii() || secret.is_empty() {
+        if secret.is_empty() {
             return Err(InvalidJoinToken);
         }
         let mut root = [0; 32];
-        for (at, byte) in root.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&digits[2 * at..2 * at + 2], 16).map_err(|_| InvalidJoinToken)?;
-        }
+        hex::decode_to_slice(digits, &mut root).map_err(|_| InvalidJoinToken)?;
         Ok(Self { root, secret: secret.to_owned() })
     }
 }
@@ -82,7 +80,7 @@ pub fn secret_hash(secret: &str) -> [u8; 32] {
 
 /// A hash as hexadecimal digits.
 pub fn fingerprint(hash: &[u8; 32]) -> String {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(hash)
 }
 
 #[cfg(test)]

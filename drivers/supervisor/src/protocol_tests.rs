@@ -50,7 +50,7 @@ fn entry() -> TaskEntry {
 }
 
 fn hex(message: &impl Serialize) -> String {
-    encode(message).unwrap().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(encode(message).unwrap())
 }
 
 /// Agent and supervisor may be of different releases. Whoever changes these bytes has to raise [`VERSION`].

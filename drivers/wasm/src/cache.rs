@@ -235,11 +235,7 @@ pub(crate) fn key_of(engine: u64, content_hash: &str) -> String {
 pub(crate) fn hash_of(reader: &mut impl Read) -> io::Result<String> {
     let mut hash = Sha256::new();
     io::copy(reader, &mut hash)?;
-    Ok(hex(&hash.finalize()))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    Ok(hex::encode(hash.finalize()))
 }
 
 /// The file with the machine code.

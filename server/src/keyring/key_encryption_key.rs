@@ -31,21 +31,14 @@ impl KeyEncryptionKey {
 
     /// Reads the 64 hexadecimal digits that [`KeyEncryptionKey::to_text`] returns.
     pub fn parse(text: &str) -> Option<Self> {
-        let digits = text.trim().as_bytes();
         let mut secret = Zeroizing::new([0; 32]);
-        if digits.len() != 2 * secret.len() {
-            return None;
-        }
-        for (byte, pair) in secret.iter_mut().zip(digits.chunks(2)) {
-            let digit = |at: usize| char::from(pair[at]).to_digit(16);
-            *byte = u8::try_from(digit(0)? * 16 + digit(1)?).ok()?;
-        }
+        hex::decode_to_slice(text.trim(), &mut secret[..]).ok()?;
         Some(Self(secret))
     }
 
     /// The secret itself, for the file and for other servers.
     pub fn to_text(&self) -> Zeroizing<String> {
-        Zeroizing::new(hex(&self.0[..]))
+        Zeroizing::new(hex::encode(&self.0[..]))
     }
 
     /// A public name, derived from the secret.
@@ -53,7 +46,7 @@ impl KeyEncryptionKey {
         let mut input = [b"orch key-encryption key".as_slice(), &self.0[..]].concat();
         let hash = digest(&SHA256, &input);
         input.zeroize();
-        hex(&hash.as_ref()[..8])
+        hex::encode(&hash.as_ref()[..8])
     }
 
     pub(super) fn wrap(&self, id: RootKeyId, root_key: &[u8; 32]) -> Result<Vec<u8>, KeyringError> {
@@ -69,12 +62,4 @@ impl KeyEncryptionKey {
         secret.copy_from_slice(plain.get(..32)?);
         Some(secret)
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write as _;
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to a string does not fail");
-        text
-    })
 }

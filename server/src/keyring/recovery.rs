@@ -73,5 +73,5 @@ impl Keyring {
 
 fn check_digits(digits: &str) -> String {
     let hash = digest(&SHA256, digits.as_bytes());
-    hash.as_ref().iter().take(CHECK_DIGITS / 2).map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&hash.as_ref()[..CHECK_DIGITS / 2])
 }

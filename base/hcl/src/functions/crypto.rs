@@ -24,7 +24,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 
 fn digest<D: Digest>(call: &mut Call<'_>) -> Outcome {
     let digest = D::digest(call.string(0)?);
-    Ok(digest.iter().map(|byte| format!("{byte:02x}")).collect::<String>().into())
+    Ok(hex::encode(digest).into())
 }
 
 /// The namespace argument is `dns`, `url`, `oid`, `x500` or a UUID.

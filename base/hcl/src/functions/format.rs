@@ -168,8 +168,8 @@ fn formatted(verb: &Verb, value: &Value) -> Result<String, CallFault> {
             };
             Ok(match verb.letter {
                 'q' => json_text(&Value::String(cut)),
-                'x' => cut.bytes().map(|byte| format!("{byte:02x}")).collect(),
-                'X' => cut.bytes().map(|byte| format!("{byte:02X}")).collect(),
+                'x' => hex::encode(cut),
+                'X' => hex::encode_upper(cut),
                 _ => cut,
             })
         }

@@ -1,7 +1,5 @@
 //! The secret of a node. From rules 8 on, the state has only its hash.
 
-use std::fmt::Write as _;
-
 use sha2::{Digest as _, Sha256};
 
 use crate::ids::Secret;
@@ -12,11 +10,7 @@ const HASHED: &str = "sha256:";
 /// What the state stores of the secret that a node has presented.
 pub fn hashed(presented: &Secret<String>) -> Secret<String> {
     let digest = Sha256::digest(presented.reveal().as_bytes());
-    let text = digest.iter().fold(HASHED.to_owned(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to a string does not fail");
-        text
-    });
-    Secret::new(text)
+    Secret::new(format!("{HASHED}{}", hex::encode(digest)))
 }
 
 /// The SHA-256 of a secret that the state stores, which may be in clear text.

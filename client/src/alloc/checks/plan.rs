@@ -326,7 +326,7 @@ fn check_id(alloc: &Allocation, task: &str, service: &str, check: &ServiceCheck)
         hash.update(part);
         hash.update([0]);
     }
-    hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(hash.finalize())
 }
 
 #[cfg(test)]
