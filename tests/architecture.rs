@@ -84,7 +84,6 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-state",
             "orch-scheduler",
             "orch-api",
-            "orch-jobspec",
             "orch-http",
             "orch-tls",
         ],
@@ -194,6 +193,9 @@ const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-scheduler", &["tokio", "openraft", "rand"]),
     ("orch-api", &["axum"]),
 ];
+
+/// Dependencies that only generated code names, as pairs.
+const USED_BY_GENERATED_CODE: &[(&str, &str)] = &[("orch-proto", "prost"), ("orch-proto", "tonic-prost")];
 
 /// Crates, by directory, whose top-level modules must not have dependency cycles.
 const WITHOUT_CYCLES: &[&str] = &[
@@ -353,6 +355,46 @@ fn collect_sources(directory: &Path, paths: &mut BTreeSet<PathBuf>) {
             paths.insert(path);
         }
     }
+}
+
+/// Whether a line of `code`, other than a comment, has a path that begins with `library`, or imports it.
+fn names_library(code: &str, library: &str) -> bool {
+    let is_name = |char: char| char.is_alphanumeric() || char == '_';
+    code.lines().filter(|line| !line.trim_start().starts_with("//")).any(|line| {
+        line.match_indices(library).any(|(at, _)| {
+            let (before, after) = (&line[..at], &line[at + library.len()..]);
+            let is_word = !before.ends_with(is_name) && !after.starts_with(is_name);
+            is_word && (after.starts_with("::") || before.ends_with("use "))
+        })
+    })
+}
+
+#[test]
+fn every_declared_dependency_is_used() {
+    let (root, sources, packages) = (root(), sources(), metadata().packages);
+    let directory = |package: &Package| package.manifest_path.parent().unwrap().as_std_path().to_owned();
+    let mut code: BTreeMap<&str, String> = BTreeMap::new();
+    for (path, text) in &sources {
+        // Crates are nested: a file belongs to the innermost.
+        let path = root.join(path);
+        let around = packages.iter().filter(|package| path.starts_with(directory(package)));
+        let owner = around.max_by_key(|package| directory(package).components().count()).unwrap();
+        code.entry(owner.name.as_str()).or_default().push_str(text);
+    }
+    let mut wrong = Vec::new();
+    // `orch-features` has no code: it only selects features.
+    for package in packages.iter().filter(|package| package.name.as_str() != "orch-features") {
+        let name = package.name.as_str();
+        for dependency in &package.dependencies {
+            let used = dependency.name.as_str();
+            let is_exempt = used == "orch-features" || used == name || USED_BY_GENERATED_CODE.contains(&(name, used));
+            let library = if used == "md-5" { "md5".to_owned() } else { used.replace('-', "_") };
+            if !is_exempt && !names_library(&code[name], &library) {
+                wrong.push(format!("{name} does not use its dependency {used}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 /// The names directly after `crate::`, including those of a group in braces.

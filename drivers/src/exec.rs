@@ -3,7 +3,7 @@
 use std::fmt;
 
 use async_trait::async_trait;
-use serde::{Deserialize, Serialize};
+pub use orch_model::units::TerminalSize;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::error::Error;
@@ -17,13 +17,6 @@ pub struct ExecSpec {
     pub terminal: Option<TerminalSize>,
     /// The task's environment.
     pub env: Vec<(String, String)>,
-}
-
-/// The size of a terminal in characters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TerminalSize {
-    pub rows: u16,
-    pub columns: u16,
 }
 
 /// A running command inside a task. Dropping the session kills the command.

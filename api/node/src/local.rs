@@ -12,6 +12,7 @@ use orch_api::service::CheckResult;
 pub use orch_api::volume::{HostVolumeInfo, HostVolumeRequest};
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth, StreamFrame};
 use orch_model::allocation::{ScheduleOverride, SchedulePause};
+pub use orch_model::units::TerminalSize;
 use orch_model::{AllocId, Allocation, HostVolumeId, NodeId};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -227,15 +228,6 @@ pub struct ExecRequest {
     pub fill: bool,
     /// Initial size of the command's terminal; `None` for no terminal.
     pub terminal: Option<TerminalSize>,
-}
-
-/// Size of a terminal in characters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TerminalSize {
-    /// Number of lines.
-    pub rows: u16,
-    /// Number of characters per line.
-    pub columns: u16,
 }
 
 /// A command running inside a task. Dropping it kills the command.

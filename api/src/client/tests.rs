@@ -45,6 +45,7 @@ async fn answer(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, htt
         "/v1/agent/health" => {
             Response::builder().status(500).body(body(r#"{"client":{"ok":false,"message":"no known servers"}}"#))
         }
+        "/v1/orch/acl/permissions" => Response::builder().body(body(r#"{"Management":true,"AccessorID":"a"}"#)),
         "/v1/node/pools" => Response::builder().body(body("{")),
         "/v1/client/fs/logs/x" => {
             Response::builder().body(body(r#"{"Offset":6,"Data":"aGVsbG8K","File":"f"}{}{"FileEvent":"file deleted"}"#))
@@ -103,6 +104,21 @@ async fn raw_requests_keep_their_query_and_add_the_clients_namespace() {
     let (client, _) = agent().await;
     let answer = client.raw(Method::GET, "/v1/anything?x=%20y", None).await.unwrap();
     assert_eq!((answer.status, &answer.body[..]), (StatusCode::OK, &b"/v1/anything?x=%20y&namespace=team"[..]));
+}
+
+#[tokio::test]
+async fn a_client_for_another_region_names_it_in_requests() {
+    let (client, _) = agent().await;
+    let answer = client.in_region("east").raw(Method::GET, "/v1/anything", None).await.unwrap();
+    let uri = String::from_utf8_lossy(&answer.body);
+    assert!(uri.contains("region=east") && uri.contains("namespace=team"), "{uri}");
+}
+
+#[tokio::test]
+async fn the_permissions_of_the_clients_token_are_returned() {
+    let (client, _) = agent().await;
+    let permissions = client.acl_permissions().await.unwrap();
+    assert_eq!((permissions.management, permissions.accessor_id.as_str()), (true, "a"));
 }
 
 #[tokio::test]

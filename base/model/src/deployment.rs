@@ -81,11 +81,6 @@ impl Deployment {
         self.groups.values().all(GroupRollout::is_complete)
     }
 
-    /// Whether an allocation is unhealthy.
-    pub fn has_unhealthy(&self) -> bool {
-        self.groups.values().any(|group| group.unhealthy > 0)
-    }
-
     /// The earliest progress deadline of the unfinished groups; `None` if none is set.
     pub fn progress_by(&self) -> Option<Timestamp> {
         let unfinished = self.groups.values().filter(|group| !group.has_enough_healthy());

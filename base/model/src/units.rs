@@ -84,3 +84,10 @@ impl Usage {
         self.cpu.0 <= capacity.cpu.0 && self.memory.0 <= capacity.memory.0 && self.disk.0 <= capacity.disk.0
     }
 }
+
+/// The size of a terminal in characters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TerminalSize {
+    pub rows: u16,
+    pub columns: u16,
+}

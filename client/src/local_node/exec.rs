@@ -30,7 +30,7 @@ impl Handle {
         }
         let variables = Variables { env, ..Variables::default() };
         let command = if fill { command.iter().map(|text| variables.interpolate(text)).collect() } else { command };
-        let spec = ExecSpec { command, terminal: terminal.map(driver_size), env: variables.env.into_iter().collect() };
+        let spec = ExecSpec { command, terminal, env: variables.env.into_iter().collect() };
         let session = task.driver.exec(&task.id, spec).await?;
         let orch_driver::ExecSession { stdin, stdout, stderr, control } = session;
         Ok(ExecSession { stdin, stdout, stderr, control: Box::new(DriverControl(control)) })
@@ -43,15 +43,10 @@ struct DriverControl(Box<dyn orch_driver::ExecControl>);
 #[async_trait]
 impl ExecControl for DriverControl {
     async fn resize(&mut self, size: TerminalSize) -> Result<(), Error> {
-        Ok(self.0.resize(driver_size(size)).await.map_err(RequestError::from)?)
+        Ok(self.0.resize(size).await.map_err(RequestError::from)?)
     }
 
     async fn wait(&mut self) -> Result<i32, Error> {
         Ok(self.0.wait().await.map_err(RequestError::from)?)
     }
-}
-
-const fn driver_size(size: TerminalSize) -> orch_driver::TerminalSize {
-    let TerminalSize { rows, columns } = size;
-    orch_driver::TerminalSize { rows, columns }
 }

@@ -8,7 +8,7 @@ use imbl::ordmap::DiffItem;
 use orch_model::acl::{AclPolicy, AclRole, AclToken};
 use orch_model::node_pool::NodePool;
 use orch_model::variable::Variable;
-use orch_model::{Allocation, Deployment, Evaluation, HostVolume, Namespace, Node};
+use orch_model::{Allocation, Deployment, Evaluation, Namespace, Node};
 
 use crate::row::{JobRow, ServiceRow};
 use crate::state::State;
@@ -77,11 +77,6 @@ impl State {
     /// Node pools that differ from those in `old`.
     pub fn changed_node_pools<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, NodePool>> {
         between(&old.node_pools, &self.node_pools)
-    }
-
-    /// Dynamic host volumes that differ from those in `old`.
-    pub fn changed_host_volumes<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, HostVolume>> {
-        between(&old.host_volumes, &self.host_volumes)
     }
 
     /// Variables that differ from those in `old`.

@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
@@ -17,6 +17,7 @@ use orch_host::cgroup::{CgroupLayout, Hierarchies};
 
 use super::init::AgentProcess;
 use super::pump::Pump;
+use super::run_error::{RunError, doing};
 use super::slots::DescriptorSlots;
 use super::supervisor::{Supervisor, SupervisorParts};
 use super::upgrade::{self, Inheritance};
@@ -24,25 +25,6 @@ use crate::args::SupervisorArgs;
 use crate::protocol::READY;
 use crate::socket;
 use crate::spec::Lifetime;
-
-/// The reason why a supervisor could not start or continue.
-#[derive(Debug, thiserror::Error)]
-pub enum RunError {
-    /// A system call failed.
-    #[error("the supervisor cannot run: {action} failed: {source}")]
-    System { action: String, source: io::Error },
-    /// Threads exist already, which a fork would not copy.
-    #[error("the supervisor must be started before any thread, but there are {threads}")]
-    Threads { threads: usize },
-    /// The error text of the process that should have become the supervisor.
-    #[error("{0}")]
-    Reported(String),
-}
-
-fn doing(action: impl Into<String>) -> impl FnOnce(io::Error) -> RunError {
-    let action = action.into();
-    move |source| RunError::System { action, source }
-}
 
 /// The detached process writes this instead of [`READY`] if the node has a supervisor already.
 const LOCKED: &[u8] = b"locked";
@@ -244,12 +226,4 @@ fn clean_up(supervisor: &Supervisor) {
         let _kept_if_busy = orch_host::mounts::unmount_below(directory);
         let _kept_if_in_use = std::fs::remove_dir_all(directory);
     }
-}
-
-/// Takes a descriptor that was inherited over exec, and sets close-on-exec again.
-pub(super) fn inherited(fd: i32) -> io::Result<OwnedFd> {
-    // SAFETY: the previous program left this descriptor open for us, and nothing else in this process uses it.
-    let fd = unsafe { OwnedFd::from_raw_fd(fd) };
-    nix::fcntl::fcntl(&fd, nix::fcntl::FcntlArg::F_SETFD(nix::fcntl::FdFlag::FD_CLOEXEC))?;
-    Ok(fd)
 }

@@ -19,7 +19,8 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::SignalFd;
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, recv, send, socketpair};
 
-use super::daemon::{self, RunError};
+use super::daemon;
+use super::run_error::RunError;
 use crate::args::SupervisorArgs;
 use crate::protocol::READY;
 

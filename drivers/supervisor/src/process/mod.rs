@@ -10,6 +10,7 @@
 
 mod connection;
 mod daemon;
+mod descriptor;
 mod init;
 mod killing;
 mod log_file;
@@ -18,6 +19,7 @@ mod peek;
 mod pump;
 mod reaper;
 mod requests;
+mod run_error;
 mod sandbox;
 mod slots;
 mod spawn;
@@ -25,5 +27,6 @@ mod supervisor;
 mod tasks;
 mod upgrade;
 
-pub use daemon::{RunError, run_supervisor};
+pub use daemon::run_supervisor;
 pub use init::{AgentCommand, run_as_init};
+pub use run_error::RunError;

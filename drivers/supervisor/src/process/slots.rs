@@ -38,7 +38,7 @@ impl DescriptorSlots {
         let unshared = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?;
         let slot = |_| {
             let fd = fcntl(null, FcntlArg::F_DUPFD_CLOEXEC(3))?;
-            super::daemon::inherited(fd)
+            super::descriptor::inherited(fd)
         };
         Ok(Self { slots: (0..COUNT).map(slot).collect::<io::Result<_>>()?, lent: 0, unshared })
     }

@@ -15,7 +15,8 @@ use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
-use super::daemon::{RunError, inherited};
+use super::descriptor::inherited;
+use super::run_error::RunError;
 use super::supervisor::Supervisor;
 use super::tasks::Phase;
 use crate::args::{RESUME, SupervisorArgs};
