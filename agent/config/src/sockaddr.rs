@@ -279,8 +279,8 @@ fn filter<'i>(
         }
         "type" => {
             let wanted = wanted.to_ascii_lowercase();
-            let known = |part: &str| matches!(part, "ip" | "ipv4" | "ipv6" | "unix");
-            if !wanted.split('|').all(known) {
+            let is_known = |part: &str| matches!(part, "ip" | "ipv4" | "ipv6" | "unix");
+            if !wanted.split('|').all(is_known) {
                 return Err(format!("has the type {wanted:?}: use ip, ipv4 or ipv6"));
             }
             Box::new(move |address| {

@@ -141,13 +141,13 @@ fn read_error(error: io::Error) -> PlacementError {
 }
 
 fn components(path: &Path) -> Result<Vec<OsString>, PlacementError> {
-    let one = |component| match component {
+    let to_name = |component| match component {
         Component::Normal(name) => Ok(name.to_owned()),
         Component::CurDir | Component::ParentDir | Component::RootDir | Component::Prefix(_) => Err(
             PlacementError::Destination(io::Error::new(io::ErrorKind::InvalidInput, "the path has . or .. components")),
         ),
     };
-    path.components().map(one).collect()
+    path.components().map(to_name).collect()
 }
 
 fn split_file_name(path: &str) -> Result<(&Path, &OsStr), PlacementError> {

@@ -98,7 +98,7 @@ async fn wait(catalog: &Catalog, query: &BTreeMap<String, String>) -> u64 {
     let mut changes = catalog.changes();
     let known: u64 = query.get("index").and_then(|index| index.parse().ok()).unwrap_or(0);
     let wait = query.get("wait").and_then(|wait| parse_wait(wait)).unwrap_or(DEFAULT_WAIT).min(MAX_WAIT);
-    // An index of 0 is none. That of another agent, or of this one before its restart, can be anything.
+    // Block only if the index equals ours: indexes are per agent and restart with it. 0 means no index.
     if known > 0 && known == index(*changes.borrow_and_update()) {
         drop(tokio::time::timeout(wait, changes.changed()).await);
     }
@@ -129,7 +129,7 @@ fn answer(index: u64, body: impl Serialize) -> Response {
 async fn services(State(shared): State<Arc<Shared>>, Query(query): Parameters) -> Response {
     let index = wait(&shared.catalog, &query).await;
     let mut names: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    if let Some(list) = known(&shared.catalog, Catalog::list).await {
+    if let Some(list) = wait_for_answer(&shared.catalog, Catalog::list).await {
         for service in list.iter().flat_map(|namespace| &namespace.services) {
             let tags = names.entry(service.service_name.clone()).or_default();
             tags.extend(service.tags.iter().filter(|tag| !tags.contains(tag)).cloned().collect::<Vec<_>>());
@@ -139,7 +139,7 @@ async fn services(State(shared): State<Arc<Shared>>, Query(query): Parameters) -
 }
 
 /// Asks the catalogue, which may have to ask the servers first.
-async fn known<T>(catalog: &Catalog, ask: impl Fn(&Catalog) -> Option<T>) -> Option<T> {
+async fn wait_for_answer<T>(catalog: &Catalog, ask: impl Fn(&Catalog) -> Option<T>) -> Option<T> {
     let mut changes = catalog.changes();
     let deadline = Instant::now() + FIRST_ANSWER;
     loop {
@@ -152,7 +152,7 @@ async fn known<T>(catalog: &Catalog, ask: impl Fn(&Catalog) -> Option<T>) -> Opt
 
 /// The instances of a service, by ID: two lists of them must have one order.
 async fn instances(catalog: &Catalog, name: &str, query: &BTreeMap<String, String>) -> Vec<ServiceRegistration> {
-    let found = known(catalog, |catalog| catalog.look_up(name)).await;
+    let found = wait_for_answer(catalog, |catalog| catalog.look_up(name)).await;
     let found = found.unwrap_or_default();
     let found = in_nearest_namespace(&found, "default");
     let mut found = if query.contains_key("passing") { usable(found).cloned().collect() } else { found.to_vec() };
@@ -196,7 +196,7 @@ async fn checks_of_service(
 
 async fn checks(State(shared): State<Arc<Shared>>, Path(state): Path<String>, Query(query): Parameters) -> Response {
     let index = wait(&shared.catalog, &query).await;
-    let list = known(&shared.catalog, Catalog::list).await;
+    let list = wait_for_answer(&shared.catalog, Catalog::list).await;
     let mut all = Vec::new();
     for service in list.iter().flat_map(|list| list.iter()).flat_map(|namespace| &namespace.services) {
         all.extend(instances(&shared.catalog, &service.service_name, &BTreeMap::new()).await);

@@ -127,14 +127,14 @@ impl Value {
     }
 
     pub(crate) fn map(entries: Entries) -> Result<Self, EvalError> {
-        Ok(Self::Map(Arc::new(Self::counted(entries)?)))
+        Ok(Self::Map(Arc::new(Self::measure_map(entries)?)))
     }
 
     pub(crate) fn variable(entries: Entries, path: VariablePath) -> Result<Self, EvalError> {
-        Ok(Self::Variable(Arc::new(Self::counted(entries)?), Arc::new(path)))
+        Ok(Self::Variable(Arc::new(Self::measure_map(entries)?), Arc::new(path)))
     }
 
-    fn counted(entries: Entries) -> Result<Map, EvalError> {
+    fn measure_map(entries: Entries) -> Result<Map, EvalError> {
         let size = ValueSize::of(entries.iter().map(|(key, value)| {
             let ValueSize { weight, depth } = value.size();
             ValueSize { weight: weight.saturating_add(byte_count(key.len())), depth }

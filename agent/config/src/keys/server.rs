@@ -187,7 +187,7 @@ pub(super) const SECTIONS: &[Section] = &[
             supported(
                 "enforcement",
                 Kind::Text,
-                "`strict` admits new clients only with a token of `orch node join-token` or `node intro create`, as a closed cluster \
+                "`strict` admits new clients only with a token of `orch node join-token` or `node intro create`, as a secured cluster \
                  does; default `warn`: first contact is trusted and logged",
             ),
             supported(

@@ -121,8 +121,8 @@ pub(crate) async fn run(context: &Context, args: JobRestartArgs) -> CommandResul
     if args.reschedule && job.kind() == Some(JobType::Sysbatch) {
         bail!("the allocations of a sysbatch job cannot be rescheduled");
     }
-    let known = |name: &&String| job.task_groups.iter().any(|group| group.name == **name);
-    if let Some(unknown) = args.groups.iter().find(|name| !known(name)) {
+    let is_known = |name: &&String| job.task_groups.iter().any(|group| group.name == **name);
+    if let Some(unknown) = args.groups.iter().find(|name| !is_known(name)) {
         bail!("job {:?} has no group {unknown:?}", found.id);
     }
     let has_task =

@@ -23,7 +23,7 @@ pub(super) async fn close(context: &Context) -> CommandResult {
     terminal::line(format!("The cluster is closed: {who} need a token. This one may do everything:\n"));
     acl::token::print(context, &closed.token, false)?;
     if closed.agents.is_empty() {
-        terminal::line("\nAgents join with certificates of your own authority (`tls { rpc = true }`).");
+        terminal::line("\nAgents join with certificates of an external CA (`tls { rpc = true }`).");
     } else {
         terminal::line("\nAgents that belong to the cluster (`orch node revoke ID` removes a stranger):\n");
         let mut agents = Table::new(["ID", "Role", "Name", "Revoked"]);

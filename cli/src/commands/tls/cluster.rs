@@ -9,9 +9,9 @@ use crate::{retry, terminal};
 
 #[derive(Debug, Subcommand)]
 pub(in crate::commands) enum ClusterCaCommand {
-    /// Print the certificate of the cluster's own authority, which issues those of the agents
+    /// Print the certificate of the cluster's built-in CA, which issues the certificates of agents
     Show,
-    /// Replace the cluster's own authority: all agents get new certificates by themselves
+    /// Replace the cluster's built-in CA: all agents get new certificates by themselves
     Rotate,
 }
 

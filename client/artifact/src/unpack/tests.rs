@@ -224,9 +224,9 @@ fn sparse_files_of_all_formats_are_expanded() {
         dir.unpack(Archive::Tar, &packed.file("next", "x").end(), NO_LIMITS).unwrap();
         assert_eq!((dir.read("f"), dir.read("next")), (expected.clone(), "x".to_owned()), "{version}");
     }
-    let one = |map: &str| sparse(&[("GNU.sparse.size", "9"), ("GNU.sparse.map", map)], "f", b"abcd").end();
+    let pack_with_map = |map: &str| sparse(&[("GNU.sparse.size", "9"), ("GNU.sparse.map", map)], "f", b"abcd").end();
     for map in ["3,2,1,2", "8,4", "1,2,3", "x"] {
-        let failure = UnpackDir::new().unpack(Archive::Tar, &one(map), NO_LIMITS).unwrap_err();
+        let failure = UnpackDir::new().unpack(Archive::Tar, &pack_with_map(map), NO_LIMITS).unwrap_err();
         assert!(failure.reason.contains("sparse"), "{map}: {failure:?}");
     }
 }

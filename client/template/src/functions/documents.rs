@@ -17,7 +17,7 @@ pub(super) const TABLE: FunctionTable = &[
             return Value::map(Entries::new());
         }
         let parsed = serde_yaml_ng::from_str(document).map_err(|error| EvalError(format!("invalid YAML: {error}")))?;
-        counted(ctx, from_yaml(parsed)?)
+        count_against_limits(ctx, from_yaml(parsed)?)
     }),
     ("toJSON", |ctx, args| json(ctx, args, JsonStyle { escaped: true, pretty: false })),
     ("toJSONPretty", |ctx, args| json(ctx, args, JsonStyle { escaped: true, pretty: true })),
@@ -51,11 +51,11 @@ fn parse_json(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, Eval
         return Value::map(Entries::new());
     }
     let parsed = serde_json::from_str(document).map_err(|error| EvalError(format!("invalid JSON: {error}")))?;
-    counted(ctx, from_json(parsed)?)
+    count_against_limits(ctx, from_json(parsed)?)
 }
 
 /// Counts the whole document against the limits. The executor counts only the outermost list or map.
-fn counted(ctx: &mut RenderContext<'_>, value: Value) -> Result<Value, EvalError> {
+fn count_against_limits(ctx: &mut RenderContext<'_>, value: Value) -> Result<Value, EvalError> {
     ctx.allocate(value.weight())?;
     Ok(value)
 }

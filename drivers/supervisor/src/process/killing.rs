@@ -110,8 +110,8 @@ impl Supervisor {
 
     /// Begins to kill and remove every control group of this node that belongs to no task. Returns their names.
     pub(super) fn sweep_groups(&mut self) -> Vec<String> {
-        let known = |name: &String| self.tasks.contains_key(&TaskKey::new(name));
-        let left: Vec<String> = self.layout.list().into_iter().filter(|name| !known(name)).collect();
+        let is_known = |name: &String| self.tasks.contains_key(&TaskKey::new(name));
+        let left: Vec<String> = self.layout.list().into_iter().filter(|name| !is_known(name)).collect();
         for name in &left {
             let key = TaskKey::new(name);
             self.tasks.insert(key.clone(), Task::leftover(key.clone(), self.layout.open(name)));

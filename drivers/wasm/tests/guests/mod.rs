@@ -18,12 +18,12 @@ pub(crate) fn dir() -> PathBuf {
 /// `program.c` as a WASI preview 1 module.
 pub(crate) fn program() -> PathBuf {
     let flags = ["--target=wasm32-wasi", "-Os", "-s"];
-    built("program", include_str!("program.c"), |source, to| clang(&flags, source, to))
+    build_once("program", include_str!("program.c"), |source, to| clang(&flags, source, to))
 }
 
 /// `program.c` as a component.
 pub(crate) fn component() -> PathBuf {
-    built("component", include_str!("program.c"), |_, to| {
+    build_once("component", include_str!("program.c"), |_, to| {
         let adapter = adapters::WASI_SNAPSHOT_PREVIEW1_COMMAND_ADAPTER;
         let module = std::fs::read(program()).unwrap();
         let encoder = ComponentEncoder::default().module(&module).unwrap();
@@ -35,7 +35,7 @@ pub(crate) fn component() -> PathBuf {
 /// `service.c`, a component that serves HTTP requests.
 pub(crate) fn service() -> PathBuf {
     let wit = include_str!("service.wit");
-    built("service", &[include_str!("service.c"), wit].join("\n// "), |_, to| {
+    build_once("service", &[include_str!("service.c"), wit].join("\n// "), |_, to| {
         let flags = ["--target=wasm32", "-O2", "-nostdlib", "-Wl,--no-entry"];
         let source = to.with_extension("core.c");
         std::fs::write(&source, include_str!("service.c")).unwrap();
@@ -53,11 +53,11 @@ pub(crate) fn service() -> PathBuf {
 
 /// A file with the content `text`, for example a module in text format.
 pub(crate) fn text(name: &str, text: &str) -> PathBuf {
-    built(name, text, |source, to| assert!(std::fs::copy(source, to).is_ok()))
+    build_once(name, text, |source, to| assert!(std::fs::copy(source, to).is_ok()))
 }
 
 /// Builds a program unless it exists.
-fn built(name: &str, source: &str, build: impl FnOnce(&Path, &Path)) -> PathBuf {
+fn build_once(name: &str, source: &str, build: impl FnOnce(&Path, &Path)) -> PathBuf {
     let mut hasher = DefaultHasher::new();
     source.hash(&mut hasher);
     let path = dir().join(format!("{name}-{:016x}.wasm", hasher.finish()));

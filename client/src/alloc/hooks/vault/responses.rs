@@ -61,7 +61,7 @@ pub(super) fn lifetime(response: &Value, since: Timestamp, usual: Duration) -> D
     let seconds = |path: &str| response.pointer(path).and_then(Value::as_i64).filter(|seconds| *seconds > 0);
     let rotation = seconds("/data/rotation_period").and_then(|_| seconds("/data/ttl"));
     if let Some(left) = rotation {
-        // The new password exists just after.
+        // Wait one more second, so that Vault has rotated the password.
         return Nanos(left.saturating_add(1).saturating_mul(1_000_000_000)).to_std();
     }
     let certificate = response.pointer("/data/certificate").and_then(|_| seconds("/data/expiration"));
