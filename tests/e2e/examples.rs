@@ -25,7 +25,6 @@ fn every_example_file_is_tested() {
     let known = [
         "batch.hcl",
         "mixed.hcl",
-        "orch.service",
         "redis.hcl",
         "rolling.hcl",
         "secret.hcl",
@@ -131,8 +130,8 @@ fn every_example_agent_starts() {
 }
 
 #[test]
-fn the_example_systemd_unit_does_not_stop_tasks() {
-    let unit = fs::read_to_string(directory().join("orch.service")).unwrap();
+fn the_systemd_unit_does_not_stop_tasks() {
+    let unit = fs::read_to_string(directory().with_file_name("packaging").join("orch.service")).unwrap();
     for line in ["Type=notify", "KillMode=process", "Delegate=yes"] {
         assert!(unit.lines().any(|text| text == line), "{line} is missing");
     }
