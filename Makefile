@@ -25,11 +25,12 @@ help:
 	@echo 'make churn      one of them: a fleet of simulated nodes whose jobs change and fail'
 	@echo 'make density    one of them: up to 1,000 tasks on one node'
 
-# Python and Redis are what tests and examples run as tasks; setup-tests adds the tools of the checks.
+# Python and Redis are what tests and examples run as tasks; setup-tests adds the test runner and the programs that only tests need.
 setup setup-tests:
 	@.ci/setup $(if $(filter setup-tests,$@),tests)
 
 check: setup-tests
+	@.ci/setup check
 	cargo fmt --all --check
 	cargo deny check --hide-inclusion-graph bans licenses sources
 	cargo clippy --workspace --all-targets --locked -- -D warnings
