@@ -6,10 +6,11 @@ export PATH := $(HOME)/.cargo/bin:$(PATH)
 
 DEBUG_BIN := $(CARGO_TARGET_DIR)/debug/orch
 RELEASE_BIN := $(CARGO_TARGET_DIR)/release/orch
+PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 # The profile of the test runner, as .config/nextest.toml describes it.
 PROFILE ?= $(if $(CI),ci,default)
 
-.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-kms test-upgrade bench chaos churn density demo demo-stop clean
+.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-kms test-upgrade dist test-dist bench chaos churn density demo demo-stop clean
 
 help:
 	@echo 'make demo       build, start a development agent and run examples/web.hcl on it'
@@ -20,6 +21,8 @@ help:
 	@echo 'make test-kms   keys of real key management services, and secrets of OpenBao'
 	@echo 'make test-upgrade  upgrades a cluster of 0.1.0 agent by agent, under writes'
 	@echo 'make check      format, dependencies, lints, doctests, documentation: what CI runs before the tests'
+	@echo 'make dist       a tarball and a Debian package, for glibc 2.28 and later'
+	@echo 'make test-dist  installs, upgrades and removes those packages in a container with systemd'
 	@echo 'make bench      the benchmarks, with a release build'
 	@echo 'make chaos      200 faults in a row on a cluster of real agents; FAULTS=50 for fewer'
 	@echo 'make churn      one of them: a fleet of simulated nodes whose jobs change and fail'
@@ -63,6 +66,14 @@ test-guest: setup-tests
 test-upgrade:
 	cargo build --locked -p orch
 	tests/upgrade/run $(DEBUG_BIN)
+
+dist:
+	binary=$$(packaging/build) && packaging/package "$$binary" $(PACKAGES)
+
+# Tests the packages that `make dist` or packaging/package has left there.
+test-dist:
+	@.ci/setup test-dist
+	packaging/test $(PACKAGES)
 
 # The other benchmarks take minutes, this one half an hour and more.
 bench:

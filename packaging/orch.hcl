@@ -1,0 +1,24 @@
+# A cluster of one machine, reachable from this machine only.
+#
+# The agent reads every *.hcl and *.json file in /etc/orch.d, in alphabetical order. To join a cluster of several
+# machines, change this file before the first start.
+#
+# Every user of this machine can submit jobs until you run `orch operator secure`.
+data_dir  = "/var/lib/orch"
+bind_addr = "127.0.0.1"
+
+server {
+  enabled          = true
+  bootstrap_expect = 1
+}
+
+client {
+  enabled = true
+}
+
+# raw_exec runs programs without isolation, by default as the agent's user, which is root.
+plugin "raw_exec" {
+  config {
+    enabled = false
+  }
+}
