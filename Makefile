@@ -10,7 +10,7 @@ PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 # The profile of the test runner, as .config/nextest.toml describes it.
 PROFILE ?= $(if $(CI),ci,default)
 
-.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-kms test-upgrade dist test-dist bench chaos churn density demo demo-stop clean
+.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-kms test-upgrade dist test-dist weight bench chaos churn density demo demo-stop clean
 
 help:
 	@echo 'make demo       build, start a development agent and run examples/web.hcl on it'
@@ -23,6 +23,7 @@ help:
 	@echo 'make check      format, dependencies, lints, doctests, documentation: what CI runs before the tests'
 	@echo 'make dist       a tarball and a Debian package, for glibc 2.28 and later'
 	@echo 'make test-dist  installs, upgrades and removes those packages in a container with systemd'
+	@echo 'make weight     CPU time of a cold build and size of the code, by crate; PROFILE=release for that profile'
 	@echo 'make bench      the benchmarks, with a release build'
 	@echo 'make chaos      200 faults in a row on a cluster of real agents; FAULTS=50 for fewer'
 	@echo 'make churn      one of them: a fleet of simulated nodes whose jobs change and fail'
@@ -74,6 +75,10 @@ dist:
 test-dist:
 	@.ci/setup test-dist
 	packaging/test $(PACKAGES)
+
+# PROFILE is cargo's here, so the test runner's defaults do not count.
+weight: setup
+	@.ci/weight build $(filter-out default ci,$(PROFILE))
 
 # The other benchmarks take minutes, this one half an hour and more.
 bench:
