@@ -81,3 +81,6 @@ pub const RULES_WITH_SERVICES: u16 = 8;
 
 /// Policies, tokens and roles of access control.
 pub const RULES_WITH_ACL: u16 = 8;
+
+// Rules 8 were released, and are frozen. The next new command, field or change to `apply` belongs to rules 9, and its
+// fields are omitted from the encoding while they have their default, as those of rules 5 are.

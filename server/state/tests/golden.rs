@@ -1,4 +1,5 @@
-//! Logs and snapshots of every released format must load. `UPDATE_GOLDEN=1` writes the files of the current format.
+//! Logs and snapshots of every released format must load. `UPDATE_GOLDEN=1` writes the files of the current format,
+//! unless that format is released.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -24,6 +25,12 @@ use history::{deployment_id, history, key, node_id, uuid};
 
 const FORMATS: std::ops::RangeInclusive<u16> = 1..=RULES;
 
+/// Rules of the commits in `tests/released`. Their golden files never change.
+const RELEASED: [u16; 2] = [4, 8];
+
+/// What to do if the golden files of the current format no longer match.
+const ADVICE: &str = "raise RULES if the current rules are released, then run with UPDATE_GOLDEN=1";
+
 fn golden(format: u16, what: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/golden/{what}-{format}.bin"))
 }
@@ -31,7 +38,7 @@ fn golden(format: u16, what: &str) -> PathBuf {
 fn read(path: &Path) -> Vec<u8> {
     static UPDATED: Once = Once::new();
     UPDATED.call_once(|| {
-        if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        if std::env::var_os("UPDATE_GOLDEN").is_some() && !RELEASED.contains(&RULES) {
             fs::write(golden(RULES, "log"), write_log(&history())).unwrap();
             fs::write(golden(RULES, "snapshot"), snapshot_of(&replay(&history()))).unwrap();
         }
@@ -267,10 +274,10 @@ fn check_deployments(state: &State, last_index: StateIndex) {
 fn the_present_format_matches_its_golden_files() {
     let state = replay(&history());
     check(&state, RULES);
-    assert_eq!(read(&golden(RULES, "log")), write_log(&history()), "the encoding of entries has changed");
+    assert_eq!(read(&golden(RULES, "log")), write_log(&history()), "the encoding of entries has changed: {ADVICE}");
     // Compressed bytes may differ between versions of the compressor; what is compressed must not.
     let loaded = snapshot::read(&mut &read(&golden(RULES, "snapshot"))[..]).unwrap();
-    assert_eq!(snapshot_of(&loaded), snapshot_of(&state), "what snapshots hold has changed");
+    assert_eq!(snapshot_of(&loaded), snapshot_of(&state), "what snapshots hold has changed: {ADVICE}");
 }
 
 #[test]
@@ -281,6 +288,15 @@ fn logs_and_snapshots_of_every_format_still_load() {
         let loaded = snapshot::read(&mut &read(&golden(format, "snapshot"))[..]).unwrap();
         check(&loaded, format);
         assert_eq!(snapshot_of(&loaded), snapshot_of(&replayed), "format {format}");
+    }
+}
+
+/// Servers of a release read what this build writes until all servers are upgraded.
+#[test]
+fn entries_of_released_rules_are_encoded_as_their_release_did() {
+    for rules in RELEASED {
+        let log = read(&golden(rules, "log"));
+        assert!(write_log(&read_log(&log)) == log, "rules {rules}: omit a new field while it has its default");
     }
 }
 
