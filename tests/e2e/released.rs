@@ -1,6 +1,10 @@
-//! Upgrades: opens data directories of released versions, which `tests/released/make` created.
+//! Upgrades: opens data directories and backups of released commits, which `tests/released/make` created.
+
+mod interface;
+pub(crate) mod secured;
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -11,76 +15,119 @@ use serde_json::Value;
 
 use super::SOON;
 
-/// One directory for each released version.
-fn releases() -> Vec<PathBuf> {
-    let all = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("released")).unwrap();
-    all.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).collect()
+/// Version 0.1.0.
+const FIRST: Release = Release("4e09591");
+/// The first release with access control, certificates and variables.
+pub(crate) const SECURED: Release = Release("4437104d");
+
+/// Keeps the server from acting on the age of the data, and on the absence of its client.
+const SERVER: &str = r#"
+  heartbeat_grace             = "1h"
+  job_gc_threshold            = "876000h"
+  eval_gc_threshold           = "876000h"
+  batch_eval_gc_threshold     = "876000h"
+  deployment_gc_threshold     = "876000h"
+  acl_token_gc_threshold      = "876000h"
+  root_key_gc_threshold       = "876000h"
+  root_key_rotation_threshold = "876000h"
+"#;
+
+/// Keeps ended allocations on a disk that is nearly full.
+const CLIENT: &str = r#"
+  gc_disk_usage_threshold  = 100
+  gc_inode_usage_threshold = 100
+  options = {
+    "driver.allowlist" = "raw_exec"
+  }
+"#;
+
+/// A directory in `tests/released`, named after its commit.
+pub(crate) struct Release(&'static str);
+
+impl Release {
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(self.0).join(name)
+    }
+
+    fn unpack(&self, part: &str, directory: &Path) {
+        fs::create_dir_all(directory).unwrap();
+        let archive = self.file(&format!("{part}.tar.gz"));
+        let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(directory).status().unwrap();
+        assert!(unpacked.success(), "{}", archive.display());
+    }
+
+    /// A server for old data, with an empty data directory. It is not started.
+    pub(crate) fn empty_server(cluster: &Cluster, ip: Ipv4Addr) -> Agent {
+        cluster.agent("server1", ip, Role::Server { expect: 1, join: Vec::new() }, SERVER)
+    }
+
+    /// The server of this release. It is not started.
+    pub(crate) fn server(&self, cluster: &Cluster, ip: Ipv4Addr) -> Agent {
+        let server = Self::empty_server(cluster, ip);
+        self.unpack("server", &server.data_dir());
+        server
+    }
+
+    /// The client of this release, with `extra` in its `client` block. It is not started.
+    pub(crate) fn client(&self, cluster: &Cluster, ip: Ipv4Addr, server: &Agent, extra: &str) -> Agent {
+        let role = Role::Client { servers: vec![server.ip] };
+        let client = cluster.agent("client1", ip, role, &format!("{CLIENT}{extra}"));
+        self.unpack("client", &client.data_dir());
+        client
+    }
 }
 
-fn unpack(release: &Path, part: &str, agent: &Agent) {
-    fs::create_dir_all(agent.data_dir()).unwrap();
-    let archive = release.join(format!("{part}.tar.gz"));
-    let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(agent.data_dir()).status().unwrap();
-    assert!(unpacked.success(), "{}", archive.display());
+/// The sorted values of the field `key` in a list of objects.
+fn sorted(list: &Value, key: &str) -> Vec<String> {
+    let mut values: Vec<_> = list.as_array().unwrap().iter().map(|item| text(&item[key])).collect();
+    values.sort();
+    values
 }
 
 #[test]
-fn data_of_released_versions_is_complete_after_an_upgrade() {
-    let releases = releases();
-    assert!(!releases.is_empty());
-    for release in releases {
-        let cluster = Cluster::empty();
-        let mut server = cluster.agent("server1", address::claim(), Role::Server { expect: 1, join: Vec::new() }, "");
-        unpack(&release, "server", &server);
-        server.start();
-        let api = server.api();
-        wait_for("the server is the leader", SOON, || api.leader());
-        let get = |path: &str| api.get(path).unwrap();
-        let names = |list: &Value, key: &str| {
-            let mut names: Vec<_> = list.as_array().unwrap().iter().map(|item| text(&item[key])).collect();
-            names.sort();
-            names
-        };
+fn data_of_the_first_release_is_complete_after_an_upgrade() {
+    let cluster = Cluster::empty();
+    let mut server = FIRST.server(&cluster, address::claim());
+    server.start();
+    let api = server.api();
+    wait_for("the server is the leader", SOON, || api.leader());
+    let get = |path: &str| api.get(path).unwrap();
 
-        let jobs = get("/v1/jobs?namespace=*");
-        let mut expected: Vec<_> =
-            (1..=20).map(|n| format!("later-{n}")).chain(["web".into(), "worker".into()]).collect();
-        expected.sort();
-        assert_eq!(names(&jobs, "ID"), expected);
-        let web = get("/v1/job/web");
-        assert_eq!((text(&web["NodePool"]), web["Version"].as_u64()), ("edge".into(), Some(1)));
-        assert_eq!(text(&get("/v1/job/worker?namespace=apps")["Namespace"]), "apps");
-        wait_for("the namespaces and node pools in use exist", SOON, || {
-            let found = ["/v1/namespaces", "/v1/node/pools"].map(|path| names(&get(path), "Name").join(" "));
-            ensure!(found == ["apps default", "all default edge"], "{found:?}");
-            Ok(())
-        });
-        wait_for("there is a keyring", SOON, || {
-            let keys = api.get("/v1/operator/keyring/keys")?;
-            ensure!(keys[0]["State"] == "active", "{keys}");
-            Ok(())
-        });
-        server.cli().ok(["var", "put", "app/db", "password=hunter2"]);
-        assert_eq!(server.cli().ok(["var", "get", "-item", "password", "app/db"]), "hunter2\n");
-        let deployments = get("/v1/job/web/deployments");
-        assert!(deployments.as_array().unwrap().iter().all(|deployment| deployment["Status"] == "successful"));
-        assert_eq!(deployments.as_array().unwrap().len(), 2);
-        assert_eq!(names(&get("/v1/volumes?type=host"), "Name"), ["data"]);
-        assert_eq!(names(&get("/v1/nodes"), "Name"), ["client1"]);
-        let before = api.allocs("web").unwrap();
+    let jobs = get("/v1/jobs?namespace=*");
+    let mut expected: Vec<_> = (1..=20).map(|n| format!("later-{n}")).chain(["web".into(), "worker".into()]).collect();
+    expected.sort();
+    assert_eq!(sorted(&jobs, "ID"), expected);
+    let web = get("/v1/job/web");
+    assert_eq!((text(&web["NodePool"]), web["Version"].as_u64()), ("edge".into(), Some(1)));
+    assert_eq!(text(&get("/v1/job/worker?namespace=apps")["Namespace"]), "apps");
+    wait_for("the namespaces and node pools in use exist", SOON, || {
+        let found = ["/v1/namespaces", "/v1/node/pools"].map(|path| sorted(&get(path), "Name").join(" "));
+        ensure!(found == ["apps default", "all default edge"], "{found:?}");
+        Ok(())
+    });
+    wait_for("there is a keyring", SOON, || {
+        let keys = api.get("/v1/operator/keyring/keys")?;
+        ensure!(keys[0]["State"] == "active", "{keys}");
+        Ok(())
+    });
+    server.cli().ok(["var", "put", "app/db", "password=hunter2"]);
+    assert_eq!(server.cli().ok(["var", "get", "-item", "password", "app/db"]), "hunter2\n");
+    let deployments = get("/v1/job/web/deployments");
+    assert!(deployments.as_array().unwrap().iter().all(|deployment| deployment["Status"] == "successful"));
+    assert_eq!(deployments.as_array().unwrap().len(), 2);
+    assert_eq!(sorted(&get("/v1/volumes?type=host"), "Name"), ["data"]);
+    assert_eq!(sorted(&get("/v1/nodes"), "Name"), ["client1"]);
+    let before = api.allocs("web").unwrap();
 
-        let role = Role::Client { servers: vec![server.ip] };
-        let mut client = cluster.agent("client1", address::claim(), role, "  node_pool = \"edge\"\n");
-        unpack(&release, "client", &client);
-        client.start();
-        api.wait_nodes(1, SOON);
-        // The task processes no longer exist, so the same allocations restart them.
-        let running = api.wait_running("web", 2, SOON);
-        assert!(running.iter().all(|alloc| before.iter().any(|known| known.id == alloc.id)), "{running:?}");
-        wait_for("the job in the other namespace runs", SOON, || {
-            let allocs = api.get("/v1/job/worker/allocations?namespace=apps")?;
-            ensure!(allocs[0]["ClientStatus"] == "running", "{allocs}");
-            Ok(())
-        });
-    }
+    let mut client = FIRST.client(&cluster, address::claim(), &server, "node_pool = \"edge\"");
+    client.start();
+    api.wait_nodes(1, SOON);
+    // The task processes no longer exist, so the same allocations restart them.
+    let running = api.wait_running("web", 2, SOON);
+    assert!(running.iter().all(|alloc| before.iter().any(|known| known.id == alloc.id)), "{running:?}");
+    wait_for("the job in the other namespace runs", SOON, || {
+        let allocs = api.get("/v1/job/worker/allocations?namespace=apps")?;
+        ensure!(allocs[0]["ClientStatus"] == "running", "{allocs}");
+        Ok(())
+    });
 }

@@ -19,6 +19,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Api {
     address: SocketAddr,
     timeout: Duration,
+    /// Sent with each request, unless it is empty.
+    token: &'static str,
 }
 
 /// The properties of an allocation that tests check.
@@ -79,7 +81,7 @@ impl Node {
 impl Api {
     /// The API of the agent at `ip`.
     pub fn new(ip: Ipv4Addr) -> Self {
-        Self { address: SocketAddr::from((ip, HTTP_PORT)), timeout: DEFAULT_TIMEOUT }
+        Self { address: SocketAddr::from((ip, HTTP_PORT)), timeout: DEFAULT_TIMEOUT, token: "" }
     }
 
     /// The same API with another timeout for responses.
@@ -88,13 +90,19 @@ impl Api {
         Self { timeout, ..self }
     }
 
+    /// The same API with an ACL token for all requests.
+    #[must_use]
+    pub fn with_token(self, token: &'static str) -> Self {
+        Self { token, ..self }
+    }
+
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// Opens a connection for several requests.
     pub fn connect(&self) -> Result<Connection> {
-        Connection::open(self.address, self.timeout)
+        Ok(Connection::open(self.address, self.timeout)?.with_token(self.token))
     }
 
     /// Sends a request. A `null` body is left out.

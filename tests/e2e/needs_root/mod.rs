@@ -3,4 +3,5 @@
 mod full_disk;
 mod networks;
 mod outages;
+mod released;
 mod site;
