@@ -19,7 +19,7 @@ help:
 	@echo 'make test-wasm-toolchains  components built by the toolchains of Python and JavaScript'
 	@echo 'make test-guest  tests of control groups in an emulated machine that has version 2 alone'
 	@echo 'make test-kms   keys of real key management services, and secrets of OpenBao'
-	@echo 'make test-upgrade  upgrades a cluster of 0.1.0 agent by agent, under writes'
+	@echo 'make test-upgrade  upgrades a cluster of each release agent by agent, under writes'
 	@echo 'make check      format, dependencies, lints, doctests, documentation: what CI runs before the tests'
 	@echo 'make dist       a tarball and a Debian package, for glibc 2.28 and later'
 	@echo 'make test-dist  installs, upgrades and removes those packages in a container with systemd'
@@ -63,7 +63,7 @@ test-guest: setup-tests
 	    | sed -nE '/(base\/host|drivers\/(supervisor|raw_exec|exec))\/tests\/it\/main.rs/s/.*"executable":"([^"]*)".*/\1/p') \
 	    && tests/guest/run $$built
 
-# ORCH_OLD=path names the binary of 0.1.0, which is built otherwise.
+# ORCH_OLD=path names the binary of one release. Without it, all releases are built.
 test-upgrade:
 	cargo build --locked -p orch
 	tests/upgrade/run $(DEBUG_BIN)
