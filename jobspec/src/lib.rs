@@ -32,12 +32,14 @@ mod parse;
 
 mod admission;
 mod api_json;
+mod keys;
 mod places;
 
 mod blocks;
 
 pub use admission::{Checked, admission_diagnostics, check};
 pub use api_json::parse_api_json;
+pub use keys::{KeyKind, SupportedKey};
 pub use orch_hcl::{Diagnostic, Diagnostics, FileAccess, Severity, Source, Span};
-pub use parse::{ParseOptions, Parsed, Partial, Variables, parse, parse_lenient};
+pub use parse::{ParseOptions, Parsed, Partial, Variables, parse, parse_lenient, supported_keys};
 pub use places::Places;

@@ -10,6 +10,7 @@ use orch_hcl::{
 use orch_model::Job;
 
 use crate::blocks;
+use crate::keys::SupportedKey;
 use crate::places::Places;
 
 /// Values for the variables of a job file, in ascending order of precedence.
@@ -81,13 +82,24 @@ pub fn parse(source: Source, options: &ParseOptions) -> Result<Parsed, Diagnosti
 /// Parses the valid parts of a job file, so that they can be checked too.
 pub fn parse_lenient(source: Source, options: &ParseOptions) -> Partial {
     let diagnostics = Diagnostics::new();
-    let read = read(source, options, &diagnostics);
+    let read = read(source, options, &diagnostics, Places::new);
     let (errors, warnings) = split(sorted(diagnostics));
     let parsed = read.map(|(job, places)| Parsed { job, warnings, places });
     Partial { parsed, errors }
 }
 
-fn read(source: Source, options: &ParseOptions, diagnostics: &Diagnostics) -> Option<(Job, Places)> {
+/// The keys that the parser supports in the blocks of a job file, whether or not the file sets them.
+pub fn supported_keys(source: Source) -> Vec<SupportedKey> {
+    let read = read(source, &ParseOptions::default(), &Diagnostics::new(), Places::with_keys);
+    read.map(|(_, places)| places.into_keys()).unwrap_or_default()
+}
+
+fn read(
+    source: Source,
+    options: &ParseOptions,
+    diagnostics: &Diagnostics,
+    new_places: fn(Arc<Source>) -> Places,
+) -> Option<(Job, Places)> {
     let keep = |document: Result<Document, Diagnostics>| document.map_err(|errors| diagnostics.extend(errors)).ok();
     let document = keep(orch_hcl::parse(source));
     let files: Option<Vec<Document>> =
@@ -108,7 +120,7 @@ fn read(source: Source, options: &ParseOptions, diagnostics: &Diagnostics) -> Op
     let block = job_block(&mut top, diagnostics);
     top.finish();
     let (scope, block) = (scope?, block?);
-    let places = RefCell::new(Places::new(Arc::clone(document.source())));
+    let places = RefCell::new(new_places(Arc::clone(document.source())));
     let job = blocks::job(&block, scope, &places);
     Some((job, places.into_inner()))
 }

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use orch_hcl::{Source, Span};
 use orch_model::admission::{FieldPath, Step};
 
+use crate::keys::{KeyKind, SupportedKey};
+
 /// Locations of the blocks and attributes of a job in the job file, by the paths that admission reports.
 ///
 /// An inherited block, such as the job's `update` in a group, has the location of the original.
@@ -17,11 +19,28 @@ pub struct Places {
     failed: BTreeSet<FieldPath>,
     /// Blocks with unknown attributes or blocks, which may be misspelt.
     misspelt: BTreeSet<FieldPath>,
+    /// Keys that the parser looked for; `None` if they are not recorded.
+    keys: Option<Vec<SupportedKey>>,
 }
 
 impl Places {
     pub(crate) fn new(source: Arc<Source>) -> Self {
-        Self { source, spans: BTreeMap::new(), failed: BTreeSet::new(), misspelt: BTreeSet::new() }
+        Self { source, spans: BTreeMap::new(), failed: BTreeSet::new(), misspelt: BTreeSet::new(), keys: None }
+    }
+
+    /// Also records the keys that the parser looks for.
+    pub(crate) fn with_keys(source: Arc<Source>) -> Self {
+        Self { keys: Some(Vec::new()), ..Self::new(source) }
+    }
+
+    pub(crate) fn note_key(&mut self, block: &FieldPath, name: &'static str, kind: KeyKind) {
+        if let Some(keys) = &mut self.keys {
+            keys.push(SupportedKey { block: block.clone(), name, kind });
+        }
+    }
+
+    pub(crate) fn into_keys(self) -> Vec<SupportedKey> {
+        self.keys.unwrap_or_default()
     }
 
     /// The job file.

@@ -70,6 +70,7 @@ mod variables;
 pub use decode::{Attribute, Block, BodyReader, Labels};
 pub use diagnostics::{Diagnostic, Diagnostics, Severity};
 pub use expr::Expr;
+pub use functions::names as function_names;
 pub use number::Number;
 pub use orch_go_syntax::duration;
 pub use scope::{FileAccess, Scope, UnknownRoots};

@@ -46,8 +46,8 @@ fn in_task(group: &FieldPath, task: &Task, step: Step) -> FieldPath {
 }
 
 pub(super) fn vault(mut body: Body<'_, '_>) -> Vault {
+    body.texts("policies");
     if body.has("policies") {
-        body.texts("policies");
         body.warn("policies", "`policies` has no effect: write `role`");
     }
     let vault = Vault {

@@ -8,6 +8,7 @@ use orch_model::admission::{FieldPath, Step};
 use orch_model::time::Nanos;
 use serde_json::Value;
 
+use crate::keys::KeyKind;
 use crate::places::Places;
 
 /// The body of a block with its path in the job.
@@ -62,15 +63,17 @@ impl<'d, 'p> Body<'d, 'p> {
     }
 
     /// Whether there is an attribute or block named `key`.
-    pub(super) fn has(&self, key: &str) -> bool {
+    pub(super) fn has(&self, key: &'static str) -> bool {
+        self.places.borrow_mut().note_key(&self.path, key, KeyKind::Presence);
         self.reader.contains(key)
     }
 
-    fn read<T>(&mut self, key: &'static str, read: impl FnOnce(&mut BodyReader<'d>) -> T) -> T {
+    fn read<T>(&mut self, key: &'static str, kind: KeyKind, read: impl FnOnce(&mut BodyReader<'d>) -> T) -> T {
         let before = self.reader.diagnostics().len();
         let value = read(&mut self.reader);
         let path = self.path_of(Step::Attr(key));
         let mut places = self.places.borrow_mut();
+        places.note_key(&self.path, key, kind);
         if self.reader.diagnostics().len() > before {
             places.mark_failed(&path);
         }
@@ -99,12 +102,12 @@ impl<'d, 'p> Body<'d, 'p> {
 
     /// Reports an error if an attribute is missing.
     pub(super) fn require(&mut self, key: &'static str) {
-        self.read(key, |reader| reader.require(key));
+        self.read(key, KeyKind::Presence, |reader| reader.require(key));
     }
 
     /// A string.
     pub(super) fn opt_text(&mut self, key: &'static str) -> Option<String> {
-        self.read(key, |reader| reader.opt_string(key))
+        self.read(key, KeyKind::Text, |reader| reader.opt_string(key))
     }
 
     /// A string, empty if absent.
@@ -119,7 +122,7 @@ impl<'d, 'p> Body<'d, 'p> {
 
     /// A whole number.
     pub(super) fn opt_int(&mut self, key: &'static str) -> Option<i64> {
-        self.read(key, |reader| reader.opt_i64(key))
+        self.read(key, KeyKind::Int, |reader| reader.opt_i64(key))
     }
 
     /// A whole number, 0 if absent.
@@ -129,7 +132,7 @@ impl<'d, 'p> Body<'d, 'p> {
 
     /// A bool.
     pub(super) fn opt_flag(&mut self, key: &'static str) -> Option<bool> {
-        self.read(key, |reader| reader.opt_bool(key))
+        self.read(key, KeyKind::Flag, |reader| reader.opt_bool(key))
     }
 
     /// A bool, false if absent.
@@ -139,7 +142,7 @@ impl<'d, 'p> Body<'d, 'p> {
 
     /// A duration.
     pub(super) fn opt_nanos(&mut self, key: &'static str) -> Option<Nanos> {
-        self.read(key, |reader| reader.opt_duration_ns(key)).map(Nanos)
+        self.read(key, KeyKind::Duration, |reader| reader.opt_duration_ns(key)).map(Nanos)
     }
 
     /// A duration, zero if absent.
@@ -149,12 +152,12 @@ impl<'d, 'p> Body<'d, 'p> {
 
     /// A list of strings, empty if absent.
     pub(super) fn texts(&mut self, key: &'static str) -> Vec<String> {
-        self.read(key, |reader| reader.opt_string_list(key)).unwrap_or_default()
+        self.read(key, KeyKind::Texts, |reader| reader.opt_string_list(key)).unwrap_or_default()
     }
 
     /// A list of whole numbers, empty if absent.
     pub(super) fn ints(&mut self, key: &'static str) -> Vec<i64> {
-        let texts = self.texts(key);
+        let texts = self.read(key, KeyKind::Ints, |reader| reader.opt_string_list(key)).unwrap_or_default();
         let numbers: Result<Vec<i64>, _> = texts.iter().map(|text| text.parse()).collect();
         numbers.unwrap_or_else(|_| {
             self.refuse(key, &format!("`{key}` must be a list of whole numbers"));
@@ -164,12 +167,12 @@ impl<'d, 'p> Body<'d, 'p> {
 
     /// A map of strings, written as a block or attribute.
     pub(super) fn text_map(&mut self, key: &'static str) -> BTreeMap<String, String> {
-        self.read(key, |reader| reader.opt_string_map_or_block(key)).unwrap_or_default()
+        self.read(key, KeyKind::TextMap, |reader| reader.opt_string_map_or_block(key)).unwrap_or_default()
     }
 
     /// A map of lists of strings, written as a block or attribute.
     pub(super) fn text_lists(&mut self, key: &'static str) -> BTreeMap<String, Vec<String>> {
-        let given = self.read(key, |reader| reader.opt_value_map_or_block(key)).unwrap_or_default();
+        let given = self.read(key, KeyKind::TextLists, |reader| reader.opt_value_map_or_block(key)).unwrap_or_default();
         let lists: Option<BTreeMap<_, _>> = given
             .into_iter()
             .map(|(name, value)| {
@@ -185,25 +188,26 @@ impl<'d, 'p> Body<'d, 'p> {
 
     /// A block without a schema, as JSON values.
     pub(super) fn values(&mut self, key: &'static str) -> BTreeMap<String, Value> {
-        let given = self.read(key, |reader| reader.opt_free_form(key)).unwrap_or_default();
+        let given = self.read(key, KeyKind::Values, |reader| reader.opt_free_form(key)).unwrap_or_default();
         given.into_iter().map(|(name, value)| (name, value.to_json())).collect()
     }
 
     /// The block of a type that may occur once.
     pub(super) fn block(&mut self, kind: &'static str) -> Option<Self> {
-        let block = self.found(kind, |reader| reader.at_most_one(kind))?;
+        let block = self.found(kind, KeyKind::Block, |reader| reader.at_most_one(kind))?;
         Some(self.child(&block, Step::Nth(kind, 0)))
     }
 
     /// All blocks of a type without labels.
     pub(super) fn blocks(&mut self, kind: &'static str) -> Vec<Self> {
-        let blocks = self.found(kind, |reader| reader.blocks(kind));
+        let blocks = self.found(kind, KeyKind::Blocks, |reader| reader.blocks(kind));
         blocks.iter().enumerate().map(|(i, block)| self.child(block, Step::Nth(kind, i))).collect()
     }
 
     /// All blocks of a type with one label each. `label` is the meaning of the label, for messages.
-    pub(super) fn labelled(&mut self, kind: &'static str, label: &str) -> Vec<(String, Self)> {
-        let blocks = self.found(kind, |reader| reader.blocks_with(kind, Labels::Exactly(&[label])));
+    pub(super) fn labelled(&mut self, kind: &'static str, label: &'static str) -> Vec<(String, Self)> {
+        let blocks =
+            self.found(kind, KeyKind::Labelled(label), |reader| reader.blocks_with(kind, Labels::Exactly(&[label])));
         let labelled = blocks.iter().map(|block| {
             let label = block.label(0).to_owned();
             (label.clone(), self.child(block, Step::Block(kind, label)))
@@ -211,7 +215,8 @@ impl<'d, 'p> Body<'d, 'p> {
         labelled.collect()
     }
 
-    fn found<T>(&mut self, kind: &'static str, find: impl FnOnce(&mut BodyReader<'d>) -> T) -> T {
+    fn found<T>(&mut self, kind: &'static str, form: KeyKind, find: impl FnOnce(&mut BodyReader<'d>) -> T) -> T {
+        self.places.borrow_mut().note_key(&self.path, kind, form);
         let before = self.reader.diagnostics().len();
         let found = find(&mut self.reader);
         if self.reader.diagnostics().len() > before {

@@ -91,7 +91,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Function> {
 }
 
 /// The names of all functions, including those in the evaluator.
-pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+pub fn names() -> impl Iterator<Item = &'static str> {
     groups().into_iter().flatten().map(|function| function.name).chain(["try", "can", "convert"])
 }
 
