@@ -5,6 +5,7 @@ mod examples;
 mod golden;
 mod hostile;
 mod mapping;
+mod reference;
 mod vectors;
 mod worked_example;
 
