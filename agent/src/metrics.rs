@@ -12,11 +12,11 @@ const RPC_CERTIFICATE_END: &str = "nomad.rpc.certificate_not_after";
 pub(super) fn describe() {
     describe_gauge!(CONNECTIONS, Unit::Count, "Open HTTP connections");
     describe_counter!(EXCEEDED, Unit::Count, "HTTP connections refused because the client had too many open");
-    describe_gauge!(HTTPS_CERTIFICATE_END, Unit::Seconds, "End of the HTTPS certificate, in seconds since 1970");
+    describe_gauge!(HTTPS_CERTIFICATE_END, Unit::Seconds, "Expiry of the HTTPS certificate, as Unix time");
     describe_gauge!(
         RPC_CERTIFICATE_END,
         Unit::Seconds,
-        "End of the certificate of `tls { rpc = true }`, in seconds since 1970"
+        "Expiry of the certificate of `tls { rpc = true }`, as Unix time"
     );
 }
 

@@ -33,23 +33,29 @@ const DISK_EXCEEDED: &str = "nomad.client.allocs.disk_exceeded";
 const VAULT_ERRORS: &str = "nomad.client.vault.renew_token_error";
 const DIR_REMOVED: &str = "nomad.client.gc.dir_removed";
 
-/// Gauges of the machine: name without prefix, unit, description.
-const HOST: [(&str, Unit, &str); 15] = [
-    ("cpu.user", Unit::Percent, "CPU time of a core in user mode"),
-    ("cpu.system", Unit::Percent, "CPU time of a core in kernel mode"),
-    ("cpu.idle", Unit::Percent, "Idle time of a core"),
-    ("cpu.total_percent", Unit::Percent, "CPU time of a core in user and kernel mode"),
-    ("cpu.total_ticks", Unit::Count, "Used capacity of a core, in MHz"),
-    ("memory.total", Unit::Bytes, "Total memory"),
-    ("memory.available", Unit::Bytes, "Memory available to processes, reclaimable caches included"),
-    ("memory.used", Unit::Bytes, "Memory that is not available"),
-    ("memory.free", Unit::Bytes, "Unused memory, without reclaimable caches"),
-    ("disk.size", Unit::Bytes, "Size of a file system"),
-    ("disk.used", Unit::Bytes, "Used space of a file system"),
-    ("disk.available", Unit::Bytes, "Free space of a file system for unprivileged users"),
-    ("disk.used_percent", Unit::Percent, "Used space of a file system"),
-    ("disk.inodes_percent", Unit::Percent, "Used inodes of a file system"),
-    ("uptime", Unit::Seconds, "Time since the machine booted"),
+/// Gauges of the machine and its resources: name, unit, description.
+const GAUGES: [(&str, Unit, &str); 21] = [
+    ("nomad.client.host.cpu.user", Unit::Percent, "CPU time of a core in user mode, by cpu"),
+    ("nomad.client.host.cpu.system", Unit::Percent, "CPU time of a core in kernel mode, by cpu"),
+    ("nomad.client.host.cpu.idle", Unit::Percent, "Idle time of a core, by cpu"),
+    ("nomad.client.host.cpu.total_percent", Unit::Percent, "CPU time of a core in user and kernel mode, by cpu"),
+    ("nomad.client.host.cpu.total_ticks", Unit::Count, "Used capacity of a core, in MHz, by cpu"),
+    ("nomad.client.host.memory.total", Unit::Bytes, "Total memory"),
+    ("nomad.client.host.memory.available", Unit::Bytes, "Memory available to processes, reclaimable caches included"),
+    ("nomad.client.host.memory.used", Unit::Bytes, "Memory that is not available"),
+    ("nomad.client.host.memory.free", Unit::Bytes, "Unused memory, without reclaimable caches"),
+    ("nomad.client.host.disk.size", Unit::Bytes, "Size of a file system, by disk"),
+    ("nomad.client.host.disk.used", Unit::Bytes, "Used space of a file system, by disk"),
+    ("nomad.client.host.disk.available", Unit::Bytes, "Free space of a file system for unprivileged users, by disk"),
+    ("nomad.client.host.disk.used_percent", Unit::Percent, "Used space of a file system, by disk"),
+    ("nomad.client.host.disk.inodes_percent", Unit::Percent, "Used inodes of a file system, by disk"),
+    ("nomad.client.host.uptime", Unit::Seconds, "Time since the machine booted"),
+    ("nomad.client.allocated.cpu", Unit::Count, "CPU reserved by allocations, in MHz"),
+    ("nomad.client.allocated.memory", Unit::Mebibytes, "Memory reserved by allocations"),
+    ("nomad.client.allocated.disk", Unit::Mebibytes, "Disk space reserved by allocations"),
+    ("nomad.client.unallocated.cpu", Unit::Count, "CPU left for further allocations, in MHz"),
+    ("nomad.client.unallocated.memory", Unit::Mebibytes, "Memory left for further allocations"),
+    ("nomad.client.unallocated.disk", Unit::Mebibytes, "Disk space left for further allocations"),
 ];
 
 /// Registers the descriptions of all metrics. The recorder must be installed before.
@@ -57,7 +63,7 @@ pub(crate) fn describe(task_hooks: impl Iterator<Item = &'static str>) {
     describe_counter!(SESSIONS_OPENED, Unit::Count, "Sessions opened with a server");
     describe_counter!(SESSIONS_LOST, Unit::Count, "Sessions that ended while the agent was running");
     describe_counter!(SESSIONS_FAILED, Unit::Count, "Failed attempts to open a session");
-    describe_gauge!(CONNECTED, Unit::Count, "1 with a session, 0 without");
+    describe_gauge!(CONNECTED, Unit::Count, "1 while the client has a session with a server, otherwise 0");
     describe_histogram!(
         AWAY,
         Unit::Seconds,
@@ -79,29 +85,32 @@ pub(crate) fn describe(task_hooks: impl Iterator<Item = &'static str>) {
     describe_counter!(COLLECTED, Unit::Count, "Allocations whose directory was garbage collected, by reason");
     describe_gauge!(ENDED, Unit::Count, "Terminal allocations that still have their directory");
     describe_gauge!(DISK_USED, Unit::Percent, "Used space of the file system of the allocation directories");
-    describe_gauge!(INODES_USED, Unit::Percent, "Used inodes of that file system");
+    describe_gauge!(INODES_USED, Unit::Percent, "Used inodes of the file system of the allocation directories");
     describe_counter!(DISK_EXCEEDED, Unit::Count, "Allocations that exceeded their ephemeral_disk");
     describe_counter!(VAULT_ERRORS, Unit::Count, "Failed attempts to renew or replace a task's Vault token");
     describe_histogram!(DIR_REMOVED, Unit::Seconds, "Duration of removing an allocation directory");
-    for name in task_hooks {
-        let elapsed = format!("nomad.client.task_hook.{name}.elapsed");
-        describe_histogram!(elapsed, Unit::Seconds, "Duration of this task hook");
+    for hook in task_hooks {
+        describe_histogram!(format!("nomad.client.task_hook.{hook}.elapsed"), Unit::Seconds, "Duration of a task hook");
+        describe_counter!(
+            format!("nomad.client.task_hook.{hook}.success"),
+            Unit::Count,
+            "Successful runs of a task hook"
+        );
+        describe_counter!(format!("nomad.client.task_hook.{hook}.failed"), Unit::Count, "Failed runs of a task hook");
     }
-    for (name, unit, meaning) in HOST {
-        describe_gauge!(format!("nomad.client.host.{name}"), unit, meaning);
-    }
-    for part in ["allocated", "unallocated"] {
-        describe_gauge!(format!("nomad.client.{part}.cpu"), Unit::Count, format!("CPU {part}, in MHz"));
-        describe_gauge!(format!("nomad.client.{part}.memory"), Unit::Mebibytes, format!("Memory {part}"));
-        describe_gauge!(format!("nomad.client.{part}.disk"), Unit::Mebibytes, format!("Disk space {part}"));
+    for (name, unit, meaning) in GAUGES {
+        describe_gauge!(name, unit, meaning);
     }
 }
 
-/// Records a run of the task hook `name`.
-pub(crate) fn task_hook(name: &'static str, success: bool, took: Duration) {
-    histogram!(format!("nomad.client.task_hook.{name}.elapsed")).record(took);
-    let outcome = if success { "success" } else { "failed" };
-    counter!(format!("nomad.client.task_hook.{name}.{outcome}")).increment(1);
+/// Records a run of a task hook.
+pub(crate) fn task_hook(hook: &'static str, success: bool, took: Duration) {
+    histogram!(format!("nomad.client.task_hook.{hook}.elapsed")).record(took);
+    if success {
+        counter!(format!("nomad.client.task_hook.{hook}.success")).increment(1);
+    } else {
+        counter!(format!("nomad.client.task_hook.{hook}.failed")).increment(1);
+    }
 }
 
 /// Counts an allocation's change of status. Only running, complete and failed have a counter.
@@ -159,11 +168,12 @@ impl AllocCounts {
 
 /// Sets the resources that are allocated and that are free for further allocations.
 pub(crate) fn resources(allocated: Usage, unallocated: Usage) {
-    for (name, usage) in [("allocated", allocated), ("unallocated", unallocated)] {
-        gauge!(format!("nomad.client.{name}.cpu")).set(usage.cpu.0);
-        gauge!(format!("nomad.client.{name}.memory")).set(float(usage.memory.0));
-        gauge!(format!("nomad.client.{name}.disk")).set(float(usage.disk.0));
-    }
+    gauge!("nomad.client.allocated.cpu").set(allocated.cpu.0);
+    gauge!("nomad.client.allocated.memory").set(float(allocated.memory.0));
+    gauge!("nomad.client.allocated.disk").set(float(allocated.disk.0));
+    gauge!("nomad.client.unallocated.cpu").set(unallocated.cpu.0);
+    gauge!("nomad.client.unallocated.memory").set(float(unallocated.memory.0));
+    gauge!("nomad.client.unallocated.disk").set(float(unallocated.disk.0));
 }
 
 /// Lengths of the queues to and from the agent's loop.
@@ -229,39 +239,39 @@ pub(crate) fn dir_removed(took: Duration) {
 }
 
 pub(crate) fn host(stats: &HostStats) {
-    let set = |name: &str, labels: Vec<Label>, value: f64| {
-        gauge!(format!("nomad.client.host.{name}"), labels).set(value);
+    let set = |name: &'static str, labels: Vec<Label>, value: f64| {
+        gauge!(name, labels).set(value);
     };
     for core in &stats.cpu {
         let figures = [
-            ("cpu.user", core.user),
-            ("cpu.system", core.system),
-            ("cpu.idle", core.idle),
-            ("cpu.total_percent", core.total_percent),
-            ("cpu.total_ticks", core.total_ticks),
+            ("nomad.client.host.cpu.user", core.user),
+            ("nomad.client.host.cpu.system", core.system),
+            ("nomad.client.host.cpu.idle", core.idle),
+            ("nomad.client.host.cpu.total_percent", core.total_percent),
+            ("nomad.client.host.cpu.total_ticks", core.total_ticks),
         ];
         for (name, value) in figures {
             set(name, vec![Label::new("cpu", core.cpu.clone())], value);
         }
     }
     let memory = &stats.memory;
-    set("memory.total", Vec::new(), float(memory.total));
-    set("memory.available", Vec::new(), float(memory.available));
-    set("memory.used", Vec::new(), float(memory.used));
-    set("memory.free", Vec::new(), float(memory.free));
+    set("nomad.client.host.memory.total", Vec::new(), float(memory.total));
+    set("nomad.client.host.memory.available", Vec::new(), float(memory.available));
+    set("nomad.client.host.memory.used", Vec::new(), float(memory.used));
+    set("nomad.client.host.memory.free", Vec::new(), float(memory.free));
     for disk in &stats.disk_stats {
         let figures = [
-            ("disk.size", float(disk.size)),
-            ("disk.used", float(disk.used)),
-            ("disk.available", float(disk.available)),
-            ("disk.used_percent", disk.used_percent),
-            ("disk.inodes_percent", disk.inodes_used_percent),
+            ("nomad.client.host.disk.size", float(disk.size)),
+            ("nomad.client.host.disk.used", float(disk.used)),
+            ("nomad.client.host.disk.available", float(disk.available)),
+            ("nomad.client.host.disk.used_percent", disk.used_percent),
+            ("nomad.client.host.disk.inodes_percent", disk.inodes_used_percent),
         ];
         for (name, value) in figures {
             set(name, vec![Label::new("disk", disk.device.clone())], value);
         }
     }
-    set("uptime", Vec::new(), float(stats.uptime));
+    set("nomad.client.host.uptime", Vec::new(), float(stats.uptime));
 }
 
 /// Converts a measured value. Precision is lost beyond 2⁵³, which doesn't matter in measurements.

@@ -9,8 +9,12 @@ const DURATION: &str = "nomad.client.ingress.request_duration";
 
 /// Registers the descriptions with the installed recorder.
 pub(crate) fn describe() {
-    describe_counter!(REQUESTS, Unit::Count, "Requests by route, version of the job and status");
-    describe_histogram!(DURATION, Unit::Seconds, "Time from a request to the last byte of its response, by route");
+    describe_counter!(REQUESTS, Unit::Count, "Requests, by namespace, service, route, version and status");
+    describe_histogram!(
+        DURATION,
+        Unit::Seconds,
+        "Time from a request to the last byte of its response, by namespace, service, route and version"
+    );
 }
 
 /// Adds the requests that the proxy has reported.

@@ -12,12 +12,14 @@ const GZIP_OUT: &str = "nomad.http.gzip.out";
 
 /// Registers the descriptions with the metrics recorder.
 pub(crate) fn describe() {
-    let request =
-        "From a request's arrival to its answer's head, by method and class of status; waiting reads count whole";
-    describe_histogram!(REQUEST, Unit::Seconds, request);
-    describe_counter!(WAITS_REFUSED, Unit::Count, "Reads that were refused because too many waited");
-    describe_counter!(GZIP_IN, Unit::Bytes, "What was compressed of answers");
-    describe_counter!(GZIP_OUT, Unit::Bytes, "What that became");
+    describe_histogram!(
+        REQUEST,
+        Unit::Seconds,
+        "Time from a request to the headers of its response, with the wait of a blocking query, by method and status"
+    );
+    describe_counter!(WAITS_REFUSED, Unit::Count, "Blocking queries refused because too many were waiting");
+    describe_counter!(GZIP_IN, Unit::Bytes, "Size of compressed responses before compression");
+    describe_counter!(GZIP_OUT, Unit::Bytes, "Size of compressed responses after compression");
 }
 
 /// Counts blocking queries that were rejected by the limit.
