@@ -37,7 +37,11 @@ const GAUGES: [(&str, Unit, &str); METRICS] = [
     ("nomad_client_allocs_cpu_total_percent", Unit::Percent, "CPU use; 100 is one core"),
     ("nomad_client_allocs_cpu_total_ticks", Unit::Count, "CPU use, in MHz"),
     ("nomad_client_allocs_memory_allocated", Unit::Bytes, "Memory reserved for a task"),
-    ("nomad_client_allocs_memory_max_allocated", Unit::Bytes, "The task's `memory_max`; 0 without one"),
+    (
+        "nomad_client_allocs_memory_max_allocated",
+        Unit::Bytes,
+        "The task's `memory_max`, or else its `memory`; 0 if unlimited",
+    ),
     ("nomad_client_allocs_memory_rss", Unit::Bytes, "Anonymous memory"),
     ("nomad_client_allocs_memory_cache", Unit::Bytes, "Page cache"),
     ("nomad_client_allocs_memory_swap", Unit::Bytes, "Swapped memory"),
