@@ -23,24 +23,32 @@ fn files(directory: &Path) -> BTreeSet<String> {
 #[test]
 fn every_example_file_is_tested() {
     let known = [
+        "README.md",
         "batch.hcl",
+        "container.hcl",
         "mixed.hcl",
+        "nightly.hcl",
+        "postgres.hcl",
         "redis.hcl",
         "rolling.hcl",
         "secret.hcl",
         "shop.hcl",
+        "system.hcl",
         "variables.hcl",
         "variables.vars.hcl",
+        "wasm.hcl",
         "web.hcl",
+        "worker.hcl",
     ];
     assert_eq!(files(&directory()), known.map(str::to_owned).into());
     assert_eq!(
         files(&directory().join("agent")),
         ["client.hcl", "dev.json", "ingress.hcl", "server.hcl"].map(str::to_owned).into()
     );
+    assert_eq!(files(&directory().join("volumes")), ["dumps.hcl", "pgdata.hcl"].map(str::to_owned).into());
 }
 
-// `mixed.hcl` runs in `needs_docker`, `shop.hcl` in `ingress`.
+// `mixed.hcl` runs in `needs_docker`, `shop.hcl` in `ingress`, and those with commands in `README.md` in `manual`.
 #[test]
 fn every_example_job_runs() {
     let cluster = Cluster::empty();

@@ -1,0 +1,15 @@
+# The files of postgres.hcl: `orch volume create pgdata.hcl`.
+name      = "pgdata"
+type      = "host"
+plugin_id = "mkdir"
+
+capability {
+  access_mode     = "single-node-single-writer"
+  attachment_mode = "file-system"
+}
+
+# Tasks of the exec driver run as `nobody`.
+parameters {
+  uid = "65534"
+  gid = "65534"
+}
