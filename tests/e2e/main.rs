@@ -25,6 +25,7 @@ mod identities;
 mod ingress;
 mod job_life;
 mod leader_loss;
+mod manual;
 mod metrics;
 mod needs_docker;
 mod needs_root;

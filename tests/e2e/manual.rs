@@ -1,0 +1,258 @@
+//! Follows pages of the manual as a reader would, block by block.
+//!
+//! | in the page | in the test |
+//! | --- | --- |
+//! | an `hcl` block that begins with `# NAME.hcl` | is saved under that name |
+//! | an `sh` block that begins with `orch agent` | runs until the end of the page, as in a terminal of its own |
+//! | any other `sh` block | must succeed |
+//! | an `output` block | the `sh` block before it must print each line; `…` omits lines, or a part of one |
+//! | `<!-- test: exit 1 -->` before an `sh` block | the block must end with that status |
+//! | `<!-- test: poll -->` before an `sh` block | the block is repeated until it shows a state that comes later |
+//! | a `shell` block | does not run: it builds, installs or needs several machines |
+
+use std::fs::{self, File};
+use std::net::Ipv4Addr;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use anyhow::{Context as _, Result, ensure};
+use nix::sched::{CloneFlags, unshare};
+use nix::sys::signal::Signal;
+use orch_tests::engine::{Engine, IMAGE};
+use orch_tests::{Api, Cluster, cli, lan, processes, wait_for};
+
+use super::SOON;
+
+#[test]
+fn the_readme_runs_its_job() {
+    enter_empty_network();
+    follow("README.md", None);
+}
+
+#[test]
+fn getting_started_runs_from_the_first_job_to_the_second_node() {
+    enter_empty_network();
+    follow("docs/getting-started.md", None);
+}
+
+#[test]
+fn the_page_on_volumes_keeps_its_data() {
+    enter_empty_network();
+    follow("docs/volumes.md", None);
+}
+
+#[test]
+fn the_examples_run_as_their_readme_says() {
+    let engine = Engine::start();
+    engine.enter_network();
+    engine.docker(&["tag", IMAGE, "busybox:1.36"]);
+    follow("examples/README.md", Some(&engine));
+}
+
+#[test]
+fn shown_output_may_differ_only_in_ids_times_and_omissions() {
+    let printed = "ID        Count  Status   Created\n0f3a9c21  2      running  1m12s ago\nat 2031-01-02T03:04:05Z\n";
+    for shown in ["abcdefab 2 running 3s ago", "at 2026-12-26T05:17:27Z\n…\nID … Created"] {
+        compare(shown, printed).unwrap();
+    }
+    for shown in ["abcdefab 3 running 3s ago", "abcdefab 2 failed 3s ago", "ID Count", "ID … Status", "ID …\nID …"]
+    {
+        assert!(compare(shown, printed).is_err(), "{shown}");
+    }
+}
+
+/// The pages use the default ports, which must be free.
+fn enter_empty_network() {
+    unshare(CloneFlags::CLONE_NEWNET).unwrap();
+    lan::shell("ip link set lo up").unwrap();
+}
+
+fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
+/// Runs all steps of a page. With an `engine`, its agents can run containers.
+fn follow(page: &str, engine: Option<&Engine>) {
+    let steps = parse(&fs::read_to_string(repository().join(page)).unwrap());
+    assert!(steps.iter().any(|step| matches!(step, Step::Run(run) if !run.shown.is_empty())), "{page} shows no output");
+    let mut reader = Reader::new(&engine.map(Engine::agent_hcl).unwrap_or_default());
+    for step in steps {
+        match step {
+            Step::Save { name, text } => fs::write(reader.home.join(name), text).unwrap(),
+            Step::StartAgent { command } => {
+                reader.start_agent(&command);
+                if engine.is_some() {
+                    wait_for_docker();
+                }
+            }
+            Step::Run(run) if run.is_polled => wait_for(&format!("{page} is right"), SOON, || reader.run(&run)),
+            Step::Run(run) => reader.run(&run).unwrap_or_else(|error| panic!("{page}: {error:#}")),
+        }
+    }
+    reader.stop_agents();
+}
+
+/// A node can be ready before it has found its Docker engine.
+fn wait_for_docker() {
+    wait_for("the docker driver is healthy", SOON, || {
+        let nodes = Api::new(Ipv4Addr::LOCALHOST).get("/v1/nodes")?;
+        ensure!(nodes[0]["Drivers"]["docker"]["Healthy"] == true, "{nodes}");
+        Ok(())
+    });
+}
+
+enum Step {
+    Save { name: String, text: String },
+    StartAgent { command: String },
+    Run(Run),
+}
+
+#[derive(Default)]
+struct Run {
+    script: String,
+    status: i32,
+    shown: String,
+    is_polled: bool,
+}
+
+fn parse(page: &str) -> Vec<Step> {
+    let (mut steps, mut next) = (Vec::new(), Run::default());
+    let mut lines = page.lines();
+    while let Some(line) = lines.next() {
+        match line.strip_prefix("<!-- test: ").and_then(|rest| rest.strip_suffix(" -->")) {
+            Some("poll") => next.is_polled = true,
+            Some(other) => next.status = other.strip_prefix("exit ").expect("`poll` or `exit N`").parse().unwrap(),
+            None => {}
+        }
+        let Some(label) = line.trim_start().strip_prefix("```") else { continue };
+        let body: Vec<&str> = lines.by_ref().take_while(|line| line.trim_start() != "```").collect();
+        let text = body.join("\n") + "\n";
+        match label {
+            "hcl" => {
+                let name = body[0].strip_prefix("# ").filter(|name| name.ends_with(".hcl"));
+                steps.extend(name.map(|name| Step::Save { name: name.to_owned(), text }));
+            }
+            "sh" if text.starts_with("orch agent ") => {
+                assert_eq!(body.len(), 1, "an agent needs a block of its own: {text}");
+                steps.push(Step::StartAgent { command: body[0].split('#').next().unwrap().to_owned() });
+            }
+            "sh" => steps.push(Step::Run(Run { script: text, ..std::mem::take(&mut next) })),
+            "output" => match steps.last_mut() {
+                Some(Step::Run(run)) => run.shown.push_str(&text),
+                _ => panic!("output without a command: {text}"),
+            },
+            "shell" | "text" => {}
+            other => panic!("unknown label {other:?} of a block"),
+        }
+    }
+    steps
+}
+
+/// A reader's machine: an empty working directory beside `examples/`, and `orch` on the `PATH`.
+struct Reader {
+    home: PathBuf,
+    agents: Vec<Child>,
+    /// Removes files, processes and cgroups, also after a failure.
+    scratch: Cluster,
+}
+
+impl Reader {
+    fn new(agent_hcl: &str) -> Self {
+        let scratch = Cluster::empty();
+        let dir = scratch.dir();
+        for name in ["bin", "home", "tmp"] {
+            fs::create_dir(dir.join(name)).unwrap();
+        }
+        symlink(cli::binary().canonicalize().unwrap(), dir.join("bin/orch")).unwrap();
+        symlink(repository().join("examples"), dir.join("home/examples")).unwrap();
+        let cgroup = format!("client {{\n  cgroup_parent = \"{}\"\n}}\n", scratch.cgroup_parent());
+        fs::write(dir.join("test.hcl"), cgroup + agent_hcl).unwrap();
+        Self { home: dir.join("home"), agents: Vec::new(), scratch }
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let dir = self.scratch.dir();
+        let mut command = Command::new("/bin/sh");
+        command.args(["-ec", script]).current_dir(&self.home).env_clear();
+        command.env("PATH", format!("{}:/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin", dir.join("bin").display()));
+        command.env("HOME", &self.home).env("TMPDIR", dir.join("tmp")).env("TZ", "UTC");
+        command
+    }
+
+    fn log_path(&self, agent: usize) -> PathBuf {
+        self.scratch.dir().join(format!("agent-{agent}.log"))
+    }
+
+    /// Starts an agent, and waits until its node is ready.
+    fn start_agent(&mut self, command: &str) {
+        let path = self.log_path(self.agents.len());
+        let log = File::create(&path).unwrap();
+        let mut agent = self.shell(&format!("exec {command} -config={}/test.hcl", self.scratch.dir().display()));
+        self.agents.push(agent.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+        wait_for(&format!("the node of `{command}` is ready"), SOON, || {
+            let log = || fs::read_to_string(&path).unwrap();
+            let nodes = Api::new(Ipv4Addr::LOCALHOST).nodes().with_context(log)?;
+            ensure!(nodes.iter().filter(|node| node.is_ready()).count() == self.agents.len(), "{}", log());
+            Ok(())
+        });
+    }
+
+    fn run(&self, run: &Run) -> Result<()> {
+        // A terminal shows both streams.
+        let output = cli::output(&mut self.shell(&format!("exec 2>&1\n{}", run.script)));
+        let context = || format!("{}printed\n{}", run.script, output.stdout);
+        ensure!(output.status == Some(run.status), "{}and ended with {:?}", context(), output.status);
+        compare(&run.shown, &output.stdout).with_context(context)
+    }
+
+    /// Presses Ctrl-C in each agent's terminal, which the pages say removes everything.
+    fn stop_agents(&mut self) {
+        while let Some(mut agent) = self.agents.pop() {
+            processes::signal(i32::try_from(agent.id()).unwrap(), Signal::SIGINT);
+            let status = wait_for("the agent has exited", SOON, || agent.try_wait()?.context("it runs"));
+            assert!(status.success(), "{status}\n{}", fs::read_to_string(self.log_path(self.agents.len())).unwrap());
+        }
+        wait_for("the agents have left no processes and no data", SOON, || {
+            let left = processes::of_directory(self.scratch.dir());
+            let files: Vec<_> = fs::read_dir(self.scratch.dir().join("tmp"))?.collect();
+            ensure!(left.is_empty() && files.is_empty(), "{left:?} {files:?}");
+            Ok(())
+        });
+    }
+}
+
+/// Checks that each shown line matches a printed line of its own. Order is ignored, because tables sort by ID or time.
+fn compare(shown: &str, printed: &str) -> Result<()> {
+    let mut printed: Vec<String> = printed.lines().map(mask_line).collect();
+    for line in shown.lines().filter(|line| !matches!(line.trim(), "" | "…")) {
+        let masked = mask_line(line);
+        let matches = |other: &String| match masked.split_once('…') {
+            Some((start, end)) => other.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+            None => *other == masked,
+        };
+        let position = printed.iter().position(matches).with_context(|| format!("no line is like {line:?}"))?;
+        printed.remove(position);
+    }
+    Ok(())
+}
+
+/// Removes what differs from run to run: the width of columns, IDs, dates, ports and durations.
+fn mask_line(line: &str) -> String {
+    line.split_whitespace().map(mask_word).collect::<Vec<_>>().join(" ")
+}
+
+fn mask_word(word: &str) -> String {
+    let is_duration = word.starts_with(|c: char| c.is_ascii_digit()) && word.ends_with(['s', 'm', 'h']);
+    if is_duration {
+        return "#".to_owned();
+    }
+    let runs = word.as_bytes().chunk_by(|a, b| a.is_ascii_hexdigit() == b.is_ascii_hexdigit());
+    runs.map(|run| {
+        // Single digits stay: they are counts and versions.
+        let is_number = run.len() > 1 && run.iter().all(u8::is_ascii_digit);
+        let is_id = run.len() > 3 && run[0].is_ascii_hexdigit();
+        if is_number || is_id { "#" } else { str::from_utf8(run).unwrap() }
+    })
+    .collect()
+}
