@@ -42,19 +42,19 @@ check: setup-tests
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked
 
 test: setup-tests
-	cargo build --locked -p orch
+	cargo build --locked
 	ORCH_BIN=$(DEBUG_BIN) cargo nextest run --workspace --locked --profile $(PROFILE)
 
 test-wasm-toolchains: setup-tests
 	@.ci/setup toolchains
-	cargo build --locked -p orch
+	cargo build --locked
 	ORCH_BIN=$(DEBUG_BIN) cargo nextest run --locked -p orch-tests --test toolchains --ignore-default-filter
 
 # In a directory of their own, because OpenBao takes 75 MB.
 test-kms: setup-tests
 	@.ci/setup kms $(CARGO_TARGET_DIR)/kms
 	PATH=$(CARGO_TARGET_DIR)/kms/bin:$$PATH cargo nextest run --locked -p orch-kms --test real --ignore-default-filter
-	cargo build --locked -p orch
+	cargo build --locked
 	PATH=$(CARGO_TARGET_DIR)/kms/bin:$$PATH ORCH_BIN=$(DEBUG_BIN) \
 	    cargo nextest run --locked -p orch-tests --test e2e --ignore-default-filter needs_openbao
 
@@ -65,7 +65,7 @@ test-guest: setup-tests
 
 # ORCH_OLD=path names the binary of one release. Without it, all releases are built.
 test-upgrade:
-	cargo build --locked -p orch
+	cargo build --locked
 	tests/upgrade/run $(DEBUG_BIN)
 
 dist:
@@ -90,7 +90,7 @@ chaos churn density:
 	ORCH_BIN=$(RELEASE_BIN) cargo bench --locked -p orch-tests --bench $@
 
 demo: setup
-	cargo build --locked -p orch
+	cargo build --locked
 	@.ci/demo start
 
 demo-stop:
