@@ -10,6 +10,7 @@ use orch_devices::Devices;
 use orch_driver::Driver;
 use orch_model::NodeId;
 use orch_model::node::NodeDescription;
+use orch_thread_safe::ThreadSafe;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tonic::transport::Channel;
@@ -26,7 +27,7 @@ use crate::probe::Probes;
 use crate::state::LocalState;
 
 /// Shared resources of the agent's parts.
-#[derive(Debug)]
+#[derive(Debug, ThreadSafe)]
 pub(crate) struct Context {
     pub(crate) config: Config,
     pub(crate) node_id: NodeId,

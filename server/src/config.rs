@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use orch_kms::KmsSettings;
 use orch_model::ids::Secret;
+use orch_thread_safe::ThreadSafe;
 use orch_tls::{JoinToken, OperatorCertificate};
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, ThreadSafe)]
 pub struct Config {
     /// Name of the server; by default the host name.
     pub name: String,

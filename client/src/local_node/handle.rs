@@ -10,6 +10,7 @@ use orch_api::ingress::IngressSecrets;
 use orch_catalog::Catalog;
 use orch_model::node::NodeDescription;
 use orch_model::{AllocId, NodeId};
+use orch_thread_safe::ThreadSafe;
 use orch_vault::VaultSettings;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -27,7 +28,7 @@ use crate::node::host_stats::HostMeter;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Access to a running agent; cheap to clone. It implements [`LocalNode`](orch_node_api::LocalNode) for the HTTP API.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, ThreadSafe)]
 pub struct Handle {
     pub(super) context: Arc<Context>,
     pub(super) registry: Registry,

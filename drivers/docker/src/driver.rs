@@ -20,6 +20,7 @@ use orch_driver::{
 use orch_host::cgroup::Quota;
 use orch_host::signals;
 use orch_model::{AllocId, Nanos, Timestamp};
+use orch_thread_safe::ThreadSafe;
 use tokio::task::spawn_blocking;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
@@ -50,7 +51,7 @@ const FORGOTTEN_PREFIX: &str = "forgotten-";
 #[derive(Debug, Clone)]
 pub struct DockerDriver(Arc<DriverCore>);
 
-#[derive(Debug)]
+#[derive(Debug, ThreadSafe)]
 struct DriverCore {
     config: Arc<Config>,
     identity: NodeIdentity,

@@ -10,6 +10,7 @@ use orch_api::job::JobParseRequest;
 use orch_model::Job;
 use orch_model::admission::{AdmissionContext, VaultCluster};
 use orch_model::identity::ConsulIdentities;
+use orch_thread_safe::ThreadSafe;
 use serde_json::Value;
 
 use crate::audit::AuditTrail;
@@ -24,6 +25,7 @@ pub type ParseJob = Arc<dyn Fn(&JobParseRequest) -> Result<Job, String> + Send +
 /// One agent.
 ///
 /// Servers have `control`, clients have `local`, dev agents have both.
+#[derive(ThreadSafe)]
 pub struct Agent {
     /// The servers, if this agent is one.
     pub control: Option<Arc<dyn ControlPlane>>,

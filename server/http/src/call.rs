@@ -10,6 +10,7 @@ use orch_acl::Acl;
 use orch_model::{Namespace, StateIndex};
 use orch_oidc::Providers;
 use orch_state::Command;
+use orch_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -55,7 +56,7 @@ pub(crate) struct Shared {
 }
 
 /// One request to a route.
-#[derive(Debug)]
+#[derive(Debug, ThreadSafe)]
 pub(crate) struct Call {
     pub(crate) shared: Arc<Shared>,
     route: &'static Route,

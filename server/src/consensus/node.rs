@@ -16,6 +16,7 @@ use openraft::{ChangeMembers, Config, RaftMetrics, SnapshotPolicy};
 use orch_failure::ErrorChain;
 use orch_model::RaftId;
 use orch_state::{Command, Entry, Reply};
+use orch_thread_safe::ThreadSafe;
 use orch_wal::{Log, LogDisk};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -50,7 +51,7 @@ const ELECTION_TIMEOUT_MAX: u64 = 650;
 
 type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-#[derive(Debug)]
+#[derive(Debug, ThreadSafe)]
 pub struct RaftNode {
     pub(super) raft: Raft,
     /// `None` after the node has stopped.

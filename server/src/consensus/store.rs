@@ -7,6 +7,7 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use orch_model::StateIndex;
 use orch_state::{Changes, Scope, State};
+use orch_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast, watch};
 
@@ -14,7 +15,7 @@ use tokio::sync::{Notify, broadcast, watch};
 const MAX_LAG: usize = 1024;
 
 /// The replicated state, as far as this server has applied it.
-#[derive(Debug)]
+#[derive(Debug, ThreadSafe)]
 pub struct Store {
     current: ArcSwap<State>,
     applied: watch::Sender<u64>,

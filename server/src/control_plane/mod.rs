@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use orch_http::control::rejected;
 use orch_http::{ControlPlane, Kind};
+use orch_thread_safe::ThreadSafe;
 use uuid::Uuid;
 
 use crate::cluster::Discovery;
@@ -33,7 +34,7 @@ mod write_limit;
 pub use self::write_limit::WriteLimit;
 
 /// Implements [`ControlPlane`] on this server, each of its traits in a file of its own.
-#[derive(Debug)]
+#[derive(Debug, ThreadSafe)]
 pub struct ServerControlPlane {
     pub config: Arc<Config>,
     pub identity: Arc<Identity>,

@@ -15,6 +15,7 @@ use orch_kms::KmsError;
 use orch_model::RootKeyId;
 use orch_model::keyring::{RootKey, RootKeyState, Sealed, WrappedKey};
 use orch_state::State;
+use orch_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;
@@ -95,7 +96,7 @@ pub enum KeyringError {
 }
 
 /// Encrypts and decrypts with the root keys of the replicated state.
-#[derive(Debug)]
+#[derive(Debug, ThreadSafe)]
 pub struct Keyring {
     store: Arc<Store>,
     files: KeyFiles,

@@ -7,6 +7,7 @@ use orch_http::Routers;
 use orch_model::node::NodeDescription;
 use orch_model::node::secret::hashed;
 use orch_state::{RULES_WITH_DEVICES, RULES_WITH_HASHED_SECRETS};
+use orch_thread_safe::ThreadSafe;
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -20,7 +21,7 @@ use crate::data_dir::Identity;
 use crate::enrolment::SecurityAnnouncement;
 
 /// Dependencies of client sessions and tunnels.
-#[derive(Debug)]
+#[derive(Debug, ThreadSafe)]
 pub struct SessionContext {
     pub identity: Arc<Identity>,
     pub consensus: Arc<dyn Consensus>,

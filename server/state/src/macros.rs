@@ -9,7 +9,7 @@ macro_rules! commands {
         ///
         /// The proposer chooses the IDs of new records. A command that is delivered twice is recognised by them, and
         /// gets the same reply again.
-        #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+        #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, orch_thread_safe::ThreadSafe)]
         pub enum Command {
             $($(#[$doc])* $variant($payload),)*
         }

@@ -19,6 +19,7 @@ use orch_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, HostVolume, HostVolumeId, Job, JobKey,
     JobVersionKey, Namespace, Node, NodeId, RootKeyId, StateIndex, Timestamp,
 };
+use orch_thread_safe::ThreadSafe;
 use serde::{Deserialize, Serialize};
 
 use crate::restore::{PendingRestore, Restored};
@@ -31,7 +32,7 @@ use crate::usage::UsageView;
 ///
 /// Cloning is O(1): the maps are persistent and share their nodes. A clone is an immutable snapshot, while the applier
 /// changes the original.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, ThreadSafe)]
 pub struct State {
     pub(crate) meta: Arc<Meta>,
     pub(crate) jobs: OrdMap<JobKey, Arc<JobRow>>,

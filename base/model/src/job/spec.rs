@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use orch_go_json::GoJson;
+use orch_thread_safe::ThreadSafe;
 
 use super::{
     Affinity, Constraint, JobStatus, JobType, MigrateStrategy, ReschedulePolicy, Spread, TaskGroup, UpdateStrategy,
@@ -11,7 +12,7 @@ use crate::ids::{JobId, JobKey, JobVersionKey, Namespace, StateIndex};
 use crate::time::Timestamp;
 
 /// A job: the workload to run, how many instances of it, and the rules for placing and updating them.
-#[derive(Debug, Clone, PartialEq, GoJson)]
+#[derive(Debug, Clone, PartialEq, GoJson, ThreadSafe)]
 pub struct Job {
     /// Whether the job is stopped, and its allocations with it.
     pub stop: bool,

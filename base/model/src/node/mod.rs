@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use orch_thread_safe::ThreadSafe;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +26,7 @@ pub use ports::{InvalidPorts, PortRange, PortSet};
 /// A node of the cluster.
 ///
 /// Only the client writes `described`, only the servers write the other fields.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ThreadSafe)]
 pub struct Node {
     pub id: NodeId,
     /// The latest description from the client.

@@ -8,6 +8,7 @@ use orch_driver::{Driver, FsIsolation, TaskDevice, TaskMount, TaskSpec};
 use orch_failure::ErrorChain;
 use orch_model::Allocation;
 use orch_model::job::{Task, TaskGroup};
+use orch_thread_safe::ThreadSafe;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tracing::warn;
@@ -61,7 +62,7 @@ use crate::metrics;
 const SECRETS_MIB: u64 = 1;
 
 /// Inputs of the hooks for one run of a task.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, ThreadSafe)]
 pub(crate) struct TaskSetup {
     pub(crate) context: Arc<Context>,
     pub(crate) alloc: Arc<Allocation>,

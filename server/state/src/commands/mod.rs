@@ -6,6 +6,7 @@ use orch_model::evaluation::Evaluation;
 use orch_model::ids::EvalId;
 use orch_model::plan::PlanResult;
 use orch_model::{Job, JobId, StateIndex};
+use orch_thread_safe::ThreadSafe;
 use serde::{Deserialize, Serialize};
 
 use crate::row::Submission;
@@ -188,7 +189,7 @@ commands! {
 }
 
 /// The reply to a command.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ThreadSafe)]
 pub enum Reply {
     Done,
     /// A job was written, stopped or evaluated.
