@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 
@@ -166,6 +167,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
 ];
 
+/// Crates that only shorten builds, and that every crate may depend on.
+const BUILD_AIDS: [&str; 3] = ["orch-thread-safe", "orch-features", "orch-all-features"];
+
 /// Further crates that the tests of a crate may depend on, as pairs.
 const ALLOWED_DEV_DEPENDENCIES: &[(&str, &str)] = &[
     ("orch-client", "orch-driver-mock"),
@@ -240,8 +244,9 @@ const WITHOUT_CYCLES: &[&str] = &[
     "server/state",
 ];
 
-/// Crates that may contain `unsafe` code, by directory.
-const UNSAFE_ALLOWED: [&str; 4] = ["base/host", "drivers/supervisor", "drivers/exec", "drivers/wasm"];
+/// Crates that may contain `unsafe` code, by directory: those that call Linux, and a macro that checks what it emits.
+const UNSAFE_ALLOWED: [&str; 5] =
+    ["base/host", "base/thread-safe", "drivers/supervisor", "drivers/exec", "drivers/wasm"];
 
 const MAX_LINES: usize = 600;
 
@@ -268,7 +273,7 @@ fn crates_depend_only_on_allowed_crates() {
     let mut wrong = Vec::new();
     for package in &metadata.packages {
         let name = package.name.as_str();
-        if UNRESTRICTED.contains(&name) {
+        if UNRESTRICTED.contains(&name) || BUILD_AIDS.contains(&name) {
             continue;
         }
         let Some(allowed) = table.get(name) else {
@@ -278,6 +283,7 @@ fn crates_depend_only_on_allowed_crates() {
         for kind in [DependencyKind::Normal, DependencyKind::Build, DependencyKind::Development] {
             let is_allowed = |used: &str| {
                 allowed.contains(&used)
+                    || BUILD_AIDS.contains(&used)
                     || (kind == DependencyKind::Development && ALLOWED_DEV_DEPENDENCIES.contains(&(name, used)))
             };
             let used = workspace_dependencies(package, &members, kind).into_iter();
@@ -292,6 +298,61 @@ fn crates_depend_only_on_allowed_crates() {
             .map(|name| format!("ALLOWED_DEPENDENCIES has {name}, which does not exist")),
     );
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Top-level folders, each with the others that its crates may depend on.
+const FOLDERS: &[(&str, &[&str])] = &[
+    ("base", &[]),
+    ("jobspec", &["base"]),
+    ("api", &["base"]),
+    ("integrations", &["base", "api"]),
+    ("drivers", &["base"]),
+    ("server", &["base", "proto", "api", "integrations"]),
+    ("client", &["base", "proto", "api", "integrations", "drivers"]),
+];
+
+#[test]
+fn folders_depend_on_each_other_in_one_direction() {
+    let root = root();
+    let folder = |path: &Path| path.strip_prefix(&root).unwrap().iter().next().unwrap().to_str().unwrap().to_owned();
+    for package in metadata().packages {
+        let own = folder(package.manifest_path.as_std_path());
+        let Some((_, allowed)) = FOLDERS.iter().find(|(name, _)| *name == own) else { continue };
+        let normal = package.dependencies.iter().filter(|dependency| dependency.kind == DependencyKind::Normal);
+        for used in normal.filter_map(|dependency| Some(folder(dependency.path.as_ref()?.as_std_path()))) {
+            assert!(used == own || allowed.contains(&used.as_str()), "{} in {own}/ uses {used}/", package.name);
+        }
+    }
+}
+
+/// The third-party packages that Cargo compiles for `selection`, each with its sets of features.
+fn features_of(selection: &[&str]) -> BTreeMap<String, BTreeSet<String>> {
+    let mut tree = Command::new(env!("CARGO"));
+    tree.current_dir(root()).args(["tree", "--locked", "--prefix=none", "--format={p}|{f}"]).args(selection);
+    let output = tree.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let mut packages: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (package, features) in str::from_utf8(&output.stdout).unwrap().lines().filter_map(|line| line.split_once('|')) {
+        if !package.starts_with("orch") {
+            packages.entry(package.to_owned()).or_default().insert(features.trim_end_matches(" (*)").to_owned());
+        }
+    }
+    packages
+}
+
+#[test]
+fn every_command_compiles_dependencies_with_the_same_features() {
+    for package in metadata().packages.iter().filter(|package| package.name.starts_with("orch")) {
+        assert!(package.features.is_empty(), "{} has features, so it would be compiled for each set", package.name);
+        let selects_features = package.dependencies.iter().any(|dependency| dependency.name == "orch-features");
+        let name = package.name.as_str();
+        assert!(selects_features || name.ends_with("-features"), "{name} lacks the dev-dependency orch-features");
+    }
+    // Any selection of crates has at least the first set, and at most the second.
+    let (least, most) = (features_of(&["-p", "orch-features"]), features_of(&["--workspace"]));
+    for package in features_of(&["-p", "orch", "--edges=normal,build"]).keys() {
+        assert_eq!(least.get(package), most.get(package), "tests/features/all must ask for all features of {package}");
+    }
 }
 
 #[test]
@@ -382,8 +443,8 @@ fn every_declared_dependency_is_used() {
         code.entry(owner.name.as_str()).or_default().push_str(text);
     }
     let mut wrong = Vec::new();
-    // `orch-features` has no code: it only selects features.
-    for package in packages.iter().filter(|package| package.name.as_str() != "orch-features") {
+    // These have no code: they only select features.
+    for package in packages.iter().filter(|package| !package.name.ends_with("-features")) {
         let name = package.name.as_str();
         for dependency in &package.dependencies {
             let used = dependency.name.as_str();
