@@ -1,13 +1,14 @@
-//! Start time and idle memory of agents.
+//! Start time and idle memory of agents, and the time of a command.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use orch_tests::api::Node;
 use orch_tests::report::{self, Times};
-use orch_tests::{Agent, Cluster, Role, address, processes, wait};
+use orch_tests::{Agent, Cluster, Role, address, jobs, processes, wait};
 
 const STARTS: usize = 10;
+const COMMANDS: usize = 100;
 /// Time after which an agent counts as idle.
 const IDLE: Duration = Duration::from_secs(10);
 
@@ -22,11 +23,14 @@ fn main() -> Result<()> {
     }
     let starts = Times::new(starts);
     let measured = format!("median {}, longest {}", report::ms(starts.median()), report::ms(starts.longest()));
-    report::figure("agent start → API and node ready, -dev", &measured, "≤ 150 ms");
+    report::figure("agent start → API and node ready, -dev", &measured, "≤ 45 ms");
 
     let dev = cluster.dev();
+    dev.api().register(&jobs::sleeper("first"))?;
+    dev.api().wait_running("first", 1, IDLE);
+    time_status(&dev)?;
     std::thread::sleep(IDLE);
-    resident("idle RSS of a dev agent", &dev, 40)?;
+    resident("idle RSS of a dev agent that has run a job", &dev, 35)?;
     drop(dev);
     let cluster = Cluster::builder().servers(3).clients(1).start();
     std::thread::sleep(IDLE);
@@ -49,6 +53,19 @@ fn start(agent: &mut Agent) -> Result<Duration> {
         anyhow::ensure!(start.elapsed() < Duration::from_secs(20), "the agent is not ready\n{}", agent.log());
         std::thread::sleep(Duration::from_millis(1));
     }
+}
+
+/// Times `job status` as a whole process.
+fn time_status(agent: &Agent) -> Result<()> {
+    let mut times = Vec::new();
+    for _ in 0..COMMANDS {
+        let start = Instant::now();
+        let output = agent.cli().command(["job", "status", "first"]).output()?;
+        times.push(start.elapsed());
+        anyhow::ensure!(output.status.success(), "{output:?}");
+    }
+    report::figure("`job status` of one job", &format!("median {}", report::ms(Times::new(times).median())), "–");
+    Ok(())
 }
 
 fn resident(what: &str, agent: &Agent, most_mib: u64) -> Result<()> {
