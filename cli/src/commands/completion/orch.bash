@@ -4,6 +4,9 @@ _orch() {
     local line=${COMP_LINE:0:COMP_POINT} words
     read -ra words <<<"$line"
     [[ $line == *' ' ]] && words+=('')
-    mapfile -t COMPREPLY < <("$1" __complete "${words[@]:1}" 2>/dev/null)
+    # The program is named as it was typed. Not eval, which would run what the line contains.
+    local program=${1//\\/}
+    [[ $program == '~/'* || $program == '$HOME/'* ]] && program=$HOME/${program#*/}
+    mapfile -t COMPREPLY < <("$program" __complete "${words[@]:1}" 2>/dev/null)
 }
 complete -o default -F _orch orch
