@@ -21,7 +21,7 @@ job "secret" {
         env         = true
         splay       = "0s"
         data        = <<-EOT
-          {{ with nomadVar "nomad/jobs/secret" }}PASSWORD={{ .password }}{{ end }}
+          {{ with nomadVar "nomad/jobs/secret" }}PASSWORD={{ .password | toJSON }}{{ end }}
         EOT
       }
 
