@@ -261,26 +261,38 @@ fn grants() -> Vec<Grant> {
     grants
 }
 
-#[tokio::test]
-async fn each_capability_opens_exactly_the_routes_that_name_it() {
+async fn check_that_each_capability_opens_exactly_its_routes(asked: Asked) {
+    let mut table = table(&router(&small_cluster())).await;
+    // These answer about the token's own records, or delete them.
+    table.retain(|route| route.requires != "any token");
     let mut named = BTreeSet::new();
     for Grant { rules, names } in grants() {
         let has = |name: &str| name == "none" || names.contains(name);
         let fits = |requires: &str| requires.split(" and ").all(|any| any.split(" or ").any(has));
-        for asked in Asked::ALL {
-            let servers = small_cluster();
-            let token = token_for(&servers, &rules);
-            let mut table = table(&router(&servers)).await;
-            // These answer about the token's own records, or delete them.
-            table.retain(|route| route.requires != "any token");
-            let expected = table.iter().filter(|route| fits(&route.requires)).map(Described::name);
-            let mut permitted = permitted(&asked.router(&servers).await, &table, &token, "").await;
-            permitted.insert("PUT /v1/acl/bootstrap".into());
-            assert_eq!(permitted, expected.collect(), "{rules} {asked:?}");
-        }
+        let servers = small_cluster();
+        let token = token_for(&servers, &rules);
+        let expected = table.iter().filter(|route| fits(&route.requires)).map(Described::name);
+        let mut permitted = permitted(&asked.router(&servers).await, &table, &token, "").await;
+        permitted.insert("PUT /v1/acl/bootstrap".into());
+        assert_eq!(permitted, expected.collect(), "{rules}");
         named.extend(names);
     }
     assert!(named.contains("namespace:submit-job"));
+}
+
+#[tokio::test]
+async fn each_capability_opens_exactly_its_routes_on_the_leader() {
+    check_that_each_capability_opens_exactly_its_routes(Asked::Leader).await;
+}
+
+#[tokio::test]
+async fn each_capability_opens_exactly_its_routes_on_a_follower() {
+    check_that_each_capability_opens_exactly_its_routes(Asked::Follower).await;
+}
+
+#[tokio::test]
+async fn each_capability_opens_exactly_its_routes_on_a_client_agent() {
+    check_that_each_capability_opens_exactly_its_routes(Asked::ClientAgent).await;
 }
 
 #[tokio::test]
