@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use orch_tests::api::text;
@@ -131,7 +131,8 @@ fn a_service_is_found_by_api_templates_and_dns_while_it_answers() {
     cluster.run_job(READER);
     let printed = |expected: &str| {
         wait_for(&format!("the reader prints {expected:?}"), SOON, || {
-            let output = api.stdout(&api.allocs("reader")?[0].id, "main")?;
+            let allocs = api.allocs("reader")?;
+            let output = api.stdout(&allocs.first().context("not placed yet")?.id, "main")?;
             ensure!(output == expected, "{output:?}");
             Ok(())
         });
