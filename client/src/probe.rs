@@ -375,15 +375,19 @@ mod tests {
 
     #[tokio::test]
     async fn a_service_without_checks_is_ready_when_its_port_is_open_for_tcp_or_udp() {
-        let udp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        // No other test has ports at this address.
+        const HOST: &str = "127.0.39.1";
+        let run = async |port| {
+            let probe = Probe::Port { host: HOST.into(), port, namespace: None };
+            Probes::default().run(&probe, Duration::from_secs(1)).await.verdict
+        };
+        let udp = UdpSocket::bind((HOST, 0)).await.unwrap();
         let port = udp.local_addr().unwrap().port();
-        let probe = Probe::Port { host: "127.0.0.1".into(), port, namespace: None };
-        let run = || async { Probes::default().run(&probe, Duration::from_secs(1)).await.verdict };
-        assert_eq!(run().await, Verdict::Passing);
+        assert_eq!(run(port).await, Verdict::Passing);
         drop(udp);
-        assert_eq!(run().await, Verdict::Critical);
-        let _tcp = TcpListener::bind(("127.0.0.1", port)).await.unwrap();
-        assert_eq!(run().await, Verdict::Passing);
+        assert_eq!(run(port).await, Verdict::Critical);
+        let tcp = TcpListener::bind((HOST, 0)).await.unwrap();
+        assert_eq!(run(tcp.local_addr().unwrap().port()).await, Verdict::Passing);
     }
 
     #[test]
