@@ -24,13 +24,49 @@ fn find(matches: impl Fn(&[u8], &[u8]) -> bool) -> Vec<Process> {
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     pids.filter(|pid| u32::try_from(*pid) != Ok(std::process::id()))
         .filter_map(|pid| {
-            let args = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-            // The environment is not readable if the process belongs to another user or is exiting.
-            let env = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+            let (args, env) = arguments_and_environment(pid)?;
             let command = String::from_utf8_lossy(&args).replace('\0', " ").trim_end().to_owned();
             (!args.is_empty() && matches(&args, &env)).then_some(Process { pid, command })
         })
         .collect()
+}
+
+/// Both are empty while a process replaces its program, as scripts that start an interpreter do several times.
+fn arguments_and_environment(pid: i32) -> Option<(Vec<u8>, Vec<u8>)> {
+    loop {
+        let before = Image::of(pid)?;
+        let args = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+        // The environment is not readable if the process belongs to another user or is exiting.
+        let env = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+        if before.is_loaded() && Image::of(pid)? == before {
+            return Some((args, env));
+        }
+        std::thread::yield_now();
+    }
+}
+
+/// Where a process has its code and its stack. The kernel chooses new addresses for each program.
+#[derive(PartialEq, Eq)]
+struct Image {
+    code: u64,
+    stack: u64,
+}
+
+impl Image {
+    /// `None` for threads of the kernel, and for processes that have exited.
+    fn of(pid: i32) -> Option<Self> {
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        let after_name: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+        // Numbered as in proc_pid_stat(5).
+        let field = |number: usize| after_name.get(number - 3)?.parse::<u64>().ok();
+        let (size, code, stack) = (field(23)?, field(26)?, field(28)?);
+        (size > 0).then_some(Self { code, stack })
+    }
+
+    /// The kernel records the address of the code after arguments and environment.
+    fn is_loaded(&self) -> bool {
+        self.code != 0
+    }
 }
 
 fn contains(bytes: &[u8], text: &str) -> bool {
@@ -172,4 +208,22 @@ pub fn unmount(directory: &Path) -> Result<()> {
             .with_context(|| format!("unmounting {}", point.display()))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn a_task_is_found_while_it_replaces_its_program() {
+        let id = format!("replacing-{}", std::process::id());
+        let script = r#"exec sh -c "$0" "$0""#;
+        let mut task = Command::new("sh").args(["-c", script, script]).env("NOMAD_ALLOC_ID", &id).spawn().unwrap();
+        let found = (0..100).filter(|_| of_alloc(&id).len() == 1).count();
+        task.kill().unwrap();
+        task.wait().unwrap();
+        assert_eq!(found, 100);
+    }
 }
