@@ -24,6 +24,8 @@ use crate::{CertificateFiles, Config, metrics};
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause between attempts to reach the proxy.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Time for which a replaced proxy runs on without new connections, so that its last ones can send their requests.
+const HANDOVER: Duration = Duration::from_secs(1);
 
 /// A service that asks for ingress.
 struct Followed {
@@ -55,6 +57,8 @@ struct Proxy {
     /// The services as they were sent.
     services: BTreeMap<String, Instances>,
     certificates: Option<Certificates>,
+    /// When the proxies that it replaces are stopped; `None` once they are.
+    handover_ends: Option<Instant>,
 }
 
 impl Proxy {
@@ -69,7 +73,8 @@ impl Proxy {
             }
         };
         let reader = AbortOnDropHandle::new(tokio::spawn(read_all));
-        Self { writer, reports, _reader: reader, services: BTreeMap::new(), certificates: None }
+        let handover_ends = Some(Instant::now() + HANDOVER);
+        Self { writer, reports, _reader: reader, services: BTreeMap::new(), certificates: None, handover_ends }
     }
 
     /// Sends what the proxy does not know yet.
@@ -135,8 +140,12 @@ impl Keeper {
                     }
                 }
             }
+            let handover_ends = proxy.as_ref().and_then(|proxy| proxy.handover_ends);
             tokio::select! {
                 _ = changes.changed() => {}
+                () = tokio::time::sleep_until(handover_ends.unwrap_or(next_reading)), if handover_ends.is_some() => {
+                    proxy = self.end_handover(proxy).await;
+                }
                 Ok(()) = self.secrets.changed() => certificates.secrets = self.secrets.borrow_and_update().clone(),
                 () = tokio::time::sleep_until(next_reading) => {
                     next_reading = Instant::now() + CERTIFICATE_INTERVAL;
@@ -207,11 +216,19 @@ impl Keeper {
         if let Some(proxy) = proxy {
             return proxy.update(&self.catalog, services, certificates).await;
         }
-        let config = serde_json::to_string(&self.config).map_err(|error| error.to_string())?;
-        let stream = connect(self.launcher.as_ref(), &config).await?;
-        proxy.insert(Proxy::new(stream)).update(&self.catalog, services, certificates).await?;
-        // Both share their ports for a moment, so that no connection is refused.
-        self.launcher.stop_others(Some(&config)).await
+        let stream = connect(self.launcher.as_ref(), &self.config_text()?).await?;
+        proxy.insert(Proxy::new(stream)).update(&self.catalog, services, certificates).await
+    }
+
+    /// Stops the proxies that this one replaces. After a failure it is given up, and the next connection tries again.
+    async fn end_handover(&self, proxy: Option<Proxy>) -> Option<Proxy> {
+        let stopped = async { self.launcher.stop_others(Some(&self.config_text()?)).await }.await;
+        stopped.inspect_err(|error| warn!(error, "cannot stop the proxy of an earlier configuration")).ok()?;
+        Some(Proxy { handover_ends: None, ..proxy? })
+    }
+
+    fn config_text(&self) -> Result<String, String> {
+        serde_json::to_string(&self.config).map_err(|error| error.to_string())
     }
 }
 

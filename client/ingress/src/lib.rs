@@ -27,6 +27,7 @@ mod proxy_protocol;
 mod request;
 mod response;
 mod service;
+mod socket;
 mod steps;
 mod stream;
 mod table;

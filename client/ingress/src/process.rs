@@ -1,6 +1,6 @@
 //! The process of the proxy.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener as StdListener, UdpSocket as StdUdpSocket};
+use std::net::{SocketAddr, TcpListener as StdListener};
 use std::os::unix::net::UnixListener as StdUnixListener;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -29,6 +29,7 @@ use crate::agent_link::follow;
 use crate::builder::TableBuilder;
 use crate::http::Proxy;
 use crate::request::{Connection, HttpConnection};
+use crate::socket::Socket;
 use crate::steps::Steps;
 use crate::stream::{self, Kind};
 use crate::table::Table;
@@ -43,8 +44,6 @@ pub const CHILD: &str = "__ingress";
 /// The last argument of one that takes the ports of another over.
 pub const REPLACE: &str = "replace";
 
-/// Connections that wait to be accepted.
-const BACKLOG: i32 = 4096;
 /// Time for a client to send the headers of a request, and to agree on encryption.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes of the headers of a request by HTTP/2. hyper's 16 KiB are too few for the cookies of some logins.
@@ -76,57 +75,12 @@ fn run() -> Result<(), String> {
     };
     let sockets = ingress.entry_points.iter().map(bind).collect::<Result<Vec<_>, String>>()?;
     let control = child::settle(&socket)?;
+    if replaces && let Err(error) = sockets.iter().try_for_each(Socket::take_over) {
+        warn!(%error, "cannot take new connections from the previous proxy: some may be reset when it stops");
+    }
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
     runtime.block_on(serve(ingress, sockets, control)).map_err(|error| error.to_string())
-}
-
-/// The socket of an entry point.
-enum Socket {
-    Tcp(StdListener),
-    Udp(StdUdpSocket),
-}
-
-impl Socket {
-    /// Binds the address of an entry point. With `shares`, another proxy may still listen there, which this one replaces.
-    fn bind(entry_point: &EntryPoint, shares: bool) -> std::io::Result<Self> {
-        let own = entry_point.address;
-        let bound = bind_socket(own, entry_point.is_udp, shares);
-        let socket = match bound {
-            // All addresses of the machine: those of IPv4 alone where it has no others.
-            Err(error)
-                if own.ip().is_unspecified() && own.is_ipv6() && error.kind() != std::io::ErrorKind::AddrInUse =>
-            {
-                bind_socket((Ipv4Addr::UNSPECIFIED, own.port()).into(), entry_point.is_udp, shares)?
-            }
-            bound => bound?,
-        };
-        socket.set_nonblocking(true)?;
-        if entry_point.is_udp {
-            return Ok(Self::Udp(socket.into()));
-        }
-        // More than the standard library's, for many clients that come at once.
-        socket.listen(BACKLOG)?;
-        Ok(Self::Tcp(socket.into()))
-    }
-}
-
-fn bind_socket(address: SocketAddr, is_udp: bool, shares: bool) -> std::io::Result<socket2::Socket> {
-    let kind = if is_udp { socket2::Type::DGRAM } else { socket2::Type::STREAM };
-    let new = |shares: bool| {
-        let socket = socket2::Socket::new(socket2::Domain::for_address(address), kind, None)?;
-        if !is_udp {
-            socket.set_reuse_address(true)?;
-        }
-        socket.set_reuse_port(shares)?;
-        socket.bind(&address.into())?;
-        Ok::<_, std::io::Error>(socket)
-    };
-    if !shares {
-        // SO_REUSEPORT is for the proxy that replaces this one. A port that another program uses is an error.
-        drop(new(false)?);
-    }
-    new(true)
 }
 
 /// What the threads of the proxy share.
