@@ -15,7 +15,7 @@ use crate::terminal;
 const ZONES: [&str; 2] = ["consul", "nomad"];
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum DnsCommand {
     /// Have this machine ask its agent for the names of services
     Setup(DnsSetupArgs),

@@ -1,4 +1,7 @@
 //! The commands: their names, and the function that runs each.
+//!
+//! With `defer`, clap makes only the arguments of the command that runs. A doc comment on a struct of arguments would then
+//! replace that command's description, so those structs have plain comments.
 
 mod acl;
 mod agent;
@@ -46,7 +49,7 @@ pub(crate) struct Cli {
 }
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 enum Command {
     /// Run an agent: a server, a client, or both
     Agent(Box<agent::AgentArgs>),

@@ -15,7 +15,7 @@ use crate::output::{Pairs, Style, Table, or_none, to_json};
 use crate::{resolve, terminal};
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum NamespaceCommand {
     /// List namespaces
     List(NamespaceListArgs),

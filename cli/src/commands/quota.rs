@@ -38,7 +38,7 @@ limit {
 "#;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum QuotaCommand {
     /// List quotas
     List(ListArgs),

@@ -9,7 +9,7 @@ use crate::output::{Pairs, Table, Verbose, to_json};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum ScalingCommand {
     /// List and show the scaling policies of jobs
     Policy {
@@ -19,7 +19,7 @@ pub(crate) enum ScalingCommand {
 }
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum ScalingPolicyCommand {
     /// List scaling policies
     List(ScalingPolicyListArgs),

@@ -9,7 +9,7 @@ use crate::output::{Table, to_json};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum ServerCommand {
     /// List the servers
     Members(ServerMembersArgs),

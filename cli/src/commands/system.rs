@@ -7,7 +7,7 @@ use crate::exit::{CommandResult, SUCCESS};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum SystemCommand {
     /// Run garbage collection now: remove dead jobs, lost nodes, and finished evaluations and allocations
     Gc,
@@ -19,7 +19,7 @@ pub(crate) enum SystemCommand {
 }
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum ReconcileCommand {
     /// Recount the allocations in the summaries of all jobs
     Summaries,

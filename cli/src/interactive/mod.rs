@@ -21,7 +21,7 @@ use raw_mode::RawMode;
 /// Interval of empty messages that keep the connection open.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Options of commands that run something inside a task.
+// Options of commands that run something inside a task.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct InteractiveArgs {
     /// Pass standard input to the command

@@ -2,7 +2,7 @@
 
 use super::{ago, time_nanos};
 
-/// The `-verbose` option of commands that print IDs and times.
+// The `-verbose` option of commands that print IDs and times.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct Verbose {
     /// Show full IDs and more details

@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum AclCommand {
     /// Create the first management token; run it on a server
     Bootstrap(BootstrapArgs),

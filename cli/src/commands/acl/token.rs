@@ -12,7 +12,7 @@ use crate::output::{Pairs, Table, now, time, to_json};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum TokenCommand {
     /// List tokens
     List(OutputArgs),

@@ -20,7 +20,7 @@ use crate::context::Context;
 use crate::exit::CommandResult;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum AllocCommand {
     /// Show the status of an allocation, or list all
     Status(status::AllocStatusArgs),

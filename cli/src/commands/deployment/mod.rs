@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::exit::CommandResult;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum DeploymentCommand {
     /// List deployments
     List(list::DeploymentListArgs),

@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::exit::CommandResult;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum EvalCommand {
     /// List evaluations
     List(list::EvalListArgs),

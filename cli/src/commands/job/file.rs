@@ -13,7 +13,7 @@ use crate::commands::{key_value, spec_file};
 use crate::terminal;
 use orch_agent::{DRIVER_OPTIONS, DRIVERS};
 
-/// Arguments of commands that read a job file.
+// Arguments of commands that read a job file.
 #[derive(Debug, clap::Args)]
 pub(crate) struct JobFileArgs {
     /// Job file (- for standard input)

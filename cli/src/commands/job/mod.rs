@@ -35,7 +35,7 @@ use crate::output::{Style, Verbose};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum JobCommand {
     /// Run a new job or update an existing one
     Run(run::JobRunArgs),

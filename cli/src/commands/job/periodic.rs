@@ -9,7 +9,7 @@ use crate::output::Verbose;
 use crate::{resolve, terminal};
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum JobPeriodicCommand {
     /// Launch a periodic job now, even if it prohibits overlaps and another launch is running
     Force(JobPeriodicForceArgs),

@@ -8,7 +8,7 @@ use crate::exit::{CommandResult, SUCCESS};
 use crate::{resolve, terminal};
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum JobTagCommand {
     /// Name a version of a job, so that it is kept and can be compared with and reverted to by that name
     Apply(JobTagApplyArgs),

@@ -11,7 +11,7 @@ use crate::output::to_json;
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum NodeIntroCommand {
     /// Create a token with which clients join, until it expires
     Create(CreateArgs),

@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::exit::CommandResult;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum NodeCommand {
     /// List nodes, or show the status of one
     Status(status::NodeStatusArgs),

@@ -33,7 +33,7 @@ node_pool "example" {
 "#;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum NodePoolCommand {
     /// List node pools
     List(NodePoolListArgs),

@@ -8,7 +8,7 @@ use crate::exit::{CommandResult, SUCCESS};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum AuditCommand {
     /// Check that no record of an audit log was changed or removed
     Verify {

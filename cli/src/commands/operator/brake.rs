@@ -10,7 +10,7 @@ use crate::output::{Pairs, Style, Table, Verbose, time, to_json};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum BrakeCommand {
     /// Show how many more nodes may be marked down now, and which nodes are held back
     Status(BrakeStatusArgs),

@@ -13,7 +13,7 @@ use crate::output::{Table, Verbose, now};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum RootCommand {
     /// Manage the root keys, which encrypt variables
     Keyring {
@@ -23,7 +23,7 @@ pub(crate) enum RootCommand {
 }
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum KeyringCommand {
     /// List the root keys
     List {
@@ -55,7 +55,7 @@ pub(crate) enum KeyringCommand {
 }
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum RecoveryCommand {
     /// Create the recovery key and print it. It is stored nowhere and cannot be shown again
     RecoveryKey {

@@ -20,7 +20,7 @@ use crate::output::Table;
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum OperatorCommand {
     /// Send a request to the HTTP API and print the response body
     Api(OperatorApiArgs),
@@ -83,7 +83,7 @@ pub(crate) struct OperatorApiArgs {
 }
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum RaftCommand {
     /// List the Raft peers
     ListPeers {

@@ -10,7 +10,7 @@ use crate::output::{Pairs, to_json};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum SchedulerCommand {
     /// Show the scheduler configuration
     GetConfig {

@@ -10,7 +10,7 @@ use crate::output::Table;
 use crate::{retry, terminal};
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum RpcCommand {
     /// Refuse agents of 0.1.0, which connect in plain text
     RequireTls,

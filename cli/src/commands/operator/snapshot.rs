@@ -16,7 +16,7 @@ use crate::output::{Pairs, Table, to_json};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum SnapshotCommand {
     /// Save the cluster state to a file
     Save {

@@ -8,7 +8,7 @@ use crate::context::Context;
 use crate::exit::CommandResult;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum SetupCommand {
     /// Let tasks log in to Vault or OpenBao with their identities
     Vault(vault::SetupVaultArgs),

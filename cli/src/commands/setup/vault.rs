@@ -21,9 +21,9 @@ const WORKLOADS: &str = "nomad-workloads";
 /// The audience of the identities with which tasks log in, unless the servers are configured otherwise.
 const AUDIENCE: &str = "vault.io";
 
-/// Makes the auth method jwt-nomad, and a role and a policy nomad-workloads, with which each task reads the secrets of its job.
-/// VAULT_ADDR and VAULT_TOKEN name the Vault and a token that may configure it; VAULT_NAMESPACE, VAULT_CACERT,
-/// VAULT_CLIENT_CERT, VAULT_CLIENT_KEY, VAULT_TLS_SERVER_NAME and VAULT_SKIP_VERIFY apply as well.
+// Makes the auth method jwt-nomad, and a role and a policy nomad-workloads, with which each task reads the secrets of its job.
+// VAULT_ADDR and VAULT_TOKEN name the Vault and a token that may configure it; VAULT_NAMESPACE, VAULT_CACERT,
+// VAULT_CLIENT_CERT, VAULT_CLIENT_KEY, VAULT_TLS_SERVER_NAME and VAULT_SKIP_VERIFY apply as well.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SetupVaultArgs {
     /// Where Vault fetches the cluster's public keys; default /.well-known/jwks.json of the agent

@@ -8,6 +8,7 @@ use crate::exit::{CommandResult, SUCCESS};
 use crate::{retry, terminal};
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(in crate::commands) enum ClusterCaCommand {
     /// Print the certificate of the cluster's built-in CA, which issues the certificates of agents
     Show,

@@ -19,7 +19,7 @@ use crate::output::Pairs;
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(super) enum TlsCommand {
     /// Make and inspect certificate authorities
     Ca {
@@ -34,7 +34,7 @@ pub(super) enum TlsCommand {
 }
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(super) enum CaCommand {
     /// Make a certificate authority in the current directory
     Create(Box<ca::CaCreateArgs>),
@@ -45,7 +45,7 @@ pub(super) enum CaCommand {
 }
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(super) enum CertCommand {
     /// Make a certificate in the current directory, signed by an authority there
     Create(cert::CertCreateArgs),

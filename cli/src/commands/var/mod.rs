@@ -17,7 +17,7 @@ use crate::output::{Pairs, Style, time_nanos, to_json};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum VarCommand {
     /// Write an example specification of a variable
     Init(init::VarInitArgs),

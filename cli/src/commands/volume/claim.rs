@@ -9,7 +9,7 @@ use crate::output::{Table, Verbose, to_json};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum VolumeClaimCommand {
     /// List the claims of jobs on host volumes
     List(VolumeClaimListArgs),

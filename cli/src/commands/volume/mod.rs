@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::exit::CommandResult;
 
 #[derive(Debug, Subcommand)]
-#[command(disable_help_subcommand = true)]
+#[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum VolumeCommand {
     /// Create a host volume on a node
     Create(write::VolumeWriteArgs),
