@@ -59,7 +59,7 @@ impl Membership {
         AgentName::of(certificates(&self.chain).ok()?.first()?)
     }
 
-    /// The name of the authority that has issued the certificate, in DER.
+    /// The name of the CA that has issued the certificate, in DER.
     pub fn issuer(&self) -> Option<Vec<u8>> {
         issuer(certificates(&self.chain).ok()?.first()?)
     }
@@ -216,7 +216,7 @@ impl AgentTls {
         self.generation.load(Ordering::Relaxed)
     }
 
-    /// Whether the authority with the name `issuer` was replaced, so that its certificates are not valid any more.
+    /// Whether the CA named `issuer` was retired, so that its certificates are no longer valid.
     pub fn has_retired(&self, issuer: &Vec<u8>) -> bool {
         self.members.load().as_ref().is_some_and(|own| own.retired.contains(issuer))
     }

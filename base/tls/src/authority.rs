@@ -1,4 +1,4 @@
-//! A certificate authority for agents.
+//! The built-in certificate authority (CA), which issues the certificates of agents.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +12,7 @@ use crate::der::{certificates, public_key};
 use crate::inspect::CertificateInfo;
 use crate::name::AgentName;
 
-/// Validity of an authority's own certificate.
+/// Validity of a CA's root certificate.
 const ROOT_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// Validity of the certificate of an agent, which renews it long before.
@@ -34,7 +34,7 @@ pub enum AuthorityError {
     Damaged,
 }
 
-/// A certificate authority: its certificate and its private key.
+/// A CA: its certificate and its private key.
 pub struct Authority {
     root: String,
     issuer: Issuer<'static, KeyPair>,
@@ -47,12 +47,12 @@ impl std::fmt::Debug for Authority {
 }
 
 impl Authority {
-    /// Makes a new authority. `id` distinguishes it from others of the same cluster: two roots must not have one name.
+    /// Generates a CA. `id` distinguishes it from the cluster's other CAs: two roots must not have the same name.
     pub fn generate(id: &str) -> Result<Self, AuthorityError> {
         Self::with_key(id, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)
     }
 
-    /// The authority that every holder of `secret` can compute.
+    /// Derives a CA from `secret`: every holder of the secret gets the same CA.
     ///
     /// Servers with the same secret thus recognise each other before they have a cluster.
     pub fn derive(secret: &[u8]) -> Result<Self, AuthorityError> {
@@ -72,13 +72,13 @@ impl Authority {
         Ok(Self { issuer: Issuer::new(params, key), root })
     }
 
-    /// Restores an authority from its certificate and its key ([`Self::key`]).
+    /// Restores a CA from its certificate and its key ([`Self::key`]).
     pub fn restore(root: &str, key: &[u8]) -> Result<Self, AuthorityError> {
         let key = KeyPair::from_pkcs8_der_and_sign_algo(&key.into(), &PKCS_ECDSA_P256_SHA256)?;
         Ok(Self { issuer: Issuer::from_ca_cert_pem(root, key)?, root: root.to_owned() })
     }
 
-    /// The authority's certificate, in PEM.
+    /// The CA's certificate, in PEM.
     pub fn root(&self) -> &str {
         &self.root
     }
@@ -88,9 +88,9 @@ impl Authority {
         self.issuer.key().serialize_der()
     }
 
-    /// Signs the key of the authority with the certificate `other` (PEM). Returns the new certificate.
+    /// Cross-signs the CA whose certificate is `other` (PEM). Returns the cross-signed certificate.
     ///
-    /// Agents that only know this authority accept the certificates of the other one if they are shown this one as well.
+    /// Agents that trust only this CA accept certificates of the other CA if the chain includes the cross-signed one.
     pub fn cross_sign(&self, other: &str) -> Result<String, AuthorityError> {
         let other =
             certificates(other).ok().and_then(|found| found.into_iter().next()).ok_or(AuthorityError::Damaged)?;

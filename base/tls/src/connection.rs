@@ -88,7 +88,7 @@ pub struct Member {
     pub name: AgentName,
     /// The hash of its public key.
     pub key: [u8; 32],
-    /// The name of the authority that has issued its certificate, in DER.
+    /// The name of the CA that has issued its certificate, in DER.
     pub issuer: Vec<u8>,
     /// The end of its certificate.
     pub until: SystemTime,

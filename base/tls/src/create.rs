@@ -1,4 +1,4 @@
-//! Makes a certificate authority and certificates signed by it, for `orch tls`.
+//! Makes a CA and certificates signed by it, for `orch tls`.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -60,7 +60,7 @@ impl std::fmt::Debug for PrivateKeyText {
     }
 }
 
-/// Attributes of the name of an authority; empty ones are left out.
+/// Attributes of a CA's subject name; empty attributes are left out.
 #[derive(Debug, Clone, Default)]
 pub struct Subject {
     /// Default: `Nomad Agent CA` and the serial number.
@@ -74,7 +74,7 @@ pub struct Subject {
     pub organizational_unit: String,
 }
 
-/// A new certificate authority.
+/// The parameters of a new CA.
 #[derive(Debug, Clone)]
 pub struct AuthorityRequest {
     pub subject: Subject,
@@ -94,7 +94,7 @@ pub struct CertificateRequest {
     pub valid_for: Duration,
 }
 
-/// Makes a certificate authority.
+/// Makes a CA.
 pub fn authority(request: &AuthorityRequest, now: SystemTime) -> Result<CreatedFiles, CreateError> {
     let serial = serial_number()?;
     let mut params = params(serial, now, request.valid_for);
@@ -110,7 +110,7 @@ pub fn authority(request: &AuthorityRequest, now: SystemTime) -> Result<CreatedF
     created(&certificate, key)
 }
 
-/// An authority in files, which signs certificates.
+/// A CA that is loaded from files, and signs certificates.
 #[derive(Debug)]
 pub struct LocalAuthority {
     info: CertificateInfo,
@@ -118,7 +118,7 @@ pub struct LocalAuthority {
 }
 
 impl LocalAuthority {
-    /// Reads the certificate and the key of an authority.
+    /// Reads the certificate and the key of a CA.
     pub fn load(certificate: &Path, key: &Path) -> Result<Self, CreateError> {
         let identity = CertifiedIdentity::load(certificate, key)?;
         let info = identity.info().clone();
@@ -130,7 +130,7 @@ impl LocalAuthority {
         Ok(Self { info, issuer })
     }
 
-    /// Signs a certificate for a new key. It ends with the authority at the latest.
+    /// Signs a certificate for a new key. The certificate expires no later than the CA.
     pub fn sign(&self, request: &CertificateRequest, now: SystemTime) -> Result<CreatedFiles, CreateError> {
         let mut names = vec![request.common_name.clone()];
         names.extend(request.dns_names.iter().cloned());

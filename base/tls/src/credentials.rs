@@ -9,7 +9,7 @@ use rustls::{ClientConfig, ServerConfig};
 pub(crate) struct Credentials {
     pub(crate) server: Arc<ServerConfig>,
     pub(crate) client: Arc<ClientConfig>,
-    /// Names of the former authorities, whose certificates are not valid any more.
+    /// Names of the former CAs, whose certificates are not valid any more.
     pub(crate) retired: Vec<Vec<u8>>,
 }
 

@@ -34,7 +34,7 @@ pub fn public_key(certificate: &[u8]) -> Option<Vec<u8>> {
     Some(certificate.public_key().raw.to_vec())
 }
 
-/// The name of the authority that has issued a certificate, in DER.
+/// The name of the CA that has issued a certificate, in DER.
 pub(crate) fn issuer(certificate: &[u8]) -> Option<Vec<u8>> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     Some(certificate.issuer().as_raw().to_vec())

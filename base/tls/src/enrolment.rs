@@ -56,7 +56,7 @@ pub struct EnrolmentRequest {
 #[serde(rename_all = "snake_case")]
 pub enum EnrolmentReply {
     Enrolled(Box<Enrolled>),
-    /// There is no certificate authority yet.
+    /// The server cannot issue a certificate yet, for example because the cluster has no CA.
     NotReady {
         /// Whether agents use plain text meanwhile, because some servers know nothing else.
         plain_text: bool,

@@ -106,7 +106,7 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileErr
     Ok(found)
 }
 
-/// The authorities in a file, for checking certificates that others present.
+/// Reads the CA certificates in a file, for verifying the certificates of peers.
 pub fn authorities(path: &Path) -> Result<RootCertStore, FileError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {

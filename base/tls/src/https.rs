@@ -22,7 +22,7 @@ pub struct HttpsFiles {
     /// The certificate, followed by its intermediates.
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// Authorities of client certificates, which every client then needs.
+    /// CAs that sign client certificates. If set, every client must present a certificate.
     pub client_authorities: Option<PathBuf>,
     pub min_version: MinVersion,
     pub cipher_suites: CipherSuites,

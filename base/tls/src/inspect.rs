@@ -15,7 +15,7 @@ pub struct CertificateInfo {
     /// Serial number in decimal.
     pub serial: String,
     pub common_name: String,
-    /// Common name of the authority that signed it.
+    /// Common name of the CA that signed it.
     pub issuer: String,
     pub not_before: Timestamp,
     pub not_after: Timestamp,

@@ -19,7 +19,7 @@ pub struct JoinToken {
 pub struct InvalidJoinToken;
 
 impl JoinToken {
-    /// A new token for the cluster whose authority has the certificate `root` (PEM). `None` if that is damaged, or there is
+    /// A new token for the cluster whose CA has the certificate `root` (PEM). `None` if `root` is damaged, or there is
     /// no randomness.
     pub fn generate(root: &str) -> Option<Self> {
         let mut secret = [0; 32];
@@ -27,7 +27,7 @@ impl JoinToken {
         Self::new(root, fingerprint(&secret))
     }
 
-    /// A token for the cluster whose authority has the certificate `root` (PEM).
+    /// A token for the cluster whose CA has the certificate `root` (PEM).
     pub fn new(root: &str, secret: String) -> Option<Self> {
         Some(Self { root: root_hash(root)?, secret })
     }

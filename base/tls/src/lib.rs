@@ -1,7 +1,7 @@
 //! Certificates of agents and of the HTTP API: making them, reading them, and checking those of others.
 //!
 //! Files are read by [`files`], and become configurations of rustls in [`https`] for agents and in [`trust`] for the
-//! command line. [`create`] makes a certificate authority and certificates, [`inspect`] describes them.
+//! command line. [`create`] makes a certificate authority (CA) and certificates, [`inspect`] describes them.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 

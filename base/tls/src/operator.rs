@@ -25,7 +25,7 @@ use crate::verifier::{CheckServer, ServerVerifier};
 /// The files and settings of connections between agents.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct RpcFiles {
-    /// The authorities that sign the certificates of all agents.
+    /// The external CAs, which sign the certificates of all agents.
     pub authorities: PathBuf,
     /// The certificate, followed by its intermediates.
     pub certificate: PathBuf,
@@ -159,7 +159,7 @@ fn has_unknown_issuer(chain: &[CertificateDer<'_>], roots: &RootCertStore) -> bo
     matches!(checked, Err(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)))
 }
 
-/// Accepts servers whose certificate one of the authorities has signed.
+/// Accepts servers whose certificate is signed by one of the external CAs.
 #[derive(Debug)]
 struct SignedServer {
     webpki: Arc<WebPkiServerVerifier>,

@@ -21,9 +21,9 @@ use crate::verifier::{CheckServer, ServerVerifier};
 /// The files with which a client connects to HTTPS ports.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClientFiles {
-    /// Authorities that may have signed the agent's certificate. Default: those of the system.
+    /// CAs that may have signed the agent's certificate. Default: the system's CAs.
     pub authorities: Option<PathBuf>,
-    /// Directory of such files; without effect if `authorities` is set.
+    /// Directory of CA files; without effect if `authorities` is set.
     pub authority_dir: Option<PathBuf>,
     /// Certificate and key of the client.
     pub identity: Option<(PathBuf, PathBuf)>,
@@ -98,7 +98,7 @@ fn certificates_of_directory(directory: &Path) -> Result<Vec<CertificateDer<'sta
 /// The certificates of agents that are accepted.
 #[derive(Debug)]
 struct Trust {
-    /// `None` without any authority.
+    /// `None` if no CA is trusted.
     webpki: Option<Arc<WebPkiServerVerifier>>,
     /// Certificates that the user has named.
     named: Vec<CertificateDer<'static>>,
@@ -115,7 +115,7 @@ impl CheckServer for Option<Trust> {
     ) -> Result<(), Error> {
         // `-tls-skip-verify` accepts any certificate.
         let Some(trust) = self else { return Ok(()) };
-        // A self-signed certificate of `openssl req -x509` is marked as an authority, which webpki accepts from no server.
+        // `openssl req -x509` marks a self-signed certificate as a CA, and webpki rejects a CA as a server's leaf.
         if trust.named.iter().any(|named| named == leaf) {
             check_dates(leaf, now)?;
             return verify_server_name(&ParsedCertificate::try_from(leaf)?, name);

@@ -1,21 +1,21 @@
-//! Compares the authorities that an agent trusts with those of its cluster.
+//! Compares the CAs that an agent trusts with the CAs of its cluster.
 
 use crate::agent::Membership;
 use crate::der::{certificates, key_hash, public_key};
 
-/// The certificate authorities of a cluster as one of its servers knows them, by the hashes of their public keys.
+/// The CAs of a cluster as one of its servers knows them, by the hashes of their public keys.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct KnownAuthorities {
-    /// Hashes of the authorities whose certificates are valid.
+    /// Hashes of the CAs whose certificates are valid.
     pub valid: Vec<[u8; 32]>,
-    /// Hashes of replaced authorities.
+    /// Hashes of replaced CAs.
     pub former: Vec<[u8; 32]>,
 }
 
 impl Membership {
-    /// Whether the authorities have changed since the certificate was issued, so that the agent needs another one.
+    /// Whether the CAs have changed since the certificate was issued, so that the agent needs a new certificate.
     ///
-    /// A server that lags behind may not know the newest authority yet. Its answer does not count then.
+    /// A lagging server may not know the newest CA yet: `known` is ignored if it lacks one of the agent's roots.
     pub fn is_outdated(&self, known: &KnownAuthorities) -> bool {
         let roots = self.roots();
         let is_known = roots.iter().all(|root| known.valid.contains(root) || known.former.contains(root));

@@ -180,7 +180,7 @@ async fn an_agent_that_was_away_accepts_the_next_authority_but_not_the_other_way
     assert!(read.unwrap_err().to_string().contains("received fatal alert"));
 }
 
-/// Files as an operator makes them: an authority, and a certificate with the DNS name `name`.
+/// Files of an external CA: its root, and a certificate with the DNS name `name`.
 fn operator_files(dir: &std::path::Path, name: &str, accepts_cluster_certificates: bool) -> RpcFiles {
     let now = SystemTime::now();
     let (authority, certificate, key) = (dir.join("ca.pem"), dir.join(format!("{name}.pem")), dir.join("ca-key.pem"));
@@ -237,7 +237,7 @@ async fn certificates_of_an_operator_take_the_place_of_those_of_the_cluster() {
     assert!(peer.is_err() && read.is_err(), "a certificate of the built-in CA");
 }
 
-/// Agents change one by one, from the cluster's certificates to the operator's and back.
+/// Agents change one by one, from the built-in CA to an external CA and back.
 #[tokio::test]
 async fn agents_that_are_changing_accept_and_use_both_kinds_of_certificates() {
     let dir = tempfile::tempdir().unwrap();

@@ -23,7 +23,7 @@ fn write(dir: &Path, name: &str, created: &CreatedFiles) -> (PathBuf, PathBuf) {
     files
 }
 
-/// A certificate authority in `dir`.
+/// A CA in `dir`.
 fn new_authority(dir: &Path, name: &str, permitted: &[&str]) -> (PathBuf, LocalAuthority) {
     let permitted_domains = permitted.iter().map(|domain| (*domain).to_owned()).collect();
     let request = AuthorityRequest { subject: Subject::default(), valid_for: 5 * YEAR, permitted_domains };
