@@ -50,7 +50,7 @@ pub struct Config {
     pub requires_introduction: bool,
     pub autopilot: AutopilotConfig,
     pub keyring: KeyringConfig,
-    /// The authority that issues certificates for services.
+    /// The ACME CA, which issues certificates for services.
     pub acme: Option<orch_acme::Settings>,
     /// Node pools whose nodes get the certificates for services; all if it is empty.
     pub ingress_pools: Vec<String>,

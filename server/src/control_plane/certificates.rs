@@ -54,7 +54,7 @@ impl ClusterSecurity for ServerControlPlane {
 }
 
 impl ServerControlPlane {
-    /// Waits a moment for the authority, which the leader of a new cluster makes last.
+    /// Waits briefly for the built-in CA, which the leader of a new cluster creates last.
     async fn wait_for_authority(&self) {
         let (store, scopes) = (self.node.store(), [Scope::Table(Table::Enrolment)]);
         let deadline = Instant::now() + CREATION_TIMEOUT;
@@ -69,7 +69,7 @@ impl ServerControlPlane {
         }
     }
 
-    /// The index of the present authority, and its successor.
+    /// The index of the current CA, and a newly generated successor.
     fn next_authority(&self) -> HttpResult<(StateIndex, CertificateAuthority)> {
         let state = self.node.store().snapshot();
         let none =

@@ -20,7 +20,7 @@ use crate::consensus::Consensus;
 use crate::keyring::{KeyEncryptionKey, KeyringError};
 use crate::transport::channels::Purpose;
 
-/// How long a request waits for the keyring and the authority of a new cluster.
+/// How long a request waits for the keyring and the built-in CA of a new cluster.
 pub(super) const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time that another server has to store a key.

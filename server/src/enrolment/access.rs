@@ -77,7 +77,7 @@ impl AccessControl {
         if service == RpcService::Servers && name.role != Role::Server {
             return Some("the certificate is that of a client, not of a server".to_owned());
         }
-        // A server that lags behind may not know the agent yet. The authority's signature suffices then.
+        // A server that lags behind may not know the agent yet. The CA's signature suffices then.
         let agent = state.enrolled_agent(agent_id(name)?)?;
         if agent.is_revoked {
             return Some(format!("the certificate of {} is revoked", agent.id));

@@ -1,4 +1,4 @@
-//! Tells clients when the authorities of the cluster change, so that they renew their certificates, and whether their users
+//! Tells clients when the CAs of the cluster change, so that they renew their certificates, and whether their users
 //! need tokens.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Makes certificate authorities, and has each of them vouch for its successor.
+//! Creates and rotates the built-in CA. Former CAs cross-sign their successor.
 
 use std::iter::once;
 
@@ -16,7 +16,7 @@ fn context() -> Vec<u8> {
     SealedRecord::CertificateAuthority(StateIndex(0)).seal_context()
 }
 
-/// An authority cannot be made or used.
+/// A CA cannot be created or used.
 #[derive(Debug, thiserror::Error)]
 pub enum UnusableAuthority {
     #[error(transparent)]
@@ -25,7 +25,7 @@ pub enum UnusableAuthority {
     Certificate(#[from] AuthorityError),
 }
 
-/// Makes the first authority of a cluster.
+/// Generates a CA without predecessors, and seals its private key.
 pub fn create(keyring: &Keyring) -> Result<CertificateAuthority, UnusableAuthority> {
     // A part of the name, because two roots with one name cannot be told apart.
     let id = Uuid::new_v4().simple().to_string();
@@ -64,7 +64,7 @@ pub fn cross_sign(keyring: &Keyring, certificate: &str, predecessors: &[FormerAu
     predecessors.iter().map(sign).collect()
 }
 
-/// The authority with its decrypted key.
+/// Restores a CA by decrypting its private key.
 pub fn open(keyring: &Keyring, certificate: &str, key: &Sealed) -> Result<Authority, UnusableAuthority> {
     Ok(Authority::restore(certificate, &keyring.open_sealed(&context(), key)?)?)
 }
@@ -75,12 +75,12 @@ pub fn intermediates(authority: &CertificateAuthority) -> String {
     vouching.flat_map(|(former, signed)| [signed.as_str(), former.certificate.as_str()]).collect()
 }
 
-/// The certificates of all valid authorities.
+/// The certificates of all valid CAs.
 pub fn roots(state: &State) -> String {
     state.certificate_authorities().map(|authority| authority.certificate.as_str()).collect()
 }
 
-/// The authorities that `state` knows.
+/// The CAs that `state` knows.
 pub fn list_known(state: &State) -> KnownAuthorities {
     let predecessors = state.certificate_authorities().flat_map(|authority| &authority.predecessors);
     KnownAuthorities {
@@ -89,7 +89,7 @@ pub fn list_known(state: &State) -> KnownAuthorities {
     }
 }
 
-/// Whether a server needs another certificate, because the authorities have changed since it was issued.
+/// Whether a server needs a new certificate, because the CAs have changed since its certificate was issued.
 pub fn is_outdated(membership: &Membership, state: &State) -> bool {
     let Some(newest) = state.certificate_authority() else { return false };
     let is_complete = membership.roots != roots(state) || membership.chain.ends_with(&intermediates(newest));

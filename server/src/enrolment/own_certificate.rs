@@ -47,7 +47,7 @@ pub struct OwnCertificate {
     pub tls: Arc<AgentTls>,
     pub keyring: Arc<Keyring>,
     pub service: Arc<EnrolmentService>,
-    /// Connections to this server, which may outlive the authority of their certificates.
+    /// Connections to this server, which may outlive the CA that issued their certificates.
     pub open: Arc<OpenConnections>,
     pub channels: Arc<Channels>,
 }
@@ -116,7 +116,7 @@ impl OwnCertificate {
             } else if last_contact.elapsed() >= ISOLATION_TIMEOUT {
                 last_contact = Instant::now();
                 let enrolled = self.ask_others(&self.request(), &mut last_refusal).await;
-                // Any server without a leader gets here. The certificate is only to blame if the authorities have changed.
+                // Any server without a leader gets here. The certificate is only to blame if the CAs have changed.
                 enrolled.filter(|new| self.tls.membership().is_none_or(|own| own.roots != new.membership.roots))
             } else {
                 None
@@ -149,7 +149,7 @@ impl OwnCertificate {
         }
     }
 
-    /// Whether there is no certificate for the present raft id, or an old one, or one of former authorities.
+    /// Whether the certificate is missing, names another raft id, is due for renewal, or predates a change of the CAs.
     fn is_due(&self) -> bool {
         let Some(membership) = self.tls.membership() else { return true };
         let id = self.identity.raft_id().to_string();

@@ -36,7 +36,7 @@ pub struct EnrolmentService {
     pub store: Arc<Store>,
     pub keyring: Arc<Keyring>,
     pub tls: Arc<AgentTls>,
-    /// The authority with its decrypted key.
+    /// The built-in CA with its decrypted key, cached by its create index.
     pub authority: Mutex<Option<(StateIndex, Arc<Authority>)>>,
     /// Notified when this server has got its own certificate.
     pub certified: Notify,
@@ -162,7 +162,7 @@ impl EnrolmentService {
         })
     }
 
-    /// The authority that signs certificates, as it is stored and with its decrypted key.
+    /// The CA that signs certificates: its stored record, and the CA with its decrypted key.
     fn authority(&self) -> Result<(Arc<CertificateAuthority>, Arc<Authority>), Refusal> {
         let state = self.store.snapshot();
         let stored = state.certificate_authority();

@@ -81,7 +81,7 @@ impl IncomingConnections {
             Accepted::Agent { stream, peer } => {
                 // Services tell a revoked agent why they refuse it.
                 let entry = self.open.register(peer.clone());
-                // Only a handshake that began before the authority was retired gets here.
+                // Only a handshake that began before the CA was retired gets here.
                 if matches!(&peer, Peer::Member(member) if self.tls.has_retired(&member.issuer)) {
                     return Ok(None);
                 }

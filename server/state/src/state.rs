@@ -63,7 +63,7 @@ pub struct State {
     pub(crate) quotas: OrdMap<String, Arc<Quota>>,
     /// What the namespaces of each quota use together; derived, not part of snapshots.
     pub(crate) quota_usage: OrdMap<String, Arc<QuotaUsage>>,
-    /// Certificate authorities by the index of their creation.
+    /// CAs by the index of their creation.
     pub(crate) authorities: OrdMap<StateIndex, Arc<CertificateAuthority>>,
     pub(crate) enrolled: OrdMap<AgentId, Arc<EnrolledAgent>>,
     /// Join tokens by the hash of their secret.

@@ -94,7 +94,7 @@ tables! {
     }
     enrolment {
         tables: [
-            /// Certificate authorities, agents with certificates, and join tokens.
+            /// CAs, agents with certificates, and join tokens.
             Enrolment = 20,
         ],
         digest: [Enrolment = 13],

@@ -82,7 +82,7 @@ async fn a_connection_that_does_not_finish_its_handshake_is_closed() {
     }
 }
 
-/// CVE-2021-37218: any certificate of Nomad's authority could speak Raft.
+/// CVE-2021-37218: any certificate of Nomad's CA could speak Raft.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_with_a_certificate_cannot_speak_raft() {
     let members = servers(1).await;

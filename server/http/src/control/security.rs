@@ -10,10 +10,10 @@ use crate::error::Error;
 /// A part of [`ControlPlane`](super::ControlPlane).
 #[async_trait]
 pub trait ClusterSecurity {
-    /// Replaces the certificate authority of the agents. Returns the index of the write.
+    /// Rotates the built-in CA. Returns the index of the write.
     async fn rotate_authority(&self) -> Result<StateIndex, Error>;
 
-    /// Closes the cluster: requests and new agents need a token, and `token` is the first. Authority and root key are
+    /// Closes the cluster: requests and new agents need a token, and `token` is the first. The CA and the root key are
     /// replaced. Returns the index of the write.
     async fn close_cluster(&self, token: AclToken) -> Result<StateIndex, Error>;
 

@@ -1,5 +1,5 @@
-//! Creates the certificate authority of the cluster, and retires it once it was replaced. Ends plain text once all agents
-//! have certificates.
+//! Creates the built-in CA, and retires former CAs after a rotation. Ends plain text once all agents have
+//! certificates.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -137,7 +137,7 @@ async fn create_authority(context: &LeaderContext) -> Result<(), ConsensusError>
     Ok(())
 }
 
-/// Has the authority of a restored backup vouch for that of this cluster, once its key can be used.
+/// Cross-signs this cluster's CA with the CA of a restored backup, once the key of the backup's CA is usable.
 async fn cross_sign(context: &LeaderContext, authority: &CertificateAuthority) -> Result<(), ConsensusError> {
     if authority.predecessors.iter().all(|former| former.cross_signed.is_some()) {
         return Ok(());
@@ -152,7 +152,7 @@ async fn cross_sign(context: &LeaderContext, authority: &CertificateAuthority) -
     Ok(())
 }
 
-/// Ends the validity of replaced authorities, once no agent that is connected has a certificate from them.
+/// Retires the replaced CAs, once no connected agent has a certificate from them.
 async fn retire_others(
     context: &LeaderContext,
     state: &State,
@@ -161,7 +161,7 @@ async fn retire_others(
     let newest = authority.create_index;
     let has_renewed = |id: AgentId| state.enrolled_agent(id).is_none_or(|agent| agent.authority >= newest);
     let members = context.consensus.members();
-    // The others get a new certificate for their old key when they return.
+    // Absent agents get a new certificate for their old key when they return.
     let mut servers = members.iter().filter(|status| status.leader || status.last_heard.is_some_and(is_recent));
     let mut nodes = state.nodes().filter(|node| node.status != NodeStatus::Down);
     if state.certificate_authorities().count() < 2

@@ -22,14 +22,14 @@ use crate::clock::wall_clock;
 use crate::consensus::ConsensusError;
 use crate::leader::LeaderContext;
 
-/// The account at the authority.
+/// The account at the ACME CA.
 const ACCOUNT: &str = "ingress/account";
 
 /// Time for an ACME challenge response to reach the ingress nodes.
 const PROPAGATION: Duration = Duration::from_secs(2);
 
-/// Pause after the first failure in seconds. It is four times as long after each other one, up to a day: authorities
-/// limit the number of attempts.
+/// Backoff after the first failure, in seconds. It quadruples with each further failure, up to a day: CAs limit
+/// the number of attempts.
 const FIRST_PAUSE: i64 = 300;
 const LONGEST_PAUSE: i64 = 24 * 3600;
 
@@ -234,7 +234,7 @@ fn provable(asked: BTreeSet<Vec<String>>, settings: &Settings) -> (BTreeSet<Vec<
     (wanted, unprovable)
 }
 
-/// Whether the authority can issue a certificate for this name, and may.
+/// Whether `name` is a DNS name that a CA can certify, and is within the configured domains.
 fn is_served(name: &str, settings: &Settings) -> bool {
     let plain = name.strip_prefix("*.").unwrap_or(name);
     let is_label = |label: &str| !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
@@ -290,7 +290,7 @@ impl Variables<'_> {
         self.context.consensus.propose(Command::ChangeVariable(Box::new(change))).await.map(drop)
     }
 
-    /// Opens the account at the authority, or creates one.
+    /// Opens the account at the CA, or creates one.
     async fn account(&self, settings: &Settings) -> Result<Client, Failure> {
         let known = self.read(ACCOUNT).filter(|items| items.get("directory") == Some(&settings.directory));
         let credentials = known.as_ref().and_then(|items| items.get("credentials")).map(String::as_str);

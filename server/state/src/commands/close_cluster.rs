@@ -16,14 +16,14 @@ use crate::tx::Tx;
 
 /// Close the cluster: from now on, requests and new agents need a token.
 ///
-/// Certificate authority and root key are replaced, because anybody could have had the former ones.
+/// The built-in CA and the root key are replaced, because anybody could have obtained the former keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloseCluster {
     /// A management token.
     pub token: AclToken,
     pub authority: Box<CertificateAuthority>,
     pub root_key: RootKey,
-    /// The authority and the root key that the proposer knows. A command that was made for others is rejected.
+    /// The CA and the root key that the proposer knows. The command is rejected if either has been replaced.
     pub former: (StateIndex, RootKeyId),
     /// The servers of the cluster. Anybody could get a certificate for others, which are revoked.
     pub servers: Vec<RaftId>,

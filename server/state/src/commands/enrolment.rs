@@ -1,4 +1,4 @@
-//! Certificates of agents: their authority, and who may have one.
+//! Certificates of agents: the built-in CA, and which agents may have a certificate.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::Reply;
 use crate::tx::Tx;
 
-/// Create the certificate authority of the cluster. Ignored if there is one.
+/// Create the built-in CA. Ignored if the cluster has a CA.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateAuthority {
     pub authority: CertificateAuthority,
@@ -26,20 +26,20 @@ impl CreateAuthority {
     }
 }
 
-/// Change the certificate authority of the cluster.
+/// Change the built-in CA.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeAuthority {
-    /// Issue certificates by a new authority. The former one stays valid until it is retired.
+    /// Issue certificates from a new CA. The former CA stays valid until it is retired.
     Replace {
         /// Its indexes are ignored.
         authority: Box<CertificateAuthority>,
-        /// The authority that the proposer knows. A command that was made for another one is rejected.
+        /// Create index of the CA that the proposer knows. The command is rejected if another CA is the newest.
         former: StateIndex,
     },
-    /// Store what the predecessors of an authority have signed for it.
+    /// Store the certificates with which the predecessors of a CA have cross-signed it.
     CrossSign { authority: StateIndex, predecessors: Vec<FormerAuthority> },
-    /// Accept certificates of this authority only. Ignored if it is not the newest.
+    /// Accept certificates of this CA only. Ignored if this CA is not the newest.
     RetireOthers { authority: StateIndex },
 }
 

@@ -161,9 +161,9 @@ commands! {
     LaunchJob(LaunchJob) = "launch_job",
     /// Name a version of a job.
     TagJobVersion(TagJobVersion) = "tag_job_version",
-    /// Create the certificate authority of the cluster.
+    /// Create the built-in CA.
     CreateAuthority(CreateAuthority) = "create_authority",
-    /// Replace the certificate authority.
+    /// Replace the built-in CA.
     ChangeAuthority(ChangeAuthority) = "change_authority",
     /// Create a token with which agents join.
     CreateJoinToken(CreateJoinToken) = "create_join_token",

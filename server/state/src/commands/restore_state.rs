@@ -106,7 +106,7 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         tx.state.enrolled.entry(id).or_insert_with(agent);
     }
     tx.state.join_tokens = replaced.join_tokens;
-    // The key of their authority is encrypted with a root key of this cluster.
+    // This cluster's CA stays, and its key is encrypted with one of this cluster's root keys.
     let has_active = tx.state.active_root_key().is_some();
     for (id, key) in replaced.root_keys {
         if !tx.state.root_keys.contains_key(&id) {
@@ -157,7 +157,7 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
     Reply::Done
 }
 
-/// An authority and its predecessors, none of which has signed anything for the authority of this cluster yet.
+/// A backup's CA and its predecessors, none of which has cross-signed this cluster's CA yet.
 fn former_authorities(authority: &CertificateAuthority) -> impl Iterator<Item = FormerAuthority> {
     let CertificateAuthority { certificate, key, predecessors, .. } = authority.clone();
     let predecessors = predecessors.into_iter().map(|former| FormerAuthority { cross_signed: None, ..former });

@@ -151,7 +151,7 @@ fn delete(tx: &mut Tx<'_>, id: &RootKeyId, force: bool) -> Reply {
     }
     let lost = tx.state.certificate_authorities().filter(|authority| authority.key.key_id == *id);
     let lost: Vec<_> = lost.map(|authority| authority.create_index).collect();
-    // The leader creates another authority, which the lost one cannot vouch for.
+    // The leader creates a new CA, which the lost CA cannot cross-sign.
     tx.remove_authorities(&lost);
     tx.remove_root_key(id);
     Reply::Done

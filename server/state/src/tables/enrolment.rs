@@ -1,4 +1,4 @@
-//! The certificate authorities of the cluster, and the agents that have a certificate.
+//! The built-in CAs of the cluster, and the agents that have a certificate.
 
 use std::sync::Arc;
 
@@ -15,16 +15,16 @@ use crate::scope::Table;
 use crate::state::State;
 use crate::tx::Tx;
 
-/// The most predecessors of an authority. Agents show what those have signed in each handshake, whose size is limited.
+/// The most predecessors of a CA. Agents present the cross-signatures in each handshake, whose size is limited.
 const KEPT_PREDECESSORS: usize = 16;
 
 impl State {
-    /// The authority that issues certificates; `None` until the cluster has one.
+    /// The CA that issues certificates; `None` until the cluster has one.
     pub fn certificate_authority(&self) -> Option<&Arc<CertificateAuthority>> {
         self.authorities.get_max().map(|(_, newest)| newest)
     }
 
-    /// All authorities whose certificates are valid, the oldest first.
+    /// All CAs whose certificates are valid, the oldest first.
     pub fn certificate_authorities(&self) -> impl Iterator<Item = &Arc<CertificateAuthority>> {
         self.authorities.values()
     }
@@ -75,7 +75,7 @@ impl Tx<'_> {
         self.touch(Table::Enrolment, None);
     }
 
-    /// Adds predecessors of the newest authority, the oldest first. Known ones are skipped.
+    /// Adds predecessors of the newest CA, the oldest first. Known predecessors are skipped.
     pub(crate) fn add_predecessors(&mut self, former: impl Iterator<Item = FormerAuthority>) {
         let Some(newest) = self.state.certificate_authority() else { return };
         let mut newest = CertificateAuthority::clone(newest);
@@ -85,7 +85,7 @@ impl Tx<'_> {
         self.put_authority(newest);
     }
 
-    /// Ends the validity of all authorities but one.
+    /// Retires all CAs except `kept`.
     pub(crate) fn retire_other_authorities(&mut self, kept: StateIndex) {
         self.digest.number(DigestTag::Enrolment, &[kept.0]);
         self.state.authorities =
@@ -93,7 +93,7 @@ impl Tx<'_> {
         self.touch(Table::Enrolment, None);
     }
 
-    /// Removes the authorities with these indexes, whose keys are lost.
+    /// Removes the CAs with these indexes, whose keys are lost.
     pub(crate) fn remove_authorities(&mut self, indexes: &[StateIndex]) {
         for index in indexes {
             self.digest.number(DigestTag::Enrolment, &[index.0]);
@@ -129,7 +129,7 @@ impl Tx<'_> {
     }
 }
 
-/// The keys of the authorities.
+/// The sealed private keys of the CAs and their predecessors.
 pub(crate) fn sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedRecord)> {
     state.authorities.iter().flat_map(|(index, authority)| {
         let record = |position| SealedRecord::FormerAuthority { successor: *index, position };

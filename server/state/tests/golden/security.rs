@@ -25,7 +25,7 @@ pub(super) fn commands_of_rules_8() -> Vec<Command> {
     commands
 }
 
-/// Replaces authority and root key of [`enrolment_commands`] and [`keyring_commands`].
+/// Replaces the CA and the root key of [`enrolment_commands`] and [`keyring_commands`].
 fn close_cluster() -> Command {
     let key_id = RootKeyId::from_uuid(uuid(4));
     let key = Sealed { key_id, bytes: [8; 4].into() };
@@ -57,7 +57,7 @@ fn close_cluster() -> Command {
     }))
 }
 
-/// Encrypts variable `app/db`, token 1 and the authority's key with another root key, and that key with another
+/// Encrypts variable `app/db`, token 1 and the CA's key with another root key, and that key with another
 /// key-encryption key, which can be recovered.
 fn encryption_commands() -> Vec<Command> {
     let id = RootKeyId::from_uuid(uuid(1));
@@ -81,7 +81,7 @@ fn encryption_commands() -> Vec<Command> {
     changes.map(Command::ChangeRootKeys).into()
 }
 
-/// An authority, a token that admits one node, and the node, which is revoked.
+/// A CA, a token that admits one node, and the node, which is revoked.
 fn enrolment_commands() -> Vec<Command> {
     let key = Sealed { key_id: RootKeyId::from_uuid(uuid(2)), bytes: [7; 4].into() };
     let authority = CertificateAuthority {
