@@ -17,7 +17,7 @@ use crate::config::ShutdownDrain;
 pub(crate) enum SessionEvent {
     /// A server accepted the client.
     Opened { cluster_id: String },
-    /// The servers have announced other certificate authorities, or whether requests need a token.
+    /// The servers have announced a change of the CAs, or of whether requests need a token.
     Security,
     /// RPC addresses of the servers.
     Servers(Vec<String>),

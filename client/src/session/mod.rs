@@ -80,7 +80,7 @@ const OTHER_AUTHORITY: &str = "the server's certificate is not from this client'
                                restored into a new one, copy the saved `keystore` to a server. If that is lost, remove the \
                                directory `tls` in the client's state directory";
 
-/// The same if the operator makes the certificates.
+/// The advice if the agent uses an external CA, which has not signed the server's certificate.
 const FOREIGN_AUTHORITY: &str = "the server's certificate is not signed by an authority in the `ca_file` of this agent's \
                                  `tls` block";
 

@@ -26,7 +26,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const ENROLMENT_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval of the checks whether the certificate must be renewed.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
-/// Time over which clients spread their renewals when an authority was replaced.
+/// Time over which clients spread their renewals when a CA was replaced.
 const RENEWAL_SPREAD: Duration = Duration::from_secs(5);
 
 /// Parts of the errors of connections that have failed before certificates could matter.
@@ -41,7 +41,7 @@ pub(crate) struct Transport {
     join_token: Option<JoinToken>,
     /// When in its life the certificate is renewed; it differs between clients.
     spread: f64,
-    /// Notified when the authorities of the cluster have changed.
+    /// Notified when the CAs of the cluster have changed.
     outdated: Arc<Notify>,
     /// Whether the last connection may have failed because of a certificate.
     may_be_refused: Arc<AtomicBool>,
@@ -117,7 +117,7 @@ impl Transport {
         &self.tls
     }
 
-    /// Renews the certificate soon if it is not from the present authorities of the cluster.
+    /// Renews the certificate soon if the cluster's CAs have changed since it was issued.
     pub(crate) fn compare(&self, security: &v1::Security) {
         let hashes = |all: &[Vec<u8>]| all.iter().filter_map(|hash| hash.as_slice().try_into().ok()).collect();
         let known =
@@ -225,7 +225,7 @@ impl Transport {
             match self.enrol(address).await {
                 Ok(()) => {
                     let renewed = self.tls.membership();
-                    // When an authority is retired, the present connection already has a certificate from the next one.
+                    // When a CA is retired, the connection already uses a certificate from its successor.
                     let issuer = |of: &Option<Arc<Membership>>| of.as_ref().and_then(|it| it.issuer());
                     if renewed != membership && (is_due || issuer(&renewed) != issuer(&membership)) {
                         return;
