@@ -1,10 +1,10 @@
-//! Builds the settings of the authority that issues certificates for services.
+//! Builds the settings of the ACME CA, which issues certificates for services.
 
 use orch_acme::{ChallengeKind, DEFAULT_DIRECTORY, Settings};
 
 use crate::merged::MergedSettings;
 
-/// The authority's settings; `None` without the block.
+/// The ACME settings; `None` without a `server.acme` block.
 pub(crate) fn build(merged: &mut MergedSettings) -> Option<Settings> {
     if !merged.has_block("server.acme") {
         return None;

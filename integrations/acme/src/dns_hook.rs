@@ -1,4 +1,4 @@
-//! The program that sets DNS records for certificate authorities.
+//! Runs the program that sets the DNS records for a CA's DNS-01 challenges.
 
 use std::path::Path;
 use std::process::Stdio;

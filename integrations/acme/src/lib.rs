@@ -1,4 +1,4 @@
-//! Certificates of authorities that speak ACME, such as Let's Encrypt.
+//! Certificates from a certificate authority (CA) that speaks ACME, such as Let's Encrypt.
 //!
 //! An [`Order`] is plain data: whoever stores it can go on where another process has stopped.
 
@@ -21,31 +21,31 @@ use x509_parser::pem::parse_x509_pem;
 /// The directory of Let's Encrypt.
 pub const DEFAULT_DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
-/// Time for the authority to check all names, and to sign.
+/// Time for the CA to validate all names, and to sign.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// An authority, and how it can check host names.
+/// An ACME CA, and the challenge with which it validates host names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// URL of its directory.
+    /// URL of the CA's directory.
     pub directory: String,
-    /// Where it writes about certificates that are about to end.
+    /// Contact address for the CA's expiry notices.
     pub email: Option<String>,
-    /// The certificate that signs its own, if it is a private one.
+    /// The root certificate for the HTTPS endpoint of a private CA.
     pub ca_file: Option<PathBuf>,
     pub challenge: ChallengeKind,
     /// Domains whose names, and those below them, get certificates; all if it is empty.
     pub domains: Vec<String>,
 }
 
-/// How an authority checks that a host name is ours.
+/// How a CA validates that a host name is ours.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChallengeKind {
-    /// It reads a file at port 80.
+    /// HTTP-01: the CA fetches a file from port 80.
     Http,
-    /// It looks at a certificate at port 443.
+    /// TLS-ALPN-01: the CA checks a certificate at port 443.
     Tls,
-    /// It looks at a DNS record, which this program sets.
+    /// DNS-01: the CA looks up a DNS record, which the program `hook` sets.
     Dns { hook: PathBuf },
 }
 
@@ -67,7 +67,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the authority does not know the account, as a private one that was set up anew.
+    /// Whether the CA does not know the account, for example because a private CA was set up anew.
     pub fn is_unknown_account(&self) -> bool {
         let Self::Authority(instant_acme::Error::Api(problem)) = self else { return false };
         problem.r#type.as_deref() == Some("urn:ietf:params:acme:error:accountDoesNotExist")
@@ -77,7 +77,7 @@ impl Error {
 /// A certificate that is being issued.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Order {
-    /// Where the authority keeps it.
+    /// The order's URL at the CA.
     pub url: String,
     pub names: Vec<String>,
     /// The private key of the certificate, in PEM.
@@ -86,7 +86,7 @@ pub struct Order {
     pub challenges: Vec<ChallengeAnswer>,
 }
 
-/// An account at an authority.
+/// An account at a CA.
 pub struct Client {
     account: Account,
     challenge: ChallengeKind,
@@ -102,7 +102,7 @@ impl Client {
     /// Opens the account with these credentials, or else a new one. Returns the credentials of a new one.
     ///
     /// # Errors
-    /// The authority does not answer, or refuses.
+    /// The CA does not answer, or refuses.
     pub async fn open(settings: &Settings, credentials: Option<&str>) -> Result<(Self, Option<String>), Error> {
         let builder = match &settings.ca_file {
             Some(file) => Account::builder_with_root(file)?,
@@ -123,7 +123,7 @@ impl Client {
     /// Orders a certificate for these names.
     ///
     /// # Errors
-    /// The authority does not answer, refuses, or cannot check the names in the way of the settings.
+    /// The CA does not answer, refuses, or does not offer the configured kind of challenge.
     pub async fn order(&self, names: &[String]) -> Result<Order, Error> {
         let identifiers: Vec<_> = names.iter().cloned().map(Identifier::Dns).collect();
         let mut order = self.account.new_order(&NewOrder::new(&identifiers)).await?;
@@ -154,7 +154,7 @@ impl Client {
     /// Has the names checked, and gets the certificate.
     ///
     /// # Errors
-    /// The authority does not answer, or refuses.
+    /// The CA does not answer, or refuses.
     pub async fn finish(&self, order: &Order) -> Result<Certificate, Error> {
         if let ChallengeKind::Dns { hook } = &self.challenge {
             dns_hook::run(hook, "set", &order.challenges).await?;
@@ -201,7 +201,7 @@ impl Client {
     }
 }
 
-/// Why the authority has refused an order.
+/// Why the CA has refused an order.
 async fn reasons(order: &mut instant_acme::Order) -> String {
     let mut reasons = Vec::new();
     let mut authorizations = order.authorizations();

@@ -14,9 +14,9 @@ use crate::{InvalidSettings, builder, cause, parse_url};
 /// How the connection is verified.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// File with the authorities of the server's certificate; by default those of the system.
+    /// File with the CAs that may sign the server's certificate; by default the system's CAs.
     pub ca_file: Option<PathBuf>,
-    /// Directory of such files.
+    /// Directory of CA files.
     pub ca_path: Option<PathBuf>,
     /// Certificate of the client, and its key.
     pub cert_file: Option<PathBuf>,
