@@ -188,7 +188,7 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     }
     let door = if state.audience == Audience::Servers { Door::Servers } else { Door::Users };
     if changes && door == Door::Users {
-        shared.callers.learn_whether_closed(&shared.agent, route.access).await?;
+        shared.callers.learn_whether_secured(&shared.agent, route.access).await?;
     }
     match authorise(shared, door, route, params, request, found.name).await? {
         Verdict::Answer(call) => {

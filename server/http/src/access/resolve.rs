@@ -102,10 +102,10 @@ impl Resolver {
         }
     }
 
-    /// Waits until this server knows whether the cluster is closed. After a start, its state may predate that.
+    /// Waits until this server knows whether the cluster is secured. After a start, its state may predate that.
     ///
     /// Operators need the routes about agents to get a cluster going, so those are not held up.
-    pub(crate) async fn learn_whether_closed(&self, agent: &Agent, access: Access) -> Result<(), Error> {
+    pub(crate) async fn learn_whether_secured(&self, agent: &Agent, access: Access) -> Result<(), Error> {
         let is_about_agent = matches!(access, Access::Anyone | Access::Caller | Access::Agent(_));
         let Some(control) = agent.control.as_ref().filter(|_| !is_about_agent && !agent.requires_tokens()) else {
             return Ok(());

@@ -13,11 +13,11 @@ pub trait ClusterSecurity {
     /// Rotates the built-in CA. Returns the index of the write.
     async fn rotate_authority(&self) -> Result<StateIndex, Error>;
 
-    /// Closes the cluster: requests and new agents need a token, and `token` is the first. The CA and the root key are
+    /// Secures the cluster: requests and new agents need a token, and `token` is the first. The CA and the root key are
     /// replaced. Returns the index of the write.
     async fn close_cluster(&self, token: AclToken) -> Result<StateIndex, Error>;
 
-    /// Whether the cluster was closed, so that requests need a token whatever this agent's configuration says.
+    /// Whether the cluster was secured, so that requests need a token whatever this agent's configuration says.
     fn is_closed(&self) -> bool;
 
     /// Node pools whose nodes get the certificates for services; all if it is empty.

@@ -180,7 +180,7 @@ async fn with_access_control_other_variables_need_a_policy_of_the_job() {
     );
 }
 
-/// Closes a cluster whose agents have access control off in their configuration.
+/// Secures a cluster whose agents have access control off in their configuration.
 fn close(servers: &Servers) {
     let authority = CertificateAuthority {
         certificate: "root".into(),

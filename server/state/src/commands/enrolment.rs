@@ -126,7 +126,7 @@ impl EnrolAgent {
                     name = known.name,
                 ));
             }
-            // The proposer may not have known yet that the cluster is closed.
+            // The proposer may not have known yet that the cluster is secured.
             None if tx.state.is_closed() && self.join_token.is_none() && !self.replaces_key => {
                 return Reply::forbidden(
                     "the cluster is closed, so a new agent needs a token to join: `orch node join-token` makes one",

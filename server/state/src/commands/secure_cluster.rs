@@ -1,4 +1,4 @@
-//! Closing a cluster that anybody could use.
+//! Securing a cluster that anybody could use.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::{ChangeRootKeys, FormerKey, Reply};
 use crate::state::State;
 use crate::tx::Tx;
 
-/// Close the cluster: from now on, requests and new agents need a token.
+/// Secure the cluster: from now on, requests and new agents need a token.
 ///
 /// The built-in CA and the root key are replaced, because anybody could have obtained the former keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
