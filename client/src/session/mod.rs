@@ -76,13 +76,13 @@ const RESTART_TIMEOUT: Duration = Duration::from_millis(500);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The advice if a server's certificate is not from the client's cluster.
-const OTHER_AUTHORITY: &str = "the server's certificate is not from this client's cluster. If a backup of the cluster was \
-                               restored into a new one, copy the saved `keystore` to a server. If that is lost, remove the \
-                               directory `tls` in the client's state directory";
+const UNKNOWN_BUILT_IN_CA: &str = "the server's certificate is not from this client's cluster. If a backup of the cluster was \
+                                   restored into a new one, copy the saved `keystore` to a server. If that is lost, remove the \
+                                   directory `tls` in the client's state directory";
 
 /// The advice if the agent uses an external CA, which has not signed the server's certificate.
-const FOREIGN_AUTHORITY: &str = "the server's certificate is not signed by an authority in the `ca_file` of this agent's \
-                                 `tls` block";
+const UNKNOWN_EXTERNAL_CA: &str = "the server's certificate is not signed by an authority in the `ca_file` of this agent's \
+                                   `tls` block";
 
 /// The advice if the server is not of the cluster that has made the join token.
 const OTHER_TOKEN: &str = "the server belongs to another cluster than the join token: make one there with `orch node \
@@ -307,9 +307,9 @@ impl Session {
         let failure = connected.as_ref().err().map(|error| ErrorChain(error).to_string()).unwrap_or_default();
         if failure.contains("UnknownIssuer") {
             let advice = match (self.transport.has_operator_certificate(), self.transport.relies_on_token()) {
-                (true, _) => FOREIGN_AUTHORITY,
+                (true, _) => UNKNOWN_EXTERNAL_CA,
                 (false, true) => OTHER_TOKEN,
-                (false, false) => OTHER_AUTHORITY,
+                (false, false) => UNKNOWN_BUILT_IN_CA,
             };
             self.log_refusal(address, advice);
         }
