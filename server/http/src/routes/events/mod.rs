@@ -43,9 +43,9 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-/// What a client wants to know.
+/// Selects the events that a client asked for.
 #[derive(Debug, Clone)]
-struct Subscription {
+struct EventFilter {
     /// Topics with a key, or `*`.
     topics: Vec<(String, String)>,
     /// `None` for all.
@@ -53,7 +53,7 @@ struct Subscription {
     from: u64,
 }
 
-impl Subscription {
+impl EventFilter {
     fn of(call: &Call) -> Result<Self, Error> {
         let mut topics = Vec::new();
         for given in call.params.all("topic") {
@@ -106,11 +106,11 @@ impl Subscription {
 }
 
 async fn stream(call: Call) -> Result<Response, Error> {
-    let subscription = Subscription::of(&call)?;
+    let filter = EventFilter::of(&call)?;
     let acl = call.acl();
     let is_denied = |topic: &Topic| !(topic.is_permitted)(&acl);
-    let is_explicit = subscription.topics.iter().all(|(topic, _)| topic != "*");
-    if subscription.topics().all(is_denied) || is_explicit && subscription.topics().any(is_denied) {
+    let is_explicit = filter.topics.iter().all(|(topic, _)| topic != "*");
+    if filter.topics().all(is_denied) || is_explicit && filter.topics().any(is_denied) {
         return Err(denied());
     }
     let control = Arc::clone(call.agent.control()?);
@@ -118,30 +118,30 @@ async fn stream(call: Call) -> Result<Response, Error> {
     let permit =
         permit.map_err(|_| Error::new(Kind::TooMany, "this server has too many blocking queries: retry later"))?;
     let view = control.view(Consistency::Linearizable).await?;
-    let seen = if subscription.from > 0 { Arc::default() } else { Arc::clone(&view.state) };
+    let seen = if filter.from > 0 { Arc::default() } else { Arc::clone(&view.state) };
     drop(view);
-    let follower = Follower { subscription, seen, control, lease: call.lease(), _permit: permit };
+    let subscription = Subscription { filter, seen, control, lease: call.lease(), _permit: permit };
     let first = stream::once(async { Ok(Bytes::from_static(b"{}\n")) });
-    let mut response = Response::new(Body::from_stream(first.chain(follower.lines())));
+    let mut response = Response::new(Body::from_stream(first.chain(subscription.lines())));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok(response)
 }
 
-/// A client with the state that it has seen.
-struct Follower {
-    subscription: Subscription,
+/// An open event stream, with the state that its client has seen last.
+struct Subscription {
+    filter: EventFilter,
     seen: Arc<State>,
     control: Arc<dyn ControlPlane>,
     lease: Lease,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Follower {
+impl Subscription {
     fn lines(self) -> BoxStream<'static, Result<Bytes, Error>> {
-        stream::unfold(Some(self), |follower| async move {
-            let mut follower = follower?;
-            match follower.next().await {
-                Ok(lines) => Some((Ok(lines), Some(follower))),
+        stream::unfold(Some(self), |subscription| async move {
+            let mut subscription = subscription?;
+            match subscription.next().await {
+                Ok(lines) => Some((Ok(lines), Some(subscription))),
                 Err(error) => Some((Err(error), None)),
             }
         })
@@ -151,14 +151,14 @@ impl Follower {
     /// Lines for the next changes, or a heartbeat.
     async fn next(&mut self) -> Result<Bytes, Error> {
         let deadline = Instant::now() + HEARTBEAT;
-        let scopes: Vec<_> = self.subscription.topics().map(|topic| Scope::Table(topic.table)).collect();
+        let scopes: Vec<_> = self.filter.topics().map(|topic| Scope::Table(topic.table)).collect();
         loop {
             let newest = scopes.iter().map(|scope| self.seen.scope_index(scope)).max().unwrap_or(StateIndex(0));
             self.control.wait(&scopes, newest, deadline).await;
             // The permission may have ended, or changed.
             self.lease.renew().await?;
             let view = self.control.view(Consistency::Stale).await?;
-            let events = self.subscription.events(&self.seen, &view.state, self.lease.caller().acl());
+            let events = self.filter.events(&self.seen, &view.state, self.lease.caller().acl());
             self.seen = Arc::clone(&view.state);
             if !events.is_empty() {
                 return lines(&events);
