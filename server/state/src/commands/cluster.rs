@@ -24,7 +24,7 @@ impl FormCluster {
             None => {
                 meta.cluster_id = Some(self.cluster_id);
                 meta.version = meta.version.max(self.version);
-                create_partitions(tx);
+                create_namespaces_and_pools(tx);
                 Reply::Done
             }
             Some(id) if id == self.cluster_id => Reply::Done,
@@ -44,14 +44,14 @@ impl RaiseVersion {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
         let meta = Arc::make_mut(&mut tx.state.meta);
         meta.version = meta.version.max(self.version);
-        create_partitions(tx);
+        create_namespaces_and_pools(tx);
         Reply::Done
     }
 }
 
 /// Creates namespaces and node pools once all servers know them.
-fn create_partitions(tx: &mut Tx<'_>) {
+fn create_namespaces_and_pools(tx: &mut Tx<'_>) {
     if tx.state.meta.version >= RULES_WITH_PARTITIONS && !tx.state.has_partitions() {
-        tx.create_named_partitions();
+        tx.create_named_namespaces_and_pools();
     }
 }

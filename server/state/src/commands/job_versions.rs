@@ -7,7 +7,7 @@ use orch_model::{EvalId, Job, JobKey, JobVersionKey};
 use serde::{Deserialize, Serialize};
 
 use super::change_deployment::reverted_spec;
-use super::partitions::partition_error;
+use super::namespaces::namespace_or_pool_error;
 use super::{Reply, requested_eval, write_version};
 use crate::tx::Tx;
 
@@ -68,7 +68,7 @@ impl RevertJob {
             return Reply::not_found(format!("job {} at version {} not found", self.key, self.to_version));
         };
         let wanted = reverted_spec(&earlier);
-        if let Some(message) = partition_error(tx, &wanted) {
+        if let Some(message) = namespace_or_pool_error(tx, &wanted) {
             return Reply::invalid(message);
         }
         let change = check_change(&current, &wanted);

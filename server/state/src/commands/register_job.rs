@@ -8,7 +8,7 @@ use orch_model::evaluation::Trigger;
 use orch_model::{EvalId, Job, StateIndex};
 use serde::{Deserialize, Serialize};
 
-use super::partitions::partition_error;
+use super::namespaces::namespace_or_pool_error;
 use super::{Reply, count_error, index_conflict, requested_eval, write_version};
 use crate::row::Submission;
 use crate::tx::Tx;
@@ -63,7 +63,7 @@ impl RegisterJob {
         if let Some(message) = count_error(&self.job).filter(|_| tx.knows_deployments()) {
             return Reply::invalid(message);
         }
-        if let Some(message) = partition_error(tx, &self.job) {
+        if let Some(message) = namespace_or_pool_error(tx, &self.job) {
             return Reply::invalid(message);
         }
         let current = tx.state.job(&self.job.key()).cloned();

@@ -147,7 +147,7 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
     tx.state.jobs = rows.collect();
     if tx.state.meta.version >= RULES_WITH_PARTITIONS {
         // The backup may be older than these rules.
-        tx.create_named_partitions();
+        tx.create_named_namespaces_and_pools();
     }
     if is_other {
         tx.add_predecessors(theirs.values().flat_map(|authority| former_authorities(authority)));

@@ -128,7 +128,7 @@ impl Tx<'_> {
     }
 
     /// Creates the built-in namespaces and node pools, and those that existing records name.
-    pub(crate) fn create_named_partitions(&mut self) {
+    pub(crate) fn create_named_namespaces_and_pools(&mut self) {
         self.create_named_namespaces();
         self.create_named_node_pools();
     }

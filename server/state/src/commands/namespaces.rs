@@ -1,12 +1,11 @@
-//! Creating, updating and deleting namespaces and node pools.
+//! Creating, updating and deleting namespaces.
 
 use orch_model::job::JobStatus;
 use orch_model::namespace::NamespaceSpec;
-use orch_model::node_pool::NodePool;
 use orch_model::{Job, Namespace};
 use serde::{Deserialize, Serialize};
 
-use super::Reply;
+use super::{Reply, no_node_pool};
 use crate::tx::Tx;
 
 /// Create or update a namespace.
@@ -60,58 +59,15 @@ impl DeleteNamespace {
     }
 }
 
-/// Create or update a node pool.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PutNodePool {
-    /// Validated by the proposer. Its indexes are ignored.
-    pub pool: NodePool,
-}
-
-impl PutNodePool {
-    pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
-        if NodePool::is_built_in(&self.pool.name) {
-            return Reply::invalid(format!("node pool {:?} is built in and cannot be changed", self.pool.name));
-        }
-        tx.put_node_pool(self.pool.clone());
-        Reply::Done
-    }
-}
-
-/// Delete a node pool. Rejected while it has nodes or jobs that are not dead.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeleteNodePool {
-    pub name: String,
-}
-
-impl DeleteNodePool {
-    pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
-        let name = &self.name;
-        if tx.state.node_pool(name).is_none() {
-            return Reply::not_found("node pool not found");
-        }
-        if NodePool::is_built_in(name) {
-            return Reply::invalid(format!("node pool {name:?} is built in and cannot be deleted"));
-        }
-        if let Some(node) = tx.state.nodes().find(|node| node.described.node_pool == *name) {
-            return Reply::conflict(format!("node pool {name:?} has nodes, such as {:?}", node.described.name));
-        }
-        if let Some(job) = live_job(tx, |job| job.node_pool == *name) {
-            return Reply::conflict(format!("node pool {name:?} has non-terminal jobs, such as {job:?}"));
-        }
-        tx.remove_node_pool(name);
-        Reply::Done
-    }
-}
-
 /// The ID of a job that matches and is not dead.
-fn live_job(tx: &Tx<'_>, matches: impl Fn(&Job) -> bool) -> Option<String> {
+pub(super) fn live_job(tx: &Tx<'_>, matches: impl Fn(&Job) -> bool) -> Option<String> {
     let mut rows = tx.state.jobs();
     rows.find(|row| row.status != JobStatus::Dead && matches(&row.job)).map(|row| row.job.id.to_string())
 }
 
 /// An error message if the namespace or node pool of a job is missing, or the namespace does not permit its drivers or
 /// networks.
-pub(super) fn partition_error(tx: &Tx<'_>, job: &Job) -> Option<String> {
+pub(super) fn namespace_or_pool_error(tx: &Tx<'_>, job: &Job) -> Option<String> {
     if !tx.state.has_partitions() {
         return None;
     }
@@ -126,12 +82,4 @@ pub(super) fn partition_error(tx: &Tx<'_>, job: &Job) -> Option<String> {
 pub fn no_namespace(job: &Job) -> String {
     let (id, name) = (job.id.as_str(), job.namespace.as_str());
     format!("job {id:?} is in nonexistent namespace {name:?}: create it with `orch namespace apply {name}`")
-}
-
-/// Error message for a job in a missing node pool.
-pub fn no_node_pool(job: &Job) -> String {
-    let (id, name) = (job.id.as_str(), &job.node_pool);
-    format!(
-        "job {id:?} is in nonexistent node pool {name:?}: nodes create the pool that they name, and so does `orch node pool apply`"
-    )
 }
