@@ -87,7 +87,7 @@ impl Call {
     ) -> Self {
         let is_complete = AtomicBool::new(!matches!(route.access, Access::Body(_)));
         let permission = Box::new(Permission { lease: Mutex::new(lease), is_complete });
-        Self { shared, route, params: params.of(route), request: Mutex::new(request), permission }
+        Self { shared, route, params: params.with_route(route), request: Mutex::new(request), permission }
     }
 
     /// The permission to get the response.
@@ -156,8 +156,8 @@ impl Call {
     pub(crate) fn read(&self) -> Result<Read, Error> {
         let shows_all = self.route.access.shows_all_to(self.permission.lease.lock().caller());
         let acl = if shows_all { Caller::unlimited() } else { self.acl() };
-        let visible = Visible { acl, any: self.route.access.of_items() };
-        Read::of(&self.params, visible)
+        let visible = Visible { acl, any: self.route.access.item_capabilities() };
+        Read::from_params(&self.params, visible)
     }
 
     /// The body as JSON that is not decoded yet; `None` if it is empty.
@@ -260,7 +260,7 @@ pub(crate) struct ReadMeta {
 }
 
 impl ReadMeta {
-    pub(crate) fn of(view: &View, index: StateIndex) -> Self {
+    pub(crate) fn from_view(view: &View, index: StateIndex) -> Self {
         Self { index, known_leader: view.known_leader, last_contact: view.last_contact, next_token: None }
     }
 

@@ -164,7 +164,7 @@ mod tests {
     use crate::params::{Params, Visible};
 
     fn pages(query: &str) -> (Vec<u64>, Option<String>) {
-        let read = Read::of(&Params::parse(query).unwrap(), Visible::everything()).unwrap();
+        let read = Read::from_params(&Params::parse(query).unwrap(), Visible::everything()).unwrap();
         let rows = Rows {
             key: &|number: &u64| Key::Created(*number, "x".into()),
             full: &|number| Ok(serde_json::json!({ "N": number, "Odd": number % 2 == 1 })),

@@ -36,7 +36,7 @@ impl Params {
     }
 
     /// The same parameters, for `route`.
-    pub(crate) fn of(self, route: &'static Route) -> Self {
+    pub(crate) fn with_route(self, route: &'static Route) -> Self {
         Self { route: Some(route), ..self }
     }
 
@@ -189,7 +189,7 @@ impl Read {
     }
 
     /// Parses the common parameters.
-    pub(crate) fn of(params: &Params, visible: Visible) -> Result<Self, Error> {
+    pub(crate) fn from_params(params: &Params, visible: Visible) -> Result<Self, Error> {
         Ok(Self {
             consistency: consistency(params)?,
             index: index(params)?,
@@ -258,7 +258,7 @@ mod tests {
 
     fn read(query: &str) -> Result<Read, String> {
         Params::parse(query)
-            .and_then(|params| Read::of(&params, Visible::everything()))
+            .and_then(|params| Read::from_params(&params, Visible::everything()))
             .map_err(|error| error.to_string())
     }
 

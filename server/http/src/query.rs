@@ -46,7 +46,7 @@ pub(crate) async fn enveloped<T: Serialize>(
 /// The state for a response that is not made from it at once, with the metadata of the response.
 pub(crate) async fn view(call: &Call, scopes: &[Scope]) -> Result<(View, ReadMeta), Error> {
     let (view, _) = fresh_view(call, call.read()?, scopes).await?;
-    let meta = ReadMeta::of(&view, view.newest(scopes));
+    let meta = ReadMeta::from_view(&view, view.newest(scopes));
     Ok((view, meta))
 }
 
@@ -57,7 +57,7 @@ pub(crate) async fn list<T: Serialize>(
     find: impl FnOnce(&View, &Read) -> Result<Page<T>, Error>,
 ) -> Result<Response, Error> {
     let (view, read) = fresh_view(call, call.read()?, scopes).await?;
-    let mut meta = ReadMeta::of(&view, view.newest(scopes));
+    let mut meta = ReadMeta::from_view(&view, view.newest(scopes));
     let page = find(&view, &read)?;
     meta.next_token = page.next_token;
     let mut response = call.answer(&page.items)?;

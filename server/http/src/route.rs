@@ -28,7 +28,7 @@ pub(crate) enum Verb {
 }
 
 impl Verb {
-    pub(crate) fn of(method: &Method) -> Option<Self> {
+    pub(crate) fn from_method(method: &Method) -> Option<Self> {
         match *method {
             Method::GET | Method::HEAD => Some(Self::Get),
             Method::PUT | Method::POST => Some(Self::Put),
@@ -167,7 +167,7 @@ impl Route {
         about: &'static str,
         handler: impl Handler<Args>,
     ) -> Self {
-        let is_in_namespace = !access.of_items().is_empty() && access.object().is_none();
+        let is_in_namespace = !access.item_capabilities().is_empty() && access.object().is_none();
         let params =
             if is_in_namespace || matches!(access, Access::Variable(_)) { vec![NAMESPACE] } else { Vec::new() };
         Self {

@@ -165,7 +165,7 @@ pub fn from_address(router: &Router, address: SocketAddr) -> Router {
 async fn answer(state: &RouterState, mut request: Request) -> Result<Response, Error> {
     let shared = &state.shared;
     let path = decode_path(request.uri().path())?.into_owned();
-    let verb = Verb::of(request.method()).ok_or_else(Error::method)?;
+    let verb = Verb::from_method(request.method()).ok_or_else(Error::method)?;
     let params = Params::parse(request.uri().query().unwrap_or(""))?;
     shared.agent.info.check_region(params.get("region"))?;
     let found = state.tables().find_map(|table| table.find(&path));

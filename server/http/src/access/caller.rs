@@ -43,7 +43,7 @@ pub(crate) struct TokenIdentity {
 }
 
 impl TokenIdentity {
-    pub(crate) fn of(token: &AclToken) -> Self {
+    pub(crate) fn from_token(token: &AclToken) -> Self {
         Self { accessor: token.accessor, secret: token.secret_hash, expires: token.expires }
     }
 }
@@ -58,7 +58,7 @@ impl Caller {
     }
 
     /// A node. It has no policies; its few rights are granted where they are needed.
-    pub(crate) fn of_node(id: NodeId) -> Self {
+    pub(crate) fn from_node(id: NodeId) -> Self {
         Self { identity: Identity::Node(id), acl: Arc::default() }
     }
 

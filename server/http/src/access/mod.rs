@@ -123,12 +123,12 @@ impl Access {
     }
 
     /// The capabilities that items of a list must grant in their namespace; empty if the route has none.
-    pub(crate) fn of_items(self) -> &'static [NamespaceCapability] {
+    pub(crate) fn item_capabilities(self) -> &'static [NamespaceCapability] {
         match self {
             Self::Namespace(any) | Self::Body(any) | Self::Object(_, any) => any,
             Self::AllocData => &[NamespaceCapability::ReadFs],
             Self::All(several) | Self::Any(several) => {
-                several.iter().map(|access| access.of_items()).find(|any| !any.is_empty()).unwrap_or_default()
+                several.iter().map(|access| access.item_capabilities()).find(|any| !any.is_empty()).unwrap_or_default()
             }
             Self::Anyone
             | Self::Caller

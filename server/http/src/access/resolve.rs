@@ -57,7 +57,7 @@ pub(crate) fn hash_of(secret: &str) -> SecretHash {
 }
 
 impl Credentials {
-    fn of(headers: &HeaderMap) -> Result<Self, Error> {
+    fn from_headers(headers: &HeaderMap) -> Result<Self, Error> {
         let secret = token_of(headers);
         if secret.is_empty() {
             return Ok(Self::Nothing);
@@ -132,7 +132,7 @@ impl Resolver {
         if !agent.requires_tokens() || access == Access::Anyone {
             return Ok((Caller::unchecked(), Credentials::Nothing));
         }
-        let credentials = Credentials::of(headers)?;
+        let credentials = Credentials::from_headers(headers)?;
         let caller = match (&agent.control, &agent.local) {
             (Some(control), _) => {
                 let view = control.view(Consistency::Stale).await?;
@@ -172,16 +172,16 @@ impl Resolver {
                     AclTokenKind::Management => Caller::unlimited(),
                     AclTokenKind::Client => self.merged(&state.policies_of_token(token))?,
                 };
-                Ok(Caller::with_token(TokenIdentity::of(token), acl))
+                Ok(Caller::with_token(TokenIdentity::from_token(token), acl))
             }
             Credentials::Identity(token) => {
-                let task = TaskIdentity::of_token(state, token.reveal())?;
+                let task = TaskIdentity::from_token(state, token.reveal())?;
                 let acl = self.acl_of_task(state, &task.workload)?;
                 Ok(Caller::task(task, acl))
             }
             Credentials::Node(id, hash) => {
                 let secret = state.node(id).map(|node| hash_of_stored(&node.described.secret_id));
-                if secret == Some(hash.0) { Ok(Caller::of_node(*id)) } else { Err(denied()) }
+                if secret == Some(hash.0) { Ok(Caller::from_node(*id)) } else { Err(denied()) }
             }
         }
     }

@@ -20,7 +20,7 @@ pub(crate) struct TaskIdentity {
 
 impl TaskIdentity {
     /// The task that `token` belongs to. Fails if the token is not valid, or its allocation has ended.
-    pub(super) fn of_token(state: &State, token: &str) -> Result<Self, Error> {
+    pub(super) fn from_token(state: &State, token: &str) -> Result<Self, Error> {
         let forbidden = |reason: String| Error::new(Kind::Forbidden, reason);
         let claims =
             verify(token, |id| state.signing_key(id).cloned()).map_err(|error| forbidden(error.to_string()))?;

@@ -14,7 +14,7 @@ use orch_state::State;
 use super::{Reasons, Weight, count, excluded, job_name};
 
 /// The reasons of an allocation.
-pub(crate) fn of_alloc(state: &State, alloc: &Allocation, now: Timestamp) -> AllocReasons {
+pub(crate) fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -> AllocReasons {
     let mut reasons = Reasons::default();
     add_end(state, alloc, &mut reasons);
     add_replacement(state, alloc, now, &mut reasons);

@@ -16,7 +16,7 @@ use orch_state::{JobRow, State};
 use super::{Reasons, Weight, count, excluded, job_name, verb};
 
 /// The reasons of a job; `unplaced` are its groups that lack nodes.
-pub(crate) fn of_job(state: &State, row: &JobRow, unplaced: &[Unplaced], now: Timestamp) -> JobReasons {
+pub(crate) fn explain_job(state: &State, row: &JobRow, unplaced: &[Unplaced], now: Timestamp) -> JobReasons {
     let job = &row.job;
     if let Some(summary) = without_allocs(job, now) {
         return JobReasons { summary, groups: Vec::new() };

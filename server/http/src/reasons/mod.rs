@@ -10,8 +10,8 @@ use orch_state::State;
 mod alloc;
 mod job;
 
-pub(crate) use alloc::of_alloc;
-pub(crate) use job::of_job;
+pub(crate) use alloc::explain_alloc;
+pub(crate) use job::explain_job;
 
 /// How important a reason is. The lowest weight comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

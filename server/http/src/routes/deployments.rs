@@ -92,7 +92,7 @@ fn all_rows(view: &View, read: &Read) -> Result<Page<DeploymentShape>, Error> {
 }
 
 /// The deployments of a job, oldest first, including those of purged jobs with the same ID.
-pub(crate) fn of_job(view: &View, key: &JobKey) -> Vec<Arc<Deployment>> {
+pub(crate) fn list_for_job(view: &View, key: &JobKey) -> Vec<Arc<Deployment>> {
     sorted(view.deployments_of_job(key), |deployment| (deployment.create_index, deployment.id))
 }
 

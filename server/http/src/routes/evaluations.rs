@@ -47,13 +47,13 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn all(call: Call) -> Result<Response, Error> {
-    let filters = SimpleFilters::of(&call.params, &call.read()?)?;
+    let filters = SimpleFilters::from_params(&call.params, &call.read()?)?;
     let scope = scope(&call.read()?);
     query::list(&call, &[scope], |view, read| filters.page(view, read)).await
 }
 
 async fn count(call: Call) -> Result<Response, Error> {
-    let filters = SimpleFilters::of(&call.params, &call.read()?)?;
+    let filters = SimpleFilters::from_params(&call.params, &call.read()?)?;
     let unpaged = Read { per_page: 0, next_token: String::new(), ..call.read()? };
     query::enveloped(&call, &[scope(&unpaged)], |view, meta| {
         let found = filters.page(view, &unpaged)?;
@@ -82,7 +82,7 @@ struct SimpleFilters {
 }
 
 impl SimpleFilters {
-    fn of(params: &Params, read: &Read) -> Result<Self, Error> {
+    fn from_params(params: &Params, read: &Read) -> Result<Self, Error> {
         let filters = Self { status: params.get("status").to_owned(), job: params.get("job").to_owned() };
         let given = !filters.status.is_empty() || !filters.job.is_empty();
         if given && !read.filter.is_empty() {

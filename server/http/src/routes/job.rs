@@ -134,7 +134,7 @@ async fn deployments(call: Call, id: String) -> Result<Response, Error> {
     let all = call.params.flag("all")?.unwrap_or(false);
     let scopes = [Scope::Job(Table::Deployments, key.clone())];
     query::list::<Deployment>(&call, &scopes, |view, read| {
-        let mut found = deployments::of_job(view, &key);
+        let mut found = deployments::list_for_job(view, &key);
         if let Some(job) = view.job(&key).filter(|_| !all) {
             found.retain(|deployment| deployment.job.created == job.create_index);
         }
@@ -149,7 +149,7 @@ async fn latest_deployment(call: Call, id: String) -> Result<Response, Error> {
     let scopes = [Scope::Job(Table::Deployments, key.clone())];
     query::object(&call, &scopes, |view| {
         let Some(job) = view.job(&key) else { return Ok(None) };
-        let found = deployments::of_job(view, &key);
+        let found = deployments::list_for_job(view, &key);
         let latest = found.iter().rev().find(|deployment| deployment.job.created == job.create_index);
         Ok(latest.map(|deployment| Deployment::of(deployment)))
     })

@@ -36,13 +36,13 @@ pub(crate) fn routes() -> Vec<Route> {
             "Remove the instance whose ID follows the name, after a slash. Always refused: instances end with their allocations",
             delete,
         ),
-        Route::get("/v1/job/{job_id*}/services", Access::READ_JOB, "List the service instances of a job", of_job)
+        Route::get("/v1/job/{job_id*}/services", Access::READ_JOB, "List the service instances of a job", list_for_job)
             .lists::<ServiceRegistration>(),
         Route::get(
             "/v1/allocation/{alloc_id}/services",
             allocations::READ,
             "List the service instances of an allocation",
-            of_alloc,
+            list_for_alloc,
         )
         .lists::<ServiceRegistration>(),
         Route::get(
@@ -105,23 +105,25 @@ async fn instances(call: Call, name: String) -> Result<Response, Error> {
     .await
 }
 
-async fn of_job(call: Call, id: String) -> Result<Response, Error> {
+async fn list_for_job(call: Call, id: String) -> Result<Response, Error> {
     let key = jobs::key(&call, &id);
     let scope = Scope::Job(Table::Allocs, key.clone());
-    query::list(&call, &[scope], |view, read| of_allocs(view, read, view.allocs_of_job(&key).map(|alloc| &**alloc)))
-        .await
-}
-
-async fn of_alloc(call: Call, id: String) -> Result<Response, Error> {
-    let id: AllocId = ids::parse(&id, MISSING)?;
-    query::list(&call, &[Scope::Alloc(id)], |view, read| {
-        let alloc = view.alloc(&id).ok_or_else(|| Error::not_found(MISSING))?;
-        of_allocs(view, read, [&**alloc])
+    query::list(&call, &[scope], |view, read| {
+        page_instances(view, read, view.allocs_of_job(&key).map(|alloc| &**alloc))
     })
     .await
 }
 
-fn of_allocs<'a>(
+async fn list_for_alloc(call: Call, id: String) -> Result<Response, Error> {
+    let id: AllocId = ids::parse(&id, MISSING)?;
+    query::list(&call, &[Scope::Alloc(id)], |view, read| {
+        let alloc = view.alloc(&id).ok_or_else(|| Error::not_found(MISSING))?;
+        page_instances(view, read, [&**alloc])
+    })
+    .await
+}
+
+fn page_instances<'a>(
     view: &View,
     read: &Read,
     allocs: impl IntoIterator<Item = &'a Allocation>,

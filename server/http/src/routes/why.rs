@@ -38,7 +38,7 @@ async fn job(call: Call, id: String) -> Result<Response, Error> {
     } else {
         Vec::new()
     };
-    let mut response = call.answer(&reasons::of_job(&view, row, &unplaced, now()))?;
+    let mut response = call.answer(&reasons::explain_job(&view, row, &unplaced, now()))?;
     meta.write_to(response.headers_mut());
     Ok(response)
 }
@@ -47,7 +47,7 @@ async fn alloc(call: Call, id: String) -> Result<Response, Error> {
     let id: AllocId = ids::parse(&id, allocations::MISSING)?;
     query::object(&call, &[Scope::Alloc(id)], |view| {
         let alloc = view.alloc(&id).ok_or_else(|| Error::not_found(allocations::MISSING))?;
-        Ok(reasons::of_alloc(view, alloc, now()))
+        Ok(reasons::explain_alloc(view, alloc, now()))
     })
     .await
 }

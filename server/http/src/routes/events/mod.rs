@@ -54,7 +54,7 @@ struct EventFilter {
 }
 
 impl EventFilter {
-    fn of(call: &Call) -> Result<Self, Error> {
+    fn from_call(call: &Call) -> Result<Self, Error> {
         let mut topics = Vec::new();
         for given in call.params.all("topic") {
             let (topic, key) = given.split_once(':').unwrap_or((given, "*"));
@@ -106,7 +106,7 @@ impl EventFilter {
 }
 
 async fn stream(call: Call) -> Result<Response, Error> {
-    let filter = EventFilter::of(&call)?;
+    let filter = EventFilter::from_call(&call)?;
     let acl = call.acl();
     let is_denied = |topic: &Topic| !(topic.is_permitted)(&acl);
     let is_explicit = filter.topics.iter().all(|(topic, _)| topic != "*");
