@@ -95,7 +95,7 @@ impl Outcome {
     }
 
     /// The result of a script: exit code 0 passes, 1 warns.
-    pub(crate) fn of_script(code: i32, output: &[u8]) -> Self {
+    pub(crate) fn from_script(code: i32, output: &[u8]) -> Self {
         let verdict = match code {
             0 => Verdict::Passing,
             1 => Verdict::Warning,
@@ -392,7 +392,7 @@ mod tests {
 
     #[test]
     fn scripts_pass_with_code_0_and_warn_with_1() {
-        let verdicts = [0, 1, 2, -1].map(|code| Outcome::of_script(code, b"x").verdict);
+        let verdicts = [0, 1, 2, -1].map(|code| Outcome::from_script(code, b"x").verdict);
         assert_eq!(verdicts, [Verdict::Passing, Verdict::Warning, Verdict::Critical, Verdict::Critical]);
     }
 }

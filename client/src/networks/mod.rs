@@ -108,7 +108,7 @@ impl Networks {
     }
 
     /// The network that the tasks of an allocation enter.
-    pub(crate) fn of_tasks(&self, alloc: AllocId, hostname: Option<String>) -> TaskNetwork {
+    pub(crate) fn task_network(&self, alloc: AllocId, hostname: Option<String>) -> TaskNetwork {
         let is_bridged = self.read(alloc, |record| record.bridge.is_some()) == Some(true);
         let gateway = is_bridged.then(|| self.bridge.subnet().gateway().into());
         TaskNetwork { namespace: self.shared_path(alloc), address: self.address(alloc), gateway, hostname }

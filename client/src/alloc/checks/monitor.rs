@@ -462,7 +462,7 @@ mod tests {
     fn after(monitor: &mut ServiceMonitor, first_task: TaskRun, exit_code: i32) -> (ServiceStatus, bool) {
         monitor.observe(Timestamp(1), &[first_task, UP]);
         for run in monitor.due(Timestamp(1)) {
-            monitor.finish(Timestamp(1), run, Outcome::of_script(exit_code, b""));
+            monitor.finish(Timestamp(1), run, Outcome::from_script(exit_code, b""));
         }
         let report = monitor.report().services.remove(0);
         (report.status, report.is_restarting)

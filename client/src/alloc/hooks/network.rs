@@ -21,9 +21,9 @@ pub(crate) fn own_network(group: &TaskGroup) -> Option<&NetworkResource> {
 }
 
 /// The network for the task's specification.
-pub(super) fn of_task(setup: &TaskSetup, variables: &Variables) -> Result<Option<TaskNetwork>, PrepareError> {
+pub(super) fn task_network(setup: &TaskSetup, variables: &Variables) -> Result<Option<TaskNetwork>, PrepareError> {
     let network = own_network(setup.group()?);
-    Ok(network.map(|network| setup.context.networks.of_tasks(setup.alloc.id, hostname(network, variables))))
+    Ok(network.map(|network| setup.context.networks.task_network(setup.alloc.id, hostname(network, variables))))
 }
 
 fn hostname(network: &NetworkResource, variables: &Variables) -> Option<String> {

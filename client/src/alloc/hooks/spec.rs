@@ -31,7 +31,7 @@ pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpe
     let (task, group) = (setup.task()?, setup.group()?);
     let dns = group.networks.first().and_then(|network| network.dns.as_ref());
     let dns = dns.map(|dns| dns_config(dns, &prepared.variables));
-    let network = network::of_task(setup, &prepared.variables)?;
+    let network = network::task_network(setup, &prepared.variables)?;
     let provided =
         if network.is_some() { setup.context.networks.resolver(alloc.id) } else { host_resolver(setup, task)? };
     // A container may leave the group's network, or name its DNS servers in its own configuration.

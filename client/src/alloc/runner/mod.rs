@@ -327,7 +327,7 @@ impl AllocRunner {
         let refusal = self.context.consul.refusal(self.alloc.id);
         let checks = refusal
             .map_or_else(|| self.services.health(), |reason| ChecksState::Failing { names: vec![reason], task: 0 });
-        if !health.check(now, self.machine.tasks().iter().filter_map(TaskHealth::of), &checks) {
+        if !health.check(now, self.machine.tasks().iter().filter_map(TaskHealth::from_task), &checks) {
             return;
         }
         self.context.state.put_health(self.alloc.id, &health.record());
@@ -336,7 +336,7 @@ impl AllocRunner {
             .tasks()
             .iter()
             .enumerate()
-            .filter_map(|(index, member)| Some((index, TaskHealth::of(member)?)))
+            .filter_map(|(index, member)| Some((index, TaskHealth::from_task(member)?)))
             .collect();
         // If a task failed, that was the reason, and the others did not miss the deadline.
         let has_failed = tasks.iter().any(|(_, task)| *task == TaskHealth::Failed);

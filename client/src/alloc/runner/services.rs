@@ -223,7 +223,7 @@ impl AllocRunner {
                     None => Outcome::critical("the task is not running"),
                     Some((setup, running)) => match super::steps::run_in_task(&setup, &running, command, timeout).await
                     {
-                        Ok((code, output)) => Outcome::of_script(code, &output),
+                        Ok((code, output)) => Outcome::from_script(code, &output),
                         Err(reason) => Outcome::critical(reason),
                     },
                 };

@@ -190,7 +190,7 @@ fn secrets_dir(prepared: &PreparedTask) -> &str {
 
 /// Continues for a task that has run on while the agent was away.
 pub(super) async fn resume(setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
-    let tokens = TokenStore::of(setup)?.read().await;
+    let tokens = TokenStore::from_setup(setup)?.read().await;
     setup.identity.use_tokens(setup, tokens, secrets_dir(prepared))?;
     prepared.variables.env.extend(setup.identity.env());
     Ok(())
@@ -204,7 +204,7 @@ pub(super) async fn resume_socket(setup: &TaskSetup) -> Result<(), PrepareError>
 /// The tokens of a task that starts: those of its last run as long as they are valid, so that it also starts while no server
 /// is reachable.
 async fn tokens_to_start(setup: &TaskSetup) -> Result<Vec<Token>, PrepareError> {
-    let store = TokenStore::of(setup)?;
+    let store = TokenStore::from_setup(setup)?;
     let names: Vec<_> = wanted(setup.task()?).map(|identity| identity.name.clone()).collect();
     let now = setup.context.clock.now();
     let kept = store.read().await;
@@ -282,7 +282,7 @@ async fn replace(setup: &TaskSetup, current: &Mutex<Vec<Token>>, names: &[String
         tokens.clone()
     };
     let stored = async {
-        TokenStore::of(setup)?.write(&all).await?;
+        TokenStore::from_setup(setup)?.write(&all).await?;
         write_files(setup, &all).await
     };
     stored.await.map_err(PrepareError::into_message)?;

@@ -67,7 +67,7 @@ pub(super) async fn request(setup: &TaskSetup, names: &[String]) -> Result<Vec<T
 pub(super) struct TokenStore(PrivateFile);
 
 impl TokenStore {
-    pub(super) fn of(setup: &TaskSetup) -> Result<Self, PrepareError> {
+    pub(super) fn from_setup(setup: &TaskSetup) -> Result<Self, PrepareError> {
         PrivateFile::new(setup, "identities.json").map(Self)
     }
 

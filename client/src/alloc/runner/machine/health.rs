@@ -30,7 +30,7 @@ pub(crate) enum TaskHealth {
 
 impl TaskHealth {
     /// `None` for poststop tasks, which don't count.
-    pub(crate) fn of(member: &GroupTask) -> Option<Self> {
+    pub(crate) fn from_task(member: &GroupTask) -> Option<Self> {
         let state = member.machine.state();
         if member.kind == LifecycleKind::Poststop {
             return None;
