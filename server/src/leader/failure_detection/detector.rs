@@ -70,7 +70,7 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    const fn of(node: &MonitoredNode, status: NodeStatus, reason: String) -> Self {
+    const fn new(node: &MonitoredNode, status: NodeStatus, reason: String) -> Self {
         Self { node_id: node.node_id, epoch: node.epoch, status, reason }
     }
 
@@ -161,7 +161,7 @@ impl Detector {
                 NodeStatus::Initializing | NodeStatus::Disconnected if node.given_up => {
                     self.braked.remove(&node.node_id);
                     let reason = "it did not return in time".to_owned();
-                    verdicts.push(Verdict::of(node, NodeStatus::Down, reason));
+                    verdicts.push(Verdict::new(node, NodeStatus::Down, reason));
                 }
                 NodeStatus::Ready | NodeStatus::Initializing => {
                     self.braked.remove(&node.node_id);
@@ -239,7 +239,7 @@ impl Detector {
             self.braked.insert(node.node_id, BrakedNode { since: now, released: false });
             NodeStatus::Disconnected
         };
-        Verdict::of(node, status, reason)
+        Verdict::new(node, status, reason)
     }
 
     fn judge_braked(&mut self, node: &MonitoredNode, now: Instant) -> Option<Verdict> {
@@ -254,7 +254,7 @@ impl Detector {
         } else {
             "it did not return after many nodes fell silent at once".to_owned()
         };
-        Some(Verdict::of(node, NodeStatus::Down, reason))
+        Some(Verdict::new(node, NodeStatus::Down, reason))
     }
 
     fn take_token(&mut self) -> bool {
