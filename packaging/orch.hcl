@@ -14,6 +14,9 @@ server {
 
 client {
   enabled = true
+
+  # Ports of tasks are on loopback too, where containers cannot reach them. To change that, name an interface.
+  # network_interface = "eth0"
 }
 
 # raw_exec runs programs without isolation, by default as the agent's user, which is root.
