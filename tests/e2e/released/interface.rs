@@ -1,4 +1,4 @@
-//! Routes, commands, flags and configuration keys of a release, which `tests/released/list` wrote down, still exist.
+//! Routes, commands, flags, configuration keys and metrics of a release, which `tests/released/list` wrote down, still exist.
 
 use std::fs;
 
@@ -85,4 +85,13 @@ fn every_released_configuration_key_is_known() {
     let unknown: Vec<_> =
         errors.lines().filter(|line| line.contains("has no attribute") || line.contains("has no block")).collect();
     assert!(matches!(unknown[..], [only] if only.contains(UNKNOWN)), "{unknown:#?}");
+}
+
+#[test]
+fn every_released_metric_exists() {
+    // Other tests compare this page with the sources and with an agent.
+    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md")).unwrap();
+    let mut missing = lines("metrics.txt");
+    missing.retain(|name| !page.contains(&format!("\n| `{name}` |")));
+    assert!(missing.is_empty(), "{missing:#?}");
 }
