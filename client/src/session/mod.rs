@@ -304,8 +304,7 @@ impl Session {
         if let Err(ConnectError::Refused(reason)) = &connected {
             self.log_refusal(address, reason);
         }
-        let failure = connected.as_ref().err().map(|error| ErrorChain(error).to_string()).unwrap_or_default();
-        if failure.contains("UnknownIssuer") {
+        if connected.as_ref().is_err_and(ConnectError::is_unknown_issuer) {
             let advice = match (self.transport.has_operator_certificate(), self.transport.relies_on_token()) {
                 (true, _) => UNKNOWN_EXTERNAL_CA,
                 (false, true) => OTHER_TOKEN,
@@ -313,7 +312,7 @@ impl Session {
             };
             self.log_refusal(address, advice);
         }
-        connected.map_err(|_| failure)
+        connected.map_err(|error| ErrorChain(&error).to_string())
     }
 
     /// Logs why servers refuse this client, unless they have said the same before.

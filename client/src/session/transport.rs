@@ -9,7 +9,7 @@ use orch_failure::ErrorChain;
 use orch_proto::v1;
 use orch_tls::{
     AgentConnector, AgentTls, EnrolmentReply, EnrolmentRequest, JoinToken, KnownAuthorities, Membership, Role,
-    TlsError, Trust, is_unreachable,
+    TlsError, Trust, is_unknown_issuer, is_unreachable,
 };
 use parking_lot::Mutex;
 use rand::RngExt as _;
@@ -64,6 +64,19 @@ pub(crate) enum ConnectError {
     Enrolment(io::Error),
     #[error(transparent)]
     Transport(#[from] tonic::transport::Error),
+}
+
+impl ConnectError {
+    /// Whether the server's certificate is from a CA that this client does not trust.
+    pub(crate) fn is_unknown_issuer(&self) -> bool {
+        let first: &dyn std::error::Error = match self {
+            Self::Enrolment(error) => error,
+            Self::Transport(error) => error,
+            Self::Refused(_) | Self::NotReady(_) | Self::IssuedInThePast => return false,
+        };
+        let causes = std::iter::successors(Some(first), |cause| cause.source());
+        causes.filter_map(|cause| cause.downcast_ref()).any(is_unknown_issuer)
+    }
 }
 
 impl Transport {
@@ -250,4 +263,35 @@ impl Transport {
 
 fn has_ended(membership: &Membership) -> bool {
     membership.renewal(0.0).is_none_or(|(_, end)| end <= SystemTime::now())
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_tls::{AgentName, Authority};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    fn member(cluster: &str, role: Role) -> AgentTls {
+        let (ca, tls) = (Authority::generate(cluster).unwrap(), AgentTls::open(None, role, "global", None).unwrap());
+        let name = AgentName { role, region: "global".into(), id: Some("1".into()) };
+        let chain = ca.issue(&name, &tls.public_key()).unwrap();
+        tls.install(Membership { chain, roots: ca.root().into() }).unwrap();
+        tls
+    }
+
+    #[tokio::test]
+    async fn a_server_of_another_cluster_is_told_from_one_that_hangs_up() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().unwrap())).unwrap();
+        let (server, client) = (member("a", Role::Server), Arc::new(member("b", Role::Client)));
+        let connect = async || {
+            let connected = endpoint.connect_with_connector(AgentConnector(Arc::clone(&client))).await;
+            ConnectError::from(connected.unwrap_err())
+        };
+        let (error, _) = tokio::join!(connect(), async { server.accept(listener.accept().await.unwrap().0).await });
+        assert!(error.is_unknown_issuer(), "{}", ErrorChain(&error));
+        let (error, ()) = tokio::join!(connect(), async { drop(listener.accept().await) });
+        assert!(!error.is_unknown_issuer(), "{}", ErrorChain(&error));
+    }
 }
