@@ -141,23 +141,27 @@ impl Churn {
     }
 
     fn job(&self, number: usize, version: usize) -> Value {
-        let id = format!("churn-{number}");
-        let parallel = self.count.div_ceil(4);
-        json!({
-            "ID": id, "Name": id, "Type": "service", "Datacenters": ["*"],
-            "TaskGroups": [{
-                "Name": "main", "Count": self.count,
-                "EphemeralDisk": { "SizeMB": 10 },
-                "Update": { "MaxParallel": parallel, "MinHealthyTime": 0, "HealthyDeadline": 30_000_000_000_u64, "ProgressDeadline": 60_000_000_000_u64 },
-                "ReschedulePolicy": { "Unlimited": true, "Delay": 5_000_000_000_u64, "DelayFunction": "constant" },
-                "Tasks": [{
-                    "Name": "main", "Driver": "mock_driver",
-                    "Config": { "run_for": "10h" },
-                    "Env": { "VERSION": version.to_string() },
-                    "Resources": { "CPU": 100, "MemoryMB": 100 },
-                    "LogConfig": { "MaxFiles": 1, "MaxFileSizeMB": 1 },
-                }],
-            }],
-        })
+        job(&format!("churn-{number}"), self.count, version)
     }
+}
+
+/// A service with `count` allocations for simulated nodes. Another `version` replaces them.
+pub fn job(id: &str, count: usize, version: usize) -> Value {
+    let parallel = count.div_ceil(4);
+    json!({
+        "ID": id, "Name": id, "Type": "service", "Datacenters": ["*"],
+        "TaskGroups": [{
+            "Name": "main", "Count": count,
+            "EphemeralDisk": { "SizeMB": 10 },
+            "Update": { "MaxParallel": parallel, "MinHealthyTime": 0, "HealthyDeadline": 30_000_000_000_u64, "ProgressDeadline": 60_000_000_000_u64 },
+            "ReschedulePolicy": { "Unlimited": true, "Delay": 5_000_000_000_u64, "DelayFunction": "constant" },
+            "Tasks": [{
+                "Name": "main", "Driver": "mock_driver",
+                "Config": { "run_for": "10h" },
+                "Env": { "VERSION": version.to_string() },
+                "Resources": { "CPU": 100, "MemoryMB": 100 },
+                "LogConfig": { "MaxFiles": 1, "MaxFileSizeMB": 1 },
+            }],
+        }],
+    })
 }

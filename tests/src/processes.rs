@@ -127,7 +127,12 @@ pub fn resident_kib(pid: i32) -> Option<u64> {
     status_kib(pid, "VmRSS:")
 }
 
-/// The part of that which is not pages of files.
+/// The most that [`resident_kib`] has been.
+pub fn peak_resident_kib(pid: i32) -> Option<u64> {
+    status_kib(pid, "VmHWM:")
+}
+
+/// The part of resident memory that is not pages of files.
 pub fn anonymous_kib(pid: i32) -> Option<u64> {
     status_kib(pid, "RssAnon:")
 }
