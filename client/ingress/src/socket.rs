@@ -40,8 +40,8 @@ impl Socket {
         Ok(Self::Tcp(socket.into()))
     }
 
-    /// Gets all new connections of a port that it shares with an older socket. Otherwise the kernel would go on giving
-    /// half of them to that one, and reset those that it has not accepted when it is closed.
+    /// Steers all new connections of the `SO_REUSEPORT` group to this socket. Otherwise the old proxy's socket would get
+    /// half of the connections, and closing that socket would reset the connections in its accept queue.
     pub(crate) fn take_over(&self) -> std::io::Result<()> {
         /// The instruction of classic BPF that returns a constant.
         const RETURN: u16 = 6;
