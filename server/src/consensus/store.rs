@@ -151,6 +151,8 @@ impl Store {
 
     /// Waits until one of `scopes` has changed after index `after`, or the whole state was replaced.
     pub async fn changed(&self, scopes: &[Scope], after: StateIndex) {
+        // A loop whose wait always ends at once must not keep its thread, which may be the one that serves the sockets.
+        tokio::task::coop::consume_budget().await;
         // Register first and compare afterwards, or a change in between would be missed.
         let registration = Registration::new(self, scopes);
         let mut notified: Vec<_> = registration.notifies.iter().map(|notify| Box::pin(notify.notified())).collect();
@@ -243,5 +245,22 @@ mod tests {
         changed(&mut state, &store, Table::Jobs);
         assert!(wait.await.unwrap() < Duration::from_secs(1));
         assert_eq!(store.waiting(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_empty_state_has_no_changes() {
+        let store = Store::new(State::default(), 0);
+        let changed = store.changed(&[Scope::Table(Table::Enrolment)], store.snapshot().highest_scope_index());
+        assert!(tokio::time::timeout(Duration::from_secs(60), changed).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn waits_that_end_at_once_let_other_tasks_run() {
+        let store = Store::new(State::default(), 0);
+        let other = tokio::spawn(async {});
+        for _ in 0..1_000 {
+            store.changed(&[Scope::Table(Table::Jobs)], StateIndex(0)).await;
+        }
+        assert!(other.is_finished());
     }
 }

@@ -106,7 +106,7 @@ impl OwnCertificate {
             return;
         }
         loop {
-            let seen = self.node.store().snapshot().last_index();
+            let seen = self.node.store().snapshot().highest_scope_index();
             let is_due = self.is_due();
             if self.node.has_leader_contact() {
                 last_contact = Instant::now();

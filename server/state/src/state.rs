@@ -216,6 +216,15 @@ impl State {
             }
             Scope::Alloc(id) => self.alloc(id).map_or(self.table_index(Table::Allocs), |alloc| alloc.modify_index),
         };
-        index.max(StateIndex(self.meta.index_base.max(1)))
+        index.max(self.lowest_scope_index())
+    }
+
+    /// An index that no scope exceeds. Unlike [`Self::last_index`], that holds before the first write, too.
+    pub fn highest_scope_index(&self) -> StateIndex {
+        self.last_index().max(self.lowest_scope_index())
+    }
+
+    fn lowest_scope_index(&self) -> StateIndex {
+        StateIndex(self.meta.index_base.max(1))
     }
 }

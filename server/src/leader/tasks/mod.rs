@@ -93,7 +93,7 @@ pub(super) async fn repeat(mut task: Box<dyn Task>, context: LeaderContext, ende
         context.store.wait_rules(task.needs_rules()).await;
         loop {
             // Before the run, so that no change during the run is missed.
-            let seen = context.store.snapshot().last_index();
+            let seen = context.store.snapshot().highest_scope_index();
             let (started, began) = (wall_clock(), Instant::now());
             let error = task.run(&context).await.err();
             let took = began.elapsed();
