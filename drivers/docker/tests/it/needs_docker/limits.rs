@@ -6,17 +6,28 @@ use orch_driver::Driver;
 use orch_model::MebiBytes;
 use serde_json::json;
 
-use crate::node::{Node, shell};
+use crate::node::{Node, eventually, shell};
 use orch_tests::engine::{IMAGE, shared};
 
 #[tokio::test]
 async fn a_task_that_exceeds_its_memory_is_reported_as_oom_killed() {
     let node = Node::new(shared());
     let driver = node.driver();
-    // Doubles a shell variable until the limit is reached.
-    let mut spec = node.spec(shell("x=0123456789; while :; do x=$x$x; done"));
+    // containerd misses a kill before it watches the cgroup, and one that it reads after the cgroup is removed. So the
+    // variable is doubled only after the start, and the container lives until the engine knows of the kill.
+    let mut spec = node.spec(shell(
+        "until [ -e /local/started ]; do sleep 0.05; done; (x=0123456789; while :; do x=$x$x; done); code=$?; \
+         until [ -e /local/noticed ]; do sleep 0.05; done; exit $code",
+    ));
     spec.limits.memory = MebiBytes(16);
-    let (_, status, _) = node.run(&driver, spec).await;
+    let local = spec.dirs.local.clone();
+    let handle = driver.start(spec).await.unwrap();
+    fs::write(local.join("started"), "").unwrap();
+    let kills = ["events", "--since", "1h", "--until", "0s", "--filter", "event=oom"];
+    eventually("the engine's OOM event", async || (!node.engine.docker(&kills).is_empty()).then_some(())).await;
+    fs::write(local.join("noticed"), "").unwrap();
+    let status = driver.wait(&handle.id).await.unwrap();
+    driver.destroy(&handle.id).await.unwrap();
     assert!(status.oom_killed, "{status:?}");
     assert_eq!((status.message.as_str(), status.success()), ("OOM Killed", false));
 }
