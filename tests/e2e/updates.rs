@@ -83,8 +83,11 @@ fn wait_deployment(cluster: &Cluster, version: u64) -> Value {
 
 #[test]
 fn rolling_updates_under_load_fail_no_request_even_if_the_leader_is_lost() {
+    // The leader may tell a node of a stop and die before the followers learn that the stop is committed. They list the
+    // instance until the next leader is elected, so it must serve for longer than an election takes.
+    let versioned = |version| versioned(version, "").replace("shutdown_delay = \"1s\"", "shutdown_delay = \"6s\"");
     let mut cluster = Cluster::builder().servers(3).clients(2).start();
-    cluster.run_job(&versioned(0, ""));
+    cluster.run_job(&versioned(0));
     cluster.api().wait_running("changing", COUNT, SOON);
     assert_eq!(wait_deployment(&cluster, 0)["Status"], "successful");
     let mut apis: Vec<Api> = cluster.servers.iter().map(|server| server.api()).collect();
@@ -101,13 +104,13 @@ fn rolling_updates_under_load_fail_no_request_even_if_the_leader_is_lost() {
             Ok(())
         });
 
-        cluster.run_job(&versioned(1, ""));
+        cluster.run_job(&versioned(1));
         let ended = wait_deployment(&cluster, 1);
         assert_eq!(ended["Status"], "successful", "{ended}");
         cluster.api().wait_running("changing", COUNT, SOON);
         assert_eq!(load.report().failed, Vec::<String>::new(), "requests failed during the update: {}", load.report());
 
-        cluster.run_job(&versioned(2, ""));
+        cluster.run_job(&versioned(2));
         wait_for("the second update has a healthy allocation", SOON, || {
             let deployment = cluster.api().get("/v1/job/changing/deployment")?;
             let healthy = deployment["TaskGroups"]["web"]["HealthyAllocs"].as_u64().unwrap_or(0);
