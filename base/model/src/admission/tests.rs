@@ -7,6 +7,7 @@ use super::*;
 use crate::job::Job;
 
 mod limits;
+mod names;
 mod services;
 mod vault;
 

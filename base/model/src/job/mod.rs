@@ -22,6 +22,7 @@ mod volume;
 mod ask;
 mod cores;
 mod kinds;
+mod names;
 mod version;
 mod windows;
 
@@ -39,6 +40,7 @@ pub use kinds::{
     ChangeMode, DelayFunction, HealthCheck, JobStatus, JobType, LifecycleKind, NetworkMode, Operator, Reconcile,
     RestartMode, ServiceProvider,
 };
+pub use names::{MAX_JOB_NAME, MAX_TASK_NAME, check_task_name};
 pub use network::{CniConfig, DnsConfig, NetworkResource, Port};
 pub use placement::{Affinity, Constraint, Spread, SpreadTarget};
 pub use policies::{MigrateStrategy, ReschedulePolicy, RestartPolicy, UpdateStrategy};

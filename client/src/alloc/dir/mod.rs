@@ -14,6 +14,7 @@ use nix::unistd::Uid;
 use orch_driver::TaskDirs;
 use orch_host::users::UserIds;
 use orch_model::AllocId;
+use orch_model::job::check_task_name;
 use tracing::debug;
 
 use crate::error::Error;
@@ -155,7 +156,8 @@ pub(crate) fn list(alloc_dir: &Path) -> io::Result<Vec<AllocId>> {
 /// Paths of the directories that the next allocation takes over, relative to the root: the shared data, and `local` of
 /// each task.
 fn data_paths(tasks: &[String]) -> impl Iterator<Item = String> {
-    std::iter::once("alloc/data".to_owned()).chain(tasks.iter().map(|task| format!("{task}/local")))
+    let tasks = tasks.iter().filter(|task| check_task_name(task).is_ok());
+    std::iter::once("alloc/data".to_owned()).chain(tasks.map(|task| format!("{task}/local")))
 }
 
 fn remove_dir(path: &Path) -> Result<(), Error> {

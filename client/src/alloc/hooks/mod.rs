@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use orch_driver::{Driver, FsIsolation, TaskDevice, TaskMount, TaskSpec};
 use orch_failure::ErrorChain;
 use orch_model::Allocation;
-use orch_model::job::{Task, TaskGroup};
+use orch_model::job::{Task, TaskGroup, check_task_name};
 use orch_thread_safe::ThreadSafe;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -155,6 +155,7 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
 
 /// Runs all hooks.
 pub(crate) async fn prestart(setup: &TaskSetup) -> Result<TaskSpec, PrepareError> {
+    check_task_name(&setup.task()?.name).map_err(|problem| PrepareError::Invalid(problem.to_owned()))?;
     let mut prepared = PreparedTask::default();
     for hook in HOOKS {
         let began = Instant::now();

@@ -323,3 +323,20 @@ async fn denied_users_are_rejected_for_checked_drivers_only() {
         assert_eq!(rejections.count(), usize::from(ends_as == ClientStatus::Failed), "{driver}");
     }
 }
+
+/// The events of the only task, which must fail, as text.
+async fn failure_of(job: Job) -> String {
+    let machine = Machine::new();
+    let update = machine.run(&alloc(job)).until_status(ClientStatus::Failed).await;
+    format!("{:?}", update.tasks[0].events)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_an_older_server_has_admitted_gets_no_directory_but_its_own() {
+    for name in ["..", "."] {
+        let mut job = job(&[json!({})]);
+        job.task_groups[0].tasks[0].name = name.into();
+        let events = failure_of(job).await;
+        assert!(events.contains("cannot be `.` or `..`"), "{events}");
+    }
+}

@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use orch_api::job::{JobDispatchRequest, JobDispatchResponse, PeriodicForceResponse};
+use orch_model::job::MAX_JOB_NAME;
 use orch_state::{Command, Committed, RULES_WITH_DISPATCH, RULES_WITH_PERIODIC_JOBS, Reply, commands};
 use uuid::Uuid;
 
@@ -78,6 +79,9 @@ async fn run(call: &Call, id: &str, request: JobDispatchRequest) -> Result<Respo
     };
     if id_prefix_template.contains(|letter: char| letter.is_whitespace() || letter.is_control()) {
         return Err(Error::invalid("IdPrefixTemplate must not contain spaces"));
+    }
+    if id_prefix_template.len() > MAX_JOB_NAME {
+        return Err(Error::invalid(format!("IdPrefixTemplate must not be longer than {MAX_JOB_NAME} bytes")));
     }
     call.need_rules(RULES_WITH_DISPATCH).await?;
     let command = commands::DispatchJob {

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::{Checks, network, placement, policies, service, task, volume};
-use crate::job::{AskError, JobType, ScalingPolicy, Task, TaskGroup};
+use crate::job::{AskError, JobType, MAX_JOB_NAME, ScalingPolicy, Task, TaskGroup};
 
 pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup) {
     checks.refuse_if(group.name.is_empty(), "name", "a group needs a name");
     checks.refuse_if(group.name.contains('\0'), "name", "a group's name must not contain NUL");
+    checks.length("name", &group.name, MAX_JOB_NAME);
     counts(checks, group);
     placement::constraints(checks, &group.constraints, placement::Level::Group);
     placement::affinities(checks, &group.affinities);

@@ -4,7 +4,7 @@ use super::text::{invalid_name, is_identifier};
 use super::{Checks, group, placement};
 use crate::admission::canonicalize::is_unset;
 use crate::admission::{FieldError, FieldPath, Report, Step};
-use crate::job::{Job, JobType, ParameterizedJobConfig, PeriodicConfig, Schedule, ScheduleError};
+use crate::job::{Job, JobType, MAX_JOB_NAME, ParameterizedJobConfig, PeriodicConfig, Schedule, ScheduleError};
 
 pub(super) fn check(checks: &mut Checks<'_>, existing: Option<&Job>) {
     let job = checks.job;
@@ -46,6 +46,10 @@ fn names(checks: &mut Checks<'_>, job: &Job) {
     checks.refuse_if(id.contains(' '), "id", "a job's id must not contain spaces");
     checks.refuse_if(id.contains('\0'), "id", "a job's id must not contain NUL");
     checks.refuse_if(job.name.contains('\0'), "name", "a job's name must not contain NUL");
+    checks.length("id", id, MAX_JOB_NAME);
+    if job.name != id {
+        checks.length("name", &job.name, MAX_JOB_NAME);
+    }
     if !is_identifier(job.namespace.as_str()) {
         checks.refuse("namespace", invalid_name(job.namespace.as_str()));
     }

@@ -104,6 +104,13 @@ impl Checks<'_> {
         self.within(Step::Attr(attribute), |checks| checks.warn(message));
     }
 
+    /// Refuses a text of more than `limit` bytes.
+    fn length(&mut self, attribute: &'static str, text: &str, limit: usize) {
+        if text.len() > limit {
+            self.refuse(attribute, format!("has {} bytes; the limit is {limit}", text.len()));
+        }
+    }
+
     /// Refuses a value that is not in `choices`.
     fn choice(&mut self, attribute: &'static str, value: &str, choices: &[&str]) {
         if !choices.contains(&value) {

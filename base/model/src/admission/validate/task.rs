@@ -3,7 +3,9 @@
 use super::text::{escapes, escapes_allocation, invalid_name, is_identifier, is_word};
 use super::{Checks, group, placement, policies, resources, service, task_files};
 use crate::admission::canonicalize::DEFAULT_IDENTITY;
-use crate::job::{Secret, Task, TaskGroup, TaskScheduleCron, TaskWindows, Vault, WorkloadIdentity};
+use crate::job::{
+    MAX_TASK_NAME, Secret, Task, TaskGroup, TaskScheduleCron, TaskWindows, Vault, WorkloadIdentity, check_task_name,
+};
 
 /// The option required in a task's `config`, by driver name.
 const REQUIRED: [(&str, &str); 4] =
@@ -43,9 +45,10 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
 }
 
 fn name(checks: &mut Checks<'_>, name: &str) {
-    checks.refuse_if(name.is_empty(), "name", "a task needs a name");
-    checks.refuse_if(name == "alloc", "name", "`alloc` is reserved for the directory shared by the tasks");
-    checks.refuse_if(name.contains(['/', '\\', '\0']), "name", "a task's name must not contain slashes or NUL");
+    if let Err(problem) = check_task_name(name) {
+        checks.refuse("name", problem);
+    }
+    checks.length("name", name, MAX_TASK_NAME);
 }
 
 fn driver(checks: &mut Checks<'_>, task: &Task) {
