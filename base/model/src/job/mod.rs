@@ -40,7 +40,7 @@ pub use kinds::{
     ChangeMode, DelayFunction, HealthCheck, JobStatus, JobType, LifecycleKind, NetworkMode, Operator, Reconcile,
     RestartMode, ServiceProvider,
 };
-pub use names::{MAX_JOB_NAME, MAX_TASK_NAME, check_task_name};
+pub use names::{MAX_JOB_NAME, MAX_TASK_NAME, check_hostname, check_task_name};
 pub use network::{CniConfig, DnsConfig, NetworkResource, Port};
 pub use placement::{Affinity, Constraint, Spread, SpreadTarget};
 pub use policies::{MigrateStrategy, ReschedulePolicy, RestartPolicy, UpdateStrategy};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orch_driver::{Driver, TaskNetwork};
-use orch_model::job::{ConsulUpstream, NetworkMode, NetworkResource, Service, TaskGroup};
+use orch_model::job::{ConsulUpstream, NetworkMode, NetworkResource, Service, TaskGroup, check_hostname};
 use orch_relay::Destination;
 
 use super::interpolate::Variables;
@@ -22,12 +22,14 @@ pub(crate) fn own_network(group: &TaskGroup) -> Option<&NetworkResource> {
 
 /// The network for the task's specification.
 pub(super) fn task_network(setup: &TaskSetup, variables: &Variables) -> Result<Option<TaskNetwork>, PrepareError> {
-    let network = own_network(setup.group()?);
-    Ok(network.map(|network| setup.context.networks.task_network(setup.alloc.id, hostname(network, variables))))
+    let Some(network) = own_network(setup.group()?) else { return Ok(None) };
+    Ok(Some(setup.context.networks.task_network(setup.alloc.id, hostname(network, variables)?)))
 }
 
-fn hostname(network: &NetworkResource, variables: &Variables) -> Option<String> {
-    Some(variables.interpolate(&network.hostname)).filter(|name| !name.is_empty())
+fn hostname(network: &NetworkResource, variables: &Variables) -> Result<Option<String>, PrepareError> {
+    let name = variables.interpolate(&network.hostname);
+    check_hostname(&name).map_err(PrepareError::Invalid)?;
+    Ok(Some(name).filter(|name| !name.is_empty()))
 }
 
 pub(super) struct NetworkHook;
@@ -54,7 +56,7 @@ impl TaskHook for NetworkHook {
             alloc: setup.alloc.id,
             owner: setup.alloc.job.namespace.clone(),
             mode: network.mode().unwrap_or(NetworkMode::None),
-            hostname: hostname(network, &variables),
+            hostname: hostname(network, &variables)?,
             ports: ports.iter().map(|port| (SocketAddr::new(port.host_ip, port.host_port), port.task_port)).collect(),
             local_services: group
                 .services

@@ -31,6 +31,9 @@ pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpe
     let (task, group) = (setup.task()?, setup.group()?);
     let dns = group.networks.first().and_then(|network| network.dns.as_ref());
     let dns = dns.map(|dns| dns_config(dns, &prepared.variables));
+    if let Some((_, problem)) = dns.iter().flat_map(DnsConfig::problems).next() {
+        return Err(PrepareError::Invalid(format!("in the block `dns`, {problem}")));
+    }
     let network = network::task_network(setup, &prepared.variables)?;
     let provided =
         if network.is_some() { setup.context.networks.resolver(alloc.id) } else { host_resolver(setup, task)? };

@@ -340,3 +340,17 @@ async fn a_task_that_an_older_server_has_admitted_gets_no_directory_but_its_own(
         assert!(events.contains("cannot be `.` or `..`"), "{events}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn variables_add_no_lines_to_the_hosts_and_resolver_files() {
+    for (network, problem) in [
+        (json!({"Mode": "none", "Hostname": "${NOMAD_META_value}"}), "is not a valid host name"),
+        (json!({"DNS": {"Servers": ["${NOMAD_META_value}"]}}), "is not an IP address"),
+    ] {
+        let mut job = job(&[json!({})]);
+        job.meta.insert("value".into(), "10.0.0.1\n10.0.0.7 added".into());
+        job.task_groups[0].networks = vec![serde_json::from_value(network).unwrap()];
+        let events = failure_of(job).await;
+        assert!(events.contains(problem), "{events}");
+    }
+}

@@ -25,3 +25,23 @@ fn names_have_a_maximum_length() {
         judge(vec![(field, of_length(limit), Accepted), (field, of_length(limit + 1), Refused("bytes; the limit is"))]);
     }
 }
+
+#[test]
+fn settings_of_the_resolver_add_no_lines_to_its_file() {
+    let dns = |dns: Value| with("service", &[("g/Networks", json!([{ "DNS": dns }]))]);
+    judge(vec![
+        (
+            "addresses",
+            dns(json!({"Servers": ["10.0.0.1", "fe80::1%eth0", "${attr.unique.network.ip-address}"]})),
+            Accepted,
+        ),
+        (
+            "name",
+            dns(json!({"Servers": ["dns.example"]})),
+            Refused("dns.servers: the name server \"dns.example\" is not"),
+        ),
+        ("after the interface", dns(json!({"Servers": ["fe80::1%a\nsearch b"]})), Refused("is not an IP address")),
+        ("search", dns(json!({"Searches": ["a\nnameserver 10.0.0.1"]})), Refused("dns.searches:")),
+        ("options", dns(json!({"Options": ["ndots:2 rotate"]})), Accepted),
+    ]);
+}

@@ -32,6 +32,13 @@ pub(super) fn check_network(checks: &mut Checks<'_>, network: &NetworkResource) 
     if !network.hostname.is_empty() && network.mode() == Some(NetworkMode::Host) {
         checks.warn_of("hostname", "has no effect in the network of the host: set mode = \"bridge\"");
     }
+    if let Some(dns) = &network.dns {
+        checks.block("dns", "", |checks| {
+            // The node checks values with variables.
+            let problems = dns.problems().filter(|(_, problem)| !is_interpolated(problem));
+            problems.for_each(|(attribute, problem)| checks.refuse(attribute, problem));
+        });
+    }
     if let Some(cni) = &network.cni {
         let separated = cni.args.iter().any(|(key, value)| key.contains(';') || value.contains(';'));
         checks.block("cni", "", |checks| checks.refuse_if(separated, "args", "must not contain `;`"));
