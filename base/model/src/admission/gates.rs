@@ -41,9 +41,10 @@ pub(super) fn check(job: &Job, ctx: &AdmissionContext<'_>, report: &mut Report) 
         let uses = (gate.uses)(job);
         match gate.effect {
             Effect::Refused => {
-                let reported = if ctx.servers_decide { &mut report.doubts } else { &mut report.errors };
                 let message = format!("`{}` {}", gate.block, gate.sentence);
-                reported.extend(uses.into_iter().map(|path| FieldError { path, message: message.clone() }));
+                for error in uses.into_iter().map(|path| FieldError { path, message: message.clone() }) {
+                    if ctx.servers_decide { report.doubt(error) } else { report.refuse(error) }
+                }
             }
             Effect::Warned => {
                 let Some(first) = uses.first() else { continue };

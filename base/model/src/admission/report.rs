@@ -1,6 +1,10 @@
 //! Errors and warnings, each with the path of its field in the job.
 
+use std::cmp::Ordering;
 use std::fmt;
+
+/// The most errors that a report lists, and the most warnings.
+const MAX_FINDINGS: usize = 100;
 
 /// One step on the path from a job to a field, named as in the job specification.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,7 +73,32 @@ pub struct Report {
     pub warnings: Vec<String>,
 }
 
+/// Adds a finding, or once that of `omitted`, which says that the list is cut.
+fn push_within_limit<T>(findings: &mut Vec<T>, finding: T, omitted: impl FnOnce() -> T) {
+    match findings.len().cmp(&MAX_FINDINGS) {
+        Ordering::Less => findings.push(finding),
+        Ordering::Equal => findings.push(omitted()),
+        Ordering::Greater => {}
+    }
+}
+
+fn omitted_errors() -> FieldError {
+    FieldError { path: FieldPath::default(), message: format!("only the first {MAX_FINDINGS} errors are listed") }
+}
+
 impl Report {
+    pub(super) fn refuse(&mut self, error: FieldError) {
+        push_within_limit(&mut self.errors, error, omitted_errors);
+    }
+
+    pub(super) fn doubt(&mut self, error: FieldError) {
+        push_within_limit(&mut self.doubts, error, omitted_errors);
+    }
+
+    pub(super) fn warn(&mut self, warning: String) {
+        push_within_limit(&mut self.warnings, warning, || format!("only the first {MAX_FINDINGS} warnings are listed"));
+    }
+
     /// Whether there are no errors, so that the job may be registered.
     pub fn is_accepted(&self) -> bool {
         self.errors.is_empty()

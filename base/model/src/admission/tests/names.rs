@@ -45,3 +45,12 @@ fn settings_of_the_resolver_add_no_lines_to_its_file() {
         ("options", dns(json!({"Options": ["ndots:2 rotate"]})), Accepted),
     ]);
 }
+
+#[test]
+fn a_report_stays_small_however_many_tasks_are_wrong() {
+    let job = with("service", &[("g/Name", json!("g".repeat(100_000))), ("g/Tasks", json!(vec![json!({}); 1_000]))]);
+    let report = rules(&canonical(job), None, &ctx());
+    assert_eq!(report.errors.len(), 101);
+    assert_eq!(report.errors[100].to_string(), "job: only the first 100 errors are listed");
+    assert!(report.to_string().len() < 200_000);
+}

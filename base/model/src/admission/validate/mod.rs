@@ -17,11 +17,11 @@ pub use host_volume::validate_host_volume;
 pub use job::check_change;
 
 use super::{AdmissionContext, FieldError, FieldPath, Report, Step, gates};
-use crate::job::{Job, JobType};
+use crate::job::{Job, JobType, MAX_JOB_NAME};
 
 /// Checks a canonical job; `existing` is the stored job that it would replace.
 ///
-/// All errors are collected, including those for features that are not implemented yet.
+/// Errors are collected, including those for features that are not implemented yet.
 pub fn validate(job: &Job, existing: Option<&Job>, ctx: &AdmissionContext<'_>) -> Report {
     let mut report = rules(job, existing, ctx);
     gates::check(job, ctx, &mut report);
@@ -47,6 +47,8 @@ struct Checks<'a> {
 impl Checks<'_> {
     /// Runs `inside` for a block; `label` is empty if it has none.
     fn block(&mut self, name: &'static str, label: &str, inside: impl FnOnce(&mut Self)) {
+        // Each finding has a copy of its path.
+        let label = &label[..label.floor_char_boundary(MAX_JOB_NAME)];
         self.within(Step::Block(name, label.to_owned()), inside);
     }
 
@@ -67,19 +69,18 @@ impl Checks<'_> {
     /// Reports an error in the current block.
     fn refuse_block(&mut self, message: impl Into<String>) {
         let path = FieldPath(self.path.clone());
-        self.report.errors.push(FieldError { path, message: message.into() });
+        self.report.refuse(FieldError { path, message: message.into() });
     }
 
     /// Reports an error in an attribute of the current block.
     fn refuse(&mut self, attribute: &'static str, message: impl Into<String>) {
-        self.report.errors.push(self.about(attribute, message));
+        self.report.refuse(self.about(attribute, message));
     }
 
     /// Reports a value unknown to this build: only a doubt if a server, which may be newer, checks the job again.
     fn refuse_unknown(&mut self, attribute: &'static str, message: impl Into<String>) {
         let error = self.about(attribute, message);
-        let reported = if self.ctx.servers_decide { &mut self.report.doubts } else { &mut self.report.errors };
-        reported.push(error);
+        if self.ctx.servers_decide { self.report.doubt(error) } else { self.report.refuse(error) }
     }
 
     fn about(&self, attribute: &'static str, message: impl Into<String>) -> FieldError {
@@ -96,7 +97,7 @@ impl Checks<'_> {
 
     fn warn(&mut self, message: &str) {
         let path = FieldPath(self.path.clone());
-        self.report.warnings.push(format!("{path}: {message}"));
+        self.report.warn(format!("{path}: {message}"));
     }
 
     /// Warns of an attribute of the current block.
