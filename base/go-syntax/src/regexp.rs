@@ -3,8 +3,117 @@
 //! Both syntaxes descend from RE2 and differ in a few points. In Go, a `{` that begins no repetition is a literal, and
 //! so is a `[` within a class; `\w`, `\d`, `\s` and `\b` match ASCII only; `\Q..\E` quotes literal text.
 
+use std::convert::Infallible;
 use std::iter::Peekable;
 use std::str::Chars;
+
+use regex_syntax::ast::{self, Ast, ClassSetItem};
+use regex_syntax::hir::{self, Class, Hir, HirKind};
+
+/// Maximum length of a pattern that [`check`] accepts, in bytes.
+pub const MAX_BYTES: usize = 8 << 10;
+/// Maximum [`Checked::size`].
+pub const MAX_SIZE: usize = 100_000;
+
+/// A pattern that is valid and within the limits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Checked {
+    /// For the crate `regex`.
+    pub translated: String,
+    /// Roughly the states of its automaton. Time and memory for compiling it grow with them.
+    pub size: usize,
+}
+
+/// Why a pattern cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PatternError {
+    #[error("is not a regular expression: {0}")]
+    Invalid(String),
+    #[error("is longer than {MAX_BYTES} bytes")]
+    TooLong,
+    #[error("has more than {MAX_SIZE} states once its repetitions are written out")]
+    TooLarge,
+}
+
+/// Checks a pattern without compiling it, which a few bytes such as `(.{999}){99}` make expensive.
+///
+/// # Errors
+/// The rest of a sentence that begins with the pattern.
+pub fn check(pattern: &str) -> Result<Checked, PatternError> {
+    if pattern.len() > MAX_BYTES {
+        return Err(PatternError::TooLong);
+    }
+    let translated = translate(pattern);
+    let invalid = |reason: &dyn std::fmt::Display| PatternError::Invalid(reason.to_string());
+    let syntax = ast::parse::Parser::new().parse(&translated).map_err(|error| invalid(error.kind()))?;
+    // Before the next step, which does the folding.
+    let Ok(folding) = ast::visit(&syntax, CaseFolding::default());
+    if folding > MAX_SIZE {
+        return Err(PatternError::TooLarge);
+    }
+    let parsed =
+        hir::translate::Translator::new().translate(&translated, &syntax).map_err(|error| invalid(error.kind()))?;
+    let size = size(&parsed).saturating_add(folding);
+    if size > MAX_SIZE { Err(PatternError::TooLarge) } else { Ok(Checked { translated, size }) }
+}
+
+/// Counts the work of `(?i)` as states. It looks at each character of a class, and `\p{Any}` has a million.
+#[derive(Default)]
+struct CaseFolding {
+    ignores_case: bool,
+    characters: usize,
+}
+
+impl CaseFolding {
+    const ALL_CHARACTERS: usize = 0x11_0000;
+    const CHARACTERS_PER_STATE: usize = 256;
+}
+
+impl ast::Visitor for CaseFolding {
+    type Output = usize;
+    type Err = Infallible;
+
+    fn finish(self) -> Result<usize, Infallible> {
+        Ok(if self.ignores_case { self.characters / Self::CHARACTERS_PER_STATE } else { 0 })
+    }
+
+    fn visit_pre(&mut self, node: &Ast) -> Result<(), Infallible> {
+        let flags = match node {
+            Ast::Flags(set) => Some(&set.flags),
+            Ast::Group(group) => group.flags(),
+            _ => None,
+        };
+        self.ignores_case |= flags.is_some_and(|flags| flags.flag_state(ast::Flag::CaseInsensitive) == Some(true));
+        self.characters += if matches!(node, Ast::ClassUnicode(_)) { Self::ALL_CHARACTERS } else { 0 };
+        Ok(())
+    }
+
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), Infallible> {
+        self.characters += match item {
+            ClassSetItem::Range(range) => (range.start.c..=range.end.c).size_hint().0,
+            ClassSetItem::Unicode(_) | ClassSetItem::Bracketed(_) => Self::ALL_CHARACTERS,
+            ClassSetItem::Ascii(class) if class.negated => Self::ALL_CHARACTERS,
+            _ => 1,
+        };
+        Ok(())
+    }
+}
+
+/// The parser limits the nesting, and so this recursion.
+fn size(pattern: &Hir) -> usize {
+    match pattern.kind() {
+        HirKind::Literal(literal) => literal.0.len(),
+        // Each range is a few sequences of UTF-8 bytes.
+        HirKind::Class(Class::Unicode(class)) if !class.is_ascii() => 8 + 2 * class.ranges().len(),
+        HirKind::Empty | HirKind::Look(_) | HirKind::Class(_) => 1,
+        HirKind::Capture(capture) => size(&capture.sub).saturating_add(2),
+        HirKind::Repetition(repetition) => {
+            let copies = usize::try_from(repetition.max.unwrap_or(repetition.min).max(1)).unwrap_or(usize::MAX);
+            size(&repetition.sub).saturating_add(1).saturating_mul(copies)
+        }
+        HirKind::Concat(parts) | HirKind::Alternation(parts) => parts.iter().map(size).fold(1, usize::saturating_add),
+    }
+}
 
 /// Translates `pattern` for the crate `regex`. An invalid pattern stays invalid, so the caller gets the error from
 /// `regex`.
@@ -177,5 +286,22 @@ mod tests {
         for pattern in ["(", "[a", "a)", "*a", r"\", r"\y", "a{2,1}", "[b-a]", r"\x{zz}"] {
             assert!(Regex::new(&translate(pattern)).is_err(), "{pattern} as {}", translate(pattern));
         }
+    }
+
+    #[test]
+    fn ordinary_patterns_are_within_the_limits_and_compile() {
+        for pattern in [r"^/\w{1,255}$", ".{1,1000}", r"\pL{1,64}", "(?i)[^/]{1,255}", &"a".repeat(MAX_BYTES)] {
+            Regex::new(&check(pattern).unwrap().translated).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_pattern_beyond_a_limit_is_refused_without_compiling_it() {
+        assert_eq!(check("(.{999}){99}"), Err(PatternError::TooLarge));
+        assert_eq!(check(&format!("(?i){}", r"\p{Any}".repeat(23))), Err(PatternError::TooLarge));
+        assert_eq!(check("(((a{4000000000}){4000000000}){4000000000})b"), Err(PatternError::TooLarge));
+        assert_eq!(check(&"a".repeat(MAX_BYTES + 1)), Err(PatternError::TooLong));
+        assert!(matches!(check(&format!("{}{}", "(".repeat(4_000), ")".repeat(4_000))), Err(PatternError::Invalid(_))));
+        assert_eq!(check("(").unwrap_err().to_string(), "is not a regular expression: unclosed group");
     }
 }

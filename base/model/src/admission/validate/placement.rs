@@ -1,7 +1,5 @@
 //! Rules about constraints, affinities and spreads.
 
-use regex::Regex;
-
 use super::Checks;
 use crate::job::{Affinity, Constraint, JobType, Operator, Spread, VersionConstraints, VersionRule};
 
@@ -47,8 +45,8 @@ fn comparison(checks: &mut Checks<'_>, operator: Operator, left: &str, right: &s
     match operator {
         Operator::DistinctHosts => return,
         Operator::Regexp => {
-            if let Err(error) = Regex::new(&orch_go_syntax::regexp::translate(right)) {
-                checks.refuse("value", format!("{right:?} is not a regular expression: {error}"));
+            if let Err(error) = orch_go_syntax::regexp::check(right) {
+                checks.refuse("value", format!("{right:?} {error}"));
             }
         }
         Operator::Version => versions(checks, right, VersionRule::Version),
