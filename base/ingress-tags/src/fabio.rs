@@ -1,15 +1,16 @@
 //! fabio's tags, such as `urlprefix-shop.example.com/api strip=/api`.
 
+use crate::limits::Budget;
 use crate::middleware::Action;
 use crate::rule::{Matcher, Rule};
 use crate::{IpNet, Router, RouterKind, Scheme};
 
 /// Reads what follows `urlprefix-`.
-pub(crate) fn read(text: &str) -> Result<Router, String> {
+pub(crate) fn read(text: &str, budget: &Budget) -> Result<Router, String> {
     let mut words = text.split_whitespace();
     let prefix = words.next().unwrap_or_default();
     let mut router = match prefix.split_once('/') {
-        Some((host, path)) => with_path(prefix, host, path)?,
+        Some((host, path)) => with_path(prefix, host, path, budget)?,
         None => {
             let port = prefix.strip_prefix(':').and_then(|port| port.parse::<u16>().ok());
             let port = port.ok_or("expected HOST/PATH, or :PORT with proto=tcp")?;
@@ -56,13 +57,13 @@ fn network(text: &str) -> Result<IpNet, &str> {
     text.parse().or_else(|_| text.parse().map(|address: std::net::IpAddr| address.into())).map_err(|_| text)
 }
 
-fn with_path(name: &str, host: &str, path: &str) -> Result<Router, String> {
+fn with_path(name: &str, host: &str, path: &str, budget: &Budget) -> Result<Router, String> {
     let (host, port) = host.rsplit_once(':').map_or((host, None), |(host, port)| (host, Some(port)));
     let (host, path) = (host.to_ascii_lowercase(), format!("/{path}"));
     // The more exact host comes first, then the longer path.
     let (matcher, rank) = if host.contains('*') {
         let pattern = format!("^{}$", regex::escape(&host).replace(r"\*", ".*"));
-        (Some(Matcher::HostRegexp(vec![pattern.parse().map_err(|_| "the host is not a valid pattern")?])), 500)
+        (Some(Matcher::HostRegexp(vec![budget.pattern(&pattern)?])), 500)
     } else if host.is_empty() {
         (None, 0)
     } else {

@@ -5,7 +5,9 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
 mod fabio;
+mod limits;
 mod middleware;
+mod pattern;
 mod rule;
 mod traefik;
 
@@ -13,7 +15,9 @@ use std::collections::BTreeMap;
 
 pub use ipnet::IpNet;
 
+use self::limits::Budget;
 pub use self::middleware::{Action, Cors, RateLimit};
+pub use self::pattern::Pattern;
 pub use self::rule::{Matcher, Rule, Subject};
 use self::traefik::Settings;
 
@@ -23,6 +27,17 @@ pub struct Declared {
     pub routers: Vec<Router>,
     /// Tags without effect, one sentence each.
     pub warnings: Vec<String>,
+    /// A limit that the tags exceed. The routes beyond it are missing, or not supported.
+    pub exceeded: Option<String>,
+}
+
+/// Mistakes in the tags of a service.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Mistakes {
+    /// One sentence each.
+    pub warnings: Vec<String>,
+    /// As in [`Declared`].
+    pub exceeded: Option<String>,
 }
 
 /// A route to a service.
@@ -168,11 +183,13 @@ impl Operator {
     /// The reason why one cannot be used.
     pub fn check(&self) -> Result<(), String> {
         if let Some(rule) = &self.default_rule {
-            traefik::default_rule(rule, "name").map_err(|error| format!("default_rule is not valid: {error}"))?;
+            traefik::default_rule(rule, "name", &Budget::default())
+                .map_err(|error| format!("default_rule is not valid: {error}"))?;
         }
         for (name, settings) in &self.middlewares {
             let settings = Settings::of_middleware(name, settings);
-            middleware::read(&settings, "http", name, None).map_err(|error| error.to_string())?;
+            let budget = Budget::default();
+            middleware::Reader::new(None, &budget).read(&settings, "http", name).map_err(|error| error.to_string())?;
         }
         Ok(())
     }
@@ -193,7 +210,7 @@ pub fn canary_share(meta: &BTreeMap<String, String>) -> Result<Option<u8>, Strin
 
 /// The host names that the default rule of a proxy gives a service.
 pub fn default_hosts(default_rule: &str, service: &str) -> Vec<String> {
-    let rule = traefik::default_rule(default_rule, service);
+    let rule = traefik::default_rule(default_rule, service, &Budget::default());
     rule.iter().flat_map(Rule::hosts).map(str::to_owned).collect()
 }
 
@@ -229,8 +246,8 @@ pub fn declared(service: &str, tags: &[String]) -> Vec<Router> {
 }
 
 /// Mistakes in the tags of a service, as far as they do not depend on the settings of a proxy.
-pub fn check(service: &str, tags: &[String]) -> Vec<String> {
-    let Declared { routers, mut warnings } = traefik::read(service, tags, None);
+pub fn check(service: &str, tags: &[String]) -> Mistakes {
+    let Declared { routers, mut warnings, exceeded } = traefik::read(service, tags, None);
     for Router { name, unsupported, entry_points, .. } in routers {
         let is_usual =
             |name: &String| name.starts_with(':') || ["web", "http", "websecure", "https"].contains(&name.as_str());
@@ -242,7 +259,7 @@ pub fn check(service: &str, tags: &[String]) -> Vec<String> {
         }
         warnings.extend(unsupported.map(|step| format!("the route {name:?} answers 503: {step}")));
     }
-    warnings
+    Mistakes { warnings, exceeded }
 }
 
 #[cfg(test)]
@@ -262,7 +279,7 @@ mod tests {
             (&[ON, "traefik.frontend.rule=Host:a;PathPrefixStrip:/b"], ""),
             (&["traefik.enable=false", "traefik.other=1"], ""),
         ] {
-            let found = check("shop", &tags.iter().map(ToString::to_string).collect::<Vec<_>>()).join("\n");
+            let found = check("shop", &tags.iter().map(ToString::to_string).collect::<Vec<_>>()).warnings.join("\n");
             assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{tags:?}: {found}");
         }
     }

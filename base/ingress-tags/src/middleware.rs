@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use ::http::{HeaderName, HeaderValue};
 use ipnet::IpNet;
-use regex::Regex;
 
 use crate::Operator;
+use crate::limits::{Budget, MAX_MIDDLEWARES};
+use crate::pattern::Pattern;
 use crate::traefik::{Settings, boolean, list, own_name};
 
 /// How deeply `chain` can name others.
@@ -23,7 +24,7 @@ pub enum Action {
         permanent: bool,
     },
     RedirectRegex {
-        pattern: Regex,
+        pattern: Pattern,
         replacement: String,
         permanent: bool,
     },
@@ -32,11 +33,11 @@ pub enum Action {
         url: String,
     },
     StripPrefix(Vec<String>),
-    StripPrefixRegex(Vec<Regex>),
+    StripPrefixRegex(Vec<Pattern>),
     AddPrefix(String),
     ReplacePath(String),
     ReplacePathRegex {
-        pattern: Regex,
+        pattern: Pattern,
         replacement: String,
     },
     /// An empty value removes the header.
@@ -107,63 +108,79 @@ impl fmt::Display for Error {
     }
 }
 
-/// The steps of a middleware.
-pub(crate) fn read(
-    settings: &Settings,
-    protocol: &str,
-    reference: &str,
-    operator: Option<&Operator>,
-) -> Result<Vec<Action>, Error> {
-    chain(settings, protocol, reference, operator, 0)
+/// Reads the middlewares of one route.
+pub(crate) struct Reader<'a> {
+    operator: Option<&'a Operator>,
+    budget: &'a Budget,
+    /// Middlewares so far, chains included.
+    count: usize,
 }
 
-fn chain(
-    settings: &Settings,
-    protocol: &str,
-    reference: &str,
-    operator: Option<&Operator>,
-    depth: usize,
-) -> Result<Vec<Action>, Error> {
-    let reference = reference.to_ascii_lowercase();
-    let unsupported = |problem: &str| Error::Unsupported(format!("the middleware {reference:?} {problem}"));
-    let own = own_name(&reference).map(|name| settings.below(&format!("{protocol}.middlewares.{name}.")));
-    let Some(own) = own.filter(|own| !own.is_empty()) else {
-        let unknown = || Error::Unknown(reference.clone());
-        let name = reference.split('@').next().unwrap_or_default();
-        let operator_or_shared =
-            operator.and_then(|it| it.middlewares.get(name).or_else(|| it.shared.get(own_name(&reference)?)));
-        let defined = operator_or_shared.ok_or_else(unknown)?;
+impl<'a> Reader<'a> {
+    pub(crate) const fn new(operator: Option<&'a Operator>, budget: &'a Budget) -> Self {
+        Self { operator, budget, count: 0 }
+    }
+
+    /// The steps of a middleware.
+    pub(crate) fn read(&mut self, settings: &Settings, protocol: &str, reference: &str) -> Result<Vec<Action>, Error> {
+        self.named(settings, protocol, reference, 0)
+    }
+
+    fn named(&mut self, settings: &Settings, protocol: &str, name: &str, depth: usize) -> Result<Vec<Action>, Error> {
+        self.count += 1;
+        if self.count > MAX_MIDDLEWARES {
+            let problem = format!("a route has more than {MAX_MIDDLEWARES} middlewares, with those in its chains");
+            return Err(Error::Unsupported(self.budget.exceed(problem)));
+        }
+        // Once the budget is used up, not even the options are collected.
+        self.budget.charge_options(0).map_err(Error::Unsupported)?;
+        self.expand(settings, protocol, name, depth)
+    }
+
+    fn expand(&mut self, settings: &Settings, protocol: &str, name: &str, depth: usize) -> Result<Vec<Action>, Error> {
+        let reference = name.to_ascii_lowercase();
+        let unsupported = |problem: &str| Error::Unsupported(format!("the middleware {reference:?} {problem}"));
+        let own = own_name(&reference).map(|name| settings.below(&format!("{protocol}.middlewares.{name}.")));
+        let Some(own) = own.filter(|own| !own.is_empty()) else {
+            let name = reference.split('@').next().unwrap_or_default();
+            let operator_or_shared =
+                self.operator.and_then(|it| it.middlewares.get(name).or_else(|| it.shared.get(own_name(&reference)?)));
+            let defined = operator_or_shared.ok_or_else(|| Error::Unknown(reference.clone()))?;
+            if depth >= MAX_DEPTH {
+                return Err(unsupported("names itself"));
+            }
+            return self.expand(&Settings::of_middleware(name, defined), "http", name, depth + 1);
+        };
+        let bytes = own.iter().map(|(key, value)| key.len() + value.len()).sum();
+        self.budget.charge_options(bytes).map_err(Error::Unsupported)?;
+        let kind = own.keys().next().map_or("", |key| key.split('.').next().unwrap_or_default());
+        if own.keys().any(|key| key.split('.').next() != Some(kind)) {
+            return Err(unsupported("is of several kinds"));
+        }
+        let values = own.iter().map(|(key, value)| (key.split_once('.').map_or("", |(_, option)| option), *value));
+        let values = values.collect();
+        let options = Options { values, budget: self.budget };
+        if kind != "chain" {
+            return options.actions(kind).map_err(|problem| unsupported(&problem));
+        }
         if depth >= MAX_DEPTH {
             return Err(unsupported("names itself"));
         }
-        let defined = Settings::of_middleware(name, defined);
-        return chain(&defined, "http", name, operator, depth + 1);
-    };
-    let kind = own.keys().next().map_or("", |key| key.split('.').next().unwrap_or_default()).to_owned();
-    let options: BTreeMap<&str, &str> = own
-        .iter()
-        .map(|(key, value)| (key.strip_prefix(kind.as_str()).unwrap_or_default().trim_start_matches('.'), *value))
-        .collect();
-    if own.keys().any(|key| key.split('.').next() != Some(&kind)) {
-        return Err(unsupported("is of several kinds"));
+        let names = list(options.get("middlewares").unwrap_or_default());
+        let steps = names.map(|name| self.named(settings, protocol, &name, depth + 1));
+        Ok(steps.collect::<Result<Vec<_>, _>>()?.concat())
     }
-    if kind == "chain" {
-        let names = options.get("middlewares").copied().unwrap_or_default();
-        if depth >= MAX_DEPTH {
-            return Err(unsupported("names itself"));
-        }
-        let steps = list(names).map(|name| chain(settings, protocol, &name, operator, depth + 1));
-        return Ok(steps.collect::<Result<Vec<_>, _>>()?.concat());
-    }
-    Options(options).actions(&kind).map_err(|problem| unsupported(&problem))
 }
 
 /// The options of a middleware.
-struct Options<'a>(BTreeMap<&'a str, &'a str>);
+struct Options<'a> {
+    values: BTreeMap<&'a str, &'a str>,
+    budget: &'a Budget,
+}
 
 impl Options<'_> {
     fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).copied()
+        self.values.get(name).copied()
     }
 
     fn text(&self, name: &str) -> String {
@@ -177,12 +194,11 @@ impl Options<'_> {
     /// A list, also with an index such as `prefixes[0]`.
     fn list(&self, name: &str) -> Vec<String> {
         let has_name = |key: &str| key.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('['));
-        self.0.iter().filter(|(key, _)| has_name(key)).flat_map(|(_, value)| list(value)).collect()
+        self.values.iter().filter(|(key, _)| has_name(key)).flat_map(|(_, value)| list(value)).collect()
     }
 
-    fn pattern(&self, name: &str) -> Result<Regex, String> {
-        let text = self.get(name).unwrap_or_default();
-        Regex::new(text).map_err(|_| format!("has the invalid pattern {text:?}"))
+    fn pattern(&self, text: &str) -> Result<Pattern, String> {
+        self.budget.pattern(text).map_err(|problem| format!("cannot be used: {problem}"))
     }
 
     fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String> {
@@ -193,7 +209,7 @@ impl Options<'_> {
     /// Fails for the first option that is not among the `known` ones.
     fn only(&self, known: &[&str]) -> Result<(), String> {
         let is_known = |key: &str| known.contains(&key.split('[').next().unwrap_or_default());
-        let unknown = self.0.keys().find(|key| !is_known(key));
+        let unknown = self.values.keys().find(|key| !is_known(key));
         unknown.map_or(Ok(()), |key| Err(format!("has the option {key:?}, which is not supported")))
     }
 
@@ -205,22 +221,21 @@ impl Options<'_> {
                 permanent: self.is_true("permanent"),
             },
             "redirectregex" => Action::RedirectRegex {
-                pattern: self.pattern("regex")?,
+                pattern: self.pattern(&self.text("regex"))?,
                 replacement: self.text("replacement"),
                 permanent: self.is_true("permanent"),
             },
             "stripprefix" => Action::StripPrefix(self.list("prefixes")),
             "stripprefixregex" => {
-                let pattern = |text: String| {
-                    Regex::new(&format!("^(?:{text})")).map_err(|_| format!("has the invalid pattern {text:?}"))
-                };
+                let pattern = |text: String| self.pattern(&format!("^(?:{text})"));
                 Action::StripPrefixRegex(self.list("regex").into_iter().map(pattern).collect::<Result<_, _>>()?)
             }
             "addprefix" => Action::AddPrefix(self.text("prefix")),
             "replacepath" => Action::ReplacePath(self.text("path")),
-            "replacepathregex" => {
-                Action::ReplacePathRegex { pattern: self.pattern("regex")?, replacement: self.text("replacement") }
-            }
+            "replacepathregex" => Action::ReplacePathRegex {
+                pattern: self.pattern(&self.text("regex"))?,
+                replacement: self.text("replacement"),
+            },
             "headers" => return self.headers(),
             "basicauth" => self.basic_auth()?,
             "forwardauth" => self.forward_auth()?,
@@ -252,12 +267,12 @@ impl Options<'_> {
         let is_apart = |key: &str| {
             ["sts", "forcests", "accesscontrol", "addvary", "sslredirect"].iter().any(|it| key.starts_with(it))
         };
-        let others = self.0.iter().filter(|(key, _)| !is_apart(key)).map(|(key, value)| header(key, value));
+        let others = self.values.iter().filter(|(key, _)| !is_apart(key)).map(|(key, value)| header(key, value));
         let mut actions = others.collect::<Result<Vec<_>, _>>()?;
         if self.is_true("sslredirect") {
             actions.push(Action::RedirectScheme { scheme: "https".to_owned(), port: None, permanent: true });
         }
-        if self.0.keys().any(|key| key.starts_with("accesscontrol")) {
+        if self.values.keys().any(|key| key.starts_with("accesscontrol")) {
             actions.push(Action::Cors(self.cors()?));
         }
         if let Some(seconds) = self.number::<u64>("stsseconds")?.filter(|seconds| *seconds > 0) {
@@ -272,7 +287,7 @@ impl Options<'_> {
     }
 
     fn cors(&self) -> Result<Cors, String> {
-        let unknown = self.0.keys().find(|key| {
+        let unknown = self.values.keys().find(|key| {
             let key = key.split('[').next().unwrap_or_default();
             key.strip_prefix("accesscontrol").is_some_and(|key| {
                 !["allowcredentials", "allowheaders", "allowmethods", "alloworiginlist", "exposeheaders", "maxage"]

@@ -4,7 +4,9 @@ use std::net::IpAddr;
 
 use ::http::HeaderMap;
 use ipnet::IpNet;
-use regex::Regex;
+
+use crate::limits::{Budget, MAX_RULE_DEPTH, beginning};
+use crate::pattern::Pattern;
 
 /// Decides which requests a route takes.
 #[derive(Debug, Clone, PartialEq)]
@@ -19,13 +21,13 @@ pub enum Rule {
 #[derive(Debug, Clone)]
 pub enum Matcher {
     Host(Vec<String>),
-    HostRegexp(Vec<Regex>),
+    HostRegexp(Vec<Pattern>),
     Path(Vec<String>),
     PathPrefix(Vec<String>),
-    PathRegexp(Vec<Regex>),
+    PathRegexp(Vec<Pattern>),
     Method(Vec<String>),
     Header(String, String),
-    HeaderRegexp(String, Regex),
+    HeaderRegexp(String, Pattern),
     Query(String, Option<String>),
     ClientIp(Vec<IpNet>),
 }
@@ -44,20 +46,17 @@ pub struct Subject<'a> {
 
 impl Rule {
     /// Reads a rule such as ``Host(`a.b`) && PathPrefix(`/api`)``.
-    ///
-    /// # Errors
-    /// What is wrong with it.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let mut parser = Parser { rest: text.trim() };
+    pub(crate) fn parse(text: &str, budget: &Budget) -> Result<Self, String> {
+        let mut parser = Parser { rest: text.trim(), depth: 0, budget };
         let rule = parser.any()?;
-        if parser.rest.is_empty() { Ok(rule) } else { Err(format!("{:?} is not expected", parser.rest)) }
+        if parser.rest.is_empty() { Ok(rule) } else { Err(format!("{:?} is not expected", beginning(parser.rest))) }
     }
 
     /// Reads a rule such as `Host:a.b,c.d;PathPrefix:/api`.
-    pub(crate) fn parse_version_1(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse_version_1(text: &str, budget: &Budget) -> Result<Self, String> {
         let one = |part: &str| {
             let (name, values) = part.split_once(':').ok_or_else(|| format!("{part:?} has no value"))?;
-            matcher(name.trim(), values.split(',').map(str::trim).collect()).map(Self::Is)
+            matcher(name.trim(), values.split(',').map(str::trim).collect(), budget).map(Self::Is)
         };
         text.split(';').map(one).collect::<Result<_, _>>().map(Self::All)
     }
@@ -102,11 +101,11 @@ impl PartialEq for Matcher {
             | (Self::PathPrefix(own), Self::PathPrefix(others))
             | (Self::Method(own), Self::Method(others)) => own == others,
             (Self::HostRegexp(own), Self::HostRegexp(others)) | (Self::PathRegexp(own), Self::PathRegexp(others)) => {
-                own.iter().map(Regex::as_str).eq(others.iter().map(Regex::as_str))
+                own == others
             }
             (Self::Header(name, own), Self::Header(other, others)) => name.eq_ignore_ascii_case(other) && own == others,
             (Self::HeaderRegexp(name, own), Self::HeaderRegexp(other, others)) => {
-                name.eq_ignore_ascii_case(other) && own.as_str() == others.as_str()
+                name.eq_ignore_ascii_case(other) && own == others
             }
             (Self::Query(name, own), Self::Query(other, others)) => (name, own) == (other, others),
             (Self::ClientIp(own), Self::ClientIp(others)) => own == others,
@@ -119,13 +118,13 @@ impl Matcher {
     fn matches(&self, subject: &Subject<'_>) -> bool {
         match self {
             Self::Host(hosts) => hosts.iter().any(|host| host == "*" || host == subject.host),
-            Self::HostRegexp(patterns) => patterns.iter().any(|pattern| pattern.is_match(subject.host)),
+            Self::HostRegexp(patterns) => patterns.iter().any(|pattern| pattern.regex().is_match(subject.host)),
             Self::Path(paths) => paths.iter().any(|path| path == subject.path),
             Self::PathPrefix(prefixes) => prefixes.iter().any(|prefix| subject.path.starts_with(prefix)),
-            Self::PathRegexp(patterns) => patterns.iter().any(|pattern| pattern.is_match(subject.path)),
+            Self::PathRegexp(patterns) => patterns.iter().any(|pattern| pattern.regex().is_match(subject.path)),
             Self::Method(methods) => methods.iter().any(|method| method == subject.method),
             Self::Header(name, value) => values(subject, name).any(|found| found == value),
-            Self::HeaderRegexp(name, pattern) => values(subject, name).any(|found| pattern.is_match(found)),
+            Self::HeaderRegexp(name, pattern) => values(subject, name).any(|found| pattern.regex().is_match(found)),
             Self::Query(name, value) => subject.query.split('&').any(|pair| {
                 let (key, found) = pair.split_once('=').unwrap_or((pair, ""));
                 key == name && value.as_ref().is_none_or(|value| value == found)
@@ -146,6 +145,9 @@ fn network(text: &str) -> Result<IpNet, String> {
 
 struct Parser<'a> {
     rest: &'a str,
+    /// Open parentheses and negations.
+    depth: usize,
+    budget: &'a Budget,
 }
 
 impl<'a> Parser<'a> {
@@ -160,7 +162,7 @@ impl<'a> Parser<'a> {
     }
 
     fn expect(&mut self, token: &str) -> Result<(), String> {
-        if self.take(token) { Ok(()) } else { Err(format!("{token} is missing before {:?}", self.rest)) }
+        if self.take(token) { Ok(()) } else { Err(format!("{token} is missing before {:?}", beginning(self.rest))) }
     }
 
     fn any(&mut self) -> Result<Rule, String> {
@@ -181,10 +183,10 @@ impl<'a> Parser<'a> {
 
     fn one(&mut self) -> Result<Rule, String> {
         if self.take("!") {
-            return Ok(Rule::Not(Box::new(self.one()?)));
+            return Ok(Rule::Not(Box::new(self.nested(Self::one)?)));
         }
         if self.take("(") {
-            let rule = self.any()?;
+            let rule = self.nested(Self::any)?;
             self.expect(")")?;
             return Ok(rule);
         }
@@ -197,19 +199,31 @@ impl<'a> Parser<'a> {
             arguments.push(self.argument()?);
         }
         self.expect(")")?;
-        matcher(name, arguments).map(Rule::Is)
+        matcher(name, arguments, self.budget).map(Rule::Is)
+    }
+
+    fn nested(&mut self, read: fn(&mut Self) -> Result<Rule, String>) -> Result<Rule, String> {
+        if self.depth == MAX_RULE_DEPTH {
+            return Err(self.budget.exceed(format!("a rule is nested more than {MAX_RULE_DEPTH} levels deep")));
+        }
+        self.depth += 1;
+        let rule = read(self);
+        self.depth -= 1;
+        rule
     }
 
     fn argument(&mut self) -> Result<&'a str, String> {
         let quote = self.rest.chars().next().filter(|c| ['`', '"', '\''].contains(c));
-        let quote = quote.ok_or_else(|| format!("a value in backticks is missing before {:?}", self.rest))?;
+        let quote =
+            quote.ok_or_else(|| format!("a value in backticks is missing before {:?}", beginning(self.rest)))?;
         let (value, rest) = self.rest[1..].split_once(quote).ok_or_else(|| format!("{quote} is missing at the end"))?;
         self.rest = rest.trim_start();
         Ok(value)
     }
 }
 
-fn matcher(name: &str, arguments: Vec<&str>) -> Result<Matcher, String> {
+fn matcher(name: &str, arguments: Vec<&str>, budget: &Budget) -> Result<Matcher, String> {
+    let regex = |text: &str| regex(text, budget);
     let texts = || arguments.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
     let pair = || match arguments[..] {
         [name, value] => Ok((name.to_owned(), value.to_owned())),
@@ -251,10 +265,10 @@ fn matcher(name: &str, arguments: Vec<&str>) -> Result<Matcher, String> {
 }
 
 /// A pattern, also in the form of version 2: `{name:pattern}` within literal text.
-fn regex(text: &str) -> Result<Regex, String> {
+fn regex(text: &str, budget: &Budget) -> Result<Pattern, String> {
     let is_old = text.contains('{') && text.contains(':') && !text.contains('^');
     let pattern = if is_old { old_pattern(text, "[^.]+") } else { text.to_owned() };
-    Regex::new(&pattern).map_err(|_| format!("{text:?} is not a valid pattern"))
+    budget.pattern(&pattern)
 }
 
 /// Makes a pattern of a text with `{name:pattern}` in it, where `{name}` means `{name:default}`.
@@ -282,7 +296,7 @@ mod tests {
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
         let client = [10, 1, 2, 3].into();
         let subject = Subject { host, path, query, method: "GET", headers: &headers, client };
-        Rule::parse(rule).unwrap().matches(&subject)
+        Rule::parse(rule, &Budget::default()).unwrap().matches(&subject)
     }
 
     #[test]
@@ -320,7 +334,7 @@ mod tests {
             ("!Host(`a`)", None),
             ("HostSNI(`*`)", None),
         ] {
-            assert_eq!(Rule::parse(rule).unwrap().required_hosts(), hosts, "{rule}");
+            assert_eq!(Rule::parse(rule, &Budget::default()).unwrap().required_hosts(), hosts, "{rule}");
         }
     }
 
@@ -331,9 +345,9 @@ mod tests {
             ("Host(`a.b`", ") is missing"),
             ("Hots(`a.b`)", "\"Hots\" is not a known condition"),
             ("Host(`a.b`) Path(`/`)", "not expected"),
-            ("PathRegexp(`(`)", "not a valid pattern"),
+            ("PathRegexp(`(`)", "is not a regular expression"),
         ] {
-            let error = Rule::parse(rule).unwrap_err();
+            let error = Rule::parse(rule, &Budget::default()).unwrap_err();
             assert!(error.contains(part), "{rule}: {error}");
         }
     }

@@ -1,7 +1,9 @@
 //! Traefik's tags, such as ``traefik.http.routers.shop.rule=Host(`shop.example.com`)``.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
+use crate::limits::{Budget, MAX_MIDDLEWARES, MAX_ROUTES};
 use crate::middleware;
 use crate::rule::Rule;
 use crate::{Declared, Operator, Router, RouterKind, Scheme, StickyCookie, Target, ask_for_ingress, fabio};
@@ -16,18 +18,23 @@ const ROUTER_KEYS: [&str; 7] = ["rule", "rulesyntax", "entrypoints", "priority",
 const STRIP: &str = "PathPrefixStrip:";
 
 /// The rule of a service without its own.
-pub(crate) fn default_rule(template: &str, service: &str) -> Result<Rule, String> {
+pub(crate) fn default_rule(template: &str, service: &str, budget: &Budget) -> Result<Rule, String> {
     let mut text = template.to_owned();
     for name in ["{{ .Name }}", "{{.Name}}", "{{ normalize .Name }}", "{{normalize .Name}}"] {
         text = text.replace(name, service);
     }
-    if text.contains("{{") { Err("only {{ .Name }} can be used".to_owned()) } else { Rule::parse(&text) }
+    if text.contains("{{") { Err("only {{ .Name }} can be used".to_owned()) } else { Rule::parse(&text, budget) }
 }
 
 /// Reads the routes of a service. Without an `operator`, nothing is known about the settings of the proxy.
 pub(crate) fn read(service: &str, tags: &[String], operator: Option<&Operator>) -> Declared {
+    let reader = Reader { service, settings: Settings::of_tags(tags), operator, budget: Budget::default() };
+    let declared = read_routes(&reader, tags);
+    Declared { exceeded: reader.budget.into_exceeded(), ..declared }
+}
+
+fn read_routes(reader: &Reader<'_>, tags: &[String]) -> Declared {
     let mut declared = Declared::default();
-    let reader = Reader { service, settings: Settings::of_tags(tags), operator };
     match reader.settings.get("enable").map(|text| boolean(text).ok_or(text)) {
         Some(Ok(false)) => return declared,
         Some(Ok(true)) | None => {}
@@ -39,26 +46,30 @@ pub(crate) fn read(service: &str, tags: &[String], operator: Option<&Operator>) 
     if !ask_for_ingress(tags) {
         return declared;
     }
-    for tag in tags {
-        match tag.trim().strip_prefix("urlprefix-").map(fabio::read) {
-            Some(Ok(router)) => declared.routers.push(router),
-            Some(Err(problem)) => declared.warnings.push(format!("tag {tag:?}: {problem}")),
-            None => {}
+    let prefixes: Vec<_> = tags.iter().filter_map(|tag| Some((tag, tag.trim().strip_prefix("urlprefix-")?))).collect();
+    let kinds = [("tcp", RouterKind::Tcp { passthrough: false }), ("udp", RouterKind::Udp), ("http", RouterKind::Http)];
+    let named = kinds.into_iter().flat_map(|(protocol, kind)| {
+        reader.settings.names(&format!("{protocol}.routers.")).into_iter().map(move |name| (protocol, name, kind))
+    });
+    let named: Vec<_> = named.collect();
+    // None of them is served: a broad route without a narrow one could open what that one protects.
+    if prefixes.len() + named.len() > MAX_ROUTES {
+        declared.warnings.push(reader.budget.exceed(format!("the service has more than {MAX_ROUTES} routes")));
+        return declared;
+    }
+    for (tag, prefix) in &prefixes {
+        match fabio::read(prefix, &reader.budget) {
+            Ok(router) => declared.routers.push(router),
+            Err(problem) => declared.warnings.push(format!("tag {tag:?}: {problem}")),
         }
     }
-    let mut has_routers = tags.iter().any(|tag| tag.trim().starts_with("urlprefix-"));
-    for (protocol, kind) in
-        [("tcp", RouterKind::Tcp { passthrough: false }), ("udp", RouterKind::Udp), ("http", RouterKind::Http)]
-    {
-        for name in reader.settings.names(&format!("{protocol}.routers.")) {
-            has_routers = true;
-            match reader.router(protocol, &name, kind) {
-                Ok(router) => declared.routers.push(router),
-                Err(problem) => declared.warnings.push(format!("the router {name:?} is not served: {problem}")),
-            }
+    for (protocol, name, kind) in &named {
+        match reader.router(protocol, name, *kind) {
+            Ok(router) => declared.routers.push(router),
+            Err(problem) => declared.warnings.push(format!("the router {name:?} is not served: {problem}")),
         }
     }
-    if !has_routers {
+    if prefixes.is_empty() && named.is_empty() {
         match reader.implicit_router() {
             Ok(router) => declared.routers.push(router),
             Err(problem) => declared.warnings.push(problem),
@@ -96,12 +107,17 @@ impl Settings {
 
     /// The settings whose keys begin with `prefix`, without it.
     pub(crate) fn below<'s>(&'s self, prefix: &str) -> BTreeMap<&'s str, &'s str> {
-        self.0.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value.as_str()))).collect()
+        self.with_prefix(prefix).collect()
+    }
+
+    fn with_prefix<'s>(&'s self, prefix: &str) -> impl Iterator<Item = (&'s str, &'s str)> {
+        let from_prefix = self.0.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        from_prefix.map_while(move |(key, value)| Some((key.strip_prefix(prefix)?, value.as_str())))
     }
 
     /// The names that follow `prefix`.
     fn names(&self, prefix: &str) -> Vec<String> {
-        let names = self.0.keys().filter_map(|key| key.strip_prefix(prefix)?.split('.').next());
+        let names = self.with_prefix(prefix).filter_map(|(key, _)| key.split('.').next());
         let mut names: Vec<_> = names.map(str::to_owned).collect();
         names.dedup();
         names
@@ -112,6 +128,7 @@ struct Reader<'a> {
     service: &'a str,
     settings: Settings,
     operator: Option<&'a Operator>,
+    budget: Budget,
 }
 
 /// The values of a list.
@@ -166,13 +183,13 @@ impl Reader<'_> {
             "it has no rule, and this node no default: write one, or set `default_rule` in the `ingress` block";
         let default = self.operator.map_or(Some(ANY_RULE), |operator| operator.default_rule.as_deref());
         let default = default.ok_or(MISSING)?;
-        Ok((default_rule(default, self.service)?, default.len()))
+        Ok((default_rule(default, self.service, &self.budget)?, default.len()))
     }
 
     /// The route of a service that only asks for ingress, or states a rule in the form of version 1.
     fn implicit_router(&self) -> Result<Router, String> {
         let (rule, length) = match self.settings.get("frontend.rule") {
-            Some(text) => (Rule::parse_version_1(&text.replace(STRIP, "PathPrefix:"))?, text.len()),
+            Some(text) => (Rule::parse_version_1(&text.replace(STRIP, "PathPrefix:"), &self.budget)?, text.len()),
             None => self.default_rule()?,
         };
         let mut router = Router::plain(self.service, rule, length);
@@ -194,7 +211,7 @@ impl Reader<'_> {
         let key = |setting: &str| format!("{protocol}.routers.{name}.{setting}");
         let get = |setting: &str| self.settings.get(&key(setting));
         let (rule, length) = match (get("rule"), kind) {
-            (Some(text), _) => (Rule::parse(text)?, text.len()),
+            (Some(text), _) => (Rule::parse(text, &self.budget)?, text.len()),
             (None, RouterKind::Http) => self.default_rule()?,
             (None, RouterKind::Udp) => (Rule::All(Vec::new()), 0),
             (None, RouterKind::Tcp { .. }) => return Err("it has no rule".to_owned()),
@@ -239,8 +256,10 @@ impl Reader<'_> {
         if let Some(setting) = self.settings.below(&key("")).into_keys().find(|setting| !is_known(setting)) {
             router.unsupported = Some(format!("its setting {setting:?} is not known"));
         }
-        for middleware in list(get("middlewares").unwrap_or_default()) {
-            match middleware::read(&self.settings, protocol, &middleware, self.operator) {
+        let mut middlewares = middleware::Reader::new(self.operator, &self.budget);
+        // One more than the limit, so that it is reported.
+        for middleware in list(get("middlewares").unwrap_or_default()).take(MAX_MIDDLEWARES + 1) {
+            match middlewares.read(&self.settings, protocol, &middleware) {
                 Ok(actions) => router.actions.extend(actions),
                 Err(middleware::Error::Unknown(_)) if self.operator.is_none() => {}
                 Err(error) => router.unsupported = router.unsupported.take().or(Some(error.to_string())),
@@ -418,7 +437,7 @@ mod tests {
             ("traefik.http.routers.a.middlewares=auth@file", ""),
             ("urlprefix-a.b", "expected HOST/PATH"),
         ] {
-            let found = crate::check("shop", &["traefik.enable=true".to_owned(), tag.to_owned()]).join("\n");
+            let found = crate::check("shop", &["traefik.enable=true".to_owned(), tag.to_owned()]).warnings.join("\n");
             assert!(found.contains(part) && found.is_empty() == part.is_empty(), "{tag}: {found}");
         }
     }

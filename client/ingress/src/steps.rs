@@ -122,7 +122,7 @@ impl Steps {
                 Action::StripPrefixRegex(patterns) => {
                     let path = outgoing.path.path();
                     let prefix =
-                        patterns.iter().find_map(|pattern| pattern.find(path)).map(|it| it.as_str().to_owned());
+                        patterns.iter().find_map(|pattern| pattern.regex().find(path)).map(|it| it.as_str().to_owned());
                     prefix.into_iter().for_each(|prefix| outgoing.strip(&prefix));
                 }
                 Action::AddPrefix(prefix) => {
@@ -130,7 +130,7 @@ impl Steps {
                 }
                 Action::ReplacePath(path) => outgoing.set_path(path),
                 Action::ReplacePathRegex { pattern, replacement } => {
-                    let path = pattern.replace(outgoing.path.path(), replacement.as_str()).into_owned();
+                    let path = pattern.regex().replace(outgoing.path.path(), replacement.as_str()).into_owned();
                     outgoing.set_path(&path);
                 }
                 Action::RequestHeader(name, value) => set(outgoing.headers.to_mut(), name, value),
@@ -276,7 +276,10 @@ fn redirect(request: &Pending, action: &Action) -> Option<Box<Reply>> {
         }
         Action::RedirectRegex { pattern, replacement, permanent } => {
             let url = format!("{}://{}{}", request.scheme, authority(), request.path);
-            pattern.is_match(&url).then(|| (pattern.replace(&url, replacement.as_str()).into_owned(), *permanent))?
+            pattern
+                .regex()
+                .is_match(&url)
+                .then(|| (pattern.regex().replace(&url, replacement.as_str()).into_owned(), *permanent))?
         }
         Action::Redirect { code, url } => (url.replace("$path", request.path.as_str()), [301, 308].contains(code)),
         _ => return None,

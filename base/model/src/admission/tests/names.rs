@@ -54,3 +54,11 @@ fn a_report_stays_small_however_many_tasks_are_wrong() {
     assert_eq!(report.errors[100].to_string(), "job: only the first 100 errors are listed");
     assert!(report.to_string().len() < 200_000);
 }
+
+#[test]
+fn tags_beyond_a_limit_of_routes_are_refused() {
+    let tags = json!([format!("traefik.http.routers.r.rule={}Host(`a`)", "(".repeat(20_000))]);
+    let job =
+        with("service", &[("g/Networks", http_network()), ("g/Services", json!([service(json!({ "Tags": tags }))]))]);
+    judge(vec![("nested rule", job, Refused("tags: a rule is nested more than 32 levels deep"))]);
+}

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use orch_ingress_tags::Mistakes;
+
 use super::Checks;
 use super::text::{is_dns_label, is_interpolated, without_interpolation};
 use crate::interpolation::replace_variables;
@@ -92,7 +94,11 @@ fn routes(checks: &mut Checks<'_>, attribute: &'static str, service: &str, tags:
     const ANY_VALUE: &str = "65431";
     let known = tags.iter().filter(|tag| !tag.starts_with("traefik.enable=${"));
     let tags: Vec<_> = known.map(|tag| replace_variables(tag, |_| Some(ANY_VALUE))).collect();
-    for problem in orch_ingress_tags::check(service, &tags) {
+    let Mistakes { warnings, exceeded } = orch_ingress_tags::check(service, &tags);
+    if let Some(problem) = exceeded {
+        return checks.refuse(attribute, problem);
+    }
+    for problem in warnings {
         checks.warn_of(attribute, &problem.replace(ANY_VALUE, "${…}"));
     }
 }
