@@ -8,8 +8,8 @@ use orch_model::service::ServiceRegistration;
 use tokio::time::Instant;
 
 use crate::Config;
-use crate::service::{KnownService, ServiceKey};
-use crate::table::{PATIENCE, Route, Table, remove_foreign_hosts};
+use crate::service::{KnownService, ServiceKey, canonical};
+use crate::table::{PATIENCE, Route, Table, remove_foreign_hosts, remove_foreign_streams};
 
 /// Tags that make canaries a service of their own.
 const SEPARATE_CANARY: [&str; 2] = ["traefik.nomad.canary=true", "traefik.consulcatalog.canary=true"];
@@ -90,6 +90,9 @@ impl TableBuilder {
         self.services.retain(|_, it| !it.is_gone || it.idle_since.is_some_and(|since| now < since + PATIENCE));
         let mut routes: Vec<_> = self.services.values().flat_map(|service| &service.routes).cloned().collect();
         let mut warnings: BTreeSet<_> = remove_foreign_hosts(&mut routes, &mut self.host_owners).into_iter().collect();
+        let plain = self.config.entry_points_where(|entry_point| !entry_point.is_tls && !entry_point.is_udp);
+        let web = self.config.entry_points_where(|it| canonical(&it.name) == "web" || it.address.port() == 80);
+        warnings.extend(remove_foreign_streams(&mut routes, plain, web));
         warnings.extend(duplicates(&routes));
         for (key, service) in &self.services {
             warnings.extend(service.warnings.iter().map(|warning| format!("service {:?}: {warning}", key.name)));
@@ -346,5 +349,45 @@ mod tests {
         instance.tags[1] = "traefik.http.routers.a.entrypoints=other".to_owned();
         let (_, warnings) = build(&mut builder, &[instance]);
         assert!(warnings.iter().any(|warning| warning.contains("no entry point is named other")), "{warnings:?}");
+    }
+
+    #[tokio::test]
+    async fn no_kind_of_rule_reaches_the_host_of_another_namespace() {
+        let of = |id, namespace, index, rule| instance(id, namespace, index, ServiceStatus::Passing, rule);
+        for rule in [
+            r"HostRegexp(`^.+\.example\.com$`)",
+            "PathPrefix(`/`) && !Path(`/long/enough`)",
+            "Host(`*`) || Path(`/long/enough`)",
+        ] {
+            let owner = of("owner", "a", 2, "Host(`shop.example.com`) && Path(`/`)");
+            let (table, _) = build(&mut builder(&["web"]), &[owner.clone(), of("other", "b", 1, rule)]);
+            assert_eq!(found(&table, "shop.example.com", "/").unwrap(), ["owner"], "{rule}");
+            assert_eq!(found(&table, "shop.example.com", "/not/served"), None, "{rule}");
+            assert_eq!(found(&table, "preview.example.com", "/").unwrap(), ["other"], "{rule}");
+
+            let mut builder = builder(&["web"]);
+            build(&mut builder, &[owner]);
+            builder.update(
+                [(
+                    "all".to_owned(),
+                    vec![ServiceRegistration { service_name: "all".into(), ..of("own", "a", 3, rule) }],
+                )]
+                .into(),
+                false,
+            );
+            assert_eq!(found(&builder.build().0, "shop.example.com", "/not/served").unwrap(), ["own"], "{rule}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_tcp_route_does_not_take_the_entry_point_of_another_namespace() {
+        let owner = instance("owner", "a", 1, ServiceStatus::Passing, "Host(`shop`)");
+        let tags = vec!["traefik.tcp.routers.all.rule=HostSNI(`*`)".to_owned()];
+        let other = ServiceRegistration { tags, ..instance("other", "b", 2, ServiceStatus::Passing, "") };
+        let mut config = Config::clone(&builder(&["web", "db"]).config);
+        config.entry_points[1].address.set_port(5432);
+        let (table, warnings) = build(&mut TableBuilder::new(Arc::new(config)), &[owner, other]);
+        assert_eq!((table.has_streams(0), table.has_streams(1)), (false, true));
+        assert!(warnings.iter().any(|warning| warning.contains("a TCP route is not served")), "{warnings:?}");
     }
 }

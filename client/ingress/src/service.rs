@@ -179,13 +179,17 @@ impl Config {
                 None => canonical(name) == canonical(&entry_point.name),
             })
         };
-        let named = self.entry_points.iter().enumerate().filter(|(_, entry_point)| is_named(entry_point));
-        EntryPoints(named.fold(0, |bits, (position, _)| bits | 1 << position))
+        self.entry_points_where(is_named)
+    }
+
+    pub(crate) fn entry_points_where(&self, is_wanted: impl Fn(&crate::EntryPoint) -> bool) -> EntryPoints {
+        let wanted = self.entry_points.iter().enumerate().filter(|(_, entry_point)| is_wanted(entry_point));
+        EntryPoints(wanted.fold(0, |bits, (position, _)| bits | 1 << position))
     }
 }
 
 /// Two pairs of names are used for the same.
-fn canonical(entry_point: &str) -> &str {
+pub(crate) fn canonical(entry_point: &str) -> &str {
     match entry_point {
         "http" => "web",
         "https" => "websecure",

@@ -19,10 +19,20 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 pub(crate) struct Table {
     /// The first that matches gets the request.
     routes: Vec<Route>,
-    /// Positions of routes that need this host.
-    of_host: FastMap<String, Vec<usize>>,
-    /// Positions of all others.
+    of_host: FastMap<String, OwnedHost>,
+    /// Positions of routes that need no particular host.
     of_any_host: Vec<usize>,
+    /// The same by namespace.
+    of_any_host_in: FastMap<String, Vec<usize>>,
+}
+
+/// A host name that a rule spells out.
+#[derive(Debug, Default)]
+struct OwnedHost {
+    /// Only routes of this namespace get its requests.
+    namespace: String,
+    /// Positions of routes that need this host.
+    routes: Vec<usize>,
 }
 
 /// A route to a service.
@@ -73,23 +83,31 @@ impl Service {
 }
 
 impl Table {
+    /// No two namespaces may spell out the same host: see [`remove_foreign_hosts`].
     pub(crate) fn new(mut routes: Vec<Route>) -> Self {
         // Routes with TLS first: one without must not get encrypted requests past their middlewares. Of equal rules, the
         // older service keeps its own.
         routes.sort_by_key(|route| (!route.router.is_tls, Reverse(route.router.priority), route.service.create_index));
-        let mut of_host: FastMap<String, Vec<usize>> = FastMap::default();
-        let mut of_any_host = Vec::new();
-        for (position, route) in routes.iter().enumerate() {
-            match route.router.rule.required_hosts() {
+        let mut table = Self::default();
+        for (position, Route { router, name, .. }) in routes.iter().enumerate() {
+            for host in router.rule.hosts().into_iter().filter(|host| *host != "*") {
+                table.of_host.entry(host.to_owned()).or_default().namespace.clone_from(&name.namespace);
+            }
+            match router.rule.required_hosts() {
                 Some(mut hosts) => {
                     hosts.sort_unstable();
                     hosts.dedup();
-                    hosts.into_iter().for_each(|host| of_host.entry(host.to_owned()).or_default().push(position));
+                    hosts
+                        .into_iter()
+                        .for_each(|host| table.of_host.entry(host.to_owned()).or_default().routes.push(position));
                 }
-                None => of_any_host.push(position),
+                None => {
+                    table.of_any_host.push(position);
+                    table.of_any_host_in.entry(name.namespace.clone()).or_default().push(position);
+                }
             }
         }
-        Self { routes, of_host, of_any_host }
+        Self { routes, ..table }
     }
 
     /// The route for a request that came by an entry point.
@@ -127,8 +145,11 @@ impl Table {
         is_tls: bool,
         subject: &'s Subject<'s>,
     ) -> impl Iterator<Item = &'t Route> + use<'t, 's> {
-        let mut of_host = self.of_host.get(subject.host).map_or(&[][..], Vec::as_slice).iter().copied().peekable();
-        let mut of_any = self.of_any_host.iter().copied().peekable();
+        let (of_host, of_any) = match self.of_host.get(subject.host) {
+            Some(host) => (&host.routes[..], self.of_any_host_in.get(&host.namespace).map_or(&[][..], Vec::as_slice)),
+            None => (&[][..], &self.of_any_host[..]),
+        };
+        let (mut of_host, mut of_any) = (of_host.iter().copied().peekable(), of_any.iter().copied().peekable());
         let in_order = std::iter::from_fn(move || match (of_host.peek(), of_any.peek()) {
             (Some(first), Some(second)) if first < second => of_host.next(),
             (Some(_), None) => of_host.next(),
@@ -165,5 +186,32 @@ pub(crate) fn remove_foreign_hosts(routes: &mut Vec<Route>, owners: &mut BTreeMa
         }));
         foreign.is_none()
     });
+    warnings
+}
+
+/// Without TLS, a connection names no host, so a TCP route takes all of them. It must not take an entry point on which an
+/// older job of another namespace serves a host.
+///
+/// `plain` are the entry points without TLS. On `web`, routes serve hosts without naming it.
+pub(crate) fn remove_foreign_streams(routes: &mut [Route], plain: EntryPoints, web: EntryPoints) -> Vec<String> {
+    let is_stream = |route: &Route| matches!(route.router.kind, RouterKind::Tcp { .. }) && !route.router.is_tls;
+    let mut warnings = Vec::new();
+    for position in (0..routes.len()).filter(|position| is_stream(&routes[*position])).collect::<Vec<_>>() {
+        let stream = &routes[position];
+        let older = routes.iter().filter(|route| {
+            let is_older = route.service.create_index < stream.service.create_index;
+            let is_foreign = is_older && route.name.namespace != stream.name.namespace;
+            is_foreign && route.router.kind == RouterKind::Http && !route.router.rule.hosts().is_empty()
+        });
+        let named = older.map(|route| if route.entry_points == EntryPoints::ALL { web } else { route.entry_points });
+        let taken = named.fold(0, |bits, named| bits | named.0) & plain.0 & stream.entry_points.0;
+        if taken != 0 && stream.router.rule.required_hosts().is_none() {
+            let service = &stream.name.service;
+            warnings.push(format!(
+                "service {service:?}: a TCP route is not served on an entry point on which another namespace serves hosts"
+            ));
+            routes[position].entry_points.0 &= !taken;
+        }
+    }
     warnings
 }
