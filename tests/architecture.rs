@@ -16,7 +16,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // What the tags of services say: for the proxy that follows them, and for the checks of a job.
     ("orch-ingress-tags", &["orch-go-syntax"]),
     ("orch-model", &["orch-go-json", "orch-go-syntax", "orch-ingress-tags"]),
-    ("orch-hcl", &["orch-go-syntax"]),
+    // One limit on the memory of parsed JSON and YAML, for requests, job files and templates.
+    ("orch-documents", &[]),
+    ("orch-hcl", &["orch-documents", "orch-go-syntax"]),
     // Error chains and delays between retries, for every crate that does I/O.
     ("orch-failure", &[]),
     ("orch-go-json", &["orch-go-json-derive"]),
@@ -46,6 +48,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "orch-http",
         &[
+            "orch-documents",
             "orch-go-json",
             "orch-go-syntax",
             "orch-model",
@@ -93,7 +96,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-devices", &["orch-driver", "orch-model"]),
     // Downloads and templates need large libraries, and no knowledge of jobs.
     ("orch-artifact", &["orch-failure", "orch-host"]),
-    ("orch-template", &["orch-model", "orch-go-syntax"]),
+    ("orch-template", &["orch-documents", "orch-model", "orch-go-syntax"]),
     // The services that a node follows, for its templates and its DNS server.
     ("orch-catalog", &["orch-model"]),
     ("orch-dns", &["orch-catalog", "orch-model", "orch-host"]),

@@ -70,6 +70,11 @@ impl<'a> RenderContext<'a> {
         Ok(())
     }
 
+    /// Bytes of values that the template may still create.
+    pub(crate) const fn values_left(&self) -> usize {
+        self.limits.values.saturating_sub(self.values)
+    }
+
     /// Fails if a string of so many bytes is too large. Called before it is allocated.
     pub(crate) fn check_text_size(&self, bytes: usize) -> Result<(), EvalError> {
         if bytes > self.limits.output {

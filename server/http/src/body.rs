@@ -1,6 +1,6 @@
 //! Reading request bodies, with a size limit, and rendering JSON responses.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use orch_go_json::Layout;
 use serde::Serialize;
@@ -12,27 +12,30 @@ use crate::error::Error;
 use crate::lenient;
 use crate::limits;
 
-/// Reads a body to its end.
-pub(crate) async fn read(body: Body) -> Result<Bytes, Error> {
-    let read = Limited::new(body, limits::BODY_BYTES).collect().await.map_err(|error| {
-        if error.is::<LengthLimitError>() {
-            Error::invalid(format!("the request's body is longer than {} bytes", limits::BODY_BYTES))
-        } else {
-            Error::invalid(format!("cannot read the request's body: {error}"))
+/// Reads a body of at most `max_bytes` to its end.
+pub(crate) async fn read(body: Body, max_bytes: usize) -> Result<Bytes, Error> {
+    let too_long = || Error::invalid(format!("the request's body is longer than {max_bytes} bytes"));
+    let mut body = Limited::new(body, max_bytes);
+    let mut read = BytesMut::new();
+    loop {
+        let stalled = |_| Error::invalid(format!("the request's body has stalled for {:?}", limits::BODY_STALL));
+        match tokio::time::timeout(limits::BODY_STALL, body.frame()).await.map_err(stalled)? {
+            Some(Ok(frame)) => read.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
+            Some(Err(error)) if error.is::<LengthLimitError>() => return Err(too_long()),
+            Some(Err(error)) => return Err(Error::invalid(format!("cannot read the request's body: {error}"))),
+            None => return Ok(read.freeze()),
         }
-    })?;
-    Ok(read.to_bytes())
+    }
 }
 
 /// Reads the first JSON value of a body; `None` if the body is empty.
-pub(crate) async fn read_json(body: Body) -> Result<Option<Value>, Error> {
-    let bytes = read(body).await?;
-    let mut values = serde_json::Deserializer::from_slice(&bytes).into_iter::<Value>();
-    match values.next() {
-        None => Ok(None),
-        Some(Err(error)) => Err(Error::invalid(format!("the request's body is not JSON: {error}"))),
-        Some(Ok(value)) => Ok(Some(value)),
+pub(crate) async fn read_json(body: Body, max_bytes: usize) -> Result<Option<Value>, Error> {
+    let bytes = read(body, max_bytes).await?;
+    if bytes.trim_ascii().is_empty() {
+        return Ok(None);
     }
+    let value = orch_documents::first_json(&bytes, limits::PARSED_BODY_BYTES);
+    value.map(Some).map_err(|error| Error::invalid(format!("the request's body {error}")))
 }
 
 /// Decodes a request body.
@@ -49,4 +52,25 @@ pub(crate) fn render<T: Serialize + ?Sized>(value: &T, pretty: bool) -> Result<V
 
 fn unrenderable(error: serde_json::Error) -> Error {
     Error::internal(format!("cannot render the answer: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{StreamExt as _, stream};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_that_stalls_is_given_up() {
+        let half = stream::iter([Ok::<_, std::io::Error>("{")]).chain(stream::pending());
+        let error = read_json(Body::from_stream(half), limits::BODY_BYTES).await.unwrap_err();
+        assert!(error.to_string().contains("has stalled for 30s"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_body_of_many_small_objects_is_refused() {
+        let objects = format!("[{}0]", r#"{"a":0},"#.repeat(100_000));
+        let error = read_json(Body::from(objects), limits::BODY_BYTES).await.unwrap_err();
+        assert!(error.to_string().contains("has too many elements"), "{error}");
+    }
 }

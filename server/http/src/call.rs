@@ -30,7 +30,7 @@ use crate::params::{Params, Read, Visible};
 use crate::route::{Access, Route, Shape};
 use crate::signing::Signers;
 use crate::upgrade::Upgrades;
-use crate::{Body, Request, Response};
+use crate::{Body, Request, Response, limits};
 
 pub(crate) const INDEX: HeaderName = HeaderName::from_static("x-nomad-index");
 const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-nomad-knownleader");
@@ -163,7 +163,9 @@ impl Call {
     /// The body as JSON that is not decoded yet; `None` if it is empty.
     pub(crate) async fn value(&mut self) -> Result<Option<Value>, Error> {
         let body = std::mem::take(self.request_mut().body_mut());
-        let value = body::read_json(body).await?;
+        let needs_token = !matches!(self.route.access, Access::Anyone | Access::Caller);
+        let value =
+            body::read_json(body, if needs_token { limits::BODY_BYTES } else { limits::OPEN_BODY_BYTES }).await?;
         if let Some(value) = &value {
             self.take_target(value)?;
         }

@@ -4,6 +4,12 @@ use std::time::Duration;
 
 /// Bytes of a request's body that is read as JSON.
 pub(crate) const BODY_BYTES: usize = 16 * 1024 * 1024;
+/// The same on routes that need no token.
+pub(crate) const OPEN_BODY_BYTES: usize = 128 * 1024;
+/// Bytes of memory that a body may take once it is parsed.
+pub(crate) const PARSED_BODY_BYTES: usize = 64 * 1024 * 1024;
+/// Time without a byte after which a body is given up.
+pub(crate) const BODY_STALL: Duration = Duration::from_secs(30);
 /// Bytes of the payload of a dispatch.
 pub(crate) const PAYLOAD_BYTES: usize = 16 * 1024;
 /// Bytes of a request's query.

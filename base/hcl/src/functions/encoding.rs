@@ -10,6 +10,9 @@ use super::{Call, CallFault, Function, Outcome, function};
 use crate::number::Number;
 use crate::value::Value;
 
+/// Maximum memory of a parsed JSON or YAML document, in bytes.
+const MAX_DOCUMENT: usize = 64 << 20;
+
 pub(super) const FUNCTIONS: &[Function] = &[
     function("base64decode", 1, 1, base64decode),
     function("base64encode", 1, 1, |call| Ok(STANDARD.encode(call.string(0)?).into())),
@@ -47,8 +50,8 @@ fn csvdecode(call: &mut Call<'_>) -> Outcome {
 
 fn jsondecode(call: &mut Call<'_>) -> Outcome {
     let text = call.string(0)?;
-    let json: serde_json::Value =
-        serde_json::from_str(&text).map_err(|error| call.fault(0, format!("this is not valid JSON: {error}")))?;
+    let json =
+        orch_documents::json(&text, MAX_DOCUMENT).map_err(|error| call.fault(0, format!("this text {error}")))?;
     Ok(Value::from(&json))
 }
 
@@ -113,8 +116,8 @@ fn urlencode(call: &mut Call<'_>) -> Outcome {
 
 fn yamldecode(call: &mut Call<'_>) -> Outcome {
     let text = call.string(0)?;
-    let yaml: serde_yaml_ng::Value =
-        serde_yaml_ng::from_str(&text).map_err(|error| call.fault(0, format!("this is not valid YAML: {error}")))?;
+    let yaml =
+        orch_documents::yaml(&text, MAX_DOCUMENT).map_err(|error| call.fault(0, format!("this text {error}")))?;
     from_yaml(call, yaml)
 }
 

@@ -130,9 +130,9 @@ fn encoding_functions() {
     check_errors(&[
         (r#"base64decode("/w==")"#, "not UTF-8"),
         (r#"base64decode("!")"#, "this is not base64"),
-        (r#"jsondecode("{")"#, "not valid JSON"),
+        (r#"jsondecode("{")"#, "is not JSON"),
         (r#"csvdecode("a,b\n1\n")"#, "not valid CSV"),
-        (r#"yamldecode("[")"#, "not valid YAML"),
+        (r#"yamldecode("[")"#, "is not YAML"),
     ]);
 }
 

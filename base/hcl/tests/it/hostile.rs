@@ -110,6 +110,13 @@ fn exponentially_nested_yaml_aliases_are_refused() {
     assert!(evaluate(&format!("yamldecode(\"a0: &a0 [1, 1]\\n{levels}\")")).is_err());
 }
 
+#[test]
+fn yaml_aliases_of_a_long_text_are_refused() {
+    let yaml = format!("a: &a {}\\nb: [{}]", "x".repeat(200_000), "*a,".repeat(30_000));
+    let error = format!("{:?}", evaluate(&format!("yamldecode(\"{yaml}\")")).unwrap_err());
+    assert!(error.contains("has too many elements"));
+}
+
 fn token() -> impl Strategy<Value = String> {
     let tokens = [
         "x",

@@ -16,7 +16,7 @@ pub(super) const TABLE: FunctionTable = &[
         if document.is_empty() {
             return Value::map(Entries::new());
         }
-        let parsed = serde_yaml_ng::from_str(document).map_err(|error| EvalError(format!("invalid YAML: {error}")))?;
+        let parsed = orch_documents::yaml(document, ctx.values_left()).map_err(refused)?;
         count_against_limits(ctx, from_yaml(parsed)?)
     }),
     ("toJSON", |ctx, args| json(ctx, args, JsonStyle { escaped: true, pretty: false })),
@@ -50,8 +50,16 @@ fn parse_json(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, Eval
     if document.is_empty() {
         return Value::map(Entries::new());
     }
-    let parsed = serde_json::from_str(document).map_err(|error| EvalError(format!("invalid JSON: {error}")))?;
+    let parsed = orch_documents::json(document, ctx.values_left()).map_err(refused)?;
     count_against_limits(ctx, from_json(parsed)?)
+}
+
+fn refused(error: orch_documents::Error) -> EvalError {
+    EvalError(match error {
+        orch_documents::Error::Json(error) => format!("invalid JSON: {error}"),
+        orch_documents::Error::Yaml(error) => format!("invalid YAML: {error}"),
+        orch_documents::Error::TooLarge(_) => format!("the document {error}"),
+    })
 }
 
 /// Counts the whole document against the limits. The executor counts only the outermost list or map.

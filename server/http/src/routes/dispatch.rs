@@ -61,7 +61,7 @@ async fn dispatch(mut call: Call, id: String) -> Result<Response, Error> {
 }
 
 async fn dispatch_payload(mut call: Call, id: String) -> Result<Response, Error> {
-    let payload = body::read(std::mem::take(call.request_mut().body_mut())).await?;
+    let payload = body::read(std::mem::take(call.request_mut().body_mut()), limits::BODY_BYTES).await?;
     let request =
         JobDispatchRequest { payload: Some(BASE64_STANDARD.encode(&payload)), ..JobDispatchRequest::default() };
     run(&call, &id, request).await

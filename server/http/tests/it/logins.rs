@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::access::{ask, new_token, put_policy, router};
 use super::servers::Servers;
+use super::small_cluster;
 
 /// A key of another issuer, as PEM, and a token that it has signed for job `ci`.
 fn foreign_token() -> (String, String) {
@@ -137,4 +138,11 @@ async fn a_private_key_for_client_assertions_is_checked_and_never_shown() {
         let refused = put(wrong).await;
         assert!(refused.status == StatusCode::BAD_REQUEST && refused.body.contains(reason), "{}", refused.body);
     }
+}
+
+#[tokio::test]
+async fn a_route_without_a_token_takes_only_a_small_body() {
+    let body = format!(r#"{{"OneTimeSecretID":"{}"}}"#, "x".repeat(128 << 10));
+    let answer = ask(&router(&small_cluster()), "PUT", "/v1/acl/token/onetime/exchange", "", body).await;
+    assert_eq!(answer.body, "the request's body is longer than 131072 bytes");
 }

@@ -95,6 +95,13 @@ fn deeply_nested_documents_are_rejected() {
 }
 
 #[test]
+fn aliases_of_a_long_text_count_before_they_are_expanded() {
+    let text = r#"{{ print "a: &a " (sprig_repeat 200000 "x") "\nb: [" (sprig_repeat 30000 "*a,") "]" | parseYAML }}"#;
+    let error = failure(text, Limits::default());
+    assert!(error.contains("the document has too many elements"), "{error}");
+}
+
+#[test]
 fn a_large_template_is_parsed_in_reasonable_time() {
     let text: String = (0..4_000).map(|n| format!("{{{{ $v{n} := {n} }}}}{{{{ $v0 }}}}\n")).collect();
     let task = TestTask::new();
