@@ -27,6 +27,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // Replaces the files of keys and certificates atomically.
     ("orch-tls", &["orch-host"]),
     ("orch-audit", &[]),
+    // One set of timeouts for every port that speaks HTTP.
+    ("orch-http-server", &[]),
     // What clients of other programs share.
     ("orch-http-client", &[]),
     // A client of somebody else's service, which knows nothing of tasks.
@@ -101,10 +103,19 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-catalog", &["orch-model"]),
     ("orch-dns", &["orch-catalog", "orch-model", "orch-host"]),
     // Answers what others would ask Consul.
-    ("orch-consul-api", &["orch-catalog", "orch-model"]),
+    ("orch-consul-api", &["orch-catalog", "orch-http-server", "orch-model"]),
     (
         "orch-ingress",
-        &["orch-failure", "orch-api", "orch-catalog", "orch-model", "orch-ingress-tags", "orch-tls", "orch-host"],
+        &[
+            "orch-failure",
+            "orch-api",
+            "orch-catalog",
+            "orch-model",
+            "orch-ingress-tags",
+            "orch-tls",
+            "orch-host",
+            "orch-http-server",
+        ],
     ),
     // Chooses instances, and is started, like the proxy for ingress.
     ("orch-relay", &["orch-catalog", "orch-dns", "orch-ingress", "orch-model"]),
@@ -144,7 +155,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-driver-mock", &["orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
     ("orch-driver-exec", &["orch-failure", "orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
     ("orch-driver-docker", &["orch-failure", "orch-driver", "orch-model", "orch-host"]),
-    ("orch-driver-wasm", &["orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
+    ("orch-driver-wasm", &["orch-driver", "orch-http-server", "orch-model", "orch-host", "orch-supervisor"]),
     (
         "orch-config",
         // The last one has the names of TLS versions and cipher suites.

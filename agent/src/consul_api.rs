@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 
 use orch_consul_api::NodeFacts;
 use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 /// Serves the read API at these addresses, until the future is dropped.
@@ -16,7 +15,7 @@ pub(super) async fn serve(addresses: Vec<SocketAddr>, client: orch_client::Handl
                 let description = client.description();
                 let node = NodeFacts { name: description.name.clone(), datacenter: description.datacenter.clone() };
                 info!(%address, "answering the read requests of Consul's API");
-                servers.spawn(orch_consul_api::serve(listener, client.catalog(), node, CancellationToken::new()));
+                servers.spawn(orch_consul_api::serve(listener, client.catalog(), node));
             }
             Err(error) => warn!(%error, %address, "cannot listen for Consul's API: does a Consul agent run here?"),
         }

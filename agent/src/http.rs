@@ -6,11 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto::Builder;
-use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
 use orch_config::ConnectionLimit;
+use orch_http_server::BoxError;
 use orch_server::transport::connection_limit::ConnectionLimiter;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -24,8 +22,6 @@ use super::{metrics, refusal};
 
 /// Connections served at a time, over all listeners. Further ones wait in the backlog.
 const MAX_CONNECTIONS: usize = 20_000;
-/// Time that a client has to send the headers of a request.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause after a failed accept. Without free file descriptors the next one would fail at once.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Time that a refused client has to send its first byte.
@@ -80,7 +76,6 @@ impl HttpServer {
 /// Serves the connections of all listeners.
 #[derive(Debug)]
 struct HttpService {
-    builder: Builder<TokioExecutor>,
     /// The API for connections to a loopback address, which checks the `Host` header.
     loopback: Router,
     /// The API for all other connections.
@@ -93,46 +88,29 @@ struct HttpService {
 
 impl HttpService {
     fn new(router: &Router, https: Option<Arc<Https>>, names_senders: bool) -> Self {
-        let mut builder = Builder::new(TokioExecutor::new());
-        builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-        Self {
-            builder,
-            loopback: orch_http::over_loopback(router.clone()),
-            network: router.clone(),
-            https,
-            names_senders,
-        }
+        Self { loopback: orch_http::over_loopback(router.clone()), network: router.clone(), https, names_senders }
     }
 
-    /// Serves a connection until it ends, or `shutdown` finds it before its first request.
-    async fn serve(&self, stream: TcpStream, watcher: Watcher, shutdown: &CancellationToken) -> ServeResult {
-        // Responses are written whole, so waiting for more data would only delay them. Without the option it still works.
-        drop(stream.set_nodelay(true));
+    /// Serves a connection until it ends, or until its current request has after `shutdown`.
+    async fn serve(&self, stream: TcpStream, shutdown: &CancellationToken) -> Result<(), BoxError> {
+        orch_http_server::configure(&stream);
         // Without an address the connection is closed already, and either router will do.
         let is_loopback = stream.local_addr().is_ok_and(|addr| addr.ip().to_canonical().is_loopback());
         let router = if is_loopback { &self.loopback } else { &self.network };
         let named = stream.peer_addr().ok().filter(|_| self.names_senders);
         let named = named.map(|sender| orch_http::from_address(router, sender));
         let router = named.as_ref().unwrap_or(router);
-        let Some(https) = &self.https else { return self.serve_stream(stream, router, watcher).await };
+        let Some(https) = &self.https else { return serve_stream(stream, router, shutdown).await };
         let opened = tokio::select! {
             // In a box, so that connections without TLS need no memory for its state.
             opened = Box::pin(https.open(stream, is_loopback)) => opened?,
             () = shutdown.cancelled() => None,
         };
         match opened {
-            Some(OpenConnection::Tls(stream)) => self.serve_stream(stream, router, watcher).await,
-            Some(OpenConnection::Plain(stream)) => self.serve_stream(stream, router, watcher).await,
+            Some(OpenConnection::Tls(stream)) => serve_stream(stream, router, shutdown).await,
+            Some(OpenConnection::Plain(stream)) => serve_stream(stream, router, shutdown).await,
             None => Ok(()),
         }
-    }
-
-    async fn serve_stream<S>(&self, stream: S, router: &Router, watcher: Watcher) -> ServeResult
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let service = TowerToHyperService::new(router.clone());
-        watcher.watch(self.builder.serve_connection_with_upgrades(TokioIo::new(stream), service)).await
     }
 
     /// Tells a client that it has too many connections. With HTTPS it would not understand the response.
@@ -151,7 +129,12 @@ impl HttpService {
     }
 }
 
-type ServeResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
+async fn serve_stream<S>(stream: S, router: &Router, shutdown: &CancellationToken) -> Result<(), BoxError>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    orch_http_server::serve(stream, TowerToHyperService::new(router.clone()), shutdown).await
+}
 
 async fn serve(
     listener: TcpListener,
@@ -160,7 +143,6 @@ async fn serve(
     limiter: Arc<ConnectionLimiter>,
     shutdown: CancellationToken,
 ) {
-    let graceful = GracefulShutdown::new();
     let mut connections = JoinSet::new();
     let mut stop = pin!(shutdown.cancelled());
     let mut accept_fails = false;
@@ -198,10 +180,11 @@ async fn serve(
             });
             continue;
         };
-        let (service, watcher, shutdown) = (service.clone(), graceful.watcher(), shutdown.clone());
+        // Each poll of a token takes its lock, so connections do not share one.
+        let (service, shutdown) = (service.clone(), shutdown.child_token());
         connections.spawn(async move {
             metrics::connection_opened();
-            if let Err(error) = service.serve(stream, watcher, &shutdown).await {
+            if let Err(error) = service.serve(stream, &shutdown).await {
                 debug!(%error, %peer, "HTTP connection failed");
             }
             metrics::connection_closed();
@@ -209,7 +192,8 @@ async fn serve(
         });
     }
     drop(listener);
-    if tokio::time::timeout(SHUTDOWN_TIMEOUT, graceful.shutdown()).await.is_err() {
+    let ended = async { while connections.join_next().await.is_some() {} };
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, ended).await.is_err() {
         debug!("closing HTTP connections with unfinished requests");
     }
     connections.shutdown().await;

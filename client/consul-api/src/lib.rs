@@ -15,11 +15,13 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use http::{HeaderName, StatusCode};
+use hyper_util::service::TowerToHyperService;
 use orch_catalog::{Catalog, in_nearest_namespace};
 use orch_model::service::{ServiceRegistration, usable};
 use serde::Serialize;
 use serde_json::json;
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -31,6 +33,10 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(300);
 const MAX_WAIT: Duration = Duration::from_secs(600);
 /// Time for the servers to tell the node about a service that it has not followed before.
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
+/// Connections served at a time. Further ones wait in the backlog.
+const MAX_CONNECTIONS: usize = 10_000;
+/// Pause after a failed accept. Without free file descriptors the next one would fail at once.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// What the API says about this node.
 #[derive(Debug, Clone)]
@@ -47,11 +53,24 @@ struct Shared {
 
 type Parameters = Query<BTreeMap<String, String>>;
 
-/// Answers until `shutdown`.
-pub async fn serve(listener: TcpListener, catalog: Arc<Catalog>, node: NodeFacts, shutdown: CancellationToken) {
-    let served = axum::serve(listener, router(catalog, node)).with_graceful_shutdown(shutdown.cancelled_owned());
-    // Ends only with the listener, which has no errors that last.
-    drop(served.await);
+/// Answers until the future is dropped.
+pub async fn serve(listener: TcpListener, catalog: Arc<Catalog>, node: NodeFacts) {
+    let (router, mut connections) = (router(catalog, node), JoinSet::new());
+    loop {
+        let accepted = tokio::select! {
+            Some(_ended) = connections.join_next() => continue,
+            accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => accepted,
+        };
+        let Ok((stream, _)) = accepted else {
+            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+            continue;
+        };
+        orch_http_server::configure(&stream);
+        let service = TowerToHyperService::new(router.clone());
+        // Errors are those of the client, such as a closed connection.
+        connections
+            .spawn(async move { drop(orch_http_server::serve(stream, service, &CancellationToken::new()).await) });
+    }
 }
 
 fn router(catalog: Arc<Catalog>, node: NodeFacts) -> Router {

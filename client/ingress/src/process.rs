@@ -10,10 +10,8 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use futures::FutureExt as _;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto::Builder;
-use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use orch_host::udp::ServerSocket;
+use orch_http_server::FIRST_REQUEST_TIMEOUT;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
@@ -22,6 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
 use crate::access_log::AccessLog;
@@ -44,10 +43,6 @@ pub const CHILD: &str = "__ingress";
 /// The last argument of one that takes the ports of another over.
 pub const REPLACE: &str = "replace";
 
-/// Time for a client to send the headers of a request, and to agree on encryption.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Bytes of the headers of a request by HTTP/2. hyper's 16 KiB are too few for the cookies of some logins.
-const MAX_HTTP2_HEADERS: u32 = 64 << 10;
 /// Time for open requests when the process is stopped.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -168,7 +163,7 @@ async fn serve_listeners(shared: &Shared, listeners: Vec<(usize, StdListener)>) 
     let proxy =
         Proxy::new(Arc::clone(config), table.clone(), Arc::clone(certificates), Arc::clone(traffic), Arc::clone(steps));
     let proxy = Arc::new(proxy);
-    let connections = Arc::new(GracefulShutdown::new());
+    let connections = TaskTracker::new();
     let mut accepting = JoinSet::new();
     for (position, socket) in listeners {
         let listener = Listener {
@@ -180,13 +175,12 @@ async fn serve_listeners(shared: &Shared, listeners: Vec<(usize, StdListener)>) 
             table: table.clone(),
             proxy: Arc::clone(&proxy),
         };
-        accepting.spawn(listener.accept(Arc::clone(&connections), stop.clone()));
+        accepting.spawn(listener.accept(connections.clone(), stop.child_token()));
     }
     stop.cancelled().await;
     while accepting.join_next().await.is_some() {}
-    if let Some(connections) = Arc::into_inner(connections) {
-        drop(tokio::time::timeout(STOP_TIMEOUT, connections.shutdown()).await);
-    }
+    connections.close();
+    drop(tokio::time::timeout(STOP_TIMEOUT, connections.wait()).await);
     Ok(())
 }
 
@@ -203,7 +197,7 @@ struct Listener {
 }
 
 impl Listener {
-    async fn accept(self, connections: Arc<GracefulShutdown>, stop: CancellationToken) {
+    async fn accept(self, connections: TaskTracker, stop: CancellationToken) {
         // Clients wait until the routes are known.
         let mut table = self.table.clone();
         if stop.run_until_cancelled(table.changed()).await.is_none() {
@@ -211,7 +205,7 @@ impl Listener {
         }
         while let Some(accepted) = stop.run_until_cancelled(self.socket.accept()).await {
             match accepted {
-                Ok((stream, client)) => self.serve(stream, client, &connections),
+                Ok((stream, client)) => self.serve(stream, client, &connections, &stop),
                 Err(error) => {
                     // Such as too many open files: others may be closed soon.
                     warn!(%error, address = %self.own, "cannot accept a connection");
@@ -221,27 +215,27 @@ impl Listener {
         }
         // These have arrived before the port was closed.
         while let Some(Ok((stream, client))) = self.socket.accept().now_or_never() {
-            self.serve(stream, client, &connections);
+            self.serve(stream, client, &connections, &stop);
         }
     }
 
-    fn serve(&self, stream: TcpStream, client: SocketAddr, connections: &GracefulShutdown) {
-        drop(stream.set_nodelay(true));
+    fn serve(&self, stream: TcpStream, client: SocketAddr, connections: &TaskTracker, stop: &CancellationToken) {
+        orch_http_server::configure(&stream);
         let tls = self.tls.clone();
         // The listener's own may stand for all addresses.
         let own = stream.local_addr().unwrap_or(self.own);
         let from = Connection { entry_point: self.position, is_tls: tls.is_some(), client, own };
-        let (table, proxy, watcher) = (self.table.clone(), Arc::clone(&self.proxy), connections.watcher());
+        let (table, proxy, stop) = (self.table.clone(), Arc::clone(&self.proxy), stop.clone());
         if !self.config.trusts(client.ip()) {
-            tokio::spawn(serve_connection(stream, from, tls, table, proxy, watcher));
+            connections.spawn(serve_connection(stream, from, tls, table, proxy, stop));
             return;
         }
-        tokio::spawn(async move {
+        connections.spawn(async move {
             let mut stream = stream;
             match proxy_protocol::receive(&mut stream).await {
                 Ok(passed_on) => {
                     let from = Connection { client: passed_on.unwrap_or(client), ..from };
-                    serve_connection(stream, from, tls, table, proxy, watcher).await;
+                    serve_connection(stream, from, tls, table, proxy, stop).await;
                 }
                 Err(error) => warn!(%error, %client, "closing the connection of a trusted proxy"),
             }
@@ -255,7 +249,7 @@ async fn serve_connection(
     tls: Option<Arc<ServerConfig>>,
     table: watch::Receiver<Arc<Table>>,
     proxy: Arc<Proxy>,
-    watcher: Watcher,
+    stop: CancellationToken,
 ) {
     let current = Arc::clone(&table.borrow());
     let (kind, host) = stream::kind_of(&current, &from, &stream).await;
@@ -271,13 +265,13 @@ async fn serve_connection(
             }
             let accepted = TlsAcceptor::from(tls).accept(stream);
             // Clients that do not agree on encryption are none.
-            let Ok(Ok(stream)) = tokio::time::timeout(HEADER_TIMEOUT, accepted).await else { return };
+            let Ok(Ok(stream)) = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, accepted).await else { return };
             // A certificate authority has seen what it wanted to see.
             if stream.get_ref().1.alpn_protocol() != Some(ACME_PROTOCOL) {
-                serve_stream(stream, kind, from, &host, table, proxy, watcher).await;
+                serve_stream(stream, kind, from, &host, table, proxy, stop).await;
             }
         }
-        None => serve_stream(stream, kind, from, &host, table, proxy, watcher).await,
+        None => serve_stream(stream, kind, from, &host, table, proxy, stop).await,
     }
 }
 
@@ -288,19 +282,15 @@ async fn serve_stream<S>(
     host: &str,
     table: watch::Receiver<Arc<Table>>,
     proxy: Arc<Proxy>,
-    watcher: Watcher,
+    stop: CancellationToken,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     if kind != Kind::Http {
         return stream::pass_on(table, &proxy.traffic, &from, host, stream).await;
     }
-    let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-    builder.http2().timer(TokioTimer::new()).max_header_list_size(MAX_HTTP2_HEADERS);
     let from = Arc::new(HttpConnection::new(from));
     let service = service_fn(move |request| Arc::clone(&proxy).serve(Arc::clone(&from), request));
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     // The client has gone, or did not speak HTTP.
-    drop(watcher.watch(connection).await);
+    drop(orch_http_server::serve(stream, service, &stop).await);
 }

@@ -10,9 +10,6 @@ use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
-use hyper_util::server::graceful::GracefulShutdown;
 use parking_lot::Mutex;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -40,8 +37,6 @@ const MAX_THREADS: usize = 4;
 const MAX_CONNECTIONS: usize = 4096;
 /// Delay after a failed `accept`, for example because the process has no file descriptors left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Timeout for the headers of a request.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 type HttpResponse = Response<HyperOutgoingBody>;
 
@@ -146,7 +141,6 @@ async fn serve(server: Arc<Server>, listeners: Vec<TcpListener>, stop: impl Futu
 
 /// Accepts connections until `stopping` is cancelled, then waits for the open ones.
 async fn accept(server: Arc<Server>, listener: tokio::net::TcpListener, stopping: CancellationToken) {
-    let graceful = GracefulShutdown::new();
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = JoinSet::new();
     loop {
@@ -164,26 +158,20 @@ async fn accept(server: Arc<Server>, listener: tokio::net::TcpListener, stopping
             tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        // Otherwise Nagle's algorithm delays small responses. Failure only costs latency.
-        let _set = stream.set_nodelay(true);
+        orch_http_server::configure(&stream);
         let server = Arc::clone(&server);
         let service = hyper::service::service_fn(move |request| {
             let server = Arc::clone(&server);
             async move { Ok::<_, Infallible>(server.respond(request).await) }
         });
-        let mut http = auto::Builder::new(TokioExecutor::new());
-        http.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-        http.http2().timer(TokioTimer::new());
-        let connection = http.serve_connection(TokioIo::new(stream), service).into_owned();
-        let connection = graceful.watch(connection);
+        let stopping = stopping.child_token();
         connections.spawn(async move {
             // Errors are only those of the client, for example a closed connection.
-            let _closed = connection.await;
+            let _closed = orch_http_server::serve(stream, service, &stopping).await;
             drop(permit);
         });
     }
     drop(listener);
-    graceful.shutdown().await;
     while connections.join_next().await.is_some() {}
 }
 
