@@ -19,10 +19,6 @@ use crate::connect::{self, Failure};
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
-/// Time after which a stream to an instance that takes no data is given up. Unlike a request it cannot be repeated, and a busy
-/// database may stop reading for a while.
-const STREAM_LOST_AFTER: Duration = Duration::from_secs(300);
-
 /// Minimum interval between log lines about failures of one instance.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -78,7 +74,7 @@ impl Backend {
 
     /// Opens a connection. An instance that refuses it is left out for a while.
     pub async fn connect(&self) -> Option<TcpStream> {
-        let connected = connect::open(&self.address, STREAM_LOST_AFTER).await;
+        let connected = connect::open(&self.address, connect::STREAM_LOST_AFTER).await;
         connected.inspect(|_| self.is_well()).inspect_err(|_| self.pause()).ok()
     }
 

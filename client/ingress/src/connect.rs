@@ -9,6 +9,10 @@ use tokio::time::timeout;
 
 /// Time for an instance to accept a connection.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after which an instance is given up whose machine acknowledges no data.
+pub(crate) const LOST_AFTER: Duration = Duration::from_secs(12);
+/// The same for connections that carry much data. The kernel also gives up an instance that lives but does not read.
+pub(crate) const STREAM_LOST_AFTER: Duration = Duration::from_secs(300);
 
 /// An instance has not answered.
 #[derive(Debug, thiserror::Error)]

@@ -10,10 +10,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http_body::Body as _;
 use hyper::body::Incoming;
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use orch_failure::Backoff;
 use orch_ingress_tags::Scheme;
 use tokio::sync::{Semaphore, watch};
@@ -22,9 +19,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::Config;
 use crate::access_log::LoggedRequest;
 use crate::backend::{Backend, choose};
-use crate::body::RequestBody;
 use crate::connect::{CONNECT_TIMEOUT, Failure};
 use crate::http1::{self, InstanceRequest, Pool};
+use crate::http2;
 use crate::request::{Connection, HttpConnection, Outgoing, Pending, is_grpc, remove_hop_by_hop, set};
 use crate::response::{Content, ResponseBody};
 use crate::steps::{Reply, Steps, refusal};
@@ -50,7 +47,8 @@ pub(crate) struct Proxy {
     steps: Arc<Steps>,
     http1: Arc<Pool>,
     https: Arc<Pool>,
-    http2: Client<HttpsConnector<HttpConnector>, RequestBody>,
+    h2c: Arc<http2::Pool>,
+    h2: Arc<http2::Pool>,
     waiting: Semaphore,
 }
 
@@ -62,18 +60,6 @@ impl Proxy {
         traffic: Arc<Traffic>,
         steps: Arc<Steps>,
     ) -> Self {
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        connector.enforce_http(false);
-        let mut tls = orch_tls::trust::unverified();
-        tls.alpn_protocols = vec![b"h2".to_vec()];
-        let mut http2 = Client::builder(TokioExecutor::new());
-        http2.pool_timer(TokioTimer::new()).http2_only(true).timer(TokioTimer::new());
-        // A node that is gone ends no connection.
-        http2.http2_keep_alive_interval(Duration::from_secs(5)).http2_keep_alive_timeout(Duration::from_secs(7));
-        // Frames for requests that clients have cancelled count as errors, and would end the connection of all others.
-        http2.http2_max_local_error_reset_streams(None);
         Self {
             steps,
             config,
@@ -82,7 +68,8 @@ impl Proxy {
             traffic,
             http1: Arc::default(),
             https: Arc::new(Pool::encrypted()),
-            http2: http2.build((connector, tls).into()),
+            h2c: Arc::default(),
+            h2: Arc::new(http2::Pool::encrypted()),
             waiting: Semaphore::new(MAX_WAITING),
         }
     }
@@ -217,7 +204,8 @@ impl Proxy {
             let Some(request) = outgoing.to_http2(request, &route.service, &backend.address) else {
                 return Attempt::Broken;
             };
-            Box::pin(self.send_http2(request)).await
+            let pool = if target.scheme == Scheme::Https { &self.h2 } else { &self.h2c };
+            Box::pin(pool.send(&backend.address, request)).await.map(|response| response.map(Content::Passed))
         } else {
             let pool = if target.scheme == Scheme::Https { &self.https } else { &self.http1 };
             let (Pending { method, body, .. }, Outgoing { path, headers, .. }) = (request, &*outgoing);
@@ -248,14 +236,6 @@ impl Proxy {
             }
         }
         Attempt::Answered(response)
-    }
-
-    async fn send_http2(&self, request: Request<RequestBody>) -> Result<Reply, Failure> {
-        match self.http2.request(request).await {
-            Ok(response) => Ok(response.map(Content::Passed)),
-            Err(error) if error.is_connect() => Err(Failure::Refused(std::io::Error::other(error))),
-            Err(error) => Err(Failure::Broken(std::io::Error::other(error))),
-        }
     }
 }
 

@@ -3,7 +3,7 @@
 //! It is a process of its own, so that connections survive a restart of the agent. `keeper` is the agent's side: it starts the
 //! process, sends it the services over `control`, and records its `traffic`. `process` is the proxy: `builder` makes a `table` of
 //! the routes, `backend` chooses an instance, and `http`, `stream` and `datagram` carry the traffic. `steps` are what happens to
-//! a `request` on its way, and `http1` brings it to an instance.
+//! a `request` on its way, and `http1` or `http2` brings it to an instance.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
@@ -18,6 +18,7 @@ mod control;
 mod datagram;
 mod http;
 mod http1;
+mod http2;
 mod keeper;
 mod metrics;
 mod passwords;

@@ -264,11 +264,14 @@ impl<'a> Outgoing<'a> {
     /// The request for an instance that speaks HTTP/2.
     pub(crate) fn to_http2(&self, pending: &Pending, service: &Service, address: &str) -> Option<Request<RequestBody>> {
         let is_https = service.target.scheme == orch_ingress_tags::Scheme::Https;
-        let uri = Uri::builder().scheme(if is_https { Scheme::HTTPS } else { Scheme::HTTP }).authority(address);
+        let mut headers = self.headers.as_ref().clone();
+        let host = headers.remove(HOST).filter(|host| !host.is_empty());
+        let uri = Uri::builder().scheme(if is_https { Scheme::HTTPS } else { Scheme::HTTP });
+        let uri = uri.authority(host.as_ref().map_or(address.as_bytes(), HeaderValue::as_bytes));
         let mut request = Request::new(pending.body.clone());
         *request.method_mut() = pending.method.clone();
         *request.uri_mut() = uri.path_and_query(self.path.as_ref().clone()).build().ok()?;
-        *request.headers_mut() = self.headers.as_ref().clone();
+        *request.headers_mut() = headers;
         Some(request)
     }
 }

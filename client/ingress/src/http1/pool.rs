@@ -15,10 +15,8 @@ use tokio_rustls::TlsConnector;
 use tokio_util::io::poll_read_buf;
 
 use crate::FastMap;
-use crate::connect::{CONNECT_TIMEOUT, open};
+use crate::connect::{CONNECT_TIMEOUT, LOST_AFTER, open};
 
-/// Time after which an instance is given up whose machine does not acknowledge packets.
-const LOST_AFTER: Duration = Duration::from_secs(12);
 /// How often idle connections are checked for having been closed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Sweeps for which a connection is kept without a request.

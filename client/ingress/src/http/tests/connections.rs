@@ -193,3 +193,24 @@ async fn an_upload_that_is_reset_without_an_error_does_not_look_complete() {
     client.write_all(&frame(3, 0, 1, &[0; 4])).await.unwrap();
     assert_eq!(read_rest(&mut instance).await, "");
 }
+
+#[tokio::test]
+async fn an_instance_that_speaks_http2_gets_the_host_as_authority_also_after_it_has_closed_a_connection() {
+    let (proxy, listener) =
+        proxy_with_listener(&[RULE, "traefik.http.services.a.loadbalancer.server.scheme=h2c"]).await;
+    for _ in 0..2 {
+        let mut client = send(&proxy, GET).await;
+        let stream = TokioIo::new(listener.accept().await.unwrap().0);
+        let echo = service_fn(async |request: Request<Incoming>| {
+            Ok::<_, Infallible>(Response::new(format!("{} {:?}", request.uri(), request.headers().get(HOST))))
+        });
+        let mut connection =
+            std::pin::pin!(Builder::new(TokioExecutor::new()).serve_connection(stream, echo).into_owned());
+        tokio::select! {
+            answer = read_rest(&mut client) => assert!(answer.ends_with("http://a.b/ None"), "{answer}"),
+            ended = &mut connection => panic!("{ended:?}"),
+        }
+        connection.as_mut().graceful_shutdown();
+        connection.await.unwrap();
+    }
+}

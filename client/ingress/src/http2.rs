@@ -1,0 +1,115 @@
+//! The HTTP/2 client for instances: one connection to each, which all requests of a thread share.
+//!
+//! hyper's pooling client connects to the authority of a request. Here that is the host that the client has asked for, not
+//! the address of the instance (RFC 9113, 8.3.1).
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
+use rustls::ClientConfig;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::OnceCell;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_util::either::Either;
+
+use crate::FastMap;
+use crate::body::RequestBody;
+use crate::connect::{CONNECT_TIMEOUT, Failure, STREAM_LOST_AFTER, open};
+
+/// A node that is gone ends no connection, so one with open requests is pinged.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
+const PING_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// Empty while the connection is being opened.
+type Slot = Arc<OnceCell<SendRequest<RequestBody>>>;
+
+#[derive(Default)]
+pub(crate) struct Pool {
+    /// By address of the instance.
+    connections: Mutex<FastMap<String, Slot>>,
+    tls: Option<Arc<ClientConfig>>,
+}
+
+impl Pool {
+    /// A pool for instances that speak HTTPS.
+    pub(crate) fn encrypted() -> Self {
+        let mut tls = orch_tls::trust::unverified();
+        tls.alpn_protocols = vec![b"h2".to_vec()];
+        Self { connections: Mutex::default(), tls: Some(Arc::new(tls)) }
+    }
+
+    /// Sends a request, and returns the response when its head has arrived.
+    pub(crate) async fn send(
+        self: &Arc<Self>,
+        address: &str,
+        request: Request<RequestBody>,
+    ) -> Result<Response<Incoming>, Failure> {
+        let slot = Arc::clone(self.connections.lock().entry(address.to_owned()).or_default());
+        // The timeout includes the wait for another request's attempt.
+        let connected = timeout(2 * CONNECT_TIMEOUT, slot.get_or_try_init(|| self.connect(address, &slot))).await;
+        let mut sender = match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(sender) => sender.clone(),
+            Err(error) => {
+                self.remove(address, &slot);
+                return Err(Failure::Refused(error));
+            }
+        };
+        let response = sender.try_send_request(request).await;
+        response.map_err(|mut failed| {
+            let was_sent = failed.take_message().is_none();
+            let error = io::Error::other(failed.into_error());
+            if sender.is_closed() {
+                self.remove(address, &slot);
+            }
+            if was_sent { Failure::Broken(error) } else { Failure::Refused(error) }
+        })
+    }
+
+    async fn connect(self: &Arc<Self>, address: &str, slot: &Slot) -> io::Result<SendRequest<RequestBody>> {
+        let stream = open(address, STREAM_LOST_AFTER).await?;
+        let stream = match self.tls.clone() {
+            Some(tls) => Either::Left(TlsConnector::from(tls).connect(stream.peer_addr()?.ip().into(), stream).await?),
+            None => Either::Right(stream),
+        };
+        self.handshake(stream, address, slot).await.map_err(io::Error::other)
+    }
+
+    async fn handshake<S>(
+        self: &Arc<Self>,
+        stream: S,
+        address: &str,
+        slot: &Slot,
+    ) -> hyper::Result<SendRequest<RequestBody>>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let mut builder = Builder::new(TokioExecutor::new());
+        builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
+        // Frames for requests that clients have cancelled count as errors, and would end the connection of all others.
+        builder.max_local_error_reset_streams(None);
+        let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
+        // Weak, because the connection ends when its last sender is dropped.
+        let (pool, address, slot) = (Arc::clone(self), address.to_owned(), Arc::downgrade(slot));
+        tokio::spawn(async move {
+            // Its requests get the error.
+            drop(connection.await);
+            slot.upgrade().inspect(|slot| pool.remove(&address, slot));
+        });
+        Ok(sender)
+    }
+
+    /// Has the next request open a connection, unless another has already.
+    fn remove(&self, address: &str, slot: &Slot) {
+        let mut connections = self.connections.lock();
+        if connections.get(address).is_some_and(|current| Arc::ptr_eq(current, slot)) {
+            connections.remove(address);
+        }
+    }
+}
