@@ -20,7 +20,7 @@ use crate::Config;
 use crate::access_log::LoggedRequest;
 use crate::backend::{Backend, choose};
 use crate::connect::{CONNECT_TIMEOUT, Failure};
-use crate::http1::{self, InstanceRequest, Pool};
+use crate::http1::{self, InstanceRequest};
 use crate::http2;
 use crate::request::{Connection, HttpConnection, Outgoing, Pending, is_grpc, remove_hop_by_hop, set};
 use crate::response::{Content, ResponseBody};
@@ -45,8 +45,8 @@ pub(crate) struct Proxy {
     certificates: Arc<ArcSwap<CertificateStore>>,
     pub(crate) traffic: Arc<Traffic>,
     steps: Arc<Steps>,
-    http1: Arc<Pool>,
-    https: Arc<Pool>,
+    http1: http1::Client,
+    https: http1::Client,
     h2c: Arc<http2::Pool>,
     h2: Arc<http2::Pool>,
     waiting: Semaphore,
@@ -66,8 +66,8 @@ impl Proxy {
             table,
             certificates,
             traffic,
-            http1: Arc::default(),
-            https: Arc::new(Pool::encrypted()),
+            http1: http1::Client::new(None),
+            https: http1::Client::new(Some(Arc::new(orch_tls::trust::unverified()))),
             h2c: Arc::default(),
             h2: Arc::new(http2::Pool::encrypted()),
             waiting: Semaphore::new(MAX_WAITING),
@@ -207,10 +207,10 @@ impl Proxy {
             let pool = if target.scheme == Scheme::Https { &self.h2 } else { &self.h2c };
             Box::pin(pool.send(&backend.address, request)).await.map(|response| response.map(Content::Passed))
         } else {
-            let pool = if target.scheme == Scheme::Https { &self.https } else { &self.http1 };
+            let client = if target.scheme == Scheme::Https { &self.https } else { &self.http1 };
             let (Pending { method, body, .. }, Outgoing { path, headers, .. }) = (request, &*outgoing);
             let request = InstanceRequest { address: &backend.address, method, path, headers, body };
-            http1::send(pool, request).await.map(|response| response.map(Content::Http1))
+            client.send(request).await.map(|response| response.map(Content::Http1))
         };
         let mut response = match answered {
             Ok(response) => response,

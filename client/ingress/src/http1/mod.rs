@@ -12,15 +12,58 @@ mod pool;
 use std::io;
 use std::sync::Arc;
 
+use ::http::header::UPGRADE;
 use ::http::{Method, Response, StatusCode};
+use http_body::Body as _;
+use rustls::ClientConfig;
 use tokio::task::JoinHandle;
 
 pub(crate) use self::body::InstanceBody;
 use self::decode::Head;
 pub(crate) use self::encode::InstanceRequest;
-pub(crate) use self::pool::Pool;
-use self::pool::{Reader, Writer};
-use crate::connect::Failure;
+use self::pool::{Pool, Reader, Writer};
+use crate::connect::{Failure, LOST_AFTER, STREAM_LOST_AFTER};
+
+/// Bytes of a body that the kernel of any instance takes, even if the instance does not read.
+const SMALL_BODY: u64 = 32 << 10;
+
+/// The connections of one thread to instances.
+pub(crate) struct Client {
+    /// Notices soon that the machine of an instance is lost.
+    small: Arc<Pool>,
+    /// For requests that may have to wait until a busy instance reads them.
+    streams: Arc<Pool>,
+}
+
+impl Client {
+    pub(crate) fn new(tls: Option<Arc<ClientConfig>>) -> Self {
+        Self { small: Pool::new(tls.clone(), LOST_AFTER), streams: Pool::new(tls, STREAM_LOST_AFTER) }
+    }
+
+    /// Sends a request, and returns the response when its head has arrived.
+    pub(crate) async fn send(&self, request: InstanceRequest<'_>) -> Result<Response<InstanceBody>, Failure> {
+        let is_small = request.body.size_hint().upper().is_some_and(|bytes| bytes <= SMALL_BODY);
+        let pool = if is_small && !request.headers.contains_key(UPGRADE) { &self.small } else { &self.streams };
+        let mut idle = pool.take(request.address);
+        loop {
+            let is_reused = idle.is_some();
+            let (reader, writer) = match idle.take() {
+                Some(idle) => idle,
+                None => Box::pin(pool.connect(request.address)).await.map_err(Failure::Refused)?,
+            };
+            match exchange(pool, reader, writer, &request).await {
+                // The instance may have closed the connection while the request was on its way, and its other idle ones too.
+                Err(error)
+                    if is_reused && is_closed(&error) && request.method.is_idempotent() && request.body.is_empty() => {}
+                answered => return answered.map_err(Failure::Broken),
+            }
+        }
+    }
+}
+
+fn is_closed(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
+}
 
 /// The sending half of a connection whose response has begun.
 enum Upload {
@@ -32,20 +75,18 @@ enum Upload {
     Failed,
 }
 
-/// Sends a request, and returns the response when its head has arrived.
-pub(crate) async fn send(pool: &Arc<Pool>, request: InstanceRequest<'_>) -> Result<Response<InstanceBody>, Failure> {
-    let (mut reader, mut writer) = match pool.take(request.address) {
-        Some(idle) => idle,
-        None => Box::pin(pool.connect(request.address)).await.map_err(Failure::Refused)?,
-    };
-    let exchange = async {
-        if !request.body.is_empty() {
-            return Box::pin(send_with_body(&mut reader, writer, &request)).await;
-        }
+async fn exchange(
+    pool: &Arc<Pool>,
+    mut reader: Box<Reader>,
+    mut writer: Writer,
+    request: &InstanceRequest<'_>,
+) -> io::Result<Response<InstanceBody>> {
+    let (Head { response, decoder, keeps_alive }, upload) = if request.body.is_empty() {
         encode::write(&mut writer, &request.head()).await?;
-        Ok((read_head(&mut reader, request.method).await?, Upload::Complete(writer)))
+        (read_head(&mut reader, request.method).await?, Upload::Complete(writer))
+    } else {
+        Box::pin(send_with_body(&mut reader, writer, request)).await?
     };
-    let (Head { response, decoder, keeps_alive }, upload) = exchange.await.map_err(Failure::Broken)?;
     let pool = keeps_alive.then(|| Arc::clone(pool));
     Ok(response.map(|()| InstanceBody::new(decoder, reader, upload, pool)))
 }

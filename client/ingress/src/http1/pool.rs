@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 use tokio_util::io::poll_read_buf;
 
 use crate::FastMap;
-use crate::connect::{CONNECT_TIMEOUT, LOST_AFTER, open};
+use crate::connect::{CONNECT_TIMEOUT, open};
 
 /// How often idle connections are checked for having been closed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,10 +56,10 @@ impl Reader {
     }
 }
 
-#[derive(Default)]
-pub(crate) struct Pool {
+pub(super) struct Pool {
     connections: Mutex<Connections>,
     tls: Option<Arc<ClientConfig>>,
+    lost_after: Duration,
 }
 
 #[derive(Default)]
@@ -76,13 +76,13 @@ struct Idle {
 }
 
 impl Pool {
-    /// A pool for instances that speak HTTPS.
-    pub(crate) fn encrypted() -> Self {
-        Self { connections: Mutex::default(), tls: Some(Arc::new(orch_tls::trust::unverified())) }
+    /// Its connections end when an instance takes no data for `lost_after`.
+    pub(super) fn new(tls: Option<Arc<ClientConfig>>, lost_after: Duration) -> Arc<Self> {
+        Arc::new(Self { connections: Mutex::default(), tls, lost_after })
     }
 
     pub(super) async fn connect(&self, address: &str) -> io::Result<(Box<Reader>, Writer)> {
-        let stream = open(address, LOST_AFTER).await?;
+        let stream = open(address, self.lost_after).await?;
         let (stream, writer): (Box<dyn AsyncRead + Send + Unpin>, Writer) = if let Some(tls) = self.tls.clone() {
             let encrypted = TlsConnector::from(tls).connect(stream.peer_addr()?.ip().into(), stream);
             let (reader, writer) = tokio::io::split(timeout(CONNECT_TIMEOUT, encrypted).await??);

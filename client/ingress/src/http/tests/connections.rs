@@ -214,3 +214,35 @@ async fn an_instance_that_speaks_http2_gets_the_host_as_authority_also_after_it_
         connection.await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_request_is_repeated_on_a_new_connection_if_the_idle_ones_are_stale() {
+    let (proxy, listener) = proxy_with_listener(&[RULE]).await;
+    let mut open = Vec::new();
+    for _ in 0..4 {
+        open.push((send(&proxy, GET).await, accept(&listener).await.0));
+    }
+    for (mut client, mut instance) in open {
+        write(&mut instance, EMPTY).await;
+        read_rest(&mut client).await;
+        // Closes the connection just when its next request arrives.
+        tokio::spawn(async move { instance.read_u8().await });
+    }
+    tokio::spawn(async move { write(&mut accept(&listener).await.0, EMPTY).await });
+    let answer = proxy.ask(GET).await;
+    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+}
+
+#[tokio::test]
+async fn a_large_upload_does_not_take_a_connection_that_gives_up_on_a_busy_instance() {
+    let (proxy, listener) = proxy_with_listener(&[RULE]).await;
+    let mut client = send(&proxy, GET).await;
+    let (mut idle, _) = accept(&listener).await;
+    write(&mut idle, EMPTY).await;
+    read_rest(&mut client).await;
+    let _uploader = send(&proxy, "PUT / HTTP/1.1\r\nHost: a.b\r\nContent-Length: 1000000\r\n\r\nx").await;
+    tokio::select! {
+        (_, head) = accept(&listener) => assert!(head.starts_with("PUT"), "{head}"),
+        _ = idle.read_u8() => panic!("the upload has the connection with the short timeout"),
+    }
+}
