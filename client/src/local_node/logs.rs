@@ -1,6 +1,6 @@
 //! Reading the logs of a task across their rotated files.
 
-use std::fs::File;
+use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::stream::try_unfold;
 use futures::{StreamExt, TryStreamExt};
 use orch_api::StreamFrame;
-use orch_host::logs::{Stream, indexes, path};
+use orch_host::logs::{self, LogDir, Stream};
 use orch_model::AllocId;
 use orch_model::allocation::TaskRunState;
 use orch_node_api::Error;
@@ -97,12 +97,14 @@ impl LogReader {
     async fn sizes(&self) -> Result<Vec<(u64, u64)>, RequestError> {
         let (dir, task, stream) = (self.dir.clone(), self.task.clone(), self.stream);
         blocking(move || {
-            let found = match indexes(&dir, &task, stream) {
-                Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-                found => found.map_err(|error| RequestError::file("alloc/logs", error))?,
+            let failed = |error| RequestError::file("alloc/logs", error);
+            let dir = match LogDir::open(&dir) {
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+                opened => opened.map_err(failed)?,
             };
+            let found = dir.indexes(&task, stream).map_err(failed)?;
             // Files that have just been rotated away are skipped.
-            let size = |index: u64| Some((index, std::fs::metadata(path(&dir, &task, stream, index)).ok()?.len()));
+            let size = |index: u64| Some((index, dir.size(&logs::name(&task, stream, index)).ok()?));
             Ok(found.into_iter().filter_map(size).collect())
         })
         .await
@@ -189,7 +191,7 @@ impl LogReader {
     async fn read(&mut self) -> Result<Option<bytes::Bytes>, RequestError> {
         let file = match self.current.take() {
             Some(file) => file,
-            None => match File::open(path(&self.dir, &self.task, self.stream, self.index)) {
+            None => match self.open_current() {
                 Ok(file) => file,
                 Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
                 Err(error) => return Err(RequestError::file(&self.name(), error)),
@@ -202,6 +204,10 @@ impl LogReader {
         let (file, bytes) = read_at(file, self.offset, limit, &self.name()).await?;
         self.current = Some(file);
         Ok((!bytes.is_empty()).then_some(bytes))
+    }
+
+    fn open_current(&self) -> std::io::Result<File> {
+        LogDir::open(&self.dir)?.file(&logs::name(&self.task, self.stream, self.index), OpenOptions::new().read(true))
     }
 
     /// Path of the current file, relative to the allocation directory.
@@ -257,7 +263,7 @@ mod tests {
         }
 
         fn write(&self, index: u64, text: &str) {
-            std::fs::write(path(&self.dir().logs(), "app", Stream::Stdout, index), text).unwrap();
+            std::fs::write(self.dir().logs().join(logs::name("app", Stream::Stdout, index)), text).unwrap();
         }
 
         fn set(&self, state: TaskRunState) {

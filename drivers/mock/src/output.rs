@@ -11,7 +11,8 @@ use crate::task::Task;
 /// Writes one stream of a task to its first log file. Files are not rotated.
 #[derive(Debug)]
 pub(crate) struct LogWriter {
-    file: PathBuf,
+    dir: PathBuf,
+    name: String,
     output: OutputConfig,
 }
 
@@ -19,19 +20,25 @@ impl LogWriter {
     /// `None` if the stream has no output.
     pub(crate) fn new(logs: &LogSpec, task: &str, stream: &str, output: &OutputConfig) -> Option<Self> {
         let silent = logs.disabled || output.text.is_empty();
-        (!silent).then(|| Self { file: logs.dir.join(format!("{task}.{stream}.0")), output: output.clone() })
+        (!silent).then(|| Self { dir: logs.dir.clone(), name: format!("{task}.{stream}.0"), output: output.clone() })
     }
 
     /// Writes the output once.
     pub(crate) async fn write(&self) -> Result<(), Error> {
-        let (file, text) = (self.file.clone(), self.output.text.clone());
+        let (dir, name, text) = (self.dir.clone(), self.name.clone(), self.output.text.clone());
         let append = move || {
-            let mut log = std::fs::OpenOptions::new().create(true).append(true).open(&file)?;
+            let mut log = orch_host::logs::LogDir::open(&dir)?.file_or_new(
+                &name,
+                std::fs::OpenOptions::new().append(true),
+                0o644,
+            )?;
             log.write_all(text.as_bytes())
         };
         let written =
             tokio::task::spawn_blocking(append).await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
-        written.map_err(|error| Error::failed(format!("cannot write the log file {}", self.file.display()), error))
+        written.map_err(|error| {
+            Error::failed(format!("cannot write the log file {}", self.dir.join(&self.name).display()), error)
+        })
     }
 
     /// Writes the output repeatedly until `task` ends; `None` if it is written only once. Stops at the first error.

@@ -1,18 +1,16 @@
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 
 use orch_driver::LogSpec;
-use orch_host::logs::{self, Stream};
+use orch_host::logs::{self, LogDir, Stream};
 use orch_model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::recent::ReplayDetector;
 use super::record::LogRecord;
 
-/// A task can write to its log directory, so a link there must not lead to other files.
-const NO_FOLLOW: i32 = libc::O_NOFOLLOW;
 /// Extra time span that is requested again, because the timestamps of the two streams are not strictly in order.
 const OVERLAP_SECS: i64 = 2;
 /// Size of the position file, padded with spaces: one write replaces all of it, and it never has to be truncated.
@@ -87,9 +85,9 @@ impl LogSink {
     ///
     /// Output behind the saved position is cut off, because the engine delivers it again.
     pub(super) fn open(spec: LogSpec, task: String, container: String) -> io::Result<Self> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false).mode(0o600).custom_flags(NO_FOLLOW);
-        let position_file = options.open(spec.dir.join(format!(".{task}.docker-position")))?;
+        let name = format!(".{task}.docker-position");
+        let position_file =
+            LogDir::open(&spec.dir)?.file_or_new(&name, OpenOptions::new().read(true).write(true), 0o600)?;
         position_file
             .try_lock()
             .map_err(|error| io::Error::other(format!("another collector still writes the log files: {error}")))?;
@@ -200,13 +198,13 @@ impl LogSink {
 
     /// Cuts off everything behind `position`. Returns the new end, which is earlier if files were pruned since.
     fn truncate(&self, stream: Stream, position: StreamPosition) -> io::Result<StreamPosition> {
-        let mut size = 0;
-        for index in logs::indexes(&self.spec.dir, &self.task, stream)? {
-            let path = logs::path(&self.spec.dir, &self.task, stream, index);
+        let (dir, mut size) = (LogDir::open(&self.spec.dir)?, 0);
+        for index in dir.indexes(&self.task, stream)? {
+            let name = logs::name(&self.task, stream, index);
             if index > position.index {
-                std::fs::remove_file(path)?;
+                dir.remove(&name)?;
             } else if index == position.index {
-                let file = OpenOptions::new().write(true).custom_flags(NO_FOLLOW).open(path)?;
+                let file = dir.file(&name, OpenOptions::new().write(true))?;
                 size = file.metadata()?.len().min(position.size);
                 file.set_len(size)?;
             }
@@ -216,9 +214,10 @@ impl LogSink {
 
     /// The end of the existing log files, for a container without output yet.
     fn current_end(&self, stream: Stream) -> io::Result<StreamPosition> {
-        let newest = logs::indexes(&self.spec.dir, &self.task, stream)?.last().copied();
+        let dir = LogDir::open(&self.spec.dir)?;
+        let newest = dir.indexes(&self.task, stream)?.last().copied();
         let Some(index) = newest else { return Ok(StreamPosition::default()) };
-        let size = std::fs::symlink_metadata(logs::path(&self.spec.dir, &self.task, stream, index))?.len();
+        let size = dir.size(&logs::name(&self.task, stream, index))?;
         Ok(StreamPosition { index, size, ..StreamPosition::default() })
     }
 
@@ -253,13 +252,11 @@ impl LogSink {
     }
 
     fn open_file(&self, stream: Stream, index: u64, size: u64) -> io::Result<File> {
-        let path = logs::path(&self.spec.dir, &self.task, stream, index);
-        let mut options = OpenOptions::new();
-        options.append(true).create(true).mode(0o644).custom_flags(NO_FOLLOW);
-        let file = options.open(path)?;
+        let dir = LogDir::open(&self.spec.dir)?;
+        let file = dir.file_or_new(&logs::name(&self.task, stream, index), OpenOptions::new().append(true), 0o644)?;
         if size == 0 {
             // A new file replaces the oldest. If that cannot be removed, it only costs space.
-            let _pruned = logs::prune(&self.spec.dir, &self.task, stream, self.spec.max_files);
+            let _pruned = dir.prune(&self.task, stream, self.spec.max_files);
         }
         Ok(file)
     }
@@ -336,7 +333,7 @@ mod tests {
 
         /// All stdout that was not pruned.
         fn stdout(&self) -> String {
-            let indexes = logs::indexes(self.0.path(), "web", Stream::Stdout).unwrap();
+            let indexes = logs::LogDir::open(self.0.path()).unwrap().indexes("web", Stream::Stdout).unwrap();
             indexes.into_iter().map(|index| self.read(&format!("web.stdout.{index}"))).collect()
         }
     }

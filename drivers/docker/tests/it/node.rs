@@ -89,7 +89,8 @@ pub(crate) fn config(value: Value) -> TaskConfig {
 
 /// Content of all log files of stdout.
 pub(crate) fn stdout(logs: &LogSpec) -> String {
-    let indexes = orch_host::logs::indexes(&logs.dir, "web", orch_host::logs::Stream::Stdout).unwrap();
+    let indexes =
+        orch_host::logs::LogDir::open(&logs.dir).unwrap().indexes("web", orch_host::logs::Stream::Stdout).unwrap();
     let file = |index: u64| -> PathBuf { logs.dir.join(format!("web.stdout.{index}")) };
     indexes.into_iter().map(|index| std::fs::read_to_string(file(index)).unwrap()).collect()
 }

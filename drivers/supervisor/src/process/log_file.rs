@@ -1,9 +1,8 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::OpenOptionsExt;
 
-use orch_host::logs::{self, Stream};
+use orch_host::logs::{self, LogDir, Stream};
 
 use crate::spec::LogSpec;
 
@@ -49,18 +48,21 @@ impl LogFile {
         let open = match self.open.take() {
             Some(open) => open,
             None => {
-                let newest = logs::indexes(&self.spec.dir, &self.spec.task, self.stream)?.last().copied();
-                self.index = newest.unwrap_or(0);
-                self.open_index()?
+                let dir = LogDir::open(&self.spec.dir)?;
+                self.index = dir.indexes(&self.spec.task, self.stream)?.last().copied().unwrap_or(0);
+                self.open_index(&dir)?
             }
         };
         let open = if open.offset < limit {
             open
         } else {
+            // So that its descriptor is free for the next file.
+            drop(open);
+            let dir = LogDir::open(&self.spec.dir)?;
             self.index += 1;
-            let next = self.open_index()?;
+            let next = self.open_index(&dir)?;
             // If an old file cannot be removed, it only takes space.
-            let _kept = logs::prune(&self.spec.dir, &self.spec.task, self.stream, self.spec.max_files);
+            let _kept = dir.prune(&self.spec.task, self.stream, self.spec.max_files);
             next
         };
         let OpenLog { file, offset, .. } = &*self.open.insert(open);
@@ -104,11 +106,9 @@ impl LogFile {
         }
     }
 
-    fn open_index(&self) -> io::Result<OpenLog> {
-        let path = logs::path(&self.spec.dir, &self.spec.task, self.stream, self.index);
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(false).mode(0o644).custom_flags(libc::O_NOFOLLOW | libc::O_NOCTTY);
-        let file = options.open(path)?;
+    fn open_index(&self, dir: &LogDir) -> io::Result<OpenLog> {
+        let name = logs::name(&self.spec.task, self.stream, self.index);
+        let file = dir.file_or_new(&name, OpenOptions::new().write(true), 0o644)?;
         let offset = file.metadata()?.len();
         Ok(OpenLog { file, offset, ends_line: false })
     }

@@ -475,7 +475,7 @@ mod tests {
             assert!(stream.copies);
         }
         assert_eq!(stream.move_once(&mut scratch, &peek), Transfer::Empty);
-        let log = |index| std::fs::read(orch_host::logs::path(directory.path(), "t", Stream::Stdout, index)).unwrap();
+        let log = |index| std::fs::read(directory.path().join(format!("t.stdout.{index}"))).unwrap();
         assert_eq!((log(0).as_slice(), log(1).as_slice()), (&b"spliced;copied a"[..], &b"nd rotated"[..]));
         drop(end);
         assert_eq!(stream.move_once(&mut scratch, &peek), Transfer::Ended);
@@ -498,9 +498,8 @@ mod tests {
                 end.write_all(text.as_bytes()).unwrap();
                 while stream.move_once(&mut scratch, &peek) == Transfer::Moved {}
             }
-            let indexes = orch_host::logs::indexes(&dir, "t", Stream::Stdout).unwrap();
-            let read =
-                |index| std::fs::read_to_string(orch_host::logs::path(&dir, "t", Stream::Stdout, index)).unwrap();
+            let indexes = orch_host::logs::LogDir::open(&dir).unwrap().indexes("t", Stream::Stdout).unwrap();
+            let read = |index| std::fs::read_to_string(dir.join(format!("t.stdout.{index}"))).unwrap();
             indexes.into_iter().map(read).collect::<Vec<_>>()
         };
         let long = "x".repeat(36);

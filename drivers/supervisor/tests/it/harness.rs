@@ -2,7 +2,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use orch_host::limits::OriginalLimits;
-use orch_host::logs::{self, Stream};
+use orch_host::logs::{self, LogDir, Stream};
 use orch_supervisor::{Handle, Lifetime, LogSpec, Options, SpawnSpec, TaskKey};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
@@ -99,8 +99,8 @@ impl Fixture {
     /// The concatenated log files of a stream.
     pub(crate) fn log(&self, task: &str, stream: Stream) -> Vec<u8> {
         let mut content = Vec::new();
-        for index in logs::indexes(self.path(), task, stream).unwrap() {
-            content.extend(std::fs::read(logs::path(self.path(), task, stream, index)).unwrap());
+        for index in LogDir::open(self.path()).unwrap().indexes(task, stream).unwrap() {
+            content.extend(std::fs::read(self.path().join(logs::name(task, stream, index))).unwrap());
         }
         content
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use orch_host::cgroup::{CgroupLayout, Hierarchies, Limits};
-use orch_host::logs::{self, Stream};
+use orch_host::logs::{self, LogDir, Stream};
 use orch_host::users::UserIds;
 use orch_supervisor::{CgroupSpec, SpawnSpec, TaskKey};
 
@@ -158,10 +158,10 @@ async fn a_full_disk_blocks_no_task_and_dropped_output_is_counted() {
     let written: u64 = Stream::BOTH
         .iter()
         .flat_map(|stream| {
-            let indexes = logs::indexes(&small, "flood", *stream).unwrap();
+            let indexes = LogDir::open(&small).unwrap().indexes("flood", *stream).unwrap();
             indexes
                 .into_iter()
-                .map(|index| std::fs::metadata(logs::path(&small, "flood", *stream, index)).unwrap().len())
+                .map(|index| std::fs::metadata(small.join(logs::name("flood", *stream, index))).unwrap().len())
         })
         .sum();
     assert_eq!(written + dropped, 8_000_000 + 5, "every byte is written or counted");
@@ -185,7 +185,8 @@ async fn a_stalled_disk_blocks_no_other_task() {
     let mut stuck = fixture.shell("stuck", "echo begun; while ! [ -e go ]; do sleep 0.01; done; echo stuck");
     stuck.logs.dir = frozen.clone();
     let stuck = fixture.handle.start(stuck).await.unwrap().entry.key;
-    let begun = || std::fs::read(logs::path(&frozen, "stuck", Stream::Stdout, 0)).is_ok_and(|log| log == b"begun\n");
+    let begun =
+        || std::fs::read(frozen.join(logs::name("stuck", Stream::Stdout, 0))).is_ok_and(|log| log == b"begun\n");
     until("the first line", begun).await;
     let busy = fixture.shell("busy", "while ! [ -e gone ]; do sleep 0.01; done; head -c 3000000 /dev/zero; exit 2");
     let busy = fixture.handle.start(busy).await.unwrap().entry.key;
@@ -198,7 +199,7 @@ async fn a_stalled_disk_blocks_no_other_task() {
     assert_eq!(ended.expect("the other task blocks").unwrap().code, Some(2));
     assert!(fixture.handle.stats(&busy).await.unwrap().log_bytes_dropped > 0);
     let complete =
-        || std::fs::read(logs::path(&frozen, "stuck", Stream::Stdout, 0)).is_ok_and(|log| log == b"begun\nstuck\n");
+        || std::fs::read(frozen.join(logs::name("stuck", Stream::Stdout, 0))).is_ok_and(|log| log == b"begun\nstuck\n");
     until("the output of the blocked task", complete).await;
     let _dir = fixture.end().await;
     run("umount", &[frozen.as_os_str()]);

@@ -1,4 +1,4 @@
-use orch_host::logs::{self, Stream};
+use orch_host::logs::{self, LogDir, Stream};
 
 use crate::harness::Fixture;
 
@@ -16,9 +16,9 @@ async fn fifty_megabytes_are_rotated_without_loss() {
     assert!(out.lines().map(|line| line.parse::<u64>().unwrap()).eq(1..=last));
     let err = String::from_utf8(fixture.log("much", Stream::Stderr)).unwrap();
     assert_eq!((err.lines().next(), err.lines().count()), (Some("problem"), 1001));
-    let indexes = logs::indexes(fixture.path(), "much", Stream::Stdout).unwrap();
+    let indexes = LogDir::open(fixture.path()).unwrap().indexes("much", Stream::Stdout).unwrap();
     for index in indexes.iter().take(indexes.len() - 1) {
-        let text = std::fs::read(logs::path(fixture.path(), "much", Stream::Stdout, *index)).unwrap();
+        let text = std::fs::read(fixture.path().join(logs::name("much", Stream::Stdout, *index))).unwrap();
         assert!(text.ends_with(b"\n"), "file {index} ends with a complete line");
         assert!(((3 << 20) - (17 << 10)..=3 << 20).contains(&text.len()), "file {index} has {} bytes", text.len());
     }
@@ -35,7 +35,7 @@ async fn old_files_are_removed_and_a_later_run_continues_the_numbering() {
         spec.key = orch_supervisor::TaskKey::new(run);
         let key = fixture.handle.start(spec.clone()).await.unwrap().entry.key;
         fixture.handle.wait(&key).await.unwrap();
-        let indexes = logs::indexes(fixture.path(), "few", Stream::Stdout).unwrap();
+        let indexes = LogDir::open(fixture.path()).unwrap().indexes("few", Stream::Stdout).unwrap();
         assert_eq!(indexes, [newest - 2, newest - 1, newest]);
     }
     fixture.end().await;
@@ -48,7 +48,7 @@ async fn disabled_logs_leave_no_file() {
     spec.logs.disabled = true;
     let key = fixture.handle.start(spec).await.unwrap().entry.key;
     assert!(fixture.handle.wait(&key).await.unwrap().success());
-    assert_eq!(logs::indexes(fixture.path(), "silent", Stream::Stdout).unwrap(), [0; 0]);
+    assert_eq!(LogDir::open(fixture.path()).unwrap().indexes("silent", Stream::Stdout).unwrap(), [0; 0]);
     assert_eq!(std::fs::read_to_string(fixture.path().join("fd")).unwrap(), "/dev/null\n");
     fixture.end().await;
 }
