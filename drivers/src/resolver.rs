@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use orch_model::job::DnsConfig;
 
@@ -37,12 +37,20 @@ pub fn write_private(name: &str, text: &str, dirs: &TaskDirs) -> Result<PathBuf,
     let file = directory.join(name);
     let written = match std::fs::DirBuilder::new().mode(0o700).create(&directory) {
         Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => Err(error),
-        Ok(()) | Err(_) => std::fs::write(&file, text),
+        Ok(()) | Err(_) => replace(&file, text),
     };
     written
-        .and_then(|()| std::fs::set_permissions(&file, PermissionsExt::from_mode(0o644)))
         .map(|()| file.clone())
         .map_err(|error| Error::failed(format!("{} cannot be written", file.display()), error))
+}
+
+/// Creates the file anew: a task of an earlier version may have left a symbolic link in its place.
+fn replace(path: &Path, text: &str) -> std::io::Result<()> {
+    // If it stays, creating it fails.
+    drop(std::fs::remove_file(path));
+    let mut file = std::fs::File::create_new(path)?;
+    file.set_permissions(PermissionsExt::from_mode(0o644))?;
+    std::io::Write::write_all(&mut file, text.as_bytes())
 }
 
 /// Formats `dns` for the resolver. Missing settings are taken from the host's file.

@@ -207,6 +207,10 @@ impl DriverCore {
             engine::require_api(&docker, MAC_ADDRESS_SINCE, "mac_address").await?;
         }
         let image = self.images.ensure(&spec, &task).await?;
+        // Again, because the other tasks of the group have run while the image was pulled.
+        let (sources, dirs) = (plan.confined_sources.clone(), spec.dirs.clone());
+        let checked = spawn_blocking(move || prepare::check_confined(&sources, &dirs).map_err(Error::permanent)).await;
+        checked.unwrap_or_else(|error| Err(Error::failed("checking the task's mounts failed", error)))?;
         let attempts = task.container_exists_attempts.unwrap_or(self.config.container_exists_attempts);
         let launched = launch(&docker, &spec.id, &self.identity.node_id, plan, attempts).await?;
         let container = TaskContainer::of(&launched.container, &self.identity.node_id);

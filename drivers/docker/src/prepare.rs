@@ -54,36 +54,29 @@ pub(crate) fn check_confined(sources: &[PathBuf], dirs: &TaskDirs) -> Result<(),
     Ok(())
 }
 
-/// Whether `path` is in the task's or the shared directory after links are resolved.
+/// Whether `path` is in the task's or the shared directory after links are resolved, and not among the agent's files.
 fn is_inside(path: &Path, dirs: &TaskDirs) -> io::Result<bool> {
-    let resolved = resolve_existing(path)?;
-    for directory in [&dirs.task, &dirs.shared] {
-        match directory.canonicalize() {
-            Ok(directory) if resolved.starts_with(&directory) => return Ok(true),
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(false)
+    let Some(resolved) = resolve(path)? else { return Ok(false) };
+    let [task, shared] = [&dirs.task, &dirs.shared].map(|directory| resolve(directory));
+    Ok(match task?.and_then(|task| resolved.strip_prefix(task).ok()) {
+        // Only where the whole directory is named is `private` covered in the container.
+        Some(below) if below.as_os_str().is_empty() => path == dirs.task,
+        Some(below) => !below.starts_with("private"),
+        None => shared?.is_some_and(|shared| resolved.starts_with(shared)),
+    })
 }
 
-/// Resolves links in the part of `path` that exists.
-fn resolve_existing(path: &Path) -> io::Result<PathBuf> {
-    let mut existing = path;
-    loop {
+/// Resolves links in the part of `path` that exists; `None` for a dangling link, whose target the engine would create.
+fn resolve(path: &Path) -> io::Result<Option<PathBuf>> {
+    for existing in path.ancestors() {
         match existing.canonicalize() {
-            Ok(resolved) => return Ok(resolved),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                // A dangling link: the engine would create its target.
-                if existing.symlink_metadata().is_ok() {
-                    return std::fs::read_link(existing);
-                }
-                existing = existing.parent().ok_or(error)?;
-            }
-            Err(error) => return Err(error),
+            Ok(resolved) => return Ok(path.strip_prefix(existing).ok().map(|missing| resolved.join(missing))),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Err(_) if existing.symlink_metadata().is_ok() => break,
+            Err(_) => {}
         }
     }
+    Ok(None)
 }
 
 #[cfg(test)]
@@ -114,7 +107,13 @@ mod tests {
         symlink("/etc", dirs.local.join("etc")).unwrap();
         symlink("/no/such/thing", dirs.local.join("nowhere")).unwrap();
         symlink(&dirs.shared, dirs.local.join("shared")).unwrap();
+        symlink("..", dirs.local.join("task")).unwrap();
+        symlink(dirs.task.join("../../new"), dirs.local.join("out-again")).unwrap();
+        assert_eq!(check_confined(&[dirs.task.clone(), dirs.task.join("new")], &dirs), Ok(()));
         for (path, is_allowed) in [
+            ("task", false),
+            ("task/private/hosts", false),
+            ("out-again", false),
             ("new/deep", true),
             ("shared/x", true),
             ("etc", false),

@@ -214,11 +214,23 @@ fn preopens(extra_dirs: &[ExtraDir], spec: &TaskSpec) -> Result<Vec<Preopen>, Er
                 refused(format!("directory {} of dirs is outside the task's directories", host.display()))
             })?
         } else {
+            if reaches_private(&spec.dirs.task, host) {
+                return Err(refused(format!(
+                    "directory {} of dirs has private/, which is the agent's",
+                    host.display()
+                )));
+            }
             (ConfinedPath { base: spec.dirs.task.clone(), below: host.clone() }, false)
         };
         preopens.push(preopen(path, guest.clone(), *read_only || is_read_only)?);
     }
     Ok(preopens)
+}
+
+/// Whether `below` leads to the task's directory itself, or into the agent's files in it. The agent writes those as root.
+fn reaches_private(task: &Path, below: &Path) -> bool {
+    let (Ok(task), Ok(resolved)) = (task.canonicalize(), task.join(below).canonicalize()) else { return false };
+    resolved == task || resolved.starts_with(task.join("private"))
 }
 
 #[cfg(test)]
@@ -302,6 +314,7 @@ mod tests {
             (json!({"module": "none.wasm"}), "was not found in"),
             (json!({"module": "a.wasm", "dirs": ["etc:/etc"]}), "leads out of the directory"),
             (json!({"module": "a.wasm", "dirs": ["/etc:/etc"]}), "outside the task's directories"),
+            (json!({"module": "a.wasm", "dirs": [".:/t"]}), "has private/"),
             (json!({"module": "a.wasm", "dirs": ["none:/none"]}), "cannot open directory"),
             (json!({"module": "a.wasm", "port": "web"}), "no port \"web\" to serve on; its ports: http"),
             (json!({"module": "a.wasm"}), ""),

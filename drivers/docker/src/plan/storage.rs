@@ -14,6 +14,15 @@ use crate::task_config::{MountKind, Storage, TaskMountConfig};
 /// Advice in errors about mounts that the node does not allow.
 pub(crate) const ENABLE_VOLUMES: &str = "set volumes { enabled = true } in the node's plugin \"docker\"";
 
+/// What keeps the mounts of a task inside its own directories, on a node without `volumes { enabled = true }`.
+#[derive(Default)]
+struct Confinement {
+    /// To be checked once their links are resolved.
+    sources: Vec<PathBuf>,
+    /// Empty directories over `private/`, where the task's whole directory is mounted. The agent writes there as root.
+    covers: Vec<Mount>,
+}
+
 /// Sets the mounts of a container and returns the sources that must be inside the allocation's directories.
 pub(super) fn apply(
     container: &mut HostConfig,
@@ -21,7 +30,7 @@ pub(super) fn apply(
     task: &Storage,
     node: &Config,
 ) -> Result<Vec<PathBuf>, String> {
-    let mut confined = Vec::new();
+    let mut confined = Confinement::default();
     let mut binds = task_dirs(spec, node)?;
     for volume in &task.volumes {
         binds.push(bind(volume, spec, task, node, &mut confined)?);
@@ -34,11 +43,12 @@ pub(super) fn apply(
         return Err(format!("volume_driver is not allowed on this node: {ENABLE_VOLUMES}"));
     }
     container.binds = some_of(binds);
+    mounts.extend(confined.covers);
     container.mounts = some_of(mounts);
     container.volume_driver = task.volume_driver.clone();
     container.readonly_rootfs = Some(task.readonly_rootfs);
     container.storage_opt = some_map(&task.storage_opt);
-    Ok(confined)
+    Ok(confined.sources)
 }
 
 /// Binds for the directories that every task has. Log files are read-only: only the agent writes them.
@@ -65,7 +75,7 @@ fn bind(
     spec: &TaskSpec,
     task: &Storage,
     node: &Config,
-    confined: &mut Vec<PathBuf>,
+    confined: &mut Confinement,
 ) -> Result<String, String> {
     let parts: Vec<&str> = volume.splitn(3, ':').collect();
     let (source, target, mode) = match parts[..] {
@@ -80,7 +90,7 @@ fn bind(
     let source = if task.volume_driver.is_some() {
         source.to_owned()
     } else {
-        text(&resolve("volumes", source, spec, node, confined)?)?.to_owned()
+        text(&resolve("volumes", (source, target), spec, node, confined)?)?.to_owned()
     };
     let modes: Vec<&str> = mode.into_iter().chain(node.selinux_label.as_deref()).collect();
     let suffix = if modes.is_empty() { String::new() } else { format!(":{}", modes.join(",")) };
@@ -91,10 +101,10 @@ fn bind(
 /// volumes are not enabled.
 fn resolve(
     key: &str,
-    source: &str,
+    (source, target): (&str, &str),
     spec: &TaskSpec,
     node: &Config,
-    confined: &mut Vec<PathBuf>,
+    confined: &mut Confinement,
 ) -> Result<PathBuf, String> {
     let path = normalize(&spec.dirs.task.join(source));
     if node.volumes_enabled {
@@ -103,7 +113,11 @@ fn resolve(
     if !path.starts_with(&spec.dirs.task) && !path.starts_with(&spec.dirs.shared) {
         return Err(format!("{key}: {source:?} is outside the allocation's directories: {ENABLE_VOLUMES}"));
     }
-    confined.push(path.clone());
+    if path == spec.dirs.task {
+        let target = Some(format!("{}/private", target.trim_end_matches('/')));
+        confined.covers.push(Mount { typ: Some(MountType::TMPFS), target, read_only: Some(true), ..Mount::default() });
+    }
+    confined.sources.push(path.clone());
     Ok(path)
 }
 
@@ -142,7 +156,7 @@ fn config_mount(
     mount: &TaskMountConfig,
     spec: &TaskSpec,
     node: &Config,
-    confined: &mut Vec<PathBuf>,
+    confined: &mut Confinement,
 ) -> Result<Mount, String> {
     let body = Mount { target: Some(mount.target.clone()), read_only: Some(mount.read_only), ..Mount::default() };
     Ok(match &mount.kind {
@@ -171,7 +185,7 @@ fn config_mount(
         }
         MountKind::Bind { propagation } => Mount {
             typ: Some(MountType::BIND),
-            source: Some(text(&resolve("mount", &mount.source, spec, node, confined)?)?.to_owned()),
+            source: Some(text(&resolve("mount", (&mount.source, &mount.target), spec, node, confined)?)?.to_owned()),
             bind_options: propagation
                 .map(|propagation| MountBindOptions { propagation: Some(propagation), ..MountBindOptions::default() }),
             ..body

@@ -189,3 +189,17 @@ async fn containers_of_destroyed_tasks_are_kept_if_the_node_is_configured_so() {
     assert_eq!(node.engine.docker(&["inspect", "-f", "{{.State.ExitCode}}", &name]), "3");
     node.engine.docker(&["rm", &name]);
 }
+
+#[tokio::test]
+async fn a_container_with_its_whole_directory_does_not_reach_the_files_of_the_agent() {
+    let node = Node::new(shared());
+    let mut config =
+        shell("ls /t/private; ln -s /etc/passwd /t/private/hosts || mv /t/private /t/other || ls /t/local");
+    config["volumes"] = json!([".:/t"]);
+    let spec = node.spec(config);
+    std::fs::create_dir(spec.dirs.task.join("private")).unwrap();
+    for file in ["private/token", "local/own"] {
+        std::fs::write(spec.dirs.task.join(file), "").unwrap();
+    }
+    assert_eq!(node.run(&node.driver(), spec).await.2, "own\n");
+}
