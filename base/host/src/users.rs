@@ -143,6 +143,11 @@ impl fmt::Debug for UserDatabase {
     }
 }
 
+/// A numeric ID. To `setresuid`, the highest means "unchanged", so a task with it would stay root.
+fn id_of(text: &str) -> Option<u32> {
+    text.parse().ok().filter(|id| *id != u32::MAX)
+}
+
 struct Account<'a> {
     name: &'a str,
     uid: u32,
@@ -165,7 +170,7 @@ impl UserDatabase {
             None => (text, None),
         };
         // As in other tools, a name of digits takes precedence over a number.
-        let number = user.parse::<u32>().ok();
+        let number = id_of(user);
         let account = self.account(|account| account.name == user);
         let account = account.or_else(|| self.account(|account| Some(account.uid) == number));
         let gid = group.map(|group| self.gid(group)).transpose()?;
@@ -193,7 +198,7 @@ impl UserDatabase {
 
     fn gid(&self, group: &str) -> Result<u32, UserError> {
         let named = self.groups().find(|(name, _, _)| *name == group).map(|(_, gid, _)| gid);
-        named.or_else(|| group.parse().ok()).ok_or_else(|| UserError::NoGroup(group.to_owned()))
+        named.or_else(|| id_of(group)).ok_or_else(|| UserError::NoGroup(group.to_owned()))
     }
 
     fn groups_of(&self, user: &str) -> Vec<u32> {
@@ -269,6 +274,8 @@ mod tests {
             ("web:none", "group \"none\""),
             ("777", "write user id and group id"),
             ("", "user \"\""),
+            ("4294967295:1", "user \"4294967295\""),
+            ("web:4294967295", "group \"4294967295\""),
         ] {
             let message = database.find(text).unwrap_err().to_string();
             assert!(message.contains(part), "{part:?} in {message:?}");
