@@ -193,6 +193,7 @@ impl DriverCore {
         let prepared = spawn_blocking(move || {
             let refused = |message| Error::StartFailed { message, recoverable: false };
             prepare::inline_seccomp_profiles(&mut task, &spec, &config).map_err(refused)?;
+            prepare::check_devices(&task, &config).map_err(refused)?;
             let mut plan = plan::container(&spec, &task, NodeContext { config: &config, identity: &identity, cores })?;
             network::mount_names(&mut plan, &spec, &task.network)?;
             prepare::check_confined(&plan.confined_sources, &spec.dirs).map_err(refused)?;
@@ -205,6 +206,9 @@ impl DriverCore {
             docker.map_err(|error| Error::StartFailed { message: engine::describe(&error), recoverable: true })?;
         if task.network.mac_address.is_some() {
             engine::require_api(&docker, MAC_ADDRESS_SINCE, "mac_address").await?;
+        }
+        if !self.config.allow_privileged {
+            network::check_joined(&docker, &spec, &task.network).await?;
         }
         let image = self.images.ensure(&spec, &task).await?;
         // Again, because the other tasks of the group have run while the image was pulled.

@@ -169,6 +169,24 @@ fn program() -> Option<Vec<u8>> {
     Some(file)
 }
 
+/// Refuses a `network_mode` that joins a container of another allocation, whose loopback interface is private to it.
+pub(crate) async fn check_joined(docker: &Docker, spec: &TaskSpec, task: &Network) -> Result<(), Error> {
+    let Some(joined) = task.mode.as_deref().and_then(|mode| mode.strip_prefix("container:")) else { return Ok(()) };
+    // One of its own allocation may not exist yet. The engine also takes the beginning of an ID, which has no `-`.
+    if joined.ends_with(&format!("-{}", spec.id.alloc_id)) {
+        return Ok(());
+    }
+    let found = docker.inspect_container(joined, None::<InspectContainerOptions>).await.map_err(|error| {
+        Error::StartFailed { message: format!("network_mode: {}", engine::describe(&error)), recoverable: true }
+    })?;
+    if found.config.and_then(|config| config.labels).is_some_and(|labels| labels.contains_key(NODE_ID_LABEL)) {
+        return Err(Error::permanent(format_args!(
+            "network_mode: container {joined} belongs to another allocation: set allow_privileged in plugin \"docker\""
+        )));
+    }
+    Ok(())
+}
+
 /// Gives a container that joins the network of its allocation its own files for names: the engine takes no such options for
 /// it. Blocks on the disk.
 pub(crate) fn mount_names(plan: &mut ContainerPlan, spec: &TaskSpec, task: &Network) -> Result<(), Error> {

@@ -1,7 +1,8 @@
 //! Reads and checks host files that a task's `config` refers to, before the engine uses them. Blocking.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::FileTypeExt as _;
+use std::path::{Component, Path, PathBuf};
 
 use orch_driver::{TaskDirs, TaskSpec};
 
@@ -34,6 +35,28 @@ pub(crate) fn inline_seccomp_profiles(task: &mut TaskConfig, spec: &TaskSpec, no
         *option = format!("seccomp={profile}");
     }
     Ok(())
+}
+
+/// Refuses disks among the `devices` of a task, unless the node allows privileged tasks: they hold the data of all tasks.
+pub(crate) fn check_devices(task: &TaskConfig, node: &Config) -> Result<(), String> {
+    let paths = task.privileges.devices.iter().filter_map(|device| device.path_on_host.as_deref());
+    // Elsewhere, a task could replace the path by a link after this check.
+    let is_in_dev =
+        |path: &Path| path.starts_with("/dev") && !path.components().any(|part| part == Component::ParentDir);
+    let is_refused = |path: &&str| !is_in_dev(Path::new(path)) || has_block_device(Path::new(path));
+    match paths.filter(|_| !node.allow_privileged).find(is_refused) {
+        Some(path) => Err(format!(
+            "devices: {path} is outside /dev, or is or contains a disk: set allow_privileged in plugin \"docker\""
+        )),
+        None => Ok(()),
+    }
+}
+
+/// For a directory, the engine adds all devices below it, without following further links.
+fn has_block_device(path: &Path) -> bool {
+    let is_disk = path.metadata().is_ok_and(|found| found.file_type().is_block_device());
+    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    is_disk || entries.filter(|entry| !entry.path().is_symlink()).any(|entry| has_block_device(&entry.path()))
 }
 
 /// Checks that no mount source leads out of the allocation's directories through a symbolic link, which the engine

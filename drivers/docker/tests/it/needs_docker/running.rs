@@ -203,3 +203,33 @@ async fn a_container_with_its_whole_directory_does_not_reach_the_files_of_the_ag
     }
     assert_eq!(node.run(&node.driver(), spec).await.2, "own\n");
 }
+
+#[tokio::test]
+async fn only_a_privileged_task_gets_a_disk_or_the_network_of_another_allocation() {
+    let node = Node::new(shared());
+    let driver = node.driver();
+    let other = driver.start(node.spec(shell("sleep 1000"))).await.unwrap();
+    let id = node.engine.docker(&["inspect", "--format", "{{.Id}}", &format!("web-{}", other.id.alloc_id)]);
+    // A loop device, which is not opened.
+    let in_dev = tempfile::tempdir_in("/dev").unwrap();
+    let devices = in_dev.path();
+    assert!(
+        std::process::Command::new("mknod")
+            .arg(devices.join("disk"))
+            .args(["b", "7", "200"])
+            .status()
+            .unwrap()
+            .success()
+    );
+    for (option, value, problem) in [
+        ("network_mode", json!(format!("container:{}", &id[..8])), "belongs to another allocation"),
+        ("devices", json!([{ "host_path": devices }]), "is or contains a disk"),
+    ] {
+        let mut config = shell("true");
+        config[option] = value;
+        let refused = driver.start(node.spec(config.clone())).await.unwrap_err().to_string();
+        assert!(refused.contains(problem), "{refused}");
+        let privileged = node.driver_with(Config { allow_privileged: true, ..node.config() });
+        assert!(node.run(&privileged, node.spec(config)).await.1.success(), "{option}");
+    }
+}
