@@ -164,7 +164,7 @@ async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error>
 }
 
 /// Fails unless the caller may mount the host volumes of the job.
-fn permit_volumes(acl: &Acl, job: &Job) -> Result<(), Error> {
+pub(super) fn permit_volumes(acl: &Acl, job: &Job) -> Result<(), Error> {
     for group in &job.task_groups {
         for (name, volume) in group.volumes.iter().filter(|(_, volume)| volume.r#type != "csi") {
             let mounts = group.tasks.iter().flat_map(|task| &task.volume_mounts).filter(|mount| mount.volume == *name);

@@ -13,7 +13,7 @@ use orch_state::{Command, RULES_WITH_VERSION_TAGS, commands};
 use super::jobs;
 use crate::Response;
 use crate::call::Call;
-use crate::control::{Scope, Table, View};
+use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
 use crate::query;
 use crate::route::{Access, Capability, Route, flag, number, text};
@@ -123,8 +123,14 @@ fn version_diffs(versions: &[Arc<Job>], against: &DiffBase) -> Result<Vec<JobDif
 async fn revert(mut call: Call, id: String) -> Result<Response, Error> {
     let request: JobRevertRequest = call.json().await?;
     jobs::same_id(&request.job_id, &id)?;
+    let key = jobs::key(&call, &id);
+    let view = call.agent.control()?.view(Consistency::Linearizable).await?;
+    if let Some(version) = view.job_versions(&key).find(|job| job.version == request.job_version) {
+        jobs::permit_volumes(&call.acl(), version)?;
+    }
+    drop(view);
     let command = commands::RevertJob {
-        key: jobs::key(&call, &id),
+        key,
         to_version: request.job_version,
         enforce_prior: request.enforce_prior_version,
         eval_id: new_eval_id(),

@@ -506,6 +506,21 @@ async fn deregistering_does_not_include_purging() {
 }
 
 #[tokio::test]
+async fn reverting_a_job_needs_access_to_the_volumes_of_that_version() {
+    let (servers, mut mounting) = (small_cluster(), job("db"));
+    let volume = serde_json::json!({"Name": "v", "Type": "host", "Source": "data"});
+    mounting.task_groups[0].volumes.insert("v".into(), serde_json::from_value(volume).unwrap());
+    servers.register(mounting, 101);
+    servers.register(job("db"), 102);
+    for (rules, status) in [("", 403), (r#"host_volume "data" { policy = "write" }"#, 200)] {
+        let token = token_for(&servers, &format!("namespace \"default\" {{ policy = \"write\" }}\n{rules}"));
+        let answer =
+            ask(&router(&servers), "PUT", "/v1/job/db/revert", &token, r#"{"JobID":"db","JobVersion":0}"#).await;
+        assert_eq!(answer.status, status, "{}", answer.body);
+    }
+}
+
+#[tokio::test]
 async fn a_volume_cannot_be_taken_from_another_namespace() {
     let servers = small_cluster();
     let volume = orch_model::testing::host_volume(1, "data");
