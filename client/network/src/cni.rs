@@ -127,8 +127,10 @@ impl Membership {
         path: &str,
         namespace: &Path,
     ) -> Result<Value, Error> {
-        let args = self.args.iter().filter(|(name, value)| !name.contains(';') && !value.contains(';'));
-        let args: String = args.map(|(name, value)| format!(";{name}={value}")).collect();
+        // Plugins may apply policies by these, so a job can neither add one under another name nor make one disappear.
+        let escaped = |text: &str| text.replace(';', "%3B").replace('=', "%3D");
+        let args = self.args.iter().map(|(name, value)| format!(";{}={}", escaped(name), value.replace(';', "%3B")));
+        let args: String = args.collect();
         let called = async {
             let mut command = Command::new(find(path, type_of(plugin))?);
             command.env("CNI_COMMAND", operation).env("CNI_CONTAINERID", &self.container_id).env("CNI_PATH", path);
@@ -226,7 +228,7 @@ mod tests {
         member.delete(path, Path::new("/ns")).await.unwrap();
         let calls = fs::read_to_string(dir.path().join("calls")).unwrap();
         let seen = calls.lines().map(|line| {
-            let (call, input) = line.split_once(" IgnoreUnknown=true;IP=10.0.0.9 ").unwrap();
+            let (call, input) = line.split_once(" IgnoreUnknown=true;IP=10.0.0.9;JOB=x%3BMAC=1 ").unwrap();
             (call, input.contains("prevResult"), input.contains("\"containerPort\":8080"))
         });
         let expected = [
