@@ -94,7 +94,7 @@ pub(crate) fn make(mut spec: TaskSpec, node: &Config) -> Result<PlannedTask, Err
         user,
         cgroup: Some(CgroupSpec::Own(limits)),
         logs: LogSpec::of_task(spec.id.task, spec.logs),
-        oom_score_adj: task.oom_score_adj,
+        oom_score_adj: Some(task.oom_score_adj.unwrap_or(0)),
         network: spec.network.as_ref().map(NetworkSpec::of_sandbox),
         sandbox: Some(Box::new(sandbox)),
     };

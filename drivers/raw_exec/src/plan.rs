@@ -29,7 +29,7 @@ pub(crate) fn make(spec: TaskSpec, node: &Config) -> Result<SpawnSpec, Error> {
         user,
         cgroup: Some(cgroup(&task, spec.limits)?),
         logs: LogSpec::of_task(spec.id.task, spec.logs),
-        oom_score_adj: task.oom_score_adj,
+        oom_score_adj: Some(task.oom_score_adj.unwrap_or(0)),
         network,
         sandbox: None,
         env: environment(env, &node.denied_envvars, &task.denied_envvars),

@@ -196,7 +196,7 @@ fn spawn_spec(driver: &WasmDriver, spec: &TaskSpec, key: &TaskKey, dir: &RunDir,
         user: None,
         cgroup: Some(CgroupSpec::Own(limits.clone())),
         logs: LogSpec { dir: logs, task: spec.id.task.clone(), max_files, max_file_bytes, disabled },
-        oom_score_adj: None,
+        oom_score_adj: Some(0),
         network: None,
         sandbox: None,
     }

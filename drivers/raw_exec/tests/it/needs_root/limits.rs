@@ -13,6 +13,15 @@ async fn the_out_of_memory_score_is_set() {
     node.close().await;
 }
 
+#[tokio::test]
+async fn a_task_does_not_inherit_the_out_of_memory_score_of_the_agent() {
+    // Each test has a process of its own, and raising the score needs no capability.
+    std::fs::write("/proc/self/oom_score_adj", "500").unwrap();
+    let (node, driver) = node_with_driver().await;
+    assert_eq!(node.output(&driver, node.spec(shell("cat /proc/self/oom_score_adj"))).await, "0\n");
+    node.close().await;
+}
+
 /// Without controllers on the host, the task runs without limits, and the handle has warnings.
 #[tokio::test]
 async fn limits_are_set_or_reported_as_missing() {
