@@ -1,5 +1,6 @@
 //! Rules in Traefik's language, such as ``Host(`a.b`) && PathPrefix(`/api`)``.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 
 use ::http::HeaderMap;
@@ -28,7 +29,8 @@ pub enum Matcher {
     Method(Vec<String>),
     Header(String, String),
     HeaderRegexp(String, Pattern),
-    Query(String, Option<String>),
+    Query(String, String),
+    QueryRegexp(String, Pattern),
     ClientIp(Vec<IpNet>),
 }
 
@@ -76,7 +78,7 @@ impl Rule {
         match self {
             Self::All(rules) => rules.iter().find_map(Self::required_hosts),
             Self::Any(rules) => Some(rules.iter().map(Self::required_hosts).collect::<Option<Vec<_>>>()?.concat()),
-            Self::Is(Matcher::Host(hosts)) if !hosts.iter().any(|host| host == "*") => {
+            Self::Is(Matcher::Host(hosts)) if !hosts.iter().any(|host| host.starts_with('*')) => {
                 Some(hosts.iter().map(String::as_str).collect())
             }
             Self::Not(_) | Self::Is(_) => None,
@@ -108,6 +110,7 @@ impl PartialEq for Matcher {
                 name.eq_ignore_ascii_case(other) && own == others
             }
             (Self::Query(name, own), Self::Query(other, others)) => (name, own) == (other, others),
+            (Self::QueryRegexp(name, own), Self::QueryRegexp(other, others)) => (name, own) == (other, others),
             (Self::ClientIp(own), Self::ClientIp(others)) => own == others,
             (_, _) => false,
         }
@@ -117,7 +120,7 @@ impl PartialEq for Matcher {
 impl Matcher {
     fn matches(&self, subject: &Subject<'_>) -> bool {
         match self {
-            Self::Host(hosts) => hosts.iter().any(|host| host == "*" || host == subject.host),
+            Self::Host(hosts) => hosts.iter().any(|host| is_host(host, subject.host)),
             Self::HostRegexp(patterns) => patterns.iter().any(|pattern| pattern.regex().is_match(subject.host)),
             Self::Path(paths) => paths.iter().any(|path| path == subject.path),
             Self::PathPrefix(prefixes) => prefixes.iter().any(|prefix| subject.path.starts_with(prefix)),
@@ -125,10 +128,10 @@ impl Matcher {
             Self::Method(methods) => methods.iter().any(|method| method == subject.method),
             Self::Header(name, value) => values(subject, name).any(|found| found == value),
             Self::HeaderRegexp(name, pattern) => values(subject, name).any(|found| pattern.regex().is_match(found)),
-            Self::Query(name, value) => subject.query.split('&').any(|pair| {
-                let (key, found) = pair.split_once('=').unwrap_or((pair, ""));
-                key == name && value.as_ref().is_none_or(|value| value == found)
-            }),
+            Self::Query(name, value) => query_values(subject, name).any(|found| found == *value),
+            Self::QueryRegexp(name, pattern) => {
+                query_values(subject, name).any(|found| pattern.regex().is_match(&found))
+            }
             Self::ClientIp(networks) => networks.iter().any(|network| network.contains(&subject.client.to_canonical())),
         }
     }
@@ -136,6 +139,18 @@ impl Matcher {
 
 fn values<'a>(subject: &Subject<'a>, name: &str) -> impl Iterator<Item = &'a str> {
     subject.headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok())
+}
+
+/// `*` is any name, and `*.` one label.
+fn is_host(written: &str, host: &str) -> bool {
+    match written.strip_prefix("*.") {
+        Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest == domain),
+        None => written == "*" || written == host,
+    }
+}
+
+fn query_values<'a>(subject: &Subject<'a>, name: &str) -> impl Iterator<Item = Cow<'a, str>> {
+    form_urlencoded::parse(subject.query.as_bytes()).filter(move |(key, _)| key == name).map(|(_, value)| value)
 }
 
 fn network(text: &str) -> Result<IpNet, String> {
@@ -223,27 +238,31 @@ impl<'a> Parser<'a> {
 }
 
 fn matcher(name: &str, arguments: Vec<&str>, budget: &Budget) -> Result<Matcher, String> {
-    let regex = |text: &str| regex(text, budget);
+    let regex = |text: &str| budget.pattern(text);
     let texts = || arguments.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
     let pair = || match arguments[..] {
         [name, value] => Ok((name.to_owned(), value.to_owned())),
         _ => Err(format!("{name} needs a name and a value")),
     };
-    let patterns = || arguments.iter().map(|text| regex(text)).collect::<Result<Vec<_>, _>>();
     Ok(match name.to_ascii_lowercase().as_str() {
         "host" | "hostheader" | "hostsni" => {
             Matcher::Host(arguments.iter().map(|host| host.trim_end_matches('.').to_ascii_lowercase()).collect())
         }
-        "hostregexp" | "hostsniregexp" => Matcher::HostRegexp(patterns()?),
+        "hostregexp" | "hostsniregexp" => {
+            let pattern = |text: &&str| {
+                if has_placeholder(text) { regex(&(old_pattern(text, "[^.]+") + "$")) } else { regex(text) }
+            };
+            Matcher::HostRegexp(arguments.iter().map(pattern).collect::<Result<_, _>>()?)
+        }
         // Version 2 has patterns in braces.
         "path" | "pathprefix" if arguments.iter().any(|path| path.contains('{')) => {
             let end = if name.eq_ignore_ascii_case("path") { "$" } else { "" };
-            let pattern = |path: &&str| regex(&format!("{}{end}", old_pattern(path, "[^/]+").trim_end_matches('$')));
+            let pattern = |path: &&str| regex(&(old_pattern(path, "[^/]+") + end));
             Matcher::PathRegexp(arguments.iter().map(pattern).collect::<Result<_, _>>()?)
         }
         "path" => Matcher::Path(texts()),
         "pathprefix" => Matcher::PathPrefix(texts()),
-        "pathregexp" => Matcher::PathRegexp(patterns()?),
+        "pathregexp" => Matcher::PathRegexp(arguments.iter().map(|text| regex(text)).collect::<Result<_, _>>()?),
         "method" => Matcher::Method(arguments.iter().map(|method| method.to_ascii_uppercase()).collect()),
         "header" | "headers" => pair().map(|(name, value)| Matcher::Header(name, value))?,
         "headerregexp" | "headersregexp" => {
@@ -251,39 +270,50 @@ fn matcher(name: &str, arguments: Vec<&str>, budget: &Budget) -> Result<Matcher,
             Matcher::HeaderRegexp(name, regex(&pattern)?)
         }
         "query" => match arguments[..] {
-            [name, value] => Matcher::Query(name.to_owned(), Some(value.to_owned())),
+            [name, value] => Matcher::Query(name.to_owned(), value.to_owned()),
             [only] => {
                 // Version 2 writes both in one value.
-                let (name, value) = only.split_once('=').map_or((only, None), |(name, value)| (name, Some(value)));
-                Matcher::Query(name.to_owned(), value.map(str::to_owned))
+                let (name, value) = only.split_once('=').unwrap_or((only, ""));
+                Matcher::Query(name.to_owned(), value.to_owned())
             }
             _ => return Err("Query needs a name and a value".to_owned()),
+        },
+        "queryregexp" => match arguments[..] {
+            [name, pattern] => Matcher::QueryRegexp(name.to_owned(), regex(pattern)?),
+            [name] => Matcher::Query(name.to_owned(), String::new()),
+            _ => return Err("QueryRegexp needs a name and a pattern".to_owned()),
         },
         "clientip" => Matcher::ClientIp(arguments.iter().map(|text| network(text)).collect::<Result<_, _>>()?),
         _ => return Err(format!("{name:?} is not a known condition")),
     })
 }
 
-/// A pattern, also in the form of version 2: `{name:pattern}` within literal text.
-fn regex(text: &str, budget: &Budget) -> Result<Pattern, String> {
-    let is_old = text.contains('{') && text.contains(':') && !text.contains('^');
-    let pattern = if is_old { old_pattern(text, "[^.]+") } else { text.to_owned() };
-    budget.pattern(&pattern)
+/// Whether a text has `{name}` or `{name:pattern}` of version 2, rather than repetitions such as `{4}` or classes such as
+/// `\p{L}`.
+fn has_placeholder(text: &str) -> bool {
+    text.match_indices('{').any(|(at, _)| {
+        let is_escape = ["\\", r"\p", r"\P", r"\x"].iter().any(|escape| text[..at].ends_with(escape));
+        !is_escape && text[at + 1..].starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
+    })
 }
 
-/// Makes a pattern of a text with `{name:pattern}` in it, where `{name}` means `{name:default}`.
+/// The pattern for the beginning of a text with `{name:pattern}` in it, where `{name}` means `{name:default}`.
 fn old_pattern(text: &str, default: &str) -> String {
     let mut pattern = "^".to_owned();
     let mut rest = text;
     while let Some((literal, after)) = rest.split_once('{') {
         pattern.push_str(&regex::escape(literal));
-        let (named, after) = after.split_once('}').unwrap_or((after, ""));
+        let mut depth = 1_usize;
+        let closes = |letter: char| {
+            depth = depth + usize::from(letter == '{') - usize::from(letter == '}');
+            depth == 0
+        };
+        let (named, after) = after.split_once(closes).unwrap_or((after, ""));
         let inner = named.split_once(':').map_or(default, |(_, inner)| inner);
         pattern.push_str(&format!("({inner})"));
         rest = after;
     }
-    pattern.push_str(&regex::escape(rest));
-    pattern + "$"
+    pattern + &regex::escape(rest)
 }
 
 #[cfg(test)]

@@ -122,7 +122,14 @@ impl Table {
         is_tls: bool,
         subject: &Subject<'_>,
     ) -> Option<&'t Route> {
-        self.matching(entry_point, is_tls, subject).find(|route| matches!(route.router.kind, RouterKind::Tcp { .. }))
+        let is_stream = |route: &&Route| matches!(route.router.kind, RouterKind::Tcp { .. });
+        // A route for this very name comes before one for all names, also if it is one for HTTP.
+        let of_host = self.of_host.get(subject.host).into_iter().flat_map(|host| &host.routes);
+        let is_site = of_host
+            .filter_map(|position| self.routes.get(*position))
+            .any(|route| route.router.kind == RouterKind::Http && route.entry_points.contains(entry_point));
+        let mut streams = self.matching(entry_point, is_tls, subject).filter(is_stream);
+        streams.find(|route| !is_site || route.router.rule.hosts() != ["*"])
     }
 
     /// The route for datagrams.
