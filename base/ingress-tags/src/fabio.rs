@@ -50,6 +50,14 @@ pub(crate) fn read(text: &str, budget: &Budget) -> Result<Router, String> {
             _ => router.unsupported = Some(format!("its option {option:?} is not supported")),
         }
     }
+    // In fabio's order, however the options are written.
+    router.actions.sort_by_key(|action| {
+        [
+            matches!(action, Action::Redirect { .. }),
+            matches!(action, Action::AddPrefix(_)),
+            matches!(action, Action::StripPrefix(_)),
+        ]
+    });
     Ok(router)
 }
 

@@ -265,7 +265,11 @@ impl Reader<'_> {
                 Err(error) => router.unsupported = router.unsupported.take().or(Some(error.to_string())),
             }
         }
-        self.set_target(&mut router, protocol, get("service"));
+        match get("service") {
+            // Traefik's status for a route whose middlewares should have answered.
+            Some("noop@internal") if kind == RouterKind::Http => router.actions.push(middleware::Action::Respond(418)),
+            service => self.set_target(&mut router, protocol, service),
+        }
         Ok(router)
     }
 

@@ -22,9 +22,9 @@ use crate::backend::{Backend, choose};
 use crate::connect::{CONNECT_TIMEOUT, Failure};
 use crate::http1::{self, InstanceRequest};
 use crate::http2;
-use crate::request::{Connection, HttpConnection, Outgoing, Pending, is_grpc, remove_hop_by_hop, set};
-use crate::response::{Content, ResponseBody};
-use crate::steps::{Reply, Steps, refusal};
+use crate::request::{Connection, HttpConnection, Outgoing, Pending, is_grpc, remove_hop_by_hop};
+use crate::response::{Content, Reply, ResponseBody, refusal};
+use crate::steps::Steps;
 use crate::table::{Route, Table};
 use crate::tls::CertificateStore;
 use crate::traffic::{Exchange, Traffic};
@@ -146,12 +146,12 @@ impl Proxy {
             let preferred = request.preferred(service).filter(|backend| !tried.contains(&backend.id));
             let Some(backend) = preferred.or_else(|| choose(&service.backends, &tried)) else {
                 // The only instance is being replaced, or all have refused.
-                prepared = Some((Arc::clone(&route.router), outgoing));
                 let deadline = service.patient_until(began);
                 permit = permit.or_else(|| self.waiting.try_acquire().ok());
                 if Instant::now() >= deadline || permit.is_none() {
-                    return Err(refusal(StatusCode::SERVICE_UNAVAILABLE));
+                    return Err(refusal_after(&outgoing, StatusCode::SERVICE_UNAVAILABLE));
                 }
+                prepared = Some((Arc::clone(&route.router), outgoing));
                 let delay = backoff.next_delay();
                 let next = if tried.is_empty() { deadline } else { deadline.min(Instant::now() + delay) };
                 Box::pin(self.next_table(&current, next)).await;
@@ -164,14 +164,18 @@ impl Proxy {
                     backend.pause();
                     tried.push(backend.id.clone());
                 }
-                Attempt::Broken if request.body.is_too_large() => return Err(refusal(StatusCode::PAYLOAD_TOO_LARGE)),
-                Attempt::Broken if request.body.has_failed() => return Err(refusal(StatusCode::BAD_REQUEST)),
+                Attempt::Broken if request.body.is_too_large() => {
+                    return Err(refusal_after(&outgoing, StatusCode::PAYLOAD_TOO_LARGE));
+                }
+                Attempt::Broken if request.body.has_failed() => {
+                    return Err(refusal_after(&outgoing, StatusCode::BAD_REQUEST));
+                }
                 // Only once: the request itself may be what ends the instance.
                 Attempt::Broken if request.is_repeatable() && !was_broken => {
                     was_broken = true;
                     tried.push(backend.id.clone());
                 }
-                Attempt::Broken => return Err(refusal(StatusCode::BAD_GATEWAY)),
+                Attempt::Broken => return Err(refusal_after(&outgoing, StatusCode::BAD_GATEWAY)),
             }
             prepared = Some((Arc::clone(&route.router), outgoing));
         }
@@ -226,9 +230,7 @@ impl Proxy {
             return switch_protocols(request, response, exchange).map_or(Attempt::Broken, Attempt::Answered);
         }
         remove_hop_by_hop(response.headers_mut());
-        for (name, value) in &outgoing.response {
-            set(response.headers_mut(), name, value);
-        }
+        outgoing.change_response(response.headers_mut());
         if let Some(cookie) = &target.sticky {
             let value = format!("{}={}; Path=/; HttpOnly{}", cookie.name, backend.cookie, cookie.attributes);
             if let Ok(value) = HeaderValue::from_str(&value) {
@@ -237,6 +239,13 @@ impl Proxy {
         }
         Attempt::Answered(response)
     }
+}
+
+/// A response of the proxy to a request that has passed all steps. A page of another origin can only read it with their headers.
+fn refusal_after(outgoing: &Outgoing<'_>, status: StatusCode) -> Box<Reply> {
+    let mut reply = refusal(status);
+    outgoing.change_response(reply.headers_mut());
+    reply
 }
 
 enum Attempt {

@@ -25,6 +25,7 @@ mod passwords;
 mod path;
 mod process;
 mod proxy_protocol;
+mod redirect;
 mod request;
 mod response;
 mod service;

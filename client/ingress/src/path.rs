@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use ::http::uri::PathAndQuery;
-use percent_encoding::percent_decode_str;
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 /// The path that instances get: without empty and dot segments, and without needless escapes. `None` if escaped slashes
 /// hide a dot segment, which instances read in different ways.
@@ -24,6 +24,29 @@ pub(crate) fn decoded(path: &str) -> Cow<'_, str> {
     if path.contains('%') { without_dots(&percent_decode_str(path).decode_utf8_lossy()).into() } else { path.into() }
 }
 
+/// What follows `prefix` in a path, which may have any of its bytes as an escape.
+pub(crate) fn strip_prefix<'p>(path: &'p str, prefix: &str) -> Option<&'p str> {
+    let mut end = 0;
+    for wanted in prefix.bytes() {
+        let (byte, length) = match *path.as_bytes().get(end)? {
+            b'%' => (u8::from_str_radix(path.get(end + 1..end + 3)?, 16).ok()?, 3),
+            byte => (byte, 1),
+        };
+        if byte != wanted {
+            // Tags written for earlier versions have the escapes in the prefix.
+            return path.strip_prefix(prefix);
+        }
+        end += length;
+    }
+    path.get(end..)
+}
+
+/// A path from a tag, with escapes for the bytes that a request cannot have. Escapes that it has stay.
+pub(crate) fn escaped(path: &str) -> Cow<'_, str> {
+    const FORBIDDEN: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'?').add(b'`');
+    utf8_percent_encode(path, FORBIDDEN).into()
+}
+
 /// `None` for a malformed escape.
 fn unescape_unreserved(path: &str) -> Option<String> {
     let mut parts = path.split('%');
@@ -41,7 +64,7 @@ fn unescape_unreserved(path: &str) -> Option<String> {
     Some(plain)
 }
 
-fn without_dots(path: &str) -> String {
+pub(crate) fn without_dots(path: &str) -> String {
     let mut kept = Vec::new();
     for segment in path.split('/') {
         match segment {

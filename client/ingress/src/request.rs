@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use ::http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE};
+use ::http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE, VARY};
 use ::http::uri::{PathAndQuery, Scheme};
 use ::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, Version};
 use hyper::body::Incoming;
@@ -34,6 +34,7 @@ const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host")
 const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const X_REPLACED_PATH: HeaderName = HeaderName::from_static("x-replaced-path");
 const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// A connection of a client.
@@ -52,16 +53,11 @@ pub(crate) struct Connection {
 pub(crate) struct HttpConnection {
     pub(crate) from: Connection,
     sender: HeaderValue,
-    own_port: HeaderValue,
 }
 
 impl HttpConnection {
     pub(crate) fn new(from: Connection) -> Self {
-        Self {
-            from,
-            sender: address_value(from.client.ip().to_canonical().to_string()),
-            own_port: from.own.port().into(),
-        }
+        Self { from, sender: address_value(from.client.ip().to_canonical().to_string()) }
     }
 }
 
@@ -136,11 +132,27 @@ impl Pending {
             let claims: Vec<_> = self.headers.keys().filter(|name| is_of_proxies(name)).cloned().collect();
             claims.into_iter().for_each(|name| drop(self.headers.remove(name)));
         }
+        let port = self.port();
         self.headers.entry(X_FORWARDED_HOST).or_insert(host);
-        self.headers.entry(X_FORWARDED_PORT).or_insert_with(|| connection.own_port.clone());
+        self.headers.entry(X_FORWARDED_PORT).or_insert_with(|| match port {
+            80 => HeaderValue::from_static("80"),
+            443 => HeaderValue::from_static("443"),
+            port => port.into(),
+        });
         self.headers.insert(X_FORWARDED_PROTO, HeaderValue::from_static(self.scheme));
         self.headers.insert(X_FORWARDED_FOR, path);
         self.headers.insert(X_REAL_IP, client);
+    }
+
+    /// The port that the client has connected to. Behind a NAT or another proxy, that is not the listener's.
+    pub(crate) fn port(&self) -> u16 {
+        let written = self.authority().rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        written.unwrap_or(if self.scheme == "https" { 443 } else { 80 })
+    }
+
+    /// Host and port as the client has written them.
+    pub(crate) fn authority(&self) -> &str {
+        self.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default()
     }
 
     /// Takes client and scheme from the headers of a trusted proxy. Returns the new `X-Forwarded-For`, if there was one.
@@ -188,7 +200,7 @@ impl Pending {
 }
 
 /// Whether instances believe a header because a proxy has set it. CGI and its successors read `_` as `-`.
-fn is_of_proxies(name: &HeaderName) -> bool {
+pub(crate) fn is_of_proxies(name: &HeaderName) -> bool {
     let begins = |start: &str| {
         let name = name.as_str().bytes().map(|byte| if byte == b'_' { b'-' } else { byte });
         name.take(start.len()).eq(start.bytes())
@@ -220,8 +232,16 @@ fn host_name(authority: &str) -> String {
 pub(crate) struct Outgoing<'a> {
     pub(crate) path: Cow<'a, PathAndQuery>,
     pub(crate) headers: Cow<'a, HeaderMap>,
-    /// Headers that the response gets.
-    pub(crate) response: Vec<(HeaderName, HeaderValue)>,
+    /// In the order of the steps.
+    pub(crate) response: Vec<ResponseChange>,
+}
+
+/// What a step does to the response.
+#[derive(Debug)]
+pub(crate) enum ResponseChange {
+    /// An empty value removes the header.
+    Set(HeaderName, HeaderValue),
+    VaryByOrigin,
 }
 
 impl<'a> Outgoing<'a> {
@@ -248,17 +268,45 @@ impl<'a> Outgoing<'a> {
     pub(crate) fn set_path(&mut self, path: &str) {
         let slash = if path.starts_with('/') { "" } else { "/" };
         let query = self.path.query().map(|query| format!("?{query}")).unwrap_or_default();
-        if let Ok(path) = format!("{slash}{path}{query}").parse() {
+        if let Ok(path) = format!("{slash}{}{query}", path::escaped(path)).parse() {
             self.path = Cow::Owned(path);
         }
     }
 
-    pub(crate) fn strip(&mut self, prefix: &str) {
-        let Some(rest) = self.path.path().strip_prefix(prefix).map(str::to_owned) else { return };
-        if let Ok(prefix) = HeaderValue::from_str(prefix) {
+    /// Like [`Self::set_path`], and tells the instance the former one.
+    pub(crate) fn replace_path(&mut self, path: &str) {
+        if let Ok(former) = HeaderValue::from_str(self.path.path()) {
+            self.headers.to_mut().insert(X_REPLACED_PATH, former);
+        }
+        self.set_path(path);
+    }
+
+    /// Removes a prefix of the decoded path. Returns whether the path had it.
+    pub(crate) fn strip(&mut self, prefix: &str) -> bool {
+        let Some(rest) = path::strip_prefix(self.path.path(), prefix) else { return false };
+        // Without `/a`, the path `/a../b` would lead out of what the route serves.
+        let rest = path::without_dots(rest);
+        if let Ok(prefix) = HeaderValue::from_bytes(prefix.as_bytes()) {
             self.headers.to_mut().insert(X_FORWARDED_PREFIX, prefix);
         }
         self.set_path(&rest);
+        true
+    }
+
+    /// Changes a response on its way back through the steps, the last one first.
+    pub(crate) fn change_response(&self, headers: &mut HeaderMap) {
+        for change in self.response.iter().rev() {
+            match change {
+                ResponseChange::Set(name, value) => set(headers, name, value),
+                ResponseChange::VaryByOrigin => {
+                    let mut names =
+                        headers.get_all(VARY).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+                    if !names.any(|name| name.trim_ascii().eq_ignore_ascii_case(b"origin")) {
+                        headers.append(VARY, HeaderValue::from_static("Origin"));
+                    }
+                }
+            }
+        }
     }
 
     /// The request for an instance that speaks HTTP/2.
@@ -276,8 +324,10 @@ impl<'a> Outgoing<'a> {
     }
 }
 
+/// Whether the request needs HTTP/2. gRPC-Web does not.
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
-    headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+    let rest = headers.get(CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
+    rest.is_some_and(|rest| !rest.starts_with(b"-web"))
 }
 
 fn is_hop_by_hop(name: &HeaderName) -> bool {

@@ -4,6 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use ::http::{Response, StatusCode};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
@@ -24,6 +25,26 @@ pub(crate) enum Content {
     Http1(InstanceBody),
     /// From one that speaks HTTP/2, or from a server that decides about requests.
     Passed(Incoming),
+}
+
+/// A response of the proxy itself, or of a server that it has asked.
+pub(crate) type Reply = Response<Content>;
+
+/// A response without a body of its own.
+pub(crate) fn refusal(status: StatusCode) -> Box<Reply> {
+    let body = match status {
+        StatusCode::NOT_FOUND => "no service is served at this address\n",
+        StatusCode::SERVICE_UNAVAILABLE => "the service has no instance that can answer\n",
+        StatusCode::NOT_IMPLEMENTED => "the tags of the service ask for something that this proxy does not support\n",
+        StatusCode::BAD_GATEWAY => "the service did not answer\n",
+        StatusCode::TOO_MANY_REQUESTS => "too many requests\n",
+        StatusCode::PAYLOAD_TOO_LARGE => "the request is too large\n",
+        StatusCode::FORBIDDEN => "not allowed from this address\n",
+        _ => "",
+    };
+    let mut reply = Response::new(Content::Own(Bytes::from_static(body.as_bytes())));
+    *reply.status_mut() = status;
+    Box::new(reply)
 }
 
 impl Body for ResponseBody {

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_ingress_tags::{Action, Declared, Middlewares, Operator, Router};
+use orch_ingress_tags::{Action, Declared, ForwardAuth, Middlewares, Operator, Router};
 use orch_model::service::{ServiceRegistration, usable};
 use tokio::time::Instant;
 
@@ -145,7 +145,7 @@ fn declare(key: &ServiceKey, tags: &[String], config: &Config, operator: &Operat
     for mut router in routers {
         router.unsupported = router.unsupported.or_else(|| {
             router.actions.iter().find_map(|action| {
-                let Action::ForwardAuth { address, .. } = action else { return None };
+                let Action::ForwardAuth(ForwardAuth { address, .. }) = action else { return None };
                 config
                     .check_authority(&address.parse().ok()?)
                     .err()

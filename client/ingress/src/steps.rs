@@ -1,5 +1,6 @@
 //! The steps of routes: redirects, logins, limits, and changes of what an instance gets.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::future::Future;
 use std::io;
@@ -13,34 +14,40 @@ use std::time::Duration;
 use ::http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_METHOD,
-    AUTHORIZATION, CONTENT_LENGTH, HOST, LOCATION, ORIGIN, RETRY_AFTER, VARY, WWW_AUTHENTICATE,
+    AUTHORIZATION, CONTENT_LENGTH, HOST, ORIGIN, RETRY_AFTER, STRICT_TRANSPORT_SECURITY, WWW_AUTHENTICATE,
 };
-use ::http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use ::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use governor::clock::DefaultClock;
+use governor::clock::{Clock as _, DefaultClock};
 use governor::state::keyed::HashMapStateStore;
-use governor::{Quota, RateLimiter};
+use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
 use http_body_util::Empty;
+use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::{GaiFuture, GaiResolver, Name};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use orch_ingress_tags::{Action, Cors, RateLimit};
+use orch_failure::ErrorChain;
+use orch_ingress_tags::{Action, Cors, ForwardAuth, Pattern, RateLimit};
 use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::Config;
 use crate::passwords::Passwords;
-use crate::request::{Outgoing, Pending, remove_hop_by_hop, set};
-use crate::response::Content;
+use crate::request::{Outgoing, Pending, ResponseChange, is_of_proxies, remove_hop_by_hop, set};
+use crate::response::{Content, Reply, refusal};
 use crate::table::{Route, RouteName};
 use crate::traffic::Exchange;
+use crate::{Config, redirect};
 
 /// Time for a server to decide about a request.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Log lines a minute about servers that cannot be asked.
+const FAILURE_LINES: NonZeroU32 = NonZeroU32::new(6).expect("6 is not 0");
 
 /// Clients that a limit remembers before it forgets those that have been quiet.
 const MANY_CLIENTS: usize = 10_000;
@@ -50,14 +57,13 @@ type ByLimit<K, V> = Mutex<HashMap<(Arc<RouteName>, K), Arc<V>>>;
 
 type Limiter = RateLimiter<IpAddr, HashMapStateStore<IpAddr>, DefaultClock>;
 
-/// A response of the proxy itself, or of a server that it has asked.
-pub(crate) type Reply = Response<Content>;
-
 /// Applies the steps of routes.
 pub(crate) struct Steps {
     config: Arc<Config>,
     passwords: Passwords,
     authorities: Client<HttpConnector<CheckedResolver>, Empty<Bytes>>,
+    /// Limits the log lines about servers for `forwardauth`.
+    failures: DefaultDirectRateLimiter,
     limiters: ByLimit<RateLimit, Limiter>,
     places: ByLimit<u32, Semaphore>,
 }
@@ -69,7 +75,8 @@ impl Steps {
         connector.set_connect_timeout(Some(AUTH_TIMEOUT));
         let authorities = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector);
         let (limiters, places) = (Mutex::default(), Mutex::default());
-        Self { config, passwords: Passwords::default(), authorities, limiters, places }
+        let failures = RateLimiter::direct(Quota::per_minute(FAILURE_LINES));
+        Self { config, passwords: Passwords::default(), authorities, failures, limiters, places }
     }
 
     /// What an instance gets. An error is the response of a request that gets no further.
@@ -81,69 +88,98 @@ impl Steps {
     ) -> Result<Outgoing<'a>, Box<Reply>> {
         let mut outgoing = Outgoing::new(request);
         for action in &route.router.actions {
-            match action {
-                Action::RedirectScheme { .. } | Action::RedirectRegex { .. } | Action::Redirect { .. } => {
-                    redirect(request, action).map_or(Ok(()), Err)?;
-                }
-                Action::BasicAuth { users, realm, keeps_header } => {
-                    let Some(user) = Box::pin(self.user(request, users)).await else { return Err(log_in(realm)) };
-                    set(outgoing.headers.to_mut(), &HeaderName::from_static("x-forwarded-user"), &user);
-                    if !keeps_header {
-                        outgoing.headers.to_mut().remove(AUTHORIZATION);
-                    }
-                }
-                Action::ForwardAuth { address, response_headers } => {
-                    Box::pin(self.ask(request, address, response_headers, &mut outgoing)).await?;
-                }
-                Action::AllowClients(networks) => {
-                    if !networks.iter().any(|network| network.contains(&request.client)) {
-                        return Err(refusal(StatusCode::FORBIDDEN));
-                    }
-                }
-                Action::RateLimit(limit) => self.check_rate(request.client, &route.name, *limit)?,
-                Action::MaxOpenRequests(most) => {
-                    let mut all = self.places.lock();
-                    let places = all.entry((Arc::clone(&route.name), *most));
-                    let places =
-                        places.or_insert_with(|| Arc::new(Semaphore::new(usize::try_from(*most).unwrap_or(0))));
-                    let place = Arc::clone(places).try_acquire_owned();
-                    exchange.places.push(place.map_err(|_| refusal(StatusCode::TOO_MANY_REQUESTS))?);
-                }
-                Action::MaxBodyBytes(limit) => {
-                    if !request.body.limit(*limit) {
-                        return Err(refusal(StatusCode::PAYLOAD_TOO_LARGE));
-                    }
-                }
-                Action::StripPrefix(prefixes) => {
-                    let path = outgoing.path.path();
-                    let prefix = prefixes.iter().find(|prefix| path.starts_with(prefix.as_str()));
-                    prefix.into_iter().for_each(|prefix| outgoing.strip(prefix));
-                }
-                Action::StripPrefixRegex(patterns) => {
-                    let path = outgoing.path.path();
-                    let prefix =
-                        patterns.iter().find_map(|pattern| pattern.regex().find(path)).map(|it| it.as_str().to_owned());
-                    prefix.into_iter().for_each(|prefix| outgoing.strip(&prefix));
-                }
-                Action::AddPrefix(prefix) => {
-                    outgoing.set_path(&format!("{}{}", prefix.trim_end_matches('/'), outgoing.path.path()));
-                }
-                Action::ReplacePath(path) => outgoing.set_path(path),
-                Action::ReplacePathRegex { pattern, replacement } => {
-                    let path = pattern.regex().replace(outgoing.path.path(), replacement.as_str()).into_owned();
-                    outgoing.set_path(&path);
-                }
-                Action::RequestHeader(name, value) => set(outgoing.headers.to_mut(), name, value),
-                Action::ResponseHeader(name, value) => outgoing.response.push((name.clone(), value.clone())),
-                Action::Cors(cors) => cross_origin(request, cors, &mut outgoing)?,
+            if let Err(mut reply) = self.step(action, request, route, exchange, &mut outgoing).await {
+                outgoing.change_response(reply.headers_mut());
+                return Err(reply);
             }
         }
         Ok(outgoing)
     }
 
+    /// Each step sees the request as the one before has left it.
+    async fn step(
+        &self,
+        action: &Action,
+        request: &Pending,
+        route: &Route,
+        exchange: &mut Exchange,
+        outgoing: &mut Outgoing<'_>,
+    ) -> Result<(), Box<Reply>> {
+        match action {
+            Action::RedirectScheme { scheme, port, permanent } => {
+                redirect::to_scheme(request, outgoing, scheme, *port, *permanent)?;
+            }
+            Action::RedirectRegex { pattern, replacement, permanent } => {
+                redirect::by_pattern(request, outgoing, pattern, replacement, *permanent)?;
+            }
+            Action::Redirect { code, url } => redirect::as_fabio(request, outgoing, url, *code)?,
+            Action::Respond(status) => return Err(refusal(StatusCode::from_u16(*status).unwrap_or_default())),
+            Action::BasicAuth { users, realm, keeps_header, user_header } => {
+                let Some(user) = Box::pin(self.user(&outgoing.headers, users)).await else { return Err(log_in(realm)) };
+                set(outgoing.headers.to_mut(), user_header, &user);
+                if !keeps_header {
+                    outgoing.headers.to_mut().remove(AUTHORIZATION);
+                }
+            }
+            Action::ForwardAuth(authority) => Box::pin(self.ask(&request.method, authority, outgoing)).await?,
+            Action::AllowClients(networks) => {
+                if !networks.iter().any(|network| network.contains(&request.client)) {
+                    return Err(refusal(StatusCode::FORBIDDEN));
+                }
+            }
+            Action::RateLimit(limit) => self.check_rate(request.client, &route.name, *limit)?,
+            Action::MaxOpenRequests(most) => {
+                let mut all = self.places.lock();
+                let places = all.entry((Arc::clone(&route.name), *most));
+                let places = places.or_insert_with(|| Arc::new(Semaphore::new(usize::try_from(*most).unwrap_or(0))));
+                let place = Arc::clone(places).try_acquire_owned();
+                exchange.places.push(place.map_err(|_| refusal(StatusCode::TOO_MANY_REQUESTS))?);
+            }
+            Action::MaxBodyBytes(limit) => {
+                if !request.body.limit(*limit) {
+                    return Err(refusal(StatusCode::PAYLOAD_TOO_LARGE));
+                }
+            }
+            Action::StripPrefix(prefixes) => {
+                let _was_stripped = prefixes.iter().any(|prefix| outgoing.strip(prefix));
+            }
+            Action::StripPrefixRegex(patterns) => {
+                let path = percent_decode_str(outgoing.path.path()).decode_utf8_lossy();
+                let found = patterns.iter().find_map(|pattern| pattern.regex().find(&path));
+                if let Some(prefix) = found.map(|prefix| prefix.as_str().to_owned()) {
+                    outgoing.strip(&prefix);
+                }
+            }
+            Action::AddPrefix(prefix) => {
+                outgoing.set_path(&format!("{}{}", prefix.trim_end_matches('/'), outgoing.path.path()));
+            }
+            Action::ReplacePath(path) => outgoing.replace_path(path),
+            Action::ReplacePathRegex { pattern, replacement } => {
+                if let Cow::Owned(path) = pattern.regex().replace_all(outgoing.path.path(), replacement.as_str()) {
+                    outgoing.replace_path(&path);
+                }
+            }
+            Action::RequestHeader(name, value) => set(outgoing.headers.to_mut(), name, value),
+            Action::ResponseHeader(name, value) => {
+                outgoing.response.push(ResponseChange::Set(name.clone(), value.clone()))
+            }
+            Action::StrictTransport { value, is_forced } => {
+                if *is_forced || request.scheme == "https" {
+                    outgoing.response.push(ResponseChange::Set(STRICT_TRANSPORT_SECURITY, value.clone()));
+                }
+            }
+            Action::Cors(cors) => cross_origin(&request.method, cors, outgoing)?,
+        }
+        Ok(())
+    }
+
     /// The user, if name and password are right.
-    async fn user(&self, request: &Pending, users: &std::collections::BTreeMap<String, String>) -> Option<HeaderValue> {
-        let given = request.headers.get(AUTHORIZATION)?.to_str().ok()?;
+    async fn user(
+        &self,
+        headers: &HeaderMap,
+        users: &std::collections::BTreeMap<String, String>,
+    ) -> Option<HeaderValue> {
+        let given = headers.get(AUTHORIZATION)?.to_str().ok()?;
         let (scheme, encoded) = given.split_once(' ')?;
         let decoded = BASE64_STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
         let decoded = String::from_utf8(decoded).ok()?;
@@ -155,40 +191,59 @@ impl Steps {
     /// Asks another server whether the request may pass.
     async fn ask(
         &self,
-        request: &Pending,
-        address: &str,
-        response_headers: &[HeaderName],
+        method: &Method,
+        authority: &ForwardAuth,
         outgoing: &mut Outgoing<'_>,
     ) -> Result<(), Box<Reply>> {
-        let failed = || refusal(StatusCode::INTERNAL_SERVER_ERROR);
-        let uri: Uri = address.parse().map_err(|_| failed())?;
-        self.config.check_authority(&uri).map_err(|_| failed())?;
-        let mut question = Request::new(Empty::new());
-        *question.uri_mut() = uri;
-        let headers = question.headers_mut();
-        *headers = request.headers.clone();
-        remove_hop_by_hop(headers);
-        headers.remove(HOST);
-        headers.remove(CONTENT_LENGTH);
-        for (name, value) in
-            [("x-forwarded-method", request.method.as_str()), ("x-forwarded-uri", request.path.as_str())]
-        {
-            let value = HeaderValue::from_str(value).map_err(|_| failed())?;
-            headers.insert(HeaderName::from_static(name), value);
-        }
-        let answer = timeout(AUTH_TIMEOUT, self.authorities.request(question)).await;
-        let Ok(Ok(mut answer)) = answer else { return Err(failed()) };
+        let mut answer = self.answer_of(authority, method, outgoing).await.map_err(|error| {
+            if self.failures.check().is_ok() {
+                tracing::warn!(address = authority.address, error, "request for `forwardauth` failed");
+            }
+            refusal(StatusCode::INTERNAL_SERVER_ERROR)
+        })?;
+        remove_hop_by_hop(answer.headers_mut());
         if !answer.status().is_success() {
-            remove_hop_by_hop(answer.headers_mut());
             return Err(Box::new(answer.map(Content::Passed)));
         }
-        for name in response_headers {
-            outgoing.headers.to_mut().remove(name);
-            for value in answer.headers().get_all(name) {
-                outgoing.headers.to_mut().append(name, value.clone());
-            }
+        let is_passed = |name: &&HeaderName| {
+            let matches = |pattern: &Pattern| pattern.regex().is_match(name.as_str());
+            authority.response_headers.contains(name) || authority.response_pattern.as_ref().is_some_and(matches)
+        };
+        // The instance believes these headers, so none of them may come from the client.
+        let claimed: Vec<_> = outgoing.headers.keys().filter(is_passed).cloned().collect();
+        claimed.into_iter().for_each(|name| drop(outgoing.headers.to_mut().remove(name)));
+        for (name, value) in answer.headers().iter().filter(|(name, _)| is_passed(name)) {
+            outgoing.headers.to_mut().append(name, value.clone());
         }
         Ok(())
+    }
+
+    async fn answer_of(
+        &self,
+        authority: &ForwardAuth,
+        method: &Method,
+        outgoing: &Outgoing<'_>,
+    ) -> Result<Response<Incoming>, String> {
+        let uri: Uri = authority.address.parse().map_err(|_| "its address is not a URL")?;
+        self.config.check_authority(&uri)?;
+        let mut question = Request::new(Empty::new());
+        *question.uri_mut() = uri;
+        let is_sent = |name: &HeaderName| {
+            let is_named = authority.request_headers.is_empty() || authority.request_headers.contains(name);
+            (is_named || is_of_proxies(name)) && name != HOST && name != CONTENT_LENGTH
+        };
+        let headers = question.headers_mut();
+        for (name, value) in outgoing.headers.iter().filter(|(name, _)| is_sent(name)) {
+            headers.append(name, value.clone());
+        }
+        remove_hop_by_hop(headers);
+        for (name, value) in [("x-forwarded-method", method.as_str()), ("x-forwarded-uri", outgoing.path.as_str())] {
+            let value = HeaderValue::from_str(value).map_err(|error| error.to_string())?;
+            headers.insert(HeaderName::from_static(name), value);
+        }
+        let answer =
+            timeout(AUTH_TIMEOUT, self.authorities.request(question)).await.map_err(|_| "no answer in time")?;
+        answer.map_err(|error| ErrorChain(&error).to_string())
     }
 
     fn check_rate(&self, client: IpAddr, name: &Arc<RouteName>, limit: RateLimit) -> Result<(), Box<Reply>> {
@@ -200,9 +255,10 @@ impl Steps {
         if limiter.len() > MANY_CLIENTS {
             limiter.retain_recent();
         }
-        limiter.check_key(&client).map_err(|_| {
+        limiter.check_key(&client).map_err(|refused| {
+            let seconds = refused.wait_time_from(limiter.clock().now()).as_millis().div_ceil(1000);
             let mut reply = refusal(StatusCode::TOO_MANY_REQUESTS);
-            reply.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+            reply.headers_mut().insert(RETRY_AFTER, u64::try_from(seconds).unwrap_or(u64::MAX).max(1).into());
             reply
         })
     }
@@ -210,52 +266,33 @@ impl Steps {
 
 /// Answers the question of a browser whether a page of another origin may send a request, or adds what lets the page read
 /// the response.
-fn cross_origin(request: &Pending, cors: &Cors, outgoing: &mut Outgoing<'_>) -> Result<(), Box<Reply>> {
-    let Some(origin) = request.headers.get(ORIGIN) else { return Ok(()) };
-    let is_any = cors.origins.iter().any(|allowed| allowed == "*");
-    let is_allowed = is_any || cors.origins.iter().any(|allowed| origin == allowed.as_str());
-    let mut headers = vec![(VARY, HeaderValue::from_static("Origin"))];
-    let mut set = |name: HeaderName, text: &str| {
-        if let Some(value) = HeaderValue::from_str(text).ok().filter(|value| !value.is_empty()) {
-            headers.push((name, value));
-        }
-    };
-    if is_allowed {
-        let origin = if is_any && !cors.with_credentials { "*" } else { origin.to_str().unwrap_or_default() };
-        set(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-        set(ACCESS_CONTROL_ALLOW_CREDENTIALS, if cors.with_credentials { "true" } else { "" });
+fn cross_origin(method: &Method, cors: &Cors, outgoing: &mut Outgoing<'_>) -> Result<(), Box<Reply>> {
+    let origin = outgoing.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
+    let listed = cors.origins.iter().map(String::as_str).find(|allowed| *allowed == "*" || *allowed == origin);
+    let matching = || cors.origin_patterns.iter().any(|pattern| pattern.regex().is_match(origin)).then_some(origin);
+    let mut headers = vec![
+        (ACCESS_CONTROL_ALLOW_ORIGIN, listed.or_else(matching).unwrap_or_default()),
+        (ACCESS_CONTROL_ALLOW_CREDENTIALS, if cors.with_credentials { "true" } else { "" }),
+    ];
+    let is_preflight =
+        method == Method::OPTIONS && !origin.is_empty() && outgoing.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
+    let max_age = cors.max_age.to_string();
+    if is_preflight {
+        headers.push((ACCESS_CONTROL_ALLOW_METHODS, &cors.methods));
+        headers.extend([(ACCESS_CONTROL_ALLOW_HEADERS, &*cors.headers), (ACCESS_CONTROL_MAX_AGE, &max_age)]);
+    } else {
+        headers.push((ACCESS_CONTROL_EXPOSE_HEADERS, &cors.exposed_headers));
     }
-    let is_question = request.method == Method::OPTIONS && request.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
-    if !is_question {
-        set(ACCESS_CONTROL_EXPOSE_HEADERS, &cors.exposed_headers);
-        outgoing.response.extend(headers);
-        return Ok(());
+    let valid = headers.into_iter().filter_map(|(name, text)| Some((name, HeaderValue::from_str(text).ok()?)));
+    let headers: Vec<_> = valid.filter(|(_, value)| !value.is_empty()).collect();
+    if is_preflight {
+        let mut reply = refusal(StatusCode::OK);
+        reply.headers_mut().extend(headers);
+        return Err(reply);
     }
-    if is_allowed {
-        set(ACCESS_CONTROL_ALLOW_METHODS, &cors.methods);
-        set(ACCESS_CONTROL_ALLOW_HEADERS, &cors.headers);
-        set(ACCESS_CONTROL_MAX_AGE, &cors.max_age.map(|age| age.to_string()).unwrap_or_default());
-    }
-    let mut reply = refusal(StatusCode::OK);
-    reply.headers_mut().extend(headers);
-    Err(reply)
-}
-
-/// A response without a body of its own.
-pub(crate) fn refusal(status: StatusCode) -> Box<Reply> {
-    let body = match status {
-        StatusCode::NOT_FOUND => "no service is served at this address\n",
-        StatusCode::SERVICE_UNAVAILABLE => "the service has no instance that can answer\n",
-        StatusCode::NOT_IMPLEMENTED => "the tags of the service ask for something that this proxy does not support\n",
-        StatusCode::BAD_GATEWAY => "the service did not answer\n",
-        StatusCode::TOO_MANY_REQUESTS => "too many requests\n",
-        StatusCode::PAYLOAD_TOO_LARGE => "the request is too large\n",
-        StatusCode::FORBIDDEN => "not allowed from this address\n",
-        _ => "",
-    };
-    let mut reply = Response::new(Content::Own(Bytes::from_static(body.as_bytes())));
-    *reply.status_mut() = status;
-    Box::new(reply)
+    outgoing.response.extend(headers.into_iter().map(|(name, value)| ResponseChange::Set(name, value)));
+    outgoing.response.extend(cors.varies.then_some(ResponseChange::VaryByOrigin));
+    Ok(())
 }
 
 fn log_in(realm: &str) -> Box<Reply> {
@@ -264,35 +301,6 @@ fn log_in(realm: &str) -> Box<Reply> {
         reply.headers_mut().insert(WWW_AUTHENTICATE, value);
     }
     reply
-}
-
-/// The response of a route that leads elsewhere, if it does for this request.
-fn redirect(request: &Pending, action: &Action) -> Option<Box<Reply>> {
-    let authority = || request.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let (url, permanent) = match action {
-        Action::RedirectScheme { scheme, port, permanent } if scheme != request.scheme => {
-            let port = port.filter(|port| ![80, 443].contains(port)).map(|port| format!(":{port}")).unwrap_or_default();
-            (format!("{scheme}://{}{port}{}", request.host, request.path), *permanent)
-        }
-        Action::RedirectRegex { pattern, replacement, permanent } => {
-            let url = format!("{}://{}{}", request.scheme, authority(), request.path);
-            pattern
-                .regex()
-                .is_match(&url)
-                .then(|| (pattern.regex().replace(&url, replacement.as_str()).into_owned(), *permanent))?
-        }
-        Action::Redirect { code, url } => (url.replace("$path", request.path.as_str()), [301, 308].contains(code)),
-        _ => return None,
-    };
-    let status = match (request.method == Method::GET || request.method == Method::HEAD, permanent) {
-        (true, true) => StatusCode::MOVED_PERMANENTLY,
-        (true, false) => StatusCode::FOUND,
-        (false, true) => StatusCode::PERMANENT_REDIRECT,
-        (false, false) => StatusCode::TEMPORARY_REDIRECT,
-    };
-    let mut reply = refusal(status);
-    reply.headers_mut().insert(LOCATION, HeaderValue::from_str(&url).ok()?);
-    Some(reply)
 }
 
 impl Config {

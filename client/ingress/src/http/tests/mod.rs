@@ -286,6 +286,24 @@ async fn redirects_keep_path_and_method() {
 }
 
 #[tokio::test]
+async fn options_of_fabio_apply_in_its_order() {
+    let (mut proxy, instance) = (TestProxy::start().await, instance(ECHO).await);
+    for (options, expected) in [
+        ("redirect=301,https://$host$path", ["301", "location: https://a.b/v1/x?y\r"]),
+        ("redirect=303,https://c.d/$path", ["303", "location: https://c.d/v1/x?y\r"]),
+        ("redirect=302,https://c.d$path?z strip=/v1 prepend=/v2", ["302", "location: https://c.d/v2/x?z\r"]),
+        ("redirect=301,https://c.d/", ["301", "location: https://c.d/\r"]),
+        ("redirect=301,http://a.b$path", ["200", "GET /v1/x?y "]),
+        ("prepend=/v2 strip=/v1", ["200", "GET /v2/x?y "]),
+        ("redirect=301,https://c.d/ allow=ip:10.0.0.1", ["403", "not allowed"]),
+    ] {
+        proxy.serve(&[(1, instance)], &[&format!("urlprefix-a.b/ {options}")]);
+        let answer = proxy.ask("GET /v1/x?y HTTP/1.1\r\nHost: a.b\r\nConnection: close\r\n\r\n").await;
+        assert!(answer[9..].starts_with(expected[0]) && answer.contains(expected[1]), "{options}: {answer}");
+    }
+}
+
+#[tokio::test]
 async fn instances_can_speak_https() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut proxy = TestProxy::start().await;

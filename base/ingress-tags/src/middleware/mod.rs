@@ -1,5 +1,7 @@
 //! What happens to requests and responses on their way.
 
+mod headers;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -28,10 +30,13 @@ pub enum Action {
         replacement: String,
         permanent: bool,
     },
+    /// fabio's, with `$host` and `$path` in `url`.
     Redirect {
         code: u16,
         url: String,
     },
+    /// Answers with this status, in the place of an instance.
+    Respond(u16),
     StripPrefix(Vec<String>),
     StripPrefixRegex(Vec<Pattern>),
     AddPrefix(String),
@@ -43,6 +48,11 @@ pub enum Action {
     /// An empty value removes the header.
     RequestHeader(HeaderName, HeaderValue),
     ResponseHeader(HeaderName, HeaderValue),
+    /// `Strict-Transport-Security` for responses over TLS, or for all if it is forced.
+    StrictTransport {
+        value: HeaderValue,
+        is_forced: bool,
+    },
     /// Only clients with a name and password get an answer.
     BasicAuth {
         /// Hashes of passwords by user.
@@ -50,13 +60,11 @@ pub enum Action {
         realm: String,
         /// Whether the instance gets the password, too.
         keeps_header: bool,
+        /// Tells the instance the user's name.
+        user_header: HeaderName,
     },
     /// Another server decides about the request.
-    ForwardAuth {
-        address: String,
-        /// Headers of its response that the instance gets.
-        response_headers: Vec<HeaderName>,
-    },
+    ForwardAuth(ForwardAuth),
     /// Only these clients get an answer.
     AllowClients(Vec<IpNet>),
     RateLimit(RateLimit),
@@ -66,16 +74,30 @@ pub enum Action {
     Cors(Cors),
 }
 
+/// A server that decides about requests.
+#[derive(Debug, Clone)]
+pub struct ForwardAuth {
+    pub address: String,
+    /// Headers of the request that it gets; all if there are none.
+    pub request_headers: Vec<HeaderName>,
+    /// Headers of its response that the instance gets, by name or by pattern.
+    pub response_headers: Vec<HeaderName>,
+    pub response_pattern: Option<Pattern>,
+}
+
 /// What pages of other origins may do.
 #[derive(Debug, Clone, Default)]
 pub struct Cors {
     /// Also `*`.
     pub origins: Vec<String>,
+    pub origin_patterns: Vec<Pattern>,
     pub methods: String,
     pub headers: String,
     pub exposed_headers: String,
     pub with_credentials: bool,
-    pub max_age: Option<u64>,
+    pub max_age: u64,
+    /// Whether responses vary by `Origin`.
+    pub varies: bool,
 }
 
 /// A limit on the requests of each client.
@@ -247,14 +269,24 @@ impl Options<'_> {
                 };
                 Action::AllowClients(self.list("sourcerange").into_iter().map(network).collect::<Result<_, _>>()?)
             }
-            "ratelimit" => self.rate_limit()?,
+            "ratelimit" => return self.rate_limit().map(Vec::from_iter),
             "inflightreq" => {
                 self.only(&["amount"])?;
                 Action::MaxOpenRequests(self.number("amount")?.ok_or("has no amount")?)
             }
             "buffering" => {
-                self.only(&["maxrequestbodybytes"])?;
-                Action::MaxBodyBytes(self.number("maxrequestbodybytes")?.ok_or("has no limit")?)
+                // Bodies are never held in memory or in a file, whatever their size.
+                self.only(&[
+                    "maxrequestbodybytes",
+                    "maxresponsebodybytes",
+                    "memrequestbodybytes",
+                    "memresponsebodybytes",
+                ])?;
+                if self.number::<u64>("maxresponsebodybytes")?.is_some_and(|limit| limit > 0) {
+                    return Err("limits responses, which is not supported".to_owned());
+                }
+                let limit = self.number("maxrequestbodybytes")?.filter(|limit| *limit > 0);
+                return Ok(Vec::from_iter(limit.map(Action::MaxBodyBytes)));
             }
             // Both only change how the response travels: this proxy repeats what is safe by itself.
             "retry" | "compress" => return Ok(Vec::new()),
@@ -263,52 +295,8 @@ impl Options<'_> {
         Ok(vec![action])
     }
 
-    fn headers(&self) -> Result<Vec<Action>, String> {
-        let is_apart = |key: &str| {
-            ["sts", "forcests", "accesscontrol", "addvary", "sslredirect"].iter().any(|it| key.starts_with(it))
-        };
-        let others = self.values.iter().filter(|(key, _)| !is_apart(key)).map(|(key, value)| header(key, value));
-        let mut actions = others.collect::<Result<Vec<_>, _>>()?;
-        if self.is_true("sslredirect") {
-            actions.push(Action::RedirectScheme { scheme: "https".to_owned(), port: None, permanent: true });
-        }
-        if self.values.keys().any(|key| key.starts_with("accesscontrol")) {
-            actions.push(Action::Cors(self.cors()?));
-        }
-        if let Some(seconds) = self.number::<u64>("stsseconds")?.filter(|seconds| *seconds > 0) {
-            let mut value = format!("max-age={seconds}");
-            for (option, text) in [("stsincludesubdomains", "; includeSubDomains"), ("stspreload", "; preload")] {
-                value.push_str(if self.is_true(option) { text } else { "" });
-            }
-            let value = HeaderValue::from_str(&value).map_err(|error| error.to_string())?;
-            actions.push(Action::ResponseHeader(::http::header::STRICT_TRANSPORT_SECURITY, value));
-        }
-        Ok(actions)
-    }
-
-    fn cors(&self) -> Result<Cors, String> {
-        let unknown = self.values.keys().find(|key| {
-            let key = key.split('[').next().unwrap_or_default();
-            key.strip_prefix("accesscontrol").is_some_and(|key| {
-                !["allowcredentials", "allowheaders", "allowmethods", "alloworiginlist", "exposeheaders", "maxage"]
-                    .contains(&key)
-            })
-        });
-        if let Some(unknown) = unknown {
-            return Err(format!("has the option {unknown:?}, which is not supported"));
-        }
-        Ok(Cors {
-            origins: self.list("accesscontrolalloworiginlist"),
-            methods: self.list("accesscontrolallowmethods").join(","),
-            headers: self.list("accesscontrolallowheaders").join(","),
-            exposed_headers: self.list("accesscontrolexposeheaders").join(","),
-            with_credentials: self.is_true("accesscontrolallowcredentials"),
-            max_age: self.number("accesscontrolmaxage")?,
-        })
-    }
-
     fn basic_auth(&self) -> Result<Action, String> {
-        self.only(&["users", "realm", "removeheader"])?;
+        self.only(&["users", "realm", "removeheader", "headerfield"])?;
         let user = |entry: String| {
             let (user, hash) = entry.split_once(':').ok_or("has a user without the hash of a password")?;
             let is_known = ["$2", "$apr1$", "{SHA}"].iter().any(|prefix| hash.starts_with(prefix));
@@ -326,58 +314,45 @@ impl Options<'_> {
             return Err("has no users".to_owned());
         }
         let realm = self.get("realm").unwrap_or("traefik").replace(['"', '\\'], "");
-        Ok(Action::BasicAuth { users, realm, keeps_header: !self.is_true("removeheader") })
+        let user_header = header_name(self.get("headerfield").unwrap_or("x-forwarded-user"))?;
+        Ok(Action::BasicAuth { users, realm, keeps_header: !self.is_true("removeheader"), user_header })
     }
 
     fn forward_auth(&self) -> Result<Action, String> {
         // Forwarded headers are those of this proxy, or of one that it trusts.
-        self.only(&["address", "authresponseheaders", "trustforwardheader"])?;
+        let headers = ["authrequestheaders", "authresponseheaders", "authresponseheadersregex", "trustforwardheader"];
+        // The limit is for `forwardbody`, which is not supported.
+        self.only(&[&headers[..], &["address", "maxbodysize"]].concat())?;
         let address = self.text("address");
         if !address.starts_with("http://") {
             return Err(format!("has the address {address:?}: only http:// is supported"));
         }
-        let name = |name: String| name.parse().map_err(|_| format!("has {name:?}, which is not the name of a header"));
-        let response_headers = self.list("authresponseheaders").into_iter().map(name).collect::<Result<_, _>>()?;
-        Ok(Action::ForwardAuth { address, response_headers })
+        let names = |option| self.list(option).iter().map(|name| header_name(name)).collect::<Result<Vec<_>, _>>();
+        let pattern = self.get("authresponseheadersregex").map(|text| self.pattern(&format!("(?i){text}")));
+        Ok(Action::ForwardAuth(ForwardAuth {
+            address,
+            request_headers: names("authrequestheaders")?,
+            response_headers: names("authresponseheaders")?,
+            response_pattern: pattern.transpose()?,
+        }))
     }
 
-    fn rate_limit(&self) -> Result<Action, String> {
+    /// `None` without an average, which is no limit.
+    fn rate_limit(&self) -> Result<Option<Action>, String> {
         self.only(&["average", "burst", "period"])?;
         let period = self.get("period").unwrap_or("1s");
         let seconds = || period.parse().ok().map(Duration::from_secs);
         let nanoseconds = orch_go_syntax::duration::parse(period).ok().and_then(|period| u64::try_from(period).ok());
         let period = nanoseconds.map(Duration::from_nanos).or_else(seconds).filter(|period| !period.is_zero());
-        Ok(Action::RateLimit(RateLimit {
-            average: self.number("average")?.filter(|average| *average > 0).ok_or("has no average")?,
+        let Some(average) = self.number("average")?.filter(|average| *average > 0) else { return Ok(None) };
+        Ok(Some(Action::RateLimit(RateLimit {
+            average,
             period: period.ok_or("has an invalid period")?,
             burst: self.number("burst")?.unwrap_or(1).max(1),
-        }))
+        })))
     }
 }
 
-/// A header that `headers` sets.
-fn header(key: &str, value: &str) -> Result<Action, String> {
-    let unsupported = || format!("sets {key}={value}, which is not supported");
-    let parsed = || HeaderValue::from_str(value).map_err(|_| unsupported());
-    let fixed = |name: &'static str, value: &str| {
-        let value = HeaderValue::from_str(value).map_err(|_| unsupported())?;
-        Ok(Action::ResponseHeader(HeaderName::from_static(name), value))
-    };
-    if let Some(name) = key.strip_prefix("customrequestheaders.") {
-        return Ok(Action::RequestHeader(name.parse().map_err(|_| unsupported())?, parsed()?));
-    }
-    if let Some(name) = key.strip_prefix("customresponseheaders.") {
-        return Ok(Action::ResponseHeader(name.parse().map_err(|_| unsupported())?, parsed()?));
-    }
-    let is_set = boolean(value) == Some(true);
-    match (key, value) {
-        ("framedeny", _) if is_set => fixed("x-frame-options", "DENY"),
-        ("customframeoptionsvalue", value) => fixed("x-frame-options", value),
-        ("contenttypenosniff", _) if is_set => fixed("x-content-type-options", "nosniff"),
-        ("browserxssfilter", _) if is_set => fixed("x-xss-protection", "1; mode=block"),
-        ("contentsecuritypolicy", value) => fixed("content-security-policy", value),
-        ("referrerpolicy", value) => fixed("referrer-policy", value),
-        ("permissionspolicy", value) => fixed("permissions-policy", value),
-        _ => Err(unsupported()),
-    }
+fn header_name(name: &str) -> Result<HeaderName, String> {
+    name.parse().map_err(|_| format!("has {name:?}, which is not the name of a header"))
 }
