@@ -57,7 +57,11 @@ pub(super) fn head(unread: &mut Bytes, method: &Method) -> io::Result<Option<Hea
     }
     let mut fields = [const { MaybeUninit::uninit() }; MAX_HEADERS];
     let mut parsed = httparse::Response::new(&mut []);
-    let status = ParserConfig::default().parse_response_with_uninit_headers(&mut parsed, unread, &mut fields);
+    // A proxy must repair the first two (RFC 9112, 5.1 and 5.2). Clients get a head that hyper writes anew.
+    let mut lenient = ParserConfig::default();
+    lenient.allow_spaces_after_header_name_in_responses(true).allow_obsolete_multiline_headers_in_responses(true);
+    lenient.allow_multiple_spaces_in_response_status_delimiters(true);
+    let status = lenient.parse_response_with_uninit_headers(&mut parsed, unread, &mut fields);
     let Status::Complete(length) = status.map_err(invalid)? else { return incomplete(unread, MAX_HEAD_BYTES) };
     let status = StatusCode::from_u16(parsed.code.unwrap_or_default()).map_err(invalid)?;
     let mut response = Response::new(());
@@ -78,8 +82,18 @@ pub(super) fn head(unread: &mut Bytes, method: &Method) -> io::Result<Option<Hea
 fn header_map(bytes: &Bytes, fields: &[Header<'_>]) -> io::Result<HeaderMap> {
     let mut headers = HeaderMap::with_capacity(fields.len().max(MIN_CAPACITY));
     for Header { name, value } in fields {
-        let value = HeaderValue::from_maybe_shared(bytes.slice_ref(value)).map_err(invalid)?;
-        headers.append(HeaderName::from_bytes(name.as_bytes()).map_err(invalid)?, value);
+        let unfolded = |_| {
+            let lines: Vec<_> = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).collect();
+            HeaderValue::from_bytes(&lines.join(&b' '))
+        };
+        let value = HeaderValue::from_maybe_shared(bytes.slice_ref(value)).or_else(unfolded).map_err(invalid)?;
+        let after_name = bytes.get(name.as_ptr().addr() - bytes.as_ptr().addr() + name.len());
+        let name = HeaderName::from_bytes(name.as_bytes()).map_err(invalid)?;
+        // The instance may not have meant it as that header, and would then see another end of the response.
+        if after_name != Some(&b':') && (name == CONTENT_LENGTH || name == TRANSFER_ENCODING) {
+            return Err(invalid(format!("{name} has a space before its colon")));
+        }
+        headers.append(name, value);
     }
     Ok(headers)
 }
@@ -268,7 +282,7 @@ mod tests {
             &format!("{chunked}10000000000000000\r\n"),
             &format!("{chunked}2;{}", "x".repeat(MAX_CHUNK_LINE)),
             &format!("Long: {}", "x".repeat(MAX_HEAD_BYTES)),
-            &"Many: x\r\n".repeat(MAX_HEADERS + 1),
+            &("Many: x\r\n".repeat(MAX_HEADERS + 1) + "\r\n"),
         ] {
             let decoded = decode_in_steps(&format!("HTTP/1.1 200 OK\r\n{rest}"), &Method::GET, 8192);
             assert!(decoded.is_err(), "{rest:.80}");
