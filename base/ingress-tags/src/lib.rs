@@ -135,9 +135,11 @@ pub struct StickyCookie {
     pub attributes: String,
 }
 
-impl Default for StickyCookie {
-    fn default() -> Self {
-        Self { name: "orch_instance".to_owned(), attributes: String::new() }
+impl StickyCookie {
+    /// Named after the service, because several services of one host share its cookies.
+    pub(crate) fn of(service: &str) -> Self {
+        let service = service.replace(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-', "_");
+        Self { name: format!("orch_{service}"), attributes: String::new() }
     }
 }
 

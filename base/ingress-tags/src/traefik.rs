@@ -295,7 +295,7 @@ impl Reader<'_> {
         let mut target =
             Target { port: self.settings.get("port").and_then(|port| port.parse().ok()), ..Target::default() };
         for (setting, value) in settings {
-            if let Err(problem) = set(&mut target, setting, value) {
+            if let Err(problem) = set(&mut target, self.service, setting, value) {
                 router.unsupported = Some(problem);
             }
         }
@@ -304,7 +304,7 @@ impl Reader<'_> {
 }
 
 /// Applies one setting of a load balancer.
-fn set(target: &mut Target, setting: &str, value: &str) -> Result<(), String> {
+fn set(target: &mut Target, service: &str, setting: &str, value: &str) -> Result<(), String> {
     let is_set =
         || boolean(value).ok_or_else(|| format!("loadbalancer.{setting} must be true or false, not {value:?}"));
     match (setting, value) {
@@ -320,7 +320,7 @@ fn set(target: &mut Target, setting: &str, value: &str) -> Result<(), String> {
         ("proxyprotocol.version", _) => target.proxy_protocol = Some(2),
         ("sticky" | "sticky.cookie", _) if boolean(value) == Some(false) => {}
         (setting, _) if setting == "sticky" || setting.starts_with("sticky.cookie") => {
-            let cookie = target.sticky.get_or_insert_with(StickyCookie::default);
+            let cookie = target.sticky.get_or_insert_with(|| StickyCookie::of(service));
             match setting.strip_prefix("sticky.cookie.") {
                 Some("name") => value.clone_into(&mut cookie.name),
                 Some("secure") if is_set()? => cookie.attributes.push_str("; Secure"),

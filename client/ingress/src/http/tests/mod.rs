@@ -364,7 +364,7 @@ async fn a_cookie_keeps_a_client_at_its_instance_without_naming_it() {
     proxy.serve(&[(1, first), (2, second)], &[RULE, "traefik.http.services.a.loadbalancer.sticky.cookie=true"]);
     let answer = proxy.ask("GET / HTTP/1.1\r\nhost: a.b\r\nconnection: close\r\n\r\n").await;
     let cookie = answer.split_once("set-cookie: ").unwrap().1.split_once(';').unwrap().0;
-    assert!(!["orch_instance=1", "orch_instance=2"].contains(&cookie));
+    assert!(!["1", "2"].contains(&cookie.strip_prefix("orch_shop=").unwrap()));
     for _ in 0..20 {
         let next =
             proxy.ask(&format!("GET / HTTP/1.1\r\nhost: a.b\r\ncookie: {cookie}\r\nconnection: close\r\n\r\n")).await;
