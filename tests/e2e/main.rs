@@ -11,6 +11,7 @@ mod chaos;
 mod churn;
 mod client_limits;
 mod command_line;
+mod compare;
 mod consul;
 mod damage;
 mod density;
