@@ -1,5 +1,7 @@
 //! Key-value pairs, one per line, with aligned equals signs.
 
+use super::text::printable;
+
 /// A list of key-value pairs.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Pairs {
@@ -12,7 +14,7 @@ impl Pairs {
     }
 
     pub(crate) fn add(&mut self, key: impl Into<String>, value: impl ToString) -> &mut Self {
-        self.pairs.push((key.into(), value.to_string()));
+        self.pairs.push((printable(key.into()), value.to_string()));
         self
     }
 
@@ -24,11 +26,14 @@ impl Pairs {
         self
     }
 
-    /// One line per pair, each ending with a newline.
+    /// The pairs, each ending with a newline.
     pub(crate) fn render(&self) -> String {
         let width = self.pairs.iter().map(|(key, _)| key.chars().count()).max().unwrap_or(0);
         let mut text = String::new();
         for (key, value) in &self.pairs {
+            // Further lines of a value, such as a certificate, are indented so that none looks like another pair.
+            let lines: Vec<_> = value.lines().map(|line| printable(line.to_owned())).collect();
+            let value = lines.join(&format!("\n{:width$}   ", ""));
             text.push_str(format!("{key:width$} = {value}").trim_end());
             text.push('\n');
         }
@@ -45,5 +50,12 @@ mod tests {
         let mut pairs = Pairs::new();
         pairs.add("ID", "web").add("Node Pool", "default").add_some("Empty", "");
         assert_eq!(pairs.render(), "ID        = web\nNode Pool = default\n");
+    }
+
+    #[test]
+    fn a_value_cannot_look_like_another_pair() {
+        let mut pairs = Pairs::new();
+        pairs.add("Name", "a\nStatus = dead\u{1b}");
+        assert_eq!(pairs.render(), "Name = a\n       Status = dead\\u{1b}\n");
     }
 }

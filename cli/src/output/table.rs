@@ -1,6 +1,7 @@
 //! Tables: columns as wide as their widest cell, separated by two spaces.
 
 use super::Style;
+use super::text::printable;
 
 /// A table with a heading.
 #[derive(Debug, Clone)]
@@ -17,7 +18,7 @@ impl Table {
     /// Adds a row. Empty cells are shown as `<none>`.
     pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = impl Into<String>>) {
         let cells = cells.into_iter().map(Into::into);
-        self.rows.push(cells.map(|cell| if cell.is_empty() { "<none>".to_owned() } else { cell }).collect());
+        self.rows.push(cells.map(|cell| if cell.is_empty() { "<none>".to_owned() } else { printable(cell) }).collect());
     }
 
     /// Whether the table has no rows besides its heading.
@@ -59,5 +60,12 @@ mod tests {
         let expected = "ID        Task Group  Status\n5e6f7a8b  front       running\n9         <none>      é\n";
         assert_eq!(table.render(Style::Plain), expected);
         assert!(table.render(Style::Coloured).starts_with("\u{1b}[1mID        Task Group  Status\u{1b}[0m\n"));
+    }
+
+    #[test]
+    fn control_characters_are_shown_as_escapes() {
+        let mut table = Table::new(["ID"]);
+        table.row(["a\nb\u{1b}[2J"]);
+        assert_eq!(table.render(Style::Plain), "ID\na\\nb\\u{1b}[2J\n");
     }
 }

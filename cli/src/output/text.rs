@@ -94,6 +94,16 @@ pub(crate) fn size(bytes: u64) -> String {
     format!("{} {}", text.strip_suffix(".0").unwrap_or(&text), UNITS[unit])
 }
 
+/// Text of users with its control characters written as escapes, so that it adds no line and cannot command the terminal.
+pub(super) fn printable(text: String) -> String {
+    if !text.contains(char::is_control) {
+        return text;
+    }
+    text.chars()
+        .map(|letter| if letter.is_control() { letter.escape_default().to_string() } else { letter.into() })
+        .collect()
+}
+
 /// `text`, or `<none>` if it is empty.
 pub(crate) fn or_none(text: &str) -> &str {
     if text.is_empty() { "<none>" } else { text }
