@@ -76,7 +76,8 @@ fn quoted(value: &str) -> String {
         }
     }
     text.push('"');
-    text
+    // They would begin an interpolation or a directive.
+    text.replace("${", "$${").replace("%{", "%%{")
 }
 
 /// Splits `namespace.path`. A path cannot contain a dot.
@@ -100,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_variable_can_be_read_from_its_own_hcl() {
-        let value = "a \"quoted\" \\ line\nwith ${braces} and\ttab";
+        let value = "a \"quoted\" \\ line\nwith ${braces}, $${two}, %{ and ${ and\ttab";
         let items = BTreeMap::from([("k-1".to_owned(), value.to_owned()), ("user".to_owned(), "app".to_owned())]);
         let variable = Variable {
             namespace: "default".into(),
