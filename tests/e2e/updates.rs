@@ -220,6 +220,8 @@ fn a_drained_node_is_emptied_without_a_failed_request() {
         (&node["LastDrain"]["Status"], &node["SchedulingEligibility"]),
         (&"complete".into(), &"ineligible".into())
     );
+    cluster.cli().ok(["node", "drain", "-disable", &drained]);
+    assert_eq!(api.get(&format!("/v1/node/{drained}")).unwrap()["SchedulingEligibility"], "eligible");
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use anyhow::bail;
-use orch_api::client::QueryOptions;
 use orch_api::node::DrainSpec;
 use orch_model::Nanos;
 
@@ -67,10 +66,6 @@ pub(crate) async fn run(context: &Context, args: NodeDrainArgs) -> CommandResult
         (None, false) | (Some(_), true) => bail!("This command takes one argument: <node>, or -self"),
     };
     if args.disable {
-        let (node, _) = context.client.node(&id, &QueryOptions::default()).await?;
-        if node.drain_strategy.is_none() {
-            bail!("node {id} is not being drained");
-        }
         let meta = args.meta("cancel_message")?;
         let eligible = !args.keep_ineligible;
         retry::idempotent_write(async || context.client.cancel_drain(&id, eligible, meta.clone()).await).await?;
