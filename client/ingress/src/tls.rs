@@ -125,6 +125,8 @@ fn load(certificate: &Certificate) -> Result<CertifiedKey, String> {
 }
 
 fn load_unchecked(Certificate { certificate, key }: &Certificate) -> Result<CertifiedKey, String> {
+    // Editors of Windows begin a file with a byte order mark, which would hide the first block.
+    let [certificate, key] = [certificate, key].map(|text| text.trim_start_matches('\u{feff}'));
     let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<Vec<_>, _>>();
     let chain = chain.map_err(|error| format!("the certificate is not valid: {error}"))?;
     let key =
@@ -198,5 +200,11 @@ mod tests {
         let answer = Certificate { certificate: parameters.self_signed(&key).unwrap().pem(), key: key.serialize_pem() };
         certificates.secrets.tls_challenges.insert("D.example".to_owned(), answer);
         assert!(CertificateStore::load(&certificates).0.tls_challenges.contains_key("d.example"));
+    }
+
+    #[test]
+    fn files_may_begin_with_a_byte_order_mark() {
+        let Certificate { certificate, key } = certificate(&["a.example"]);
+        load(&Certificate { certificate: format!("\u{feff}{certificate}"), key: format!("\u{feff}{key}") }).unwrap();
     }
 }

@@ -99,7 +99,7 @@ fn append(log: &LogStore, last: LogIdOf<TypeConfig>, members: RaftMembership) ->
 
 /// Parses `peers.json`. Everything except addresses and voting rights is taken from the `known` membership.
 fn parse(text: &str, own: RaftId, known: &RaftMembership) -> Result<RaftMembership, String> {
-    let peers: Vec<PeerEntry> = serde_json::from_str(text)
+    let peers: Vec<PeerEntry> = serde_json::from_str(text.trim_start_matches('\u{feff}'))
         .map_err(|error| format!("expected a list of {{\"id\", \"address\", \"non_voter\"}}: {error}"))?;
     let (mut nodes, mut voters, mut addresses) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
     for PeerEntry { id, address, non_voter } in peers {
@@ -152,6 +152,7 @@ mod tests {
         let text = r#"[{"id": "0000000000000001", "address": "10.0.0.9:4647", "non_voter": false},
                        {"id": "0000000000000003", "address": "10.0.0.3:4647", "non_voter": true}]"#;
         let members = parse(text, RaftId(1), &stored_membership()).unwrap();
+        assert_eq!(parse(&format!("\u{feff}{text}"), RaftId(1), &stored_membership()).as_ref(), Ok(&members));
         assert_eq!(members.voter_ids().collect::<Vec<_>>(), [1]);
         let nodes: Vec<_> = members.nodes().map(|(_, member)| member.to_string()).collect();
         assert_eq!(nodes, ["s1 at 10.0.0.9:4647", "s3 at 10.0.0.3:4647"]);
