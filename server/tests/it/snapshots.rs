@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use orch_model::testing;
 use tempfile::TempDir;
@@ -49,7 +50,7 @@ async fn a_snapshot_transfer_survives_broken_connections() {
     let members = servers_with(1, |config| config.raft.trailing_bytes = 0).await;
     leader_of(&members).await;
     // The log is purged up to the second newest snapshot.
-    let number_of_jobs = 4 * members[0].config.raft.snapshot_threshold;
+    let mut number_of_jobs = 4 * members[0].config.raft.snapshot_threshold;
     for number in 0..number_of_jobs {
         let mut job = testing::job(&format!("job-{number}"), 0);
         if number < 100 {
@@ -59,12 +60,15 @@ async fn a_snapshot_transfer_survives_broken_connections() {
         }
         register_job(&members[0].plane(), job).await.unwrap();
     }
-    wait_for("the beginning of the log is purged", || {
-        let stats = members[0].plane().stats();
-        let bytes: u64 = stats["raft"]["log_bytes"].parse().unwrap();
-        async move { bytes < 5 << 20 }
-    })
-    .await;
+    // Writes go on, because a slow snapshot makes the server skip those that are due meanwhile.
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while members[0].plane().stats()["raft"]["log_bytes"].parse::<u64>().unwrap() >= 5 << 20 {
+        assert!(Instant::now() < deadline, "the beginning of the log is not purged");
+        register_job(&members[0].plane(), testing::job(&format!("job-{number_of_jobs}"), 0)).await.unwrap();
+        number_of_jobs += 1;
+        // At full speed, the entries between two snapshots can exceed the size by themselves.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
     let (bind, advertise) = (own_address(), own_address());
     let broken = Arc::new(AtomicUsize::new(0));
     tokio::spawn(proxy(TcpListener::bind(advertise).await.unwrap(), bind, Arc::clone(&broken)));
