@@ -13,10 +13,15 @@ pub(crate) fn normalize(given: PathAndQuery) -> Option<PathAndQuery> {
         return Some(given);
     }
     let path = without_dots(&unescape_unreserved(given.path())?);
-    if percent_decode_str(&path).decode_utf8_lossy().split('/').any(|segment| segment == "..") {
+    if climbs(&path) {
         return None;
     }
     given.query().map_or_else(|| path.parse(), |query| format!("{path}?{query}").parse()).ok()
+}
+
+/// Whether the path has the segment `..` once its escapes are decoded.
+pub(crate) fn climbs(path: &str) -> bool {
+    percent_decode_str(path).decode_utf8_lossy().split('/').any(|segment| segment == "..")
 }
 
 /// A normal path as rules see it: with all escapes decoded.

@@ -293,6 +293,14 @@ impl<'a> Outgoing<'a> {
         true
     }
 
+    /// Removes the client's own values of headers that the instance believes. `is_believed` gets names with `-` for `_`,
+    /// which CGI and its successors do not tell apart.
+    pub(crate) fn remove_claimed(&mut self, is_believed: impl Fn(&str) -> bool) {
+        let is_claimed = |name: &&HeaderName| *name != HOST && is_believed(&name.as_str().replace('_', "-"));
+        let claimed: Vec<_> = self.headers.keys().filter(is_claimed).cloned().collect();
+        claimed.into_iter().for_each(|name| drop(self.headers.to_mut().remove(name)));
+    }
+
     /// Changes a response on its way back through the steps, the last one first.
     pub(crate) fn change_response(&self, headers: &mut HeaderMap) {
         for change in self.response.iter().rev() {

@@ -30,7 +30,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::{GaiFuture, GaiResolver, Name};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use orch_failure::ErrorChain;
-use orch_ingress_tags::{Action, Cors, ForwardAuth, Pattern, RateLimit};
+use orch_ingress_tags::{Action, Cors, ForwardAuth, RateLimit};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use tokio::sync::Semaphore;
@@ -41,7 +41,7 @@ use crate::request::{Outgoing, Pending, ResponseChange, is_of_proxies, remove_ho
 use crate::response::{Content, Reply, refusal};
 use crate::table::{Route, RouteName};
 use crate::traffic::Exchange;
-use crate::{Config, redirect};
+use crate::{Config, path, redirect};
 
 /// Time for a server to decide about a request.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -93,6 +93,10 @@ impl Steps {
                 return Err(reply);
             }
         }
+        // A path that was cut in the middle of a segment, such as `/a../b`, must not lead out of what the route serves.
+        if matches!(&outgoing.path, Cow::Owned(changed) if path::climbs(changed.path())) {
+            return Err(refusal(StatusCode::BAD_REQUEST));
+        }
         Ok(outgoing)
     }
 
@@ -116,6 +120,7 @@ impl Steps {
             Action::Respond(status) => return Err(refusal(StatusCode::from_u16(*status).unwrap_or_default())),
             Action::BasicAuth { users, realm, keeps_header, user_header } => {
                 let Some(user) = Box::pin(self.user(&outgoing.headers, users)).await else { return Err(log_in(realm)) };
+                outgoing.remove_claimed(|name| name == user_header.as_str().replace('_', "-"));
                 set(outgoing.headers.to_mut(), user_header, &user);
                 if !keeps_header {
                     outgoing.headers.to_mut().remove(AUTHORIZATION);
@@ -144,8 +149,8 @@ impl Steps {
                 let _was_stripped = prefixes.iter().any(|prefix| outgoing.strip(prefix));
             }
             Action::StripPrefixRegex(patterns) => {
-                let path = percent_decode_str(outgoing.path.path()).decode_utf8_lossy();
-                let found = patterns.iter().find_map(|pattern| pattern.regex().find(&path));
+                let decoded = percent_decode_str(outgoing.path.path()).decode_utf8_lossy();
+                let found = patterns.iter().find_map(|pattern| pattern.regex().find(&decoded));
                 if let Some(prefix) = found.map(|prefix| prefix.as_str().to_owned()) {
                     outgoing.strip(&prefix);
                 }
@@ -205,14 +210,12 @@ impl Steps {
         if !answer.status().is_success() {
             return Err(Box::new(answer.map(Content::Passed)));
         }
-        let is_passed = |name: &&HeaderName| {
-            let matches = |pattern: &Pattern| pattern.regex().is_match(name.as_str());
-            authority.response_headers.contains(name) || authority.response_pattern.as_ref().is_some_and(matches)
+        let is_passed = |name: &str| {
+            let is_named = authority.response_headers.iter().any(|named| named.as_str().replace('_', "-") == name);
+            is_named || authority.response_pattern.as_ref().is_some_and(|pattern| pattern.regex().is_match(name))
         };
-        // The instance believes these headers, so none of them may come from the client.
-        let claimed: Vec<_> = outgoing.headers.keys().filter(is_passed).cloned().collect();
-        claimed.into_iter().for_each(|name| drop(outgoing.headers.to_mut().remove(name)));
-        for (name, value) in answer.headers().iter().filter(|(name, _)| is_passed(name)) {
+        outgoing.remove_claimed(is_passed);
+        for (name, value) in answer.headers().iter().filter(|(name, _)| is_passed(&name.as_str().replace('_', "-"))) {
             outgoing.headers.to_mut().append(name, value.clone());
         }
         Ok(())

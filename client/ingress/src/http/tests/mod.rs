@@ -286,6 +286,24 @@ async fn redirects_keep_path_and_method() {
 }
 
 #[tokio::test]
+async fn a_changed_path_cannot_climb_and_a_user_cannot_be_claimed() {
+    let (mut proxy, instance) = (TestProxy::start().await, instance(ECHO).await);
+    let mut ask = async |options: &[&str], request: &str| {
+        let options = options.iter().map(|option| format!("traefik.http.middlewares.m.{option}"));
+        let tags: Vec<_> = options.chain([RULE.into(), "traefik.http.routers.a.middlewares=m".into()]).collect();
+        proxy.serve(&[(1, instance)], &tags.iter().map(String::as_str).collect::<Vec<_>>());
+        proxy.ask(&format!("{request}\r\nHost: a.b\r\nConnection: close\r\n\r\n")).await
+    };
+    let stripped = ask(&["stripprefix.prefixes=/a"], "GET /a..%2Fx HTTP/1.1").await;
+    let replaced =
+        ask(&["replacepathregex.regex=^/a", "replacepathregex.replacement=/public/"], "GET /a../x HTTP/1.1").await;
+    assert!(stripped.starts_with("HTTP/1.1 400") && replaced.starts_with("HTTP/1.1 400"), "{stripped}\n{replaced}");
+    let login = ["basicauth.users=ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=", "basicauth.headerfield=X-User"];
+    let seen = ask(&login, "GET / HTTP/1.1\r\nAuthorization: Basic YW5uOnNlY3JldA==\r\nX_User: root").await;
+    assert!(seen.contains("x-user: ann") && !seen.contains("root"), "{seen}");
+}
+
+#[tokio::test]
 async fn options_of_fabio_apply_in_its_order() {
     let (mut proxy, instance) = (TestProxy::start().await, instance(ECHO).await);
     for (options, expected) in [
