@@ -7,8 +7,8 @@ use orch_model::Node;
 use orch_model::job::{Affinity, Constraint, Operator, Version, VersionConstraints, VersionRule};
 use regex::{Regex, RegexBuilder};
 
-/// Memory limit of a compiled regular expression, in bytes.
-const REGEX_SIZE_LIMIT: usize = 1 << 20;
+/// Memory that a regular expression may use to match faster, in bytes.
+const REGEX_CACHE: usize = 1 << 20;
 
 /// A constraint that can be checked against nodes.
 #[derive(Debug)]
@@ -150,8 +150,9 @@ impl Comparison {
 }
 
 fn compile_regex(text: &str) -> Option<Regex> {
-    let text = orch_go_syntax::regexp::translate(text);
-    RegexBuilder::new(&text).size_limit(REGEX_SIZE_LIMIT).dfa_size_limit(REGEX_SIZE_LIMIT).build().ok()
+    // The limit is that of admission: with a lower one, an accepted constraint would match no node.
+    let checked = orch_go_syntax::regexp::check(text).ok()?;
+    RegexBuilder::new(&checked.translated).size_limit(usize::MAX).dfa_size_limit(REGEX_CACHE).build().ok()
 }
 
 /// Compares as integers if both sides are, else as floats if both are, else as strings.
@@ -275,5 +276,10 @@ mod tests {
             let constraint = Constraint { l_target: left.into(), operand: operand.into(), r_target: right.into() };
             assert_eq!(CompiledConstraint::new(&constraint).holds(&node), expected, "{left} {operand} {right}");
         }
+    }
+
+    #[test]
+    fn each_pattern_that_admission_accepts_is_compiled() {
+        assert!(compile_regex(r"^[\pL\d.-]{1,64}$").unwrap().is_match("node-1"));
     }
 }
