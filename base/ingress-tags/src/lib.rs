@@ -29,6 +29,8 @@ pub struct Declared {
     pub warnings: Vec<String>,
     /// A limit that the tags exceed. The routes beyond it are missing, or not supported.
     pub exceeded: Option<String>,
+    /// The states of all patterns together.
+    pub pattern_size: usize,
 }
 
 /// Mistakes in the tags of a service.
@@ -38,6 +40,8 @@ pub struct Mistakes {
     pub warnings: Vec<String>,
     /// As in [`Declared`].
     pub exceeded: Option<String>,
+    /// As in [`Declared`].
+    pub pattern_size: usize,
 }
 
 /// A route to a service.
@@ -249,7 +253,7 @@ pub fn declared(service: &str, tags: &[String]) -> Vec<Router> {
 
 /// Mistakes in the tags of a service, as far as they do not depend on the settings of a proxy.
 pub fn check(service: &str, tags: &[String]) -> Mistakes {
-    let Declared { routers, mut warnings, exceeded } = traefik::read(service, tags, None);
+    let Declared { routers, mut warnings, exceeded, pattern_size } = traefik::read(service, tags, None);
     for Router { name, unsupported, entry_points, .. } in routers {
         let is_usual =
             |name: &String| name.starts_with(':') || ["web", "http", "websecure", "https"].contains(&name.as_str());
@@ -261,7 +265,7 @@ pub fn check(service: &str, tags: &[String]) -> Mistakes {
         }
         warnings.extend(unsupported.map(|step| format!("the route {name:?} answers 503: {step}")));
     }
-    Mistakes { warnings, exceeded }
+    Mistakes { warnings, exceeded, pattern_size }
 }
 
 #[cfg(test)]

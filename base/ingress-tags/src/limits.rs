@@ -33,6 +33,10 @@ impl Budget {
         problem
     }
 
+    pub(crate) fn pattern_size(&self) -> usize {
+        self.pattern_size.get()
+    }
+
     pub(crate) fn into_exceeded(self) -> Option<String> {
         self.exceeded.into_inner()
     }
@@ -54,7 +58,11 @@ impl Budget {
             return Err(too_large());
         }
         let checked = regexp::check(text);
-        let size = checked.as_ref().map_or(0, |checked| checked.size).max(text.len());
+        let size = match &checked {
+            Ok(checked) => checked.size.max(text.len()),
+            Err(PatternError::Invalid(_)) => text.len(),
+            Err(PatternError::TooLong | PatternError::TooLarge) => regexp::MAX_SIZE,
+        };
         self.pattern_size.update(|used| used.saturating_add(size));
         let checked = checked.map_err(|error| {
             let problem = format!("the pattern {:?} {error}", beginning(text));

@@ -30,7 +30,7 @@ pub(crate) fn default_rule(template: &str, service: &str, budget: &Budget) -> Re
 pub(crate) fn read(service: &str, tags: &[String], operator: Option<&Operator>) -> Declared {
     let reader = Reader { service, settings: Settings::of_tags(tags), operator, budget: Budget::default() };
     let declared = read_routes(&reader, tags);
-    Declared { exceeded: reader.budget.into_exceeded(), ..declared }
+    Declared { pattern_size: reader.budget.pattern_size(), exceeded: reader.budget.into_exceeded(), ..declared }
 }
 
 fn read_routes(reader: &Reader<'_>, tags: &[String]) -> Declared {

@@ -140,7 +140,7 @@ impl KnownService {
 
 /// Reads the routes in a set of tags.
 fn declare(key: &ServiceKey, tags: &[String], config: &Config, operator: &Operator) -> Declaration {
-    let Declared { routers, mut warnings, exceeded: _ } = orch_ingress_tags::read(&key.name, tags, operator);
+    let Declared { routers, mut warnings, .. } = orch_ingress_tags::read(&key.name, tags, operator);
     let mut routes = Vec::new();
     for mut router in routers {
         router.unsupported = router.unsupported.or_else(|| {

@@ -257,7 +257,9 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
     if let Some(namespace) = view.namespace(&job.namespace) {
         report.warnings.extend(namespace.unknown_claims(job));
     }
-    report.warnings.extend(crate::route_claims::warnings(view, job, &call.acl()));
+    if report.is_accepted() {
+        report.warnings.extend(crate::route_claims::warnings(view, job, &call.acl()));
+    }
     if job.is_periodic() && job.next_launch(now()).is_none() {
         report.warnings.push("the schedule of the job has no launch ahead".to_owned());
     }

@@ -62,3 +62,14 @@ fn tags_beyond_a_limit_of_routes_are_refused() {
         with("service", &[("g/Networks", http_network()), ("g/Services", json!([service(json!({ "Tags": tags }))]))]);
     judge(vec![("nested rule", job, Refused("tags: a rule is nested more than 32 levels deep"))]);
 }
+
+#[test]
+fn the_patterns_of_a_job_are_limited_together() {
+    let constraint =
+        |number| json!({"LTarget": format!("${{meta.m{number}}}"), "RTarget": ".{1000}", "Operand": "regexp"});
+    let constraints = |count: usize| with("service", &[("Constraints", (0..count).map(constraint).collect())]);
+    judge(vec![
+        ("76", constraints(76), Accepted),
+        ("77", constraints(77), Refused("all patterns of the job together")),
+    ]);
+}

@@ -9,7 +9,7 @@ use crate::volume::HostVolume;
 pub fn validate_host_volume(volume: &HostVolume, registered: bool) -> Vec<FieldError> {
     let (job, ctx) = (Job::default(), AdmissionContext::new(&[]));
     let path = vec![Step::Block("volume", volume.name.clone())];
-    let mut checks = Checks { job: &job, kind: None, ctx: &ctx, path, report: Report::default() };
+    let mut checks = Checks { job: &job, kind: None, ctx: &ctx, path, pattern_size: 0, report: Report::default() };
     name(&mut checks, &volume.name);
     checks.refuse_if(volume.namespace.is_empty(), "namespace", "a volume needs a namespace");
     if registered {

@@ -19,6 +19,9 @@ pub use job::check_change;
 use super::{AdmissionContext, FieldError, FieldPath, Report, Step, gates};
 use crate::job::{Job, JobType, MAX_JOB_NAME};
 
+/// Maximum number of states of all regular expressions of a job.
+const MAX_PATTERN_SIZE: usize = 1_000_000;
+
 /// Checks a canonical job; `existing` is the stored job that it would replace.
 ///
 /// Errors are collected, including those for features that are not implemented yet.
@@ -30,7 +33,8 @@ pub fn validate(job: &Job, existing: Option<&Job>, ctx: &AdmissionContext<'_>) -
 
 /// Checks the rules of the job specification, without [`gates`].
 pub(super) fn rules(job: &Job, existing: Option<&Job>, ctx: &AdmissionContext<'_>) -> Report {
-    let mut checks = Checks { job, kind: job.kind(), ctx, path: Vec::new(), report: Report::default() };
+    let mut checks =
+        Checks { job, kind: job.kind(), ctx, path: Vec::new(), pattern_size: 0, report: Report::default() };
     job::check(&mut checks, existing);
     checks.report
 }
@@ -41,6 +45,8 @@ struct Checks<'a> {
     kind: Option<JobType>,
     ctx: &'a AdmissionContext<'a>,
     path: Vec<Step>,
+    /// The states of all regular expressions so far.
+    pattern_size: usize,
     report: Report,
 }
 
@@ -103,6 +109,22 @@ impl Checks<'_> {
     /// Warns of an attribute of the current block.
     fn warn_of(&mut self, attribute: &'static str, message: &str) {
         self.within(Step::Attr(attribute), |checks| checks.warn(message));
+    }
+
+    /// Whether further regular expressions may be parsed. If not, the job is refused already.
+    const fn takes_patterns(&self) -> bool {
+        self.pattern_size <= MAX_PATTERN_SIZE
+    }
+
+    /// Counts the states of regular expressions against the job's limit.
+    fn count_patterns(&mut self, attribute: &'static str, size: usize) {
+        self.pattern_size += size;
+        if !self.takes_patterns() {
+            self.refuse(
+                attribute,
+                format!("all patterns of the job together have more than {MAX_PATTERN_SIZE} states"),
+            );
+        }
     }
 
     /// Refuses a text of more than `limit` bytes.

@@ -1,5 +1,7 @@
 //! Rules about constraints, affinities and spreads.
 
+use orch_go_syntax::regexp;
+
 use super::Checks;
 use crate::job::{Affinity, Constraint, JobType, Operator, Spread, VersionConstraints, VersionRule};
 
@@ -44,8 +46,11 @@ fn comparison(checks: &mut Checks<'_>, operator: Operator, left: &str, right: &s
     let missing_left = left.is_empty();
     match operator {
         Operator::DistinctHosts => return,
+        Operator::Regexp if !checks.takes_patterns() => {}
         Operator::Regexp => {
-            if let Err(error) = orch_go_syntax::regexp::check(right) {
+            let checked = regexp::check(right);
+            checks.count_patterns("value", checked.as_ref().map_or(regexp::MAX_SIZE, |checked| checked.size));
+            if let Err(error) = checked {
                 checks.refuse("value", format!("{right:?} {error}"));
             }
         }

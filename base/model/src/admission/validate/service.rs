@@ -92,9 +92,13 @@ fn check_service(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwne
 fn routes(checks: &mut Checks<'_>, attribute: &'static str, service: &str, tags: &[String]) {
     // Valid in names and as a port.
     const ANY_VALUE: &str = "65431";
+    if !checks.takes_patterns() {
+        return;
+    }
     let known = tags.iter().filter(|tag| !tag.starts_with("traefik.enable=${"));
     let tags: Vec<_> = known.map(|tag| replace_variables(tag, |_| Some(ANY_VALUE))).collect();
-    let Mistakes { warnings, exceeded } = orch_ingress_tags::check(service, &tags);
+    let Mistakes { warnings, exceeded, pattern_size } = orch_ingress_tags::check(service, &tags);
+    checks.count_patterns(attribute, pattern_size);
     if let Some(problem) = exceeded {
         return checks.refuse(attribute, problem);
     }
