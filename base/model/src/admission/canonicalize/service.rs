@@ -3,7 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::default_text;
-use crate::job::{Job, Service, ServiceCheck};
+use crate::job::{Job, MAX_JOB_NAME, Service, ServiceCheck};
+
+/// The part of a name that is copied into the blocks that inherit it. Validation refuses a longer name, and also this part;
+/// whole copies would multiply a small job to gigabytes before that.
+fn bounded(name: &str) -> &str {
+    &name[..name.ceil_char_boundary(MAX_JOB_NAME + 1)]
+}
 
 /// The job, group and possibly task that contain a service or scaling policy.
 pub(super) struct BlockOwner<'a> {
@@ -16,38 +22,45 @@ impl BlockOwner<'_> {
     /// The `Target` of a scaling policy in this block.
     pub(super) fn scaling_target(&self) -> BTreeMap<String, String> {
         let mut target = BTreeMap::from([
-            ("Namespace".to_owned(), self.job.namespace.as_str().to_owned()),
-            ("Job".to_owned(), self.job.id.as_str().to_owned()),
-            ("Group".to_owned(), self.group.to_owned()),
+            ("Namespace".to_owned(), bounded(self.job.namespace.as_str()).to_owned()),
+            ("Job".to_owned(), bounded(self.job.id.as_str()).to_owned()),
+            ("Group".to_owned(), bounded(self.group).to_owned()),
         ]);
         if let Some(task) = self.task {
-            target.insert("Task".to_owned(), task.to_owned());
+            target.insert("Task".to_owned(), bounded(task).to_owned());
         }
         target
     }
 
     fn base_name(&self) -> String {
         let parts = [Some(self.job.name.as_str()), Some(self.group), self.task];
-        parts.into_iter().flatten().collect::<Vec<_>>().join("-")
+        parts.into_iter().flatten().map(bounded).collect::<Vec<_>>().join("-")
     }
 
     /// `text` with `${JOB}`, `${TASKGROUP}`, `${TASK}` and `${BASE}` replaced.
     fn expanded(&self, text: &str) -> String {
-        text.replace("${JOB}", &self.job.name)
-            .replace("${TASKGROUP}", self.group)
-            .replace("${TASK}", self.task.unwrap_or_default())
-            .replace("${BASE}", &self.base_name())
+        let base = self.base_name();
+        let names = [
+            ("${JOB}", &*self.job.name),
+            ("${TASKGROUP}", self.group),
+            ("${TASK}", self.task.unwrap_or_default()),
+            ("${BASE}", &base),
+        ];
+        names
+            .into_iter()
+            .fold(text.to_owned(), |text, (variable, name)| bounded(&text).replace(variable, bounded(name)))
     }
 }
 
 pub(super) fn fill(service: &mut Service, owner: &BlockOwner<'_>) {
     service.name = if service.name.is_empty() { owner.base_name() } else { owner.expanded(&service.name) };
+    service.name = bounded(&service.name).to_owned();
     default_text(&mut service.provider, "consul");
     default_text(&mut service.address_mode, "auto");
     default_text(&mut service.on_update, "require_healthy");
     default_text(&mut service.cluster, "default");
     let namespace = if service.provider == "nomad" { owner.job.namespace.as_str() } else { "default" };
-    default_text(&mut service.namespace, namespace);
+    default_text(&mut service.namespace, bounded(namespace));
     let restart = service.check_restart.take();
     for check in &mut service.checks {
         if check.check_restart.is_none() {
@@ -55,7 +68,7 @@ pub(super) fn fill(service: &mut Service, owner: &BlockOwner<'_>) {
         }
         check.r#type.make_ascii_lowercase();
         if check.r#type == "script" {
-            default_text(&mut check.task_name, &service.task_name);
+            default_text(&mut check.task_name, bounded(&service.task_name));
         }
         fill_check(check, &service.name, &service.on_update, owner);
     }
@@ -65,8 +78,8 @@ fn fill_check(check: &mut ServiceCheck, service: &str, on_update: &str, owner: &
     if check.name.is_empty() {
         check.name = format!("service: {service:?} check");
     }
-    default_text(&mut check.on_update, on_update);
+    default_text(&mut check.on_update, bounded(on_update));
     if let Some(task) = owner.task {
-        default_text(&mut check.task_name, task);
+        default_text(&mut check.task_name, bounded(task));
     }
 }

@@ -73,3 +73,12 @@ fn the_patterns_of_a_job_are_limited_together() {
         ("77", constraints(77), Refused("all patterns of the job together")),
     ]);
 }
+
+#[test]
+fn defaults_do_not_multiply_a_long_name() {
+    let service = service(json!({"Name": "${JOB}".repeat(1_000), "Checks": vec![json!({}); 100]}));
+    let job =
+        canonical(with("service", &[("Name", json!("n".repeat(MAX_JOB_NAME))), ("g/Services", json!([service]))]));
+    assert!(serde_json::to_string(&job).unwrap().len() < 1 << 20);
+    assert!(rules(&job, None, &ctx()).to_string().contains("name: is longer than 1024 bytes"));
+}

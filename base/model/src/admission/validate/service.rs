@@ -8,7 +8,7 @@ use orch_ingress_tags::Mistakes;
 use super::Checks;
 use super::text::{is_dns_label, is_interpolated, without_interpolation};
 use crate::interpolation::replace_variables;
-use crate::job::{NetworkMode, NetworkResource, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
+use crate::job::{MAX_JOB_NAME, NetworkMode, NetworkResource, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
 
 /// Rules about a group's own services, and rules that span those of its tasks too.
 pub(super) fn of_group(checks: &mut Checks<'_>, group: &TaskGroup) {
@@ -56,6 +56,8 @@ fn check_service(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwne
             format!("{:?} is not a valid service name: use up to 63 letters, digits and -", service.name),
         );
     }
+    // What follows is cut off before validation.
+    checks.refuse_if(service.name.len() > MAX_JOB_NAME, "name", &format!("is longer than {MAX_JOB_NAME} bytes"));
     let Some(provider) = service.provider() else {
         checks.refuse("provider", format!("{:?} is not one of {}", service.provider, ServiceProvider::choices()));
         return;
