@@ -10,7 +10,7 @@ use crate::pattern::Pattern;
 pub(crate) const MAX_ROUTES: usize = 1_000;
 /// Maximum nesting of parentheses and `!` in a rule.
 pub(crate) const MAX_RULE_DEPTH: usize = 32;
-/// Maximum number of middlewares of a route, with those that its chains name.
+/// Maximum number of middlewares of a route, after its chains are expanded.
 pub(crate) const MAX_MIDDLEWARES: usize = 100;
 /// Maximum size of the options of middlewares, in bytes. Each use of a middleware counts.
 const MAX_OPTION_BYTES: usize = 16 << 20;

@@ -60,7 +60,7 @@ async fn a_snapshot_transfer_survives_broken_connections() {
         }
         register_job(&members[0].plane(), job).await.unwrap();
     }
-    // Writes go on, because a slow snapshot makes the server skip those that are due meanwhile.
+    // Keep writing: the server skips a snapshot that is due while the previous one is still running.
     let deadline = Instant::now() + Duration::from_secs(120);
     while members[0].plane().stats()["raft"]["log_bytes"].parse::<u64>().unwrap() >= 5 << 20 {
         assert!(Instant::now() < deadline, "the beginning of the log is not purged");
