@@ -4,6 +4,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+mod standby;
 mod tls;
 
 use std::net::IpAddr;
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use reqwest::{Client, ClientBuilder, Url, redirect};
 
+pub use self::standby::StandbyRedirects;
 pub use self::tls::{Endpoint, TlsSettings, connect, connect_with};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

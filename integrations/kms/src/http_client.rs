@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::HeaderMap;
-use orch_http_client::{builder, cause, parse_url};
+use orch_http_client::{StandbyRedirects, builder, cause, parse_url};
 use reqwest::{Client, Method, Url};
 use serde_json::Value;
 
@@ -17,7 +17,11 @@ const MAX_RESPONSE: usize = 64 << 10;
 /// The longest message of a service that is repeated.
 const MAX_MESSAGE: usize = 300;
 
-pub(crate) struct HttpClient(pub(crate) Client);
+pub(crate) struct HttpClient {
+    pub(crate) http: Client,
+    /// Only Vault has standbys. The redirects of other services are errors.
+    pub(crate) redirects: Option<StandbyRedirects>,
+}
 
 /// A request with its body.
 pub(crate) struct Call<'a> {
@@ -31,19 +35,24 @@ impl HttpClient {
     pub(crate) fn new(url: &str) -> Result<Self, InvalidSettings> {
         let unusable = |problem: String| InvalidSettings(format!("cannot be used: {problem}"));
         let url = parse_url(url).map_err(|error| unusable(error.0))?;
-        builder(&url, TIMEOUT).build().map(Self).map_err(|error| unusable(cause(&error)))
+        let http = builder(&url, TIMEOUT).build().map_err(|error| unusable(cause(&error)))?;
+        Ok(Self { http, redirects: None })
     }
 
     /// Sends a request and returns the JSON of a successful response.
     pub(crate) async fn post(&self, call: Call<'_>) -> Result<Value, String> {
         let Call { url, headers, body } = call;
         let host = Url::parse(url).ok().and_then(|url| url.host_str().map(str::to_owned)).unwrap_or_default();
-        let failed = |error: reqwest::Error| format!("no response from {host}: {}", cause(&error));
-        let request = self.0.request(Method::POST, url).headers(headers).body(body);
-        let mut response = request.send().await.map_err(failed)?;
+        let failed = |reason: String| format!("no response from {host}: {reason}");
+        let request = self.http.request(Method::POST, url).headers(headers).body(body);
+        let sent = match &self.redirects {
+            Some(redirects) => redirects.send(request).await,
+            None => request.send().await.map_err(|error| cause(&error)),
+        };
+        let mut response = sent.map_err(failed)?;
         let status = response.status();
         let mut received = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        while let Some(chunk) = response.chunk().await.map_err(|error| failed(cause(&error)))? {
             received.extend_from_slice(&chunk);
             if received.len() > MAX_RESPONSE {
                 return Err(format!("{host} sent an endless response"));

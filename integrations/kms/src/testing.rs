@@ -7,7 +7,7 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::response::IntoResponse as _;
+use axum::response::{IntoResponse as _, Redirect};
 use http::HeaderMap;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -63,9 +63,21 @@ impl Fake {
                 None => (StatusCode::FORBIDDEN, json!({ "errors": ["permission denied"] }).to_string()).into_response(),
             }
         };
+        Self::serve(Router::new().fallback(answer), received).await
+    }
+
+    /// A second server, which redirects all requests to this one.
+    pub(crate) async fn standby(&self) -> Self {
+        let active = self.url.clone();
+        let redirect =
+            move |uri: http::Uri, _body: String| async move { Redirect::temporary(&format!("{active}{uri}")) };
+        Self::serve(Router::new().fallback(redirect), Arc::default()).await
+    }
+
+    async fn serve(router: Router, received: Arc<Mutex<Vec<Received>>>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        tokio::spawn(async move { axum::serve(listener, Router::new().fallback(answer)).await });
+        tokio::spawn(async move { axum::serve(listener, router).await });
         Self { url, received }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue};
-use orch_http_client::{Endpoint, TlsSettings};
+use orch_http_client::{Endpoint, StandbyRedirects, TlsSettings};
 use orch_model::ids::Secret;
 use serde_json::{Value, json};
 
@@ -32,7 +32,9 @@ impl Transit {
         let key = path_part(settings.required("key_name")?, "key_name")?;
         let mount = settings.get("mount_path").unwrap_or("transit").trim_matches('/').to_owned();
         let mount = path_part(mount, "mount_path")?;
-        let Endpoint { http, url, mut headers } = connect(settings, &address)?;
+        let tls = tls_settings(settings);
+        let Endpoint { http, url, mut headers } = orch_http_client::connect(&address, &tls, TIMEOUT)
+            .map_err(|error| InvalidSettings(format!("cannot be used: {error}")))?;
         headers.insert("x-vault-token", header(&token, "token")?);
         headers.insert("x-vault-request", HeaderValue::from_static("true"));
         if let Some(namespace) = settings.get("namespace") {
@@ -46,7 +48,7 @@ impl Transit {
             headers,
             renews: !settings.flag("disable_renewal"),
         };
-        Ok((transit, HttpClient(http)))
+        Ok((transit, HttpClient { http, redirects: Some(StandbyRedirects::new(tls, TIMEOUT)) }))
     }
 
     pub(crate) fn key(&self) -> String {
@@ -72,8 +74,10 @@ impl Transit {
             return Ok(None);
         }
         let response = match self.post(client, &format!("{}/auth/token/renew-self", self.base), &json!({})).await {
-            // It never expires, or not before its end.
-            Err(problem) if problem.contains("not renewable") => return Ok(None),
+            // The token cannot be extended, or has no lease at all, like Vault's initial root token.
+            Err(problem) if problem.contains("not renewable") || problem.contains("invalid lease ID") => {
+                return Ok(None);
+            }
             response => response?,
         };
         let lease = response.pointer("/auth/lease_duration").and_then(Value::as_u64).unwrap_or_default();
@@ -100,18 +104,16 @@ fn header(value: &Secret<String>, key: &str) -> Result<HeaderValue, InvalidSetti
     Ok(header)
 }
 
-fn connect(settings: &KmsSettings, address: &str) -> Result<Endpoint, InvalidSettings> {
+fn tls_settings(settings: &KmsSettings) -> TlsSettings {
     let path = |key: &str| settings.get(key).map(Into::into);
-    let tls = TlsSettings {
+    TlsSettings {
         ca_file: path("tls_ca_cert"),
         ca_path: None,
         cert_file: path("tls_client_cert"),
         key_file: path("tls_client_key"),
         server_name: settings.get("tls_server_name").map(str::to_owned),
         skip_verify: settings.flag("tls_skip_verify"),
-    };
-    let endpoint = orch_http_client::connect(address, &tls, TIMEOUT);
-    endpoint.map_err(|error| InvalidSettings(format!("cannot be used: {error}")))
+    }
 }
 
 #[cfg(test)]
@@ -144,6 +146,14 @@ mod tests {
         assert_eq!((encrypt.header("x-vault-token"), encrypt.header("x-vault-namespace")), ("t0ken", "ops"));
         let body = json!({ "ciphertext": "vault:v1:AAAA" });
         assert_eq!((decrypt.path.as_str(), decrypt.json()), ("/v1/transit/decrypt/orch", body));
+    }
+
+    #[tokio::test]
+    async fn the_redirect_of_a_standby_is_followed() {
+        let active = Fake::start([json!({ "data": { "ciphertext": "vault:v1:AAAA" } })]).await;
+        assert_eq!(key(&active.standby().await).encrypt(b"secret").await.unwrap(), b"vault:v1:AAAA");
+        let [request] = &active.requests()[..] else { panic!("one request") };
+        assert_eq!((request.header("x-vault-token"), request.json()), ("t0ken", json!({ "plaintext": "c2VjcmV0" })));
     }
 
     #[tokio::test]

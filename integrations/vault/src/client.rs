@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderValue, Method};
-use orch_http_client::{Endpoint, cause};
+use orch_http_client::{Endpoint, StandbyRedirects, cause};
 use orch_model::ids::Secret;
 use reqwest::Url;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{InvalidSettings, VaultError, VaultSettings};
 
@@ -23,6 +23,7 @@ const MAX_MESSAGE: usize = 400;
 #[derive(Clone)]
 pub struct VaultClient {
     endpoint: Arc<Endpoint>,
+    redirects: Arc<StandbyRedirects>,
     settings: Arc<VaultSettings>,
     namespace: String,
 }
@@ -49,7 +50,8 @@ impl VaultClient {
         let mut endpoint = orch_http_client::connect(&settings.address, &settings.tls, TIMEOUT)?;
         endpoint.headers.insert("x-vault-request", HeaderValue::from_static("true"));
         let namespace = settings.namespace.clone();
-        Ok(Self { endpoint: Arc::new(endpoint), settings: Arc::new(settings), namespace })
+        let redirects = Arc::new(StandbyRedirects::new(settings.tls.clone(), TIMEOUT));
+        Ok(Self { endpoint: Arc::new(endpoint), redirects, settings: Arc::new(settings), namespace })
     }
 
     pub fn settings(&self) -> &VaultSettings {
@@ -96,42 +98,74 @@ impl VaultClient {
         let (status, response) = self.exchange(method, path, token, body).await?;
         match status {
             200..300 => Ok(response),
-            // Standbys without a leader, rate limits and seals pass; so do redirects to a new leader.
+            // Standbys without a leader, rate limits and seals pass; so does a second redirect during an election.
             300..400 | 412 | 429 | 472 | 473 | 500.. => {
                 let message = message(&response);
                 Err(VaultError::Unavailable(format!("{} answered with status {status}: {message}", self.host())))
+            }
+            // Vault's own has JSON. A load balancer without a healthy backend must not make secrets look deleted.
+            404 if response.is_null() => {
+                Err(VaultError::Unavailable(format!("{} answered with status 404, and not like Vault", self.host())))
             }
             _ => Err(VaultError::Refused { status, message: message(&response) }),
         }
     }
 
-    /// Reads a secret, or lists the names below a path with `is_list`. In version 2 key-value engines, `data/` or
-    /// `metadata/` may be missing in the path.
-    pub async fn read(&self, path: &str, is_list: bool, token: &Secret<String>) -> Result<Value, VaultError> {
-        let queried = |path: &str| match (is_list, path.contains('?')) {
-            (true, true) => format!("{path}&list=true"),
-            (true, false) => format!("{path}?list=true"),
-            (false, _) => path.to_owned(),
-        };
-        let first = self.call(Method::GET, &queried(path), Some(token), None).await;
-        // Policies permit the whole path only, so Vault may refuse the short one instead of explaining it.
-        let Err(VaultError::Refused { status: 403 | 404, .. }) = first else { return first };
-        let part = if is_list { "metadata" } else { "data" };
-        match self.versioned_path(path, part, token).await {
-            Some(path) => self.call(Method::GET, &queried(&path), Some(token), None).await,
-            None => first,
+    /// Reads a secret. In version 2 key-value engines, `data/` may be missing in the path.
+    pub async fn read(&self, path: &str, token: &Secret<String>) -> Result<Value, VaultError> {
+        self.get(path, "data", token).await
+    }
+
+    /// Lists the names below a path, as `data.keys`. In version 2 key-value engines, `metadata/` may be missing in it.
+    pub async fn list(&self, path: &str, token: &Secret<String>) -> Result<Value, VaultError> {
+        let separator = if path.contains('?') { '&' } else { '?' };
+        match self.get(&format!("{path}{separator}list=true"), "metadata", token).await {
+            // Vault has no empty lists.
+            Err(error) if error.is_not_found() => Ok(json!({ "data": { "keys": [] } })),
+            listed => listed,
         }
     }
 
-    /// `path` with `part` after that of its secrets engine, if it lacks that and the engine needs it.
-    async fn versioned_path(&self, path: &str, part: &str, token: &Secret<String>) -> Option<String> {
-        let plain = path.split('?').next()?;
-        let mount = self.call(Method::GET, &format!("sys/internal/ui/mounts/{plain}"), Some(token), None).await.ok()?;
+    /// Writes values, and returns the response: `Null` if it has no body. In version 2 key-value engines, `data/` may be
+    /// missing in the path, and the values are the contents of the secret.
+    pub async fn write(&self, path: &str, values: &Value, token: &Secret<String>) -> Result<Value, VaultError> {
+        let Some(versioned) = self.versioned_path(path, "data", token).await? else {
+            return self.call(Method::PUT, path, Some(token), Some(values)).await;
+        };
+        let body = if versioned.is_data { json!({ "data": values }) } else { values.clone() };
+        self.call(Method::PUT, &versioned.whole, Some(token), Some(&body)).await
+    }
+
+    async fn get(&self, path: &str, part: &str, token: &Secret<String>) -> Result<Value, VaultError> {
+        let first = self.call(Method::GET, path, Some(token), None).await;
+        // Policies permit the whole path only, so Vault may refuse the short one instead of explaining it.
+        let Err(VaultError::Refused { status: 403 | 404, .. }) = first else { return first };
+        match self.versioned_path(path, part, token).await? {
+            Some(VersionedPath { whole, was_short: true, .. }) => {
+                self.call(Method::GET, &whole, Some(token), None).await
+            }
+            Some(_) | None => first,
+        }
+    }
+
+    /// `path` with `part` after that of its secrets engine if it lacks one; `None` outside version 2 key-value engines.
+    async fn versioned_path(
+        &self,
+        path: &str,
+        part: &str,
+        token: &Secret<String>,
+    ) -> Result<Option<VersionedPath>, VaultError> {
+        let path = path.trim_start_matches('/');
+        let plain = path.split_once('?').map_or(path, |(plain, _)| plain);
+        let mount = match self.call(Method::GET, &format!("sys/internal/ui/mounts/{plain}"), Some(token), None).await {
+            Ok(mount) => mount,
+            Err(VaultError::Refused { .. }) => return Ok(None),
+            // Otherwise an outage would make a secret look deleted, and a list empty.
+            Err(error @ VaultError::Unavailable(_)) => return Err(error),
+        };
         let is_versioned = mount.pointer("/data/options/version").is_some_and(|version| version == "2");
-        let base = mount.pointer("/data/path").and_then(Value::as_str).filter(|_| is_versioned)?;
-        let rest = path.trim_start_matches('/').strip_prefix(base)?;
-        let is_whole = ["data", "metadata"].contains(&rest.split(['/', '?']).next()?);
-        (!is_whole).then(|| format!("{base}{part}/{rest}"))
+        let base = mount.pointer("/data/path").and_then(Value::as_str).filter(|_| is_versioned);
+        Ok(base.and_then(|base| VersionedPath::new(base.trim_end_matches('/'), path, part)))
     }
 
     fn host(&self) -> String {
@@ -159,9 +193,7 @@ impl VaultClient {
         token: Option<&Secret<String>>,
         body: Option<&Value>,
     ) -> Result<(u16, Value), VaultError> {
-        let failed = |error: reqwest::Error| {
-            VaultError::Unavailable(format!("{} does not answer: {}", self.host(), cause(&error)))
-        };
+        let failed = |reason: String| VaultError::Unavailable(format!("{} does not answer: {reason}", self.host()));
         let mut headers = self.endpoint.headers.clone();
         if let Some(token) = token {
             headers.insert("x-vault-token", header(token.reveal())?);
@@ -173,10 +205,10 @@ impl VaultClient {
         if let Some(body) = body {
             request = request.header("content-type", "application/json").body(body.to_string());
         }
-        let mut response = request.send().await.map_err(failed)?;
+        let mut response = self.redirects.send(request).await.map_err(failed)?;
         let status = response.status().as_u16();
         let mut received = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        while let Some(chunk) = response.chunk().await.map_err(|error| failed(cause(&error)))? {
             received.extend_from_slice(&chunk);
             if received.len() > MAX_RESPONSE {
                 let message = format!("the response is longer than {} MiB", MAX_RESPONSE >> 20);
@@ -185,6 +217,23 @@ impl VaultClient {
         }
         // Some responses have no body. The error of the parser could show a part of a secret.
         Ok((status, serde_json::from_slice(&received).unwrap_or_default()))
+    }
+}
+
+/// A path in a version 2 key-value engine.
+struct VersionedPath {
+    /// With `data/` or `metadata/` after the path of the engine.
+    whole: String,
+    was_short: bool,
+    is_data: bool,
+}
+
+impl VersionedPath {
+    fn new(engine: &str, path: &str, default_part: &str) -> Option<Self> {
+        let rest = path.strip_prefix(engine)?.trim_start_matches('/');
+        let part = rest.split(['/', '?']).next().filter(|part| ["data", "metadata"].contains(part));
+        let whole = if part.is_some() { path.to_owned() } else { format!("{engine}/{default_part}/{rest}") };
+        Some(Self { whole, was_short: part.is_none(), is_data: part.unwrap_or(default_part) == "data" })
     }
 }
 

@@ -11,6 +11,7 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse as _, Redirect, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
@@ -24,7 +25,10 @@ const ROOT: &str = "root";
 const USUAL_LEASE: u64 = 1800;
 
 /// Keeps what is written to it, and gives tokens for identities whose audience fits their role. It checks no signatures,
-/// and every token may read everything. The token `root` may write. It listens until it is dropped.
+/// and every token may do everything. It listens until it is dropped.
+///
+/// Its responses have the shapes of Vault 2.0. `secret/` is a version 2 key-value engine, `database/creds/` gives leases,
+/// and `pki/issue/` certificates.
 #[derive(Debug)]
 pub struct VaultDouble {
     address: SocketAddr,
@@ -38,8 +42,12 @@ struct Contents {
     is_sealed: bool,
     /// Bodies of writes, by path.
     documents: BTreeMap<String, Value>,
+    /// The address to which it redirects all requests.
+    active_node: Option<String>,
     /// When each token expires, and its period.
     tokens: BTreeMap<String, (Instant, Duration)>,
+    /// Upper limit of renewed leases and tokens.
+    max_renewal: Option<Duration>,
     issued: usize,
 }
 
@@ -82,6 +90,16 @@ impl VaultDouble {
     pub fn seal(&self, is_sealed: bool) {
         self.vault.lock().is_sealed = is_sealed;
     }
+
+    /// Makes it a standby that does not forward requests.
+    pub fn redirect_to(&self, active: &Self) {
+        self.vault.lock().active_node = Some(active.url());
+    }
+
+    /// Shortens all renewals, as Vault does when `max_ttl` is that near.
+    pub fn cap_renewals(&self, left: Duration) {
+        self.vault.lock().max_renewal = Some(left);
+    }
 }
 
 type Answer = (StatusCode, Value);
@@ -90,15 +108,18 @@ fn refused(status: StatusCode, reason: &str) -> Answer {
     (status, json!({ "errors": [reason] }))
 }
 
-async fn answer(State(vault): State<Arc<Mutex<Contents>>>, request: Request<Body>) -> (StatusCode, String) {
+async fn answer(State(vault): State<Arc<Mutex<Contents>>>, request: Request<Body>) -> Response {
     let (parts, body) = request.into_parts();
     let body = to_bytes(body, 1 << 20).await.unwrap_or_default();
+    if let Some(active) = &vault.lock().active_node {
+        return Redirect::temporary(&format!("{active}{}", parts.uri)).into_response();
+    }
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let path = parts.uri.path().trim_start_matches("/v1/").to_owned();
     let is_list = parts.uri.query().is_some_and(|query| query.contains("list=true"));
     let token = parts.headers.get("x-vault-token").and_then(|token| token.to_str().ok()).unwrap_or_default();
     let (status, answer) = vault.lock().answer(&parts.method, &path, is_list, token, body);
-    (status, if answer.is_null() { String::new() } else { answer.to_string() })
+    (status, if answer.is_null() { String::new() } else { answer.to_string() }).into_response()
 }
 
 impl Contents {
@@ -126,11 +147,25 @@ impl Contents {
                 (StatusCode::NO_CONTENT, Value::Null)
             }
             ("auth/token/renew-self", Some((_, period))) => {
-                self.tokens.insert(token.to_owned(), (Instant::now() + period, period));
-                (StatusCode::OK, issued(token, period))
+                let lease = self.capped(period);
+                self.tokens.insert(token.to_owned(), (Instant::now() + lease, period));
+                (StatusCode::OK, issued(token, lease))
+            }
+            ("auth/token/create", _) => self.new_token(Duration::from_secs(USUAL_LEASE)),
+            ("sys/leases/renew", _) => {
+                let lease = self.capped(Duration::from_secs(USUAL_LEASE));
+                (StatusCode::OK, leased(&body["lease_id"], lease, &Value::Null))
             }
             _ if path.starts_with("sys/internal/ui/mounts/") => {
-                (StatusCode::OK, json!({ "data": { "path": "secret/", "options": { "version": "2" } } }))
+                let engine = path.split('/').nth(4).unwrap_or_default();
+                let options = (engine == "secret").then(|| json!({ "version": "2" }));
+                (StatusCode::OK, json!({ "data": { "path": format!("{engine}/"), "options": options } }))
+            }
+            _ if is_short(path) => refused(StatusCode::FORBIDDEN, "permission denied"),
+            _ if path.starts_with("database/creds/") => {
+                self.issued += 1;
+                let (id, data) = (json!(format!("{path}/{}", self.issued)), json!({ "password": self.issued }));
+                (StatusCode::OK, leased(&id, Duration::from_secs(USUAL_LEASE), &data))
             }
             _ if path.starts_with("pki/issue/") => self.certificate(&body),
             _ if *method == Method::GET => self.read(path, is_list),
@@ -138,10 +173,24 @@ impl Contents {
                 self.documents.retain(|known, _| !known.starts_with(path));
                 (StatusCode::NO_CONTENT, Value::Null)
             }
-            _ => {
-                self.documents.insert(path.to_owned(), body);
-                (StatusCode::NO_CONTENT, Value::Null)
-            }
+            _ => self.write(path, body),
+        }
+    }
+
+    fn capped(&self, lease: Duration) -> Duration {
+        self.max_renewal.map_or(lease, |max| max.min(lease))
+    }
+
+    fn write(&mut self, path: &str, body: Value) -> Answer {
+        let is_versioned = path.starts_with("secret/data/");
+        if is_versioned && body["data"].is_null() {
+            return refused(StatusCode::BAD_REQUEST, "no data provided");
+        }
+        self.documents.insert(path.to_owned(), body);
+        if is_versioned {
+            (StatusCode::OK, unleased(&json!({ "destroyed": false, "version": 1 })))
+        } else {
+            (StatusCode::NO_CONTENT, Value::Null)
         }
     }
 
@@ -158,7 +207,10 @@ impl Contents {
         if !is_meant || claims["nomad_job_id"].is_null() {
             return refused(StatusCode::BAD_REQUEST, "error validating token: invalid audience (aud) claim");
         }
-        let period = Duration::from_secs(role["token_period"].as_u64().unwrap_or(USUAL_LEASE));
+        self.new_token(Duration::from_secs(role["token_period"].as_u64().unwrap_or(USUAL_LEASE)))
+    }
+
+    fn new_token(&mut self, period: Duration) -> Answer {
         self.issued += 1;
         let token = format!("hvs.{}", self.issued);
         self.tokens.insert(token.clone(), (Instant::now() + period, period));
@@ -171,18 +223,14 @@ impl Contents {
             let methods = methods.map(|name| (format!("{name}/"), json!({ "accessor": "auth_jwt_1" })));
             return (StatusCode::OK, json!({ "data": methods.collect::<BTreeMap<_, _>>() }));
         }
-        if path.starts_with("secret/")
-            && !["secret/data/", "secret/metadata/"].iter().any(|part| path.starts_with(part))
-        {
-            // No policy permits such a path.
-            return refused(StatusCode::FORBIDDEN, "permission denied");
-        }
         if is_list {
             let below = format!("{}/", path.replace("/metadata", "/data"));
             let names: Vec<_> = self.documents.keys().filter_map(|known| known.strip_prefix(&below)).collect();
-            return (StatusCode::OK, json!({ "data": { "keys": names } }));
+            if !names.is_empty() {
+                return (StatusCode::OK, unleased(&json!({ "keys": names })));
+            }
         }
-        let Some(found) = self.documents.get(path) else {
+        let Some(found) = self.documents.get(path).filter(|_| !is_list) else {
             return (StatusCode::NOT_FOUND, json!({ "errors": [] }));
         };
         let data = if path.starts_with("secret/data/") {
@@ -190,7 +238,7 @@ impl Contents {
         } else {
             found.clone()
         };
-        (StatusCode::OK, json!({ "lease_id": "", "lease_duration": 0, "renewable": false, "data": data }))
+        (StatusCode::OK, unleased(&data))
     }
 
     fn certificate(&mut self, body: &Value) -> Answer {
@@ -202,10 +250,26 @@ impl Contents {
             "issuing_ca": "authority",
             "expiration": now + 3600,
         });
-        (StatusCode::OK, json!({ "lease_id": "", "lease_duration": 0, "renewable": false, "data": data }))
+        (StatusCode::OK, unleased(&data))
     }
 }
 
-fn issued(token: &str, period: Duration) -> Value {
-    json!({ "auth": { "client_token": token, "lease_duration": period.as_secs(), "renewable": true } })
+/// Whether a path of `secret/` lacks `data` or `metadata`. No policy permits such a path.
+fn is_short(path: &str) -> bool {
+    let mut parts = path.split('/');
+    parts.next() == Some("secret") && !matches!(parts.next(), Some("data" | "metadata"))
+}
+
+fn unleased(data: &Value) -> Value {
+    json!({ "lease_id": "", "lease_duration": 0, "renewable": false, "data": data, "auth": null })
+}
+
+fn leased(id: &Value, lease: Duration, data: &Value) -> Value {
+    json!({ "lease_id": id, "lease_duration": lease.as_secs(), "renewable": true, "data": data, "auth": null })
+}
+
+fn issued(token: &str, lease: Duration) -> Value {
+    let mut response = unleased(&Value::Null);
+    response["auth"] = json!({ "client_token": token, "lease_duration": lease.as_secs(), "renewable": true });
+    response
 }

@@ -62,12 +62,60 @@ async fn paths_of_versioned_secrets_may_be_short() {
     let (_vault, client) = start().await;
     write(&client, "secret/data/a b/c", json!({ "data": { "x": "1" } })).await;
     for path in ["secret/data/a b/c", "secret/a b/c"] {
-        let found = client.read(path, false, &secret("root")).await.unwrap();
+        let found = client.read(path, &secret("root")).await.unwrap();
         assert_eq!(found["data"]["data"]["x"], "1", "{path}");
     }
-    let names = client.read("secret/a b/", true, &secret("root")).await.unwrap();
+    let names = client.list("secret/a b/", &secret("root")).await.unwrap();
     assert_eq!(names["data"]["keys"], json!(["c"]));
-    assert!(client.read("secret/data/none", false, &secret("root")).await.unwrap_err().is_not_found());
+    assert!(client.read("secret/data/none", &secret("root")).await.unwrap_err().is_not_found());
+}
+
+#[tokio::test]
+async fn a_path_without_secrets_has_an_empty_list() {
+    let (_vault, client) = start().await;
+    write(&client, "secret/data/a", json!({ "data": { "x": "1" } })).await;
+    for (path, expected) in [
+        ("secret/none", json!([])),
+        ("secret/metadata/none", json!([])),
+        ("kv/none", json!([])),
+        ("secret", json!(["a"])),
+    ] {
+        assert_eq!(client.list(path, &secret("root")).await.unwrap()["data"]["keys"], expected, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn the_404_of_a_load_balancer_is_an_outage_and_no_empty_list() {
+    let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let client = client(format!("http://{}", listener.local_addr().unwrap()));
+    tokio::spawn(async move { axum::serve(listener, axum::Router::new()).await });
+    assert!(matches!(client.list("secret/a", &secret("root")).await, Err(VaultError::Unavailable(_))));
+}
+
+#[tokio::test]
+async fn only_values_of_versioned_secrets_are_wrapped() {
+    let (_vault, client) = start().await;
+    let (root, values) = (secret("root"), json!({ "x": "1" }));
+    for path in ["secret/data/a", "secret/b"] {
+        assert_eq!(client.write(path, &values, &root).await.unwrap()["data"]["version"], 1, "{path}");
+        assert_eq!(client.read(path, &root).await.unwrap()["data"]["data"], values, "{path}");
+    }
+    for path in ["secret/metadata/a", "kv/a"] {
+        assert_eq!(client.write(path, &values, &root).await.unwrap(), Value::Null, "{path}");
+        assert_eq!(client.read(path, &root).await.unwrap()["data"], values, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn one_redirect_of_a_standby_is_followed_with_token_body_and_query() {
+    let ((active, _), (standby, client)) = (start().await, start().await);
+    standby.redirect_to(&active);
+    let token = client.login("web", &identity("vault.io")).await.unwrap().text;
+    client.write("secret/a/b", &json!({ "x": "1" }), &token).await.unwrap();
+    assert_eq!(client.list("secret/a", &token).await.unwrap()["data"]["keys"], json!(["b"]));
+    active.redirect_to(&standby);
+    let error = client.check_token(&token).await.unwrap_err();
+    assert!(matches!(&error, VaultError::Unavailable(reason) if reason.contains("status 307")), "{error}");
 }
 
 #[tokio::test]

@@ -9,20 +9,38 @@ use crate::context::RenderContext;
 use crate::data::{Dependency, VaultRequest};
 use crate::value::{Entries, EvalError, Value};
 
+/// A field's name in templates, its name in Vault's response, and its value if the response has `null`.
+type Field = (&'static str, &'static str, fn() -> Result<Value, EvalError>);
+
+const SECRET_FIELDS: &[Field] = &[
+    ("RequestID", "request_id", || Ok(Value::text(""))),
+    ("LeaseID", "lease_id", || Ok(Value::text(""))),
+    ("LeaseDuration", "lease_duration", || Ok(Value::Int(0))),
+    ("Renewable", "renewable", || Ok(Value::Bool(false))),
+    ("Data", "data", || Value::map(Entries::new())),
+    ("Warnings", "warnings", || Value::list(Vec::new())),
+    ("WrapInfo", "wrap_info", || Ok(Value::Nil)),
+];
+
+const AUTH_FIELDS: &[Field] = &[
+    ("ClientToken", "client_token", || Ok(Value::text(""))),
+    ("Accessor", "accessor", || Ok(Value::text(""))),
+    ("Policies", "policies", || Value::list(Vec::new())),
+    ("Metadata", "metadata", || Value::map(Entries::new())),
+    ("LeaseDuration", "lease_duration", || Ok(Value::Int(0))),
+    ("Renewable", "renewable", || Ok(Value::Bool(false))),
+];
+
 pub(super) const TABLE: FunctionTable = &[
     ("secret", |ctx, args| {
-        let request = request(args)?;
-        let Some(response) = ask(ctx, request)? else { return Ok(Value::Nil) };
-        let mut entries = Entries::new();
-        for (name, field) in [
-            ("RequestID", "request_id"),
-            ("LeaseID", "lease_id"),
-            ("LeaseDuration", "lease_duration"),
-            ("Renewable", "renewable"),
-            ("Data", "data"),
-        ] {
-            entries.insert(name.into(), from_json(response.get(field).unwrap_or(&Json::Null))?);
-        }
+        // The response to a write may have no body.
+        let Some(response) = ask(ctx, request(args)?)?.filter(|response| !response.is_null()) else {
+            return Ok(Value::Nil);
+        };
+        let mut entries = fields(&response, SECRET_FIELDS)?;
+        let auth = &response["auth"];
+        entries
+            .insert("Auth".into(), if auth.is_null() { Value::Nil } else { Value::map(fields(auth, AUTH_FIELDS)?)? });
         Value::map(entries)
     }),
     ("secrets", |ctx, args| {
@@ -46,19 +64,32 @@ pub(super) const TABLE: FunctionTable = &[
     }),
 ];
 
-/// A path alone is read. With `key=value` arguments, they are written to it.
+fn fields(object: &Json, fields: &[Field]) -> Result<Entries, EvalError> {
+    let entry = |(name, key, zero): &Field| {
+        let value = &object[*key];
+        Ok(((*name).into(), if value.is_null() { zero()? } else { from_json(value)? }))
+    };
+    fields.iter().map(entry).collect()
+}
+
+/// A path alone is read. With `key=value` arguments, they are written to it; `""` writes without any.
 fn request(args: &[Value]) -> Result<VaultRequest, EvalError> {
     let [path, values @ ..] = args else { return Err("takes a path, and `key=value` to write".into()) };
     let path = text(path)?.to_owned();
     if values.is_empty() {
         return Ok(VaultRequest::Read(path));
     }
-    let pair = |value: &Value| {
-        let pair = text(value)?.split_once('=');
-        let (key, value) = pair.ok_or_else(|| EvalError("takes `key=value` after the path".into()))?;
-        Ok((key.trim().to_owned(), value.to_owned()))
-    };
-    Ok(VaultRequest::Write(path, values.iter().map(pair).collect::<Result<BTreeMap<_, _>, EvalError>>()?))
+    let mut pairs = BTreeMap::new();
+    for value in values {
+        match text(value)? {
+            "" => {}
+            pair => {
+                let (key, value) = pair.split_once('=').ok_or("takes `key=value` after the path")?;
+                pairs.insert(key.trim().to_owned(), value.trim().to_owned());
+            }
+        }
+    }
+    Ok(VaultRequest::Write(path, pairs))
 }
 
 fn ask(ctx: &mut RenderContext<'_>, request: VaultRequest) -> Result<Option<Json>, EvalError> {

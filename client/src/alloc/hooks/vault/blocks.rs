@@ -38,17 +38,15 @@ async fn response(setup: &TaskSetup, vault: &TaskVault, request: &VaultRequest) 
     let is_of_this_run = |kept: &&KeptResponse| kept.request == *request && kept.run == setup.run;
     // The task runs on after a restart of the agent, whatever Vault says now.
     if let Some(kept) = vault.state.responses.lock().iter().find(is_of_this_run) {
-        return Ok(kept.response.clone());
+        return Ok(kept.current.response.clone());
     }
     let (mut told, mut failures) = (String::new(), 0);
     loop {
         let token = token_to_start(setup, vault).await?;
-        let waits_for = match responses::ask(&client(setup)?, request, &token).await {
-            Ok(Some(response)) => {
-                let (response, since) = (Hidden::new(response), setup.context.clock.now());
-                let (request, run) = (request.clone(), setup.run);
-                let kept = KeptResponse { request, response: response.clone(), token, since, run };
-                vault.state.keep(setup, kept).await;
+        let waits_for = match responses::ask(&client(setup)?, request, token, setup.context.clock.now()).await {
+            Ok(Some(current)) => {
+                let response = current.response.clone();
+                vault.state.keep(setup, KeptResponse { request: request.clone(), current, run: setup.run }).await;
                 return Ok(response);
             }
             Ok(None) => format!("{request} does not exist yet"),

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use orch_model::Timestamp;
 use orch_model::ids::Secret;
 use orch_template::{Lookup, VaultRequest};
 use orch_vault::VaultError;
@@ -17,7 +16,7 @@ use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
 use super::login::{HeldToken, REFUSALS, retry_delay};
-use super::responses::{self, KeptResponse};
+use super::responses::{self, CurrentResponse, KeptResponse};
 use super::{PrepareError, TaskSetup, VaultState};
 
 /// Pause before Vault is asked again for a secret that does not exist.
@@ -48,13 +47,6 @@ async fn token_replaced(tokens: &mut Tokens) {
     if tokens.wait_for(|held| held.as_ref().map(|held| &held.text) != token.as_ref()).await.is_err() {
         std::future::pending().await
     }
-}
-
-/// A response, when it arrived, and the token that has read it.
-struct Current {
-    response: Secret<Value>,
-    token: Secret<String>,
-    since: Timestamp,
 }
 
 impl VaultValues {
@@ -113,8 +105,8 @@ impl VaultValues {
             }
         };
         let mut tokens = vault.held.subscribe();
-        let mut current = self.kept(vault, &request);
-        if let Some(Current { response, .. }) = &current {
+        let mut current = kept(vault, &request);
+        if let Some(CurrentResponse { response, .. }) = &current {
             publish(Lookup::Found(response.clone()));
         }
         let mut failures = 0;
@@ -130,8 +122,9 @@ impl VaultValues {
                         info!(alloc_id = %self.setup.alloc.id, %request, "vault answers again");
                     }
                     failures = 0;
-                    if responses::is_dynamic(&request, new.response.reveal()) {
-                        self.keep(vault, &request, &new).await;
+                    if responses::is_dynamic(&request, &new) {
+                        let kept = KeptResponse { request: request.clone(), current: new.clone(), run: self.setup.run };
+                        vault.keep(&self.setup, kept).await;
                     }
                     publish(Lookup::Found(new.response.clone()));
                     current = Some(new);
@@ -163,13 +156,11 @@ impl VaultValues {
     }
 
     /// Waits until a response must be renewed or read again. One with a lease ends with the token that has read it.
-    async fn wait_until_due(&self, current: &Current, tokens: &mut Tokens) {
-        let response = current.response.reveal();
-        let lifetime = responses::lifetime(response, current.since, self.setup.context.config.templates.vault_interval);
-        let due = self.setup.context.clock.instant(current.since.plus(lifetime.into()));
+    async fn wait_until_due(&self, current: &CurrentResponse, tokens: &mut Tokens) {
+        let due = current.due(self.setup.context.config.templates.vault_interval);
         tokio::select! {
-            () = tokio::time::sleep_until(due) => {}
-            () = token_replaced(tokens), if responses::lease_id(response).is_some() => {}
+            () = tokio::time::sleep_until(self.setup.context.clock.instant(due)) => {}
+            () = token_replaced(tokens), if current.has_lease() => {}
         }
     }
 
@@ -178,52 +169,26 @@ impl VaultValues {
         &self,
         vault: &VaultState,
         request: &VaultRequest,
-        current: Option<&Current>,
-    ) -> Result<Option<Current>, VaultError> {
+        current: Option<&CurrentResponse>,
+    ) -> Result<Option<CurrentResponse>, VaultError> {
         let unavailable = |error: PrepareError| VaultError::Unavailable(error.into_message());
         let client = super::client(&self.setup).map_err(unavailable)?;
         let token = vault.token().ok_or_else(|| VaultError::Unavailable("the task has no token".into()))?;
         let clock = self.setup.context.clock;
         if let Some(current) = current.filter(|current| current.token == token)
-            && let Some(lease) = responses::renewable_lease(current.response.reveal())
+            && let Some(renewed) = current.renewed(&client, clock.now()).await?
         {
-            let had = current.response.reveal().get("lease_duration").and_then(Value::as_u64).unwrap_or_default();
-            match client.renew_lease(lease, &token).await {
-                // A shrinking lease says that the secret nears its longest life.
-                Ok(renewed) if renewed.as_secs().saturating_mul(2) >= had => {
-                    return Ok(Some(Current { response: current.response.clone(), token, since: clock.now() }));
-                }
-                Ok(_) | Err(VaultError::Refused { .. }) => {}
-                Err(error) => return Err(error),
-            }
+            return Ok(Some(renewed));
         }
-        let response = responses::ask(&client, request, &token).await?;
-        Ok(response.map(|response| Current { response: Secret::new(response), token, since: clock.now() }))
+        responses::ask(&client, request, token, clock.now()).await
     }
+}
 
-    /// The response that the last agent has stored, unless it has ended with its token.
-    fn kept(&self, vault: &VaultState, request: &VaultRequest) -> Option<Current> {
-        let token = vault.token();
-        let all = vault.responses.lock();
-        let kept = all
-            .iter()
-            .find(|kept| kept.request == *request && responses::is_dynamic(request, kept.response.reveal()))?;
-        let is_valid = responses::lease_id(kept.response.reveal()).is_none() || token.as_ref() == Some(&kept.token);
-        is_valid.then(|| Current { response: kept.response.clone(), token: kept.token.clone(), since: kept.since })
-    }
-
-    async fn keep(&self, vault: &VaultState, request: &VaultRequest, Current { response, token, since }: &Current) {
-        vault
-            .keep(
-                &self.setup,
-                KeptResponse {
-                    request: request.clone(),
-                    response: response.clone(),
-                    token: token.clone(),
-                    since: *since,
-                    run: self.setup.run,
-                },
-            )
-            .await;
-    }
+/// The response that the last agent has stored, unless it has ended with its token.
+fn kept(vault: &VaultState, request: &VaultRequest) -> Option<CurrentResponse> {
+    let token = vault.token();
+    let all = vault.responses.lock();
+    let kept = all.iter().find(|kept| kept.request == *request && responses::is_dynamic(request, &kept.current))?;
+    let is_valid = !kept.current.has_lease() || token.as_ref() == Some(&kept.current.token);
+    is_valid.then(|| kept.current.clone())
 }

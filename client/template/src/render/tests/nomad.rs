@@ -63,6 +63,11 @@ impl DataSource for ClusterData {
             }
             VaultRequest::Read(_) => return Lookup::Missing,
             VaultRequest::List(_) => json!({ "keys": ["a", "b/"] }),
+            VaultRequest::Write(path, _) if path == "kv1/app" => return Lookup::Found(json!(null)),
+            VaultRequest::Write(path, _) if path == "auth/token/create" => {
+                let auth = json!({ "client_token": "hvs.1", "policies": ["default"], "metadata": null });
+                return Lookup::Found(json!({ "data": null, "warnings": null, "auth": auth }));
+            }
             VaultRequest::Write(_, values) => json!({ "certificate": values["common_name"], "private_key": "k" }),
         };
         Lookup::Found(json!({ "lease_id": "", "lease_duration": 0, "data": data }))
@@ -124,6 +129,13 @@ fn secrets_of_vault_are_rendered() {
             "{{ with secret \"kv/data/app\" }}{{ .Data.data.password }}:{{ .Data.data.port }}{{ .LeaseDuration }}{{ end }}",
             "s3cret:12345670",
         ),
+        ("{{ with secret \"kv1/app\" \"a=1\" }}yes{{ else }}no{{ end }}", "no"),
+        (
+            "{{ with secret \"auth/token/create\" \"\" }}{{ .Auth.ClientToken }} {{ .Auth.Policies }} {{ .Auth.Metadata }} \
+             {{ .Data }} {{ .Warnings }}{{ end }}",
+            "hvs.1 [default] map[] map[] []",
+        ),
+        ("{{ with secret \"pki/issue/web\" \" common_name = a.b \" }}{{ .Data.certificate }}{{ end }}", "a.b"),
         ("{{ range secrets \"kv/metadata/\" }}{{ . }},{{ end }}", "a,b/,"),
         ("{{ with secret \"pki/issue/web\" \"common_name=a.b\" }}{{ .Data.certificate }}{{ end }}", "a.b"),
         (
