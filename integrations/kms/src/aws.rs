@@ -51,7 +51,8 @@ impl AwsKms {
     }
 
     pub(crate) async fn decrypt(&self, client: &HttpClient, encrypted: &[u8]) -> Result<Vec<u8>, String> {
-        let body = json!({ "KeyId": self.key_id, "CiphertextBlob": STANDARD.encode(encrypted) });
+        // The ciphertext names its key. `KeyId` may be an alias that has moved to another key since, which AWS refuses.
+        let body = json!({ "CiphertextBlob": STANDARD.encode(encrypted) });
         let response = self.post(client, "TrentService.Decrypt", &body).await?;
         STANDARD.decode(text(&response, "/Plaintext")?).map_err(|error| error.to_string())
     }
@@ -101,7 +102,7 @@ mod tests {
         let signature = encrypt.header("authorization");
         assert!(signature.starts_with("AWS4-HMAC-SHA256 Credential=AKID/"), "{signature}");
         assert!(signature.contains("/eu-central-1/kms/aws4_request") && !signature.contains("s3cret"), "{signature}");
-        assert_eq!(decrypt.json(), json!({ "KeyId": "alias/orch", "CiphertextBlob": "AQID" }));
+        assert_eq!(decrypt.json(), json!({ "CiphertextBlob": "AQID" }), "the alias may have moved");
     }
 
     #[test]
