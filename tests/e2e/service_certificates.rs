@@ -12,6 +12,9 @@ use super::SOON;
 
 const HOST: &str = "shop.example.com";
 
+/// The key of the external account binding `customer`.
+const HMAC_KEY: &str = "YSBrZXkgb2YgdGhlIGN1c3RvbWVyLCAzMiBieXRlcy4";
+
 /// Processes that end with the test.
 struct Processes(Vec<Child>);
 
@@ -26,7 +29,7 @@ impl Drop for Processes {
 }
 
 /// Starts the authority, and name servers that send it to this address. Returns them with its URL.
-fn start_authority(dir: &Path, ip: Ipv4Addr) -> (Processes, String) {
+fn start_authority(dir: &Path, ip: Ipv4Addr, needs_binding: bool) -> (Processes, String) {
     let file = |name: &str| dir.join(name).display().to_string();
     let names = format!("subjectAltName=IP:{ip}");
     // An authority that starts again keeps the certificate of its own address.
@@ -53,6 +56,8 @@ fn start_authority(dir: &Path, ip: Ipv4Addr) -> (Processes, String) {
         "privateKey": file("ca.key"),
         "httpPort": 8080,
         "tlsPort": 8443,
+        "externalAccountBindingRequired": needs_binding,
+        "externalAccountMACKeys": { "customer": HMAC_KEY },
     } });
     fs::write(dir.join("pebble.json"), config.to_string()).unwrap();
     let run = |program: &str, args: &[&str]| {
@@ -67,7 +72,10 @@ fn start_authority(dir: &Path, ip: Ipv4Addr) -> (Processes, String) {
     let names = [&names[..], &["-http01", "", "-https01", "", "-tlsalpn01", ""]].concat();
     let names = run("pebble-challtestsrv", &names);
     let authority = run("pebble", &["-config", &file("pebble.json"), "-dnsserver", &dns]);
-    (Processes(vec![names, authority]), format!("https://{ip}:14000/dir"))
+    let processes = Processes(vec![names, authority]);
+    // After a refused connection, the leader waits for minutes.
+    wait_for("the authority listens", SOON, || Ok(std::net::TcpStream::connect((ip, 14_000))?));
+    (processes, format!("https://{ip}:14000/dir"))
 }
 
 /// The name of those who have signed the certificate for the shop.
@@ -90,14 +98,16 @@ fn a_service_gets_a_certificate_by_http_and_by_tls() {
     {
         let cluster = Cluster::empty();
         let ip = address::claim();
-        let (authority, directory) = start_authority(cluster.dir(), ip);
+        let needs_binding = challenge == "tls-alpn-01";
+        let (authority, directory) = start_authority(cluster.dir(), ip, needs_binding);
         let ca = cluster.dir().join("ca.pem");
         let acme = format!(
             "server {{\n  acme {{\n    directory = \"{directory}\"\n    ca_file   = \"{}\"\n    challenge = \"{challenge}\"\n  }}\n}}\n",
             ca.display()
         );
         let mut agent = cluster.agent("both", ip, Role::Both, "");
-        agent.configure(&acme);
+        let binding = format!("acme {{\n    eab_key_id = \"customer\"\n    eab_hmac_key = \"{HMAC_KEY}\"");
+        agent.configure(&if needs_binding { acme.replace("acme {", &binding) } else { acme });
         agent.configure(&format!(
             "ingress {{\n  entrypoint \"web\" {{\n    address = \"{ip}:8080\"\n  }}\n  entrypoint \"websecure\" {{\n    address = \
              \"{ip}:8443\"\n  }}\n  default_rule = \"Host(`{{{{ .Name }}}}.{domain}`)\"\n}}\n"
@@ -123,8 +133,7 @@ fn a_service_gets_a_certificate_by_http_and_by_tls() {
 
         // It forgets all accounts.
         drop(authority);
-        let _authority = start_authority(cluster.dir(), ip);
-        wait_for("the authority listens", SOON, || Ok(std::net::TcpStream::connect((ip, 14_000))?));
+        let _authority = start_authority(cluster.dir(), ip, needs_binding);
         agent.cli().ok(["var", "purge", "ingress/certificates/shop_example_com"]);
         wait_for("a new account gets a certificate", SOON, || {
             ensure!(agent.cli().ok(["var", "list", "ingress/"]).contains("certificates/"), "{}", agent.log());

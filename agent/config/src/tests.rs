@@ -175,6 +175,27 @@ plugin "raw_exec" {
     assert_eq!(agent.shown["server"]["server_join"]["retry_join"], serde_json::json!(["a", "b:9", "10.0.0.1"]));
 }
 
+#[test]
+fn an_external_account_binding_needs_both_keys_and_base64() {
+    let load = |keys: &str| {
+        let acme = format!("server {{\n acme {{\n {keys}\n }}\n}}");
+        ConfigFiles::new().with("a.hcl", SERVER).with("b.hcl", &acme).load()
+    };
+    for encoded in ["-_8", "+/8="] {
+        let agent = load(&format!("eab_key_id = \"k\"\n eab_hmac_key = \"{encoded}\"")).unwrap();
+        let binding = agent.server.unwrap().acme.unwrap().binding.unwrap();
+        assert_eq!((binding.key_id.as_str(), binding.hmac_key), ("k", vec![0xfb, 0xff]));
+    }
+    for (keys, expected) in [
+        ("eab_key_id = \"k\"", "needs `eab_hmac_key`"),
+        ("eab_hmac_key = \"AA\"", "needs `eab_key_id`"),
+        ("eab_key_id = \"k\"\n eab_hmac_key = \"!\"", "must be in base64"),
+    ] {
+        let error = load(keys).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
 /// CVE-2019-13509: a log and an endpoint for administrators showed secrets.
 #[test]
 fn the_settings_are_shown_without_secrets() {
@@ -193,7 +214,7 @@ fn the_settings_are_shown_without_secrets() {
         crate::keys::SectionContents::Keys(keys) => keys,
         _ => &[],
     }) {
-        let is_secret = ["encrypt", "replication_token", "circonus_api_token"].contains(&key.name);
+        let is_secret = ["encrypt", "replication_token", "circonus_api_token", "eab_hmac_key"].contains(&key.name);
         let shown = crate::value::SettingValue::Text("s3cret".into()).to_json_without_secrets(key.name);
         assert!(!is_secret || shown != "s3cret", "{}", key.name);
     }

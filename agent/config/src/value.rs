@@ -58,7 +58,7 @@ impl SettingValue {
         const REDACTED: &str = "<redacted>";
         let is_secret = |name: &str| {
             let name = name.to_ascii_lowercase();
-            ["token", "secret", "password", "passwd", "encrypt", "auth", "api_key"]
+            ["token", "secret", "password", "passwd", "encrypt", "auth", "api_key", "hmac"]
                 .iter()
                 .any(|word| name.contains(word))
         };

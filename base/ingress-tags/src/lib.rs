@@ -57,8 +57,8 @@ pub struct Router {
     /// Higher ones are asked first.
     pub priority: usize,
     pub is_tls: bool,
-    /// Names that its certificate must have, apart from those in the rule.
-    pub tls_domains: Vec<String>,
+    /// The names of each certificate that it asks for, instead of one for the names in the rule.
+    pub tls_domains: Vec<Vec<String>>,
     pub kind: RouterKind,
     pub actions: Vec<Action>,
     /// A step that is not supported. The route must not be served without it.

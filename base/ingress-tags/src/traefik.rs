@@ -136,6 +136,15 @@ pub(crate) fn list(value: &str) -> impl Iterator<Item = String> {
     value.split(',').map(|part| part.trim().to_owned()).filter(|part| !part.is_empty())
 }
 
+/// The names of each `domains[N]` among the `tls.` settings of a router: its `main` and its `sans`.
+fn certificates(tls: &BTreeMap<&str, &str>) -> Vec<Vec<String>> {
+    let mut by_index: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (key, names) in tls.iter().filter(|(key, _)| key.starts_with("domains")) {
+        by_index.entry(key.split('.').next()).or_default().extend(list(names).map(|name| name.to_ascii_lowercase()));
+    }
+    by_index.into_values().filter(|names| !names.is_empty()).collect()
+}
+
 /// A boolean, in the forms that Traefik reads.
 pub(crate) fn boolean(value: &str) -> Option<bool> {
     match value.to_ascii_lowercase().as_str() {
@@ -226,12 +235,7 @@ impl Reader<'_> {
         get("rule").unwrap_or_default().clone_into(&mut router.rule_text);
         router.entry_points = list(get("entrypoints").unwrap_or_default()).collect();
         router.is_tls = is_set("tls") || !tls.is_empty();
-        router.tls_domains = tls
-            .iter()
-            .filter(|(key, _)| key.starts_with("domains"))
-            .flat_map(|(_, names)| list(names))
-            .map(|name| name.to_ascii_lowercase())
-            .collect();
+        router.tls_domains = certificates(&tls);
         router.kind = match kind {
             RouterKind::Tcp { .. } => RouterKind::Tcp { passthrough: is_set("tls.passthrough") },
             RouterKind::Http | RouterKind::Udp => kind,
@@ -450,5 +454,11 @@ mod tests {
     fn rules_of_the_first_version_are_read() {
         let declared = read_all(&["traefik.enable=true", "traefik.frontend.rule=Host:a.b,c.d;PathPrefix:/x"]);
         assert_eq!(declared.routers[0].rule.hosts(), ["a.b", "c.d"]);
+    }
+
+    #[test]
+    fn each_entry_of_tls_domains_is_a_certificate() {
+        let tls = [("domains[0].main", "A.b"), ("domains[0].sans", "*.a.b, c.d"), ("domains[1].main", "e.f")];
+        assert_eq!(certificates(&tls.into()), [vec!["a.b", "*.a.b", "c.d"], vec!["e.f"]]);
     }
 }

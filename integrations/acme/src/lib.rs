@@ -4,25 +4,30 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+mod coverage;
 mod dns_hook;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use instant_acme::{
-    Account, AuthorizationStatus, ChallengeType, Identifier, NewAccount, NewOrder, OrderStatus, RetryPolicy,
+    Account, AuthorizationStatus, ChallengeType, ExternalAccountKey, Identifier, NewAccount, NewOrder, OrderStatus,
+    RetryPolicy,
 };
 use orch_api::ingress::{Certificate, ChallengeAnswer};
 use rcgen::{CertificateParams, CustomExtension, DistinguishedName, KeyPair};
 use serde::{Deserialize, Serialize};
-use x509_parser::extensions::GeneralName;
-use x509_parser::pem::parse_x509_pem;
+
+pub use self::coverage::{Coverage, needs_order, without_redundant};
 
 /// The directory of Let's Encrypt.
 pub const DEFAULT_DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// Time for the CA to validate all names, and to sign.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Time for the requests of one step, apart from the time in which the CA validates or signs.
+const REQUESTS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An ACME CA, and the challenge with which it validates host names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,9 +38,23 @@ pub struct Settings {
     pub email: Option<String>,
     /// The root certificate for the HTTPS endpoint of a private CA.
     pub ca_file: Option<PathBuf>,
+    pub binding: Option<AccountBinding>,
     pub challenge: ChallengeKind,
     /// Domains whose names, and those below them, get certificates; all if it is empty.
     pub domains: Vec<String>,
+}
+
+/// External account binding (RFC 8555, 7.3.4): ties a new ACME account to a customer of the CA.
+#[derive(Clone, PartialEq, Eq)]
+pub struct AccountBinding {
+    pub key_id: String,
+    pub hmac_key: Vec<u8>,
+}
+
+impl std::fmt::Debug for AccountBinding {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AccountBinding").field("key_id", &self.key_id).finish_non_exhaustive()
+    }
 }
 
 /// How a CA validates that a host name is ours.
@@ -54,6 +73,12 @@ pub enum ChallengeKind {
 pub enum Error {
     #[error("the certificate authority: {0}")]
     Authority(#[from] instant_acme::Error),
+    #[error("the certificate authority: timeout after {} s", .0.as_secs())]
+    Timeout(Duration),
+    #[error(
+        "the certificate authority requires external account binding: set eab_key_id and eab_hmac_key in the acme block"
+    )]
+    NeedsBinding,
     #[error("the certificate authority does not offer this kind of challenge for {0}")]
     NoChallenge(String),
     #[error("the certificate authority could not check the names: {0}")]
@@ -69,8 +94,12 @@ pub enum Error {
 impl Error {
     /// Whether the CA does not know the account, for example because a private CA was set up anew.
     pub fn is_unknown_account(&self) -> bool {
-        let Self::Authority(instant_acme::Error::Api(problem)) = self else { return false };
-        problem.r#type.as_deref() == Some("urn:ietf:params:acme:error:accountDoesNotExist")
+        self.problem_type() == Some("accountDoesNotExist")
+    }
+
+    fn problem_type(&self) -> Option<&str> {
+        let Self::Authority(instant_acme::Error::Api(problem)) = self else { return None };
+        problem.r#type.as_deref()?.strip_prefix("urn:ietf:params:acme:error:")
     }
 }
 
@@ -104,6 +133,15 @@ impl Client {
     /// # Errors
     /// The CA does not answer, or refuses.
     pub async fn open(settings: &Settings, credentials: Option<&str>) -> Result<(Self, Option<String>), Error> {
+        match within(REQUESTS_TIMEOUT, Box::pin(Self::open_account(settings, credentials))).await {
+            Err(error) if settings.binding.is_none() && error.problem_type() == Some("externalAccountRequired") => {
+                Err(Error::NeedsBinding)
+            }
+            opened => opened,
+        }
+    }
+
+    async fn open_account(settings: &Settings, credentials: Option<&str>) -> Result<(Self, Option<String>), Error> {
         let builder = match &settings.ca_file {
             Some(file) => Account::builder_with_root(file)?,
             None => Account::builder()?,
@@ -116,7 +154,8 @@ impl Client {
         let contact: Vec<_> = settings.email.iter().map(|email| format!("mailto:{email}")).collect();
         let contact: Vec<_> = contact.iter().map(String::as_str).collect();
         let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-        let (account, credentials) = builder.create(&new, settings.directory.clone(), None).await?;
+        let binding = settings.binding.as_ref().map(|it| ExternalAccountKey::new(it.key_id.clone(), &it.hmac_key));
+        let (account, credentials) = builder.create(&new, settings.directory.clone(), binding.as_ref()).await?;
         Ok((Self { account, challenge }, Some(serde_json::to_string(&credentials)?)))
     }
 
@@ -125,6 +164,10 @@ impl Client {
     /// # Errors
     /// The CA does not answer, refuses, or does not offer the configured kind of challenge.
     pub async fn order(&self, names: &[String]) -> Result<Order, Error> {
+        within(REQUESTS_TIMEOUT, Box::pin(self.create_order(names))).await
+    }
+
+    async fn create_order(&self, names: &[String]) -> Result<Order, Error> {
         let identifiers: Vec<_> = names.iter().cloned().map(Identifier::Dns).collect();
         let mut order = self.account.new_order(&NewOrder::new(&identifiers)).await?;
         let mut challenges = Vec::new();
@@ -159,7 +202,7 @@ impl Client {
         if let ChallengeKind::Dns { hook } = &self.challenge {
             dns_hook::run(hook, "set", &order.challenges).await?;
         }
-        let issued = self.check_and_sign(order).await;
+        let issued = within(2 * CHECK_TIMEOUT + REQUESTS_TIMEOUT, Box::pin(self.check_and_sign(order))).await;
         if let ChallengeKind::Dns { hook } = &self.challenge {
             dns_hook::run(hook, "delete", &order.challenges).await?;
         }
@@ -220,44 +263,29 @@ fn certificate_of_challenge(host: &str, digest: &[u8]) -> Result<Certificate, Er
     Ok(Certificate { certificate: parameters.self_signed(&key)?.pem(), key: key.serialize_pem() })
 }
 
-/// When a certificate should be renewed, in seconds since 1970: after two thirds of its time. `None` if it is damaged.
-pub fn renewal_time(certificate: &str) -> Option<i64> {
-    let (_, pem) = parse_x509_pem(certificate.as_bytes()).ok()?;
-    let validity = pem.parse_x509().ok()?.validity().clone();
-    let (from, to) = (validity.not_before.timestamp(), validity.not_after.timestamp());
-    Some(to - (to - from) / 3)
-}
-
-/// Whether a certificate is for all of these names.
-pub fn covers(certificate: &str, names: &[String]) -> bool {
-    let Ok((_, pem)) = parse_x509_pem(certificate.as_bytes()) else { return false };
-    let Ok(certificate) = pem.parse_x509() else { return false };
-    let alternatives = certificate.subject_alternative_name().ok().flatten();
-    let own: Vec<_> = alternatives.iter().flat_map(|names| &names.value.general_names).collect();
-    let has = |wanted: &str| {
-        own.iter().any(|name| matches!(name, GeneralName::DNSName(name) if name.eq_ignore_ascii_case(wanted)))
-    };
-    names.iter().all(|name| {
-        let wildcard = || name.split_once('.').is_some_and(|(_, rest)| has(&format!("*.{rest}")));
-        has(name) || !name.starts_with('*') && wildcard()
-    })
+/// Limits the time of a step. The ACME library waits for a response without a limit.
+async fn within<T>(limit: Duration, step: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    tokio::time::timeout(limit, step).await.unwrap_or(Err(Error::Timeout(limit)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_certificate_is_renewed_after_two_thirds_of_its_time() {
-        let mut parameters = CertificateParams::new(["a.example".to_owned()]).unwrap();
-        (parameters.not_before, parameters.not_after) =
-            (rcgen::date_time_ymd(2026, 1, 1), rcgen::date_time_ymd(2026, 4, 1));
-        let certificate = parameters.self_signed(&KeyPair::generate().unwrap()).unwrap().pem();
-        let march = rcgen::date_time_ymd(2026, 3, 2).unix_timestamp();
-        assert_eq!(renewal_time(&certificate), Some(march));
-        assert_eq!(renewal_time("damaged"), None);
-        for (name, covered) in [("a.example", true), ("b.example", false), ("*.example", false)] {
-            assert_eq!(covers(&certificate, &[name.to_owned()]), covered, "{name}");
-        }
+    #[tokio::test(start_paused = true)]
+    async fn a_ca_that_accepts_the_connection_and_stays_silent_times_out() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let root = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&root, rcgen::generate_simple_self_signed(["ca".to_owned()]).unwrap().cert.pem()).unwrap();
+        let settings = Settings {
+            directory: format!("https://{}/dir", silent.local_addr().unwrap()),
+            email: None,
+            ca_file: Some(root.path().to_owned()),
+            binding: None,
+            challenge: ChallengeKind::Http,
+            domains: Vec::new(),
+        };
+        let error = Client::open(&settings, None).await.unwrap_err();
+        assert_eq!(error.to_string(), "the certificate authority: timeout after 60 s");
     }
 }

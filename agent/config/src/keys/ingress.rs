@@ -15,6 +15,12 @@ pub(super) const SECTIONS: &[Section] = &[
             supported("email", Kind::Text, "Where the authority writes about certificates that are about to end"),
             supported("ca_file", Kind::Text, "Certificate of a private authority, a PEM file"),
             supported(
+                "eab_key_id",
+                Kind::Text,
+                "External account binding, which some authorities require: the key ID from your account there",
+            ),
+            supported("eab_hmac_key", Kind::Text, "The HMAC key of that binding, in base64"),
+            supported(
                 "challenge",
                 Kind::Text,
                 "How the authority checks host names: `http-01` at port 80 (default), `tls-alpn-01` at port 443, or `dns-01`",

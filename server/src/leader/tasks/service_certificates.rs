@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use orch_acme::{ChallengeKind, Client, Order, Settings};
+use orch_acme::{ChallengeKind, Client, Coverage, Order, Settings};
 use orch_api::ingress::{CERTIFICATES, Certificate, ORDERS};
 use orch_failure::ErrorChain;
 use orch_ingress_tags::RouterKind;
@@ -68,15 +68,12 @@ impl Task for IssueServiceCertificates {
             (self.wanted, self.unprovable) = (wanted, unprovable);
             self.checked = Some(inputs);
         }
-        let variables = Variables { context, state: &state };
-        let stored: Vec<_> =
-            variables.below(CERTIFICATES).filter_map(|(_, items)| items.get("certificate").cloned()).collect();
-        let now = wall_clock().0 / 1_000_000_000;
+        let variables = Variables { context };
+        let mut stored = variables.certificates();
+        // Wildcards sort first, so the hosts below them find their certificate in `stored`.
         for names in &self.wanted {
-            let is_current = |certificate: &String| {
-                orch_acme::covers(certificate, names) && orch_acme::renewal_time(certificate).is_some_and(|at| at > now)
-            };
-            if stored.iter().any(is_current) {
+            let now = wall_clock().0 / 1_000_000_000;
+            if !orch_acme::needs_order(names, &self.wanted, &stored, now) {
                 continue;
             }
             let path = format!("{ORDERS}{}", path_of(names));
@@ -85,7 +82,10 @@ impl Task for IssueServiceCertificates {
                 continue;
             }
             match issue(&mut self.client, &variables, settings, names, &path, &attempt).await {
-                Ok(()) => info!(?names, "got a certificate"),
+                Ok(certificate) => {
+                    info!(?names, "got a certificate");
+                    stored.extend(certificate);
+                }
                 Err(Failure::Consensus(error)) => return Err(error),
                 Err(Failure::Authority { error, is_unknown_account }) => {
                     if is_unknown_account {
@@ -136,7 +136,7 @@ async fn issue(
     names: &[String],
     path: &str,
     attempt: &Items,
-) -> Result<(), Failure> {
+) -> Result<Option<Coverage>, Failure> {
     let client = match client {
         Some(client) => client,
         None => client.insert(variables.account(settings).await?),
@@ -155,10 +155,11 @@ async fn issue(
         }
     };
     let Certificate { certificate, key } = client.finish(&order).await?;
+    let coverage = Coverage::of(&certificate);
     let issued = [("certificate".to_owned(), certificate), ("key".to_owned(), key)];
     variables.write(&format!("{CERTIFICATES}{}", path_of(names)), issued.into()).await?;
     variables.delete(path).await?;
-    Ok(())
+    Ok(coverage)
 }
 
 fn json(value: &impl serde::Serialize) -> Result<String, Failure> {
@@ -208,7 +209,7 @@ fn asked_for(state: &State, default_rules: &BTreeSet<String>, settings: &Setting
                 continue;
             }
             let certificates = if !router.tls_domains.is_empty() {
-                vec![router.tls_domains]
+                router.tls_domains
             } else if router.rule_text.is_empty() {
                 default_rules.iter().map(|rule| orch_ingress_tags::default_hosts(rule, &service)).collect()
             } else {
@@ -223,13 +224,14 @@ fn asked_for(state: &State, default_rules: &BTreeSet<String>, settings: &Setting
     wanted
 }
 
-/// Takes the names out of certificates that the challenge cannot prove: only DNS proves one with a wildcard.
+/// Takes the names out of certificates that the challenge cannot prove: only DNS proves one with a wildcard. Names that a
+/// remaining wildcard covers are taken out too.
 fn provable(asked: BTreeSet<Vec<String>>, settings: &Settings) -> (BTreeSet<Vec<String>>, BTreeSet<String>) {
     let by_dns = matches!(settings.challenge, ChallengeKind::Dns { .. });
     let (mut wanted, mut unprovable) = (BTreeSet::new(), BTreeSet::new());
     for mut names in asked {
         unprovable.extend(names.extract_if(.., |name| name.starts_with('*') && !by_dns));
-        wanted.extend((!names.is_empty()).then_some(names));
+        wanted.extend((!names.is_empty()).then(|| orch_acme::without_redundant(&names)));
     }
     (wanted, unprovable)
 }
@@ -249,10 +251,9 @@ fn home() -> Namespace {
     Namespace::new(Namespace::DEFAULT)
 }
 
-/// Variables of the namespace `default`.
+/// Variables of the namespace `default`. Each read takes a new snapshot: a run must see the account that it has written.
 struct Variables<'a> {
     context: &'a LeaderContext,
-    state: &'a State,
 }
 
 impl Variables<'_> {
@@ -263,14 +264,13 @@ impl Variables<'_> {
     }
 
     fn read(&self, path: &str) -> Option<Items> {
-        self.open(self.state.variable(&home(), path)?)
+        self.open(self.context.store.snapshot().variable(&home(), path)?)
     }
 
-    fn below(&self, path: &str) -> impl Iterator<Item = (String, Items)> {
-        let namespace = home();
-        let found = self.state.variables_below(&namespace, path);
-        let opened = found.filter_map(|variable| Some((variable.path.clone(), self.open(variable)?)));
-        opened.collect::<Vec<_>>().into_iter()
+    fn certificates(&self) -> Vec<Coverage> {
+        let (state, namespace) = (self.context.store.snapshot(), home());
+        let found = state.variables_below(&namespace, CERTIFICATES);
+        found.filter_map(|variable| Coverage::of(self.open(variable)?.get("certificate")?)).collect()
     }
 
     async fn write(&self, path: &str, items: Items) -> Result<(), ConsensusError> {
@@ -292,12 +292,18 @@ impl Variables<'_> {
 
     /// Opens the account at the CA, or creates one.
     async fn account(&self, settings: &Settings) -> Result<Client, Failure> {
-        let known = self.read(ACCOUNT).filter(|items| items.get("directory") == Some(&settings.directory));
+        let key_id = settings.binding.as_ref().map(|binding| &binding.key_id);
+        // The binding is only needed to create an account, so it may be removed from the configuration afterwards.
+        let known = self.read(ACCOUNT).filter(|items| {
+            items.get("directory") == Some(&settings.directory)
+                && (key_id.is_none() || items.get("eab_key_id") == key_id)
+        });
         let credentials = known.as_ref().and_then(|items| items.get("credentials")).map(String::as_str);
         let (client, created) = Client::open(settings, credentials).await?;
         if let Some(credentials) = created {
             let items = [("directory".to_owned(), settings.directory.clone()), ("credentials".to_owned(), credentials)];
-            self.write(ACCOUNT, items.into()).await?;
+            let bound = key_id.map(|id| ("eab_key_id".to_owned(), id.clone()));
+            self.write(ACCOUNT, items.into_iter().chain(bound).collect()).await?;
         }
         Ok(client)
     }
@@ -313,6 +319,7 @@ mod tests {
             directory: String::new(),
             email: None,
             ca_file: None,
+            binding: None,
             challenge: ChallengeKind::Http,
             domains: vec!["example.com".to_owned()],
         };
@@ -333,6 +340,10 @@ mod tests {
         assert_eq!(provable(asked.clone(), &settings), ([vec![plain]].into(), [wildcard].into()));
         settings.challenge = ChallengeKind::Dns { hook: "/hook".into() };
         assert_eq!(provable(asked.clone(), &settings), (asked, [].into()));
+        let beside = vec!["*.example.com".to_owned(), "shop.example.com".to_owned()];
+        assert_eq!(provable([beside.clone()].into(), &settings).0, [beside[..1].to_vec()].into());
+        settings.challenge = ChallengeKind::Http;
+        assert_eq!(provable([beside.clone()].into(), &settings).0, [beside[1..].to_vec()].into());
     }
 
     #[test]
