@@ -6,12 +6,13 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use orch_model::acl_login::AuthMethodConfig;
+use reqwest::Client;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::LoginError;
-use crate::provider::{Providers, client, document};
-use crate::verify::{Expected, claims, header, keys_for};
+use crate::provider::{Discovery, Providers, body, client, document, parse};
+use crate::verify::{Expected, TokenKind, claims, header, keys_for};
 
 const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 
@@ -119,28 +120,13 @@ impl CodeFlow<'_> {
     pub async fn complete(&self, providers: &Providers, login: &PendingLogin, code: &str) -> Result<Value, LoginError> {
         let provider = providers.discover(self.config).await?;
         let http = client(&self.config.discovery_ca)?;
-        let request = http
-            .post(&provider.token_endpoint)
-            .header("content-type", "application/x-www-form-urlencoded")
-            .body(self.token_request(login, code));
-        let encode = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
-        let request = match &self.proof {
-            ClientProof::Secret(secret) => request.basic_auth(encode(&self.config.client_id), Some(encode(secret))),
-            ClientProof::None | ClientProof::Assertion(_) => request,
-        };
-        let tokens: Tokens = document("a token for the code", request.send().await).await?;
-        let header = header(self.config, &tokens.id_token)?;
-        let keys = providers.keys(&provider.jwks_uri, &self.config.discovery_ca, header.kid.as_deref()).await?;
-        let own = [self.config.client_id.clone()];
-        let audiences = if self.config.bound_audiences.is_empty() { &own[..] } else { &self.config.bound_audiences };
-        let expected = Expected { audiences, issuers: vec![provider.issuer] };
-        let mut found = claims(self.config, &tokens.id_token, &header, &keys_for(&keys, &header), &expected)?;
+        let tokens = self.tokens(&http, &provider.token_endpoint, self.token_request(login, code)).await?;
+        let mut found = self.verified(providers, &provider, &tokens.id_token, TokenKind::Id).await?;
         if found["nonce"] != login.nonce.as_str() {
             return Err(LoginError::Refused("the identity provider's token belongs to another login".into()));
         }
         if !self.config.skips_userinfo && !provider.userinfo_endpoint.is_empty() {
-            let asked = http.get(&provider.userinfo_endpoint).bearer_auth(&tokens.access_token).send().await;
-            let more: Value = document("the person's claims", asked).await?;
+            let more = self.user_info(&http, providers, &provider, &tokens.access_token).await?;
             if more["sub"] != found["sub"] {
                 return Err(LoginError::Refused("the identity provider describes another person".into()));
             }
@@ -151,5 +137,70 @@ impl CodeFlow<'_> {
             }
         }
         Ok(found)
+    }
+
+    /// Sends the token request. A secret goes by `client_secret_basic` and then by `client_secret_post`: providers
+    /// announce both, but may accept only the one that the client was registered with.
+    async fn tokens(&self, http: &Client, endpoint: &str, form: String) -> Result<Tokens, LoginError> {
+        const WHAT: &str = "a token for the code";
+        let post =
+            |form: String| http.post(endpoint).header("content-type", "application/x-www-form-urlencoded").body(form);
+        let ClientProof::Secret(secret) = &self.proof else { return document(WHAT, post(form).send().await).await };
+        let encode = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
+        let (id, secret) = (encode(&self.config.client_id), encode(secret));
+        let first = match document(WHAT, post(form.clone()).basic_auth(&id, Some(&secret)).send().await).await {
+            Err(LoginError::Refused(reason)) => reason,
+            answer => return answer,
+        };
+        match document(WHAT, post(format!("{form}&client_id={id}&client_secret={secret}")).send().await).await {
+            // Either may name the real cause.
+            Err(LoginError::Refused(second)) if second != first => {
+                Err(LoginError::Refused(format!("{first}; with client_secret_post, {second}")))
+            }
+            answer => answer,
+        }
+    }
+
+    /// The claims at the user info endpoint, in JSON or as a signed token.
+    async fn user_info(
+        &self,
+        http: &Client,
+        providers: &Providers,
+        provider: &Discovery,
+        access_token: &str,
+    ) -> Result<Value, LoginError> {
+        const WHAT: &str = "the person's claims";
+        let answer = http.get(&provider.userinfo_endpoint).bearer_auth(access_token).send().await;
+        let media_type = answer.as_ref().ok().and_then(|answer| answer.headers().get("content-type")?.to_str().ok());
+        let is_signed = media_type.is_some_and(|text| text.to_ascii_lowercase().starts_with("application/jwt"));
+        let body = body(WHAT, answer).await?;
+        if !is_signed {
+            return parse(WHAT, &body);
+        }
+        let token = String::from_utf8_lossy(&body);
+        self.verified(providers, provider, token.trim(), TokenKind::UserInfo).await.map_err(|error| match error {
+            LoginError::Refused(reason) => {
+                LoginError::Refused(format!("the signed user info is not accepted: {reason}"))
+            }
+            LoginError::Unavailable(_) => error,
+        })
+    }
+
+    /// The claims of a token that the provider has signed for this cluster.
+    async fn verified(
+        &self,
+        providers: &Providers,
+        provider: &Discovery,
+        token: &str,
+        kind: TokenKind,
+    ) -> Result<Value, LoginError> {
+        let header = header(self.config, token)?;
+        let keys = providers.keys(&provider.jwks_uri, &self.config.discovery_ca, header.kid.as_deref()).await?;
+        let mut audiences = self.config.bound_audiences.clone();
+        if audiences.is_empty() || kind == TokenKind::UserInfo {
+            audiences.push(self.config.client_id.clone());
+        }
+        let expected = Expected { kind, audiences: &audiences, issuers: vec![provider.issuer.clone()] };
+        claims(self.config, token, &header, &keys_for(&keys, &header), &expected)
     }
 }

@@ -8,7 +8,7 @@ use orch_failure::ErrorChain;
 use orch_model::acl_login::AuthMethodConfig;
 use parking_lot::Mutex;
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, Response};
+use reqwest::{Certificate, Client, Response, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -19,6 +19,8 @@ use crate::LoginError;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Size limit of an answer.
 const MAX_BYTES: usize = 1 << 20;
+/// Redirects that are followed to a public document.
+const MAX_REDIRECTS: usize = 5;
 /// How long descriptions and keys are used without asking for newer ones.
 const KEYS_TTL: Duration = Duration::from_secs(300);
 /// Shortest time between two requests for keys, so that wrong tokens do not cause one each.
@@ -50,9 +52,29 @@ fn unavailable(what: &str, error: &reqwest::Error) -> LoginError {
     LoginError::Unavailable(format!("cannot ask the identity provider for {what}: {reason}"))
 }
 
-/// A client for servers with these certificates, which follows no redirects.
-pub(crate) fn client<'a>(authorities: impl IntoIterator<Item = &'a String>) -> Result<Client, LoginError> {
-    let mut builder = Client::builder().timeout(TIMEOUT).redirect(Policy::none());
+/// A client for servers with these certificates. It follows no redirects, which could take credentials elsewhere.
+pub(crate) fn client(authorities: &[String]) -> Result<Client, LoginError> {
+    client_with(authorities, Policy::none())
+}
+
+/// Fetches a document that needs no credentials, and may be behind redirects.
+async fn public_document<T: DeserializeOwned>(what: &str, url: &str, authorities: &[String]) -> Result<T, LoginError> {
+    let redirects = Policy::custom(|attempt| match refusal_of_redirect(attempt.previous(), attempt.url()) {
+        Some(reason) => attempt.error(reason),
+        None => attempt.follow(),
+    });
+    document(what, client_with(authorities, redirects)?.get(url).send().await).await
+}
+
+pub(crate) fn refusal_of_redirect(previous: &[Url], next: &Url) -> Option<&'static str> {
+    if next.scheme() != "https" && previous.iter().any(|url| url.scheme() == "https") {
+        return Some("a redirect from HTTPS to HTTP is not followed");
+    }
+    (previous.len() > MAX_REDIRECTS).then_some("too many redirects")
+}
+
+fn client_with(authorities: &[String], redirects: Policy) -> Result<Client, LoginError> {
+    let mut builder = Client::builder().timeout(TIMEOUT).redirect(redirects);
     for pem in authorities {
         let certificates = Certificate::from_pem_bundle(pem.as_bytes());
         let certificates = certificates.map_err(|error| unavailable("its certificate", &error))?;
@@ -66,6 +88,16 @@ pub(crate) async fn document<T: DeserializeOwned>(
     what: &str,
     answer: reqwest::Result<Response>,
 ) -> Result<T, LoginError> {
+    parse(what, &body(what, answer).await?)
+}
+
+pub(crate) fn parse<T: DeserializeOwned>(what: &str, body: &[u8]) -> Result<T, LoginError> {
+    let malformed = |_| LoginError::Unavailable(format!("the identity provider's answer for {what} is malformed"));
+    serde_json::from_slice(body).map_err(malformed)
+}
+
+/// The body of a successful answer.
+pub(crate) async fn body(what: &str, answer: reqwest::Result<Response>) -> Result<Vec<u8>, LoginError> {
     let mut response = answer.map_err(|error| unavailable(what, &error))?;
     let mut body = Vec::new();
     while let Some(part) = response.chunk().await.map_err(|error| unavailable(what, &error))? {
@@ -85,13 +117,12 @@ pub(crate) async fn document<T: DeserializeOwned>(
             text("error_description")
         )));
     }
-    let malformed = |_| LoginError::Unavailable(format!("the identity provider's answer for {what} is malformed"));
-    serde_json::from_slice(&body).map_err(malformed)
+    Ok(body)
 }
 
 async fn discover(config: &AuthMethodConfig) -> Result<Discovery, LoginError> {
     let url = format!("{}/.well-known/openid-configuration", config.discovery_url.trim_end_matches('/'));
-    let found: Discovery = document("its configuration", client(&config.discovery_ca)?.get(url).send().await).await?;
+    let found: Discovery = public_document("its configuration", &url, &config.discovery_ca).await?;
     if found.issuer.trim_end_matches('/') != config.discovery_url.trim_end_matches('/') {
         let (given, named) = (&config.discovery_url, &found.issuer);
         return Err(LoginError::Refused(format!("the provider at {given} names another issuer: {named}")));
@@ -125,7 +156,7 @@ impl Providers {
                 return Ok(keys);
             }
         }
-        let keys: JwkSet = document("its keys", client(authorities)?.get(url).send().await).await?;
+        let keys: JwkSet = public_document("its keys", url, authorities).await?;
         self.keys.lock().insert(url.to_owned(), (Instant::now(), keys.clone()));
         Ok(keys)
     }

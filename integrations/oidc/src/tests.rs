@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use base64::Engine as _;
@@ -29,6 +31,10 @@ struct Provider {
     asked: Mutex<HashMap<String, String>>,
     /// The nonce of the login.
     nonce: Mutex<String>,
+    /// Whether it accepts only `client_secret_post`.
+    refuses_basic: Mutex<bool>,
+    /// Replaces the user info in JSON.
+    signed_user_info: Mutex<Option<String>>,
 }
 
 fn now() -> u64 {
@@ -49,6 +55,8 @@ impl Provider {
             keys: key_set([&key]).unwrap(),
             asked: Mutex::default(),
             nonce: Mutex::default(),
+            refuses_basic: Mutex::default(),
+            signed_user_info: Mutex::default(),
         });
         let router = Router::new()
             .route(
@@ -56,8 +64,13 @@ impl Provider {
                 get(async |State(it): State<Arc<Self>>| Json(it.configuration())),
             )
             .route("/keys", get(async |State(it): State<Arc<Self>>| Json(it.keys.clone())))
-            .route("/token", post(async |State(it): State<Arc<Self>>, body: String| Json(it.tokens(&body))))
-            .route("/userinfo", get(async || Json(json!({"sub": "ann", "groups": ["ops", "dev"]}))))
+            .route(
+                "/token",
+                post(async |State(it): State<Arc<Self>>, headers: HeaderMap, body: String| it.tokens(&headers, &body)),
+            )
+            .route("/userinfo", get(async |State(it): State<Arc<Self>>| it.user_info()))
+            .route("/moved", get(async || Redirect::to("/keys")))
+            .route("/loop", get(async || Redirect::to("/loop")))
             .with_state(Arc::clone(&provider));
         tokio::spawn(async move { axum::serve(listener, router).await });
         provider
@@ -74,18 +87,35 @@ impl Provider {
         })
     }
 
-    fn tokens(&self, form: &str) -> Value {
-        *self.asked.lock() = form_urlencoded::parse(form.as_bytes()).into_owned().collect();
-        let nonce = self.nonce.lock().clone();
-        json!({"id_token": self.sign(json!({"aud": "orch", "nonce": nonce, "sub": "ann"})), "access_token": "a"})
+    fn user_info(&self) -> Response {
+        match self.signed_user_info.lock().clone() {
+            Some(token) => ([("content-type", "application/jwt; charset=utf-8")], token).into_response(),
+            None => Json(json!({"sub": "ann", "groups": ["ops", "dev"]})).into_response(),
+        }
     }
 
-    /// A token that ends in a minute, unless `claims` say otherwise.
+    fn tokens(&self, headers: &HeaderMap, form: &str) -> Response {
+        if *self.refuses_basic.lock() && headers.contains_key("authorization") {
+            return (StatusCode::UNAUTHORIZED, Json(json!({"error": "invalid_client"}))).into_response();
+        }
+        *self.asked.lock() = form_urlencoded::parse(form.as_bytes()).into_owned().collect();
+        let nonce = self.nonce.lock().clone();
+        let id_token = self.sign(json!({"aud": "orch", "nonce": nonce, "sub": "ann"}));
+        Json(json!({"id_token": id_token, "access_token": "a"})).into_response()
+    }
+
+    /// A token that ends in a minute, unless `claims` say otherwise. `null` leaves a claim out.
     fn sign(&self, claims: Value) -> String {
         let mut all = json!({"iss": self.url, "exp": now() + 60});
         all.as_object_mut().unwrap().extend(claims.as_object().unwrap().clone());
+        all.as_object_mut().unwrap().retain(|_, value| !value.is_null());
         let header = Header { kid: Some(SigningKeyId::default().to_string()), ..Header::new(Algorithm::RS256) };
         jsonwebtoken::encode(&header, &all, &self.key).unwrap()
+    }
+
+    async fn log_in(&self, proof: ClientProof) -> Result<Value, LoginError> {
+        let login = PendingLogin::new("sso", "http://localhost:4649/oidc/callback", "", 0).unwrap();
+        CodeFlow { config: &self.config(), proof }.complete(&Providers::default(), &login, "code-1").await
     }
 
     fn config(&self) -> AuthMethodConfig {
@@ -147,6 +177,65 @@ async fn a_person_logs_in_with_a_code() {
     "nonce-2".clone_into(&mut provider.nonce.lock());
     let error = flow.complete(&providers, &login, "code-1").await.unwrap_err();
     assert_eq!(error.to_string(), "the identity provider's token belongs to another login");
+}
+
+#[tokio::test]
+async fn a_token_without_exp_is_valid_for_the_leeway_after_its_issue() {
+    let (provider, providers) = (Provider::start().await, Providers::default());
+    for (mut claims, refusal) in [
+        (json!({"iat": now()}), None),
+        (json!({"iat": now() - 1000, "nbf": now()}), None),
+        (json!({"iat": now() - 220}), Some("the login token has expired")),
+        (json!({"iat": now() + 1000}), Some("the login token is not valid yet")),
+        (json!({}), Some("the login token has none of the claims exp, iat and nbf")),
+    ] {
+        (claims["aud"], claims["exp"]) = ("orch".into(), Value::Null);
+        let error = providers.verify(&provider.config(), &provider.sign(claims.clone())).await.err();
+        assert_eq!(error.map(|error| error.to_string()).as_deref(), refusal, "{claims}");
+    }
+}
+
+#[tokio::test]
+async fn keys_may_be_behind_a_few_redirects_that_keep_https() {
+    let (provider, providers) = (Provider::start().await, Providers::default());
+    let at = |path: &str| AuthMethodConfig { jwks_url: format!("{}/{path}", provider.url), ..provider.config() };
+    let token = provider.sign(json!({"aud": "orch"}));
+    providers.verify(&at("moved"), &token).await.unwrap();
+    let error = providers.verify(&at("loop"), &token).await.unwrap_err().to_string();
+    assert!(error.contains("too many redirects"), "{error}");
+    let (secure, plain) = ("https://a.example".parse().unwrap(), "http://a.example".parse().unwrap());
+    assert!(crate::provider::refusal_of_redirect(&[secure], &plain).is_some());
+}
+
+#[tokio::test]
+async fn a_secret_goes_into_the_form_only_if_the_provider_refuses_it_in_the_header() {
+    let provider = Provider::start().await;
+    let secret = || ClientProof::Secret("a&b c".into());
+    provider.log_in(secret()).await.unwrap();
+    assert!(!provider.asked.lock().contains_key("client_secret"));
+    *provider.refuses_basic.lock() = true;
+    provider.log_in(secret()).await.unwrap();
+    let asked = provider.asked.lock().clone();
+    assert_eq!([&asked["client_id"], &asked["client_secret"], &asked["code"]], ["orch", "a&b c", "code-1"]);
+}
+
+#[tokio::test]
+async fn signed_user_info_is_verified() {
+    let (provider, foreign) = (Provider::start().await, Provider::start().await);
+    let log_in = async |token: String| {
+        *provider.signed_user_info.lock() = Some(token);
+        provider.log_in(ClientProof::None).await
+    };
+    let bare = json!({"sub": "ann", "groups": ["signed"], "exp": null, "iss": null});
+    assert_eq!(log_in(provider.sign(bare.clone())).await.unwrap()["groups"], json!(["signed"]));
+    for (token, reason) in [
+        (foreign.sign(bare), "signature"),
+        (provider.sign(json!({"sub": "ann", "aud": "other"})), "another audience"),
+        (provider.sign(json!({"sub": "bob"})), "another person"),
+    ] {
+        let error = log_in(token).await.unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
 }
 
 #[test]

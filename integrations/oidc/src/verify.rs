@@ -26,17 +26,33 @@ fn seconds(configured: Nanos, default: i64) -> u64 {
 }
 
 /// What a token must say besides being signed.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Expected<'a> {
+    pub(crate) kind: TokenKind,
     /// The audiences of which the token must name one; any if there are none.
     pub(crate) audiences: &'a [String],
     pub(crate) issuers: Vec<String>,
 }
 
+/// The purpose of a token, which decides the claims that it may lack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TokenKind {
+    /// The token of a program. Without `exp`, it is valid for the leeway after `iat` or `nbf`.
+    Program,
+    /// The ID token of a person.
+    Id,
+    /// Signed user info. It comes straight from the provider, and `exp`, `iss` and `aud` are optional.
+    UserInfo,
+}
+
 impl Providers {
     /// The claims of a program's token, if the auth method accepts it.
     pub async fn verify(&self, config: &AuthMethodConfig, token: &str) -> Result<Value, LoginError> {
-        let mut expected = Expected { audiences: &config.bound_audiences, issuers: config.bound_issuers.clone() };
+        let mut expected = Expected {
+            kind: TokenKind::Program,
+            audiences: &config.bound_audiences,
+            issuers: config.bound_issuers.clone(),
+        };
         let header = header(config, token)?;
         let keys = if !config.public_keys.is_empty() {
             config.public_keys.iter().map(|pem| public_key(pem, header.alg)).collect::<Result<Vec<_>, _>>()?
@@ -92,6 +108,20 @@ pub(crate) fn keys_for(keys: &JwkSet, header: &Header) -> Vec<DecodingKey> {
     candidates.into_iter().filter_map(|key| DecodingKey::from_jwk(key).ok()).collect()
 }
 
+/// Accepts a token without `exp` for `max_age` seconds after it was issued.
+fn check_age(claims: &Value, skew: u64, max_age: u64) -> Result<(), LoginError> {
+    let issued = ["iat", "nbf"].into_iter().filter_map(|name| claims[name].as_f64()).reduce(f64::max);
+    let issued = issued.ok_or_else(|| refused("the login token has none of the claims exp, iat and nbf"))?;
+    let age = jsonwebtoken::get_current_timestamp() as f64 - issued;
+    if -age > skew as f64 {
+        return Err(refused("the login token is not valid yet"));
+    }
+    if age > max_age as f64 {
+        return Err(refused("the login token has expired"));
+    }
+    Ok(())
+}
+
 pub(crate) fn claims(
     config: &AuthMethodConfig,
     token: &str,
@@ -112,11 +142,19 @@ pub(crate) fn claims(
         validation.set_issuer(&expected.issuers);
         validation.required_spec_claims.insert("iss".into());
     }
+    match expected.kind {
+        TokenKind::Program => validation.required_spec_claims.retain(|name| name != "exp"),
+        TokenKind::Id => {}
+        TokenKind::UserInfo => validation.required_spec_claims.clear(),
+    }
     let mut last = refused("no key of the identity provider fits the login token");
     for key in keys {
         match jsonwebtoken::decode::<Value>(token, key, &validation) {
             Ok(decoded) if decoded.claims["nbf"].as_f64().is_some_and(|nbf| nbf > begin as f64) => {
                 return Err(refused("the login token is not valid yet"));
+            }
+            Ok(decoded) if expected.kind == TokenKind::Program && decoded.claims["exp"].is_null() => {
+                return check_age(&decoded.claims, skew, validation.leeway).map(|()| decoded.claims);
             }
             Ok(decoded) => return Ok(decoded.claims),
             Err(error) => {
