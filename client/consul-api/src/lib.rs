@@ -6,7 +6,7 @@
 
 mod shapes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,7 +51,16 @@ struct Shared {
     node: NodeFacts,
 }
 
-type Parameters = Query<BTreeMap<String, String>>;
+/// The query of a request. A name may come several times.
+type Pairs = [(String, String)];
+type Parameters = Query<Vec<(String, String)>>;
+
+/// A status and its reason.
+type Refusal = (StatusCode, String);
+
+fn values<'a>(query: &'a Pairs, name: &'a str) -> impl Iterator<Item = &'a str> {
+    query.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
+}
 
 /// Answers until the future is dropped.
 pub async fn serve(listener: TcpListener, catalog: Arc<Catalog>, node: NodeFacts) {
@@ -93,8 +102,8 @@ async fn unknown() -> Response {
 }
 
 /// Ignoring a filter would send the caller's traffic to instances that it has excluded.
-async fn refuse_filters(Query(query): Parameters, request: Request) -> Result<Request, (StatusCode, String)> {
-    match ["filter", "node-meta"].into_iter().find(|name| query.get(*name).is_some_and(|value| !value.is_empty())) {
+async fn refuse_filters(Query(query): Parameters, request: Request) -> Result<Request, Refusal> {
+    match ["filter", "node-meta"].into_iter().find(|name| values(&query, name).any(|value| !value.is_empty())) {
         Some(name) => {
             Err((StatusCode::BAD_REQUEST, format!("`{name}` is not supported: use `tag`, `dc` or `passing`\n")))
         }
@@ -113,10 +122,10 @@ async fn datacenters(State(shared): State<Arc<Shared>>) -> Response {
 }
 
 /// Waits until the catalogue is newer than the query's index, as blocking queries do. Returns the present index.
-async fn wait(catalog: &Catalog, query: &BTreeMap<String, String>) -> u64 {
+async fn wait(catalog: &Catalog, query: &Pairs) -> u64 {
     let mut changes = catalog.changes();
-    let known: u64 = query.get("index").and_then(|index| index.parse().ok()).unwrap_or(0);
-    let wait = query.get("wait").and_then(|wait| parse_wait(wait)).unwrap_or(DEFAULT_WAIT).min(MAX_WAIT);
+    let known: u64 = values(query, "index").next().and_then(|index| index.parse().ok()).unwrap_or(0);
+    let wait = values(query, "wait").next().and_then(parse_wait).unwrap_or(DEFAULT_WAIT).min(MAX_WAIT);
     // Block only if the index equals ours: indexes are per agent and restart with it. 0 means no index.
     if known > 0 && known == index(*changes.borrow_and_update()) {
         drop(tokio::time::timeout(wait, changes.changed()).await);
@@ -132,11 +141,11 @@ const fn index(changes: u64) -> u64 {
 fn parse_wait(text: &str) -> Option<Duration> {
     let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(end);
-    let number = number.parse().ok()?;
+    let number: u64 = number.parse().ok()?;
     match unit {
         "ms" => Some(Duration::from_millis(number)),
         "s" | "" => Some(Duration::from_secs(number)),
-        "m" => Some(Duration::from_secs(number * 60)),
+        "m" => Some(Duration::from_secs(number.saturating_mul(60))),
         _ => None,
     }
 }
@@ -145,83 +154,108 @@ fn answer(index: u64, body: impl Serialize) -> Response {
     ([(INDEX, index.to_string())], Json(body)).into_response()
 }
 
-async fn services(State(shared): State<Arc<Shared>>, Query(query): Parameters) -> Response {
+async fn services(State(shared): State<Arc<Shared>>, Query(query): Parameters) -> Result<Response, Refusal> {
     let index = wait(&shared.catalog, &query).await;
+    let list = wait_for_answer(&shared.catalog, Catalog::list).await?;
     let mut names: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    if let Some(list) = wait_for_answer(&shared.catalog, Catalog::list).await {
-        for service in list.iter().flat_map(|namespace| &namespace.services) {
-            let tags = names.entry(service.service_name.clone()).or_default();
-            tags.extend(service.tags.iter().filter(|tag| !tags.contains(tag)).cloned().collect::<Vec<_>>());
-        }
+    for service in list.iter().flat_map(|namespace| &namespace.services) {
+        let tags = names.entry(service.service_name.clone()).or_default();
+        tags.extend(service.tags.iter().filter(|tag| !tags.contains(tag)).cloned().collect::<Vec<_>>());
     }
-    answer(index, names)
+    Ok(answer(index, names))
 }
 
 /// Asks the catalogue, which may have to ask the servers first.
-async fn wait_for_answer<T>(catalog: &Catalog, ask: impl Fn(&Catalog) -> Option<T>) -> Option<T> {
+async fn wait_for_answer<T>(catalog: &Catalog, ask: impl Fn(&Catalog) -> Option<T>) -> Result<T, Refusal> {
     let mut changes = catalog.changes();
     let deadline = Instant::now() + FIRST_ANSWER;
     loop {
-        let found = ask(catalog);
-        if found.is_some() || !matches!(timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
-            return found;
+        if let Some(found) = ask(catalog) {
+            return Ok(found);
         }
+        if !matches!(timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
+            // Callers keep their routes after an error, but would drop them after an empty list.
+            return Err((
+                StatusCode::SERVICE_UNAVAILABLE,
+                "not known on this node yet: no server has answered\n".into(),
+            ));
+        }
+    }
+}
+
+/// Whether the query asks for usable instances only.
+fn wants_passing(query: &Pairs) -> Result<bool, Refusal> {
+    match values(query, "passing").next().map(str::to_ascii_lowercase).as_deref() {
+        Some("" | "1" | "t" | "true") => Ok(true),
+        None | Some("0" | "f" | "false") => Ok(false),
+        Some(_) => Err((StatusCode::BAD_REQUEST, "`passing` must be true or false\n".into())),
     }
 }
 
 /// The instances of a service, by ID: two lists of them must have one order.
-async fn instances(catalog: &Catalog, name: &str, query: &BTreeMap<String, String>) -> Vec<ServiceRegistration> {
-    let found = wait_for_answer(catalog, |catalog| catalog.look_up(name)).await;
-    let found = found.unwrap_or_default();
+async fn instances(catalog: &Catalog, name: &str, query: &Pairs) -> Result<Vec<ServiceRegistration>, Refusal> {
+    let wants_passing = wants_passing(query)?;
+    let found = wait_for_answer(catalog, |catalog| catalog.look_up(name)).await?;
     let found = in_nearest_namespace(&found, "default");
-    let mut found = if query.contains_key("passing") { usable(found).cloned().collect() } else { found.to_vec() };
-    if let Some(tag) = query.get("tag") {
-        found.retain(|instance| instance.tags.contains(tag));
+    let mut found = if wants_passing { usable(found).cloned().collect() } else { found.to_vec() };
+    for tag in values(query, "tag") {
+        found.retain(|instance| instance.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)));
     }
-    if let Some(datacenter) = query.get("dc").filter(|name| !name.is_empty()) {
-        found.retain(|instance| instance.datacenter == *datacenter);
+    if let Some(datacenter) = values(query, "dc").next().filter(|name| !name.is_empty()) {
+        found.retain(|instance| instance.datacenter == datacenter);
     }
-    found
+    Ok(found)
 }
 
 async fn catalog_entries(
     State(shared): State<Arc<Shared>>,
     Path(name): Path<String>,
     Query(query): Parameters,
-) -> Response {
+) -> Result<Response, Refusal> {
     let index = wait(&shared.catalog, &query).await;
-    let found = instances(&shared.catalog, &name, &query).await;
-    answer(index, found.iter().map(CatalogEntry::of).collect::<Vec<_>>())
+    let found = instances(&shared.catalog, &name, &query).await?;
+    Ok(answer(index, found.iter().map(CatalogEntry::of).collect::<Vec<_>>()))
 }
 
 async fn health_entries(
     State(shared): State<Arc<Shared>>,
     Path(name): Path<String>,
     Query(query): Parameters,
-) -> Response {
+) -> Result<Response, Refusal> {
     let index = wait(&shared.catalog, &query).await;
-    let found = instances(&shared.catalog, &name, &query).await;
-    answer(index, found.iter().map(HealthEntry::of).collect::<Vec<_>>())
+    let found = instances(&shared.catalog, &name, &query).await?;
+    Ok(answer(index, found.iter().map(HealthEntry::of).collect::<Vec<_>>()))
 }
 
 async fn checks_of_service(
     State(shared): State<Arc<Shared>>,
     Path(name): Path<String>,
     Query(query): Parameters,
-) -> Response {
+) -> Result<Response, Refusal> {
     let index = wait(&shared.catalog, &query).await;
-    answer(index, instances(&shared.catalog, &name, &query).await.iter().map(HealthCheck::of).collect::<Vec<_>>())
+    let found = instances(&shared.catalog, &name, &query).await?;
+    Ok(answer(index, found.iter().map(HealthCheck::of).collect::<Vec<_>>()))
 }
 
-async fn checks(State(shared): State<Arc<Shared>>, Path(state): Path<String>, Query(query): Parameters) -> Response {
+async fn checks(
+    State(shared): State<Arc<Shared>>,
+    Path(state): Path<String>,
+    Query(query): Parameters,
+) -> Result<Response, Refusal> {
     let index = wait(&shared.catalog, &query).await;
-    let list = wait_for_answer(&shared.catalog, Catalog::list).await;
+    let list = wait_for_answer(&shared.catalog, Catalog::list).await?;
+    let services = list.iter().flat_map(|namespace| &namespace.services);
+    let names: BTreeSet<&str> = services.map(|service| service.service_name.as_str()).collect();
+    // Follow all at once, so that the servers are not asked for one after the other.
+    for name in &names {
+        shared.catalog.look_up(name);
+    }
     let mut all = Vec::new();
-    for service in list.iter().flat_map(|list| list.iter()).flat_map(|namespace| &namespace.services) {
-        all.extend(instances(&shared.catalog, &service.service_name, &BTreeMap::new()).await);
+    for name in names {
+        all.extend(instances(&shared.catalog, name, &[]).await?);
     }
     let found = all.iter().map(HealthCheck::of).filter(|check| state == "any" || check.status == state);
-    answer(index, found.collect::<Vec<_>>())
+    Ok(answer(index, found.collect::<Vec<_>>()))
 }
 
 #[cfg(test)]
@@ -251,7 +285,7 @@ mod tests {
             node_name: "n1".into(),
             address: "10.0.0.1".into(),
             port: 80,
-            tags: vec![tag.into()],
+            tags: vec![tag.into(), "both".into()],
             status,
             ..ServiceRegistration::default()
         };
@@ -261,10 +295,14 @@ mod tests {
         catalog.apply(ChangedServices { list: Some(namespaces), ..ChangedServices::of("web", version, instances) });
     }
 
-    async fn ask(catalog: &Arc<Catalog>, uri: &str) -> (u64, Value) {
+    async fn send(catalog: &Arc<Catalog>, uri: &str) -> Response {
         let node = NodeFacts { name: "n1".into(), datacenter: "dc1".into() };
         let request = http::Request::get(uri).body(axum::body::Body::empty()).unwrap();
-        let response = router(Arc::clone(catalog), node).oneshot(request).await.unwrap();
+        router(Arc::clone(catalog), node).oneshot(request).await.unwrap()
+    }
+
+    async fn ask(catalog: &Arc<Catalog>, uri: &str) -> (u64, Value) {
+        let response = send(catalog, uri).await;
         let index = response.headers().get(INDEX).map_or(0, |index| index.to_str().unwrap().parse().unwrap());
         let body = response.into_body().collect().await.unwrap().to_bytes();
         (index, serde_json::from_slice(&body).unwrap())
@@ -280,11 +318,43 @@ mod tests {
         assert_eq!(of_instance(1), (&json!("b"), &json!("critical")));
         let (_, listed) = ask(&catalog, "/v1/catalog/service/web").await;
         assert_eq!((&listed[1]["ServiceID"], &listed[1]["ServicePort"]), (&json!("b"), &json!(80)), "the same order");
-        for query in ["passing", "tag=old"] {
-            assert_eq!(ask(&catalog, &format!("/v1/health/service/web?{query}")).await.1.as_array().unwrap().len(), 1);
-        }
         assert_eq!(ask(&catalog, "/v1/health/state/critical").await.1[0]["ServiceID"], "b");
-        assert_eq!(ask(&catalog, "/v1/health/service/none").await.1, json!([]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn instances_need_all_tags_in_any_case_and_passing_is_a_boolean() {
+        let catalog = catalog();
+        for (query, expected) in [
+            ("passing", 1),
+            ("passing=1", 1),
+            ("passing=false", 2),
+            ("tag=both", 2),
+            ("tag=OLD&tag=both", 1),
+            ("tag=old&tag=new", 0),
+        ] {
+            let (_, found) = ask(&catalog, &format!("/v1/health/service/web?{query}")).await;
+            assert_eq!(found.as_array().unwrap().len(), expected, "{query}");
+        }
+        for query in ["passing=x", "filter=a&filter="] {
+            let status = send(&catalog, &format!("/v1/health/service/web?{query}")).await.status();
+            assert_eq!(status, StatusCode::BAD_REQUEST, "{query}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_list_is_empty_only_if_the_servers_have_said_so() {
+        let catalog = Arc::new(Catalog::default());
+        for path in
+            ["catalog/services", "catalog/service/db", "health/service/db", "health/checks/db", "health/state/any"]
+        {
+            assert_eq!(
+                send(&catalog, &format!("/v1/{path}")).await.status(),
+                StatusCode::SERVICE_UNAVAILABLE,
+                "{path}"
+            );
+        }
+        catalog.apply(ChangedServices::of("db", 1, Vec::new()));
+        assert_eq!(ask(&catalog, "/v1/health/service/db").await.1, json!([]));
     }
 
     #[tokio::test(start_paused = true)]
