@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use orch_consul::ConsulDouble;
 use orch_tests::api::text;
-use orch_tests::{Cluster, Role, address, jobs, wait_for};
+use orch_tests::{Agent, Cluster, Role, address, jobs, wait_for};
 use serde_json::{Value, json};
 
 use super::SOON;
@@ -109,6 +109,36 @@ fn agents_find_each_other_in_consul_and_register_services_with_their_own_tokens(
         Ok(())
     });
     assert!(!cluster.clients[0].log().contains("consul-token"));
+}
+
+#[test]
+fn tokens_past_half_of_their_life_are_replaced() {
+    let (consul, cluster) = (ConsulDouble::start(), Cluster::empty());
+    let mut agent = cluster.agent("both", address::claim(), Role::Both, "");
+    agent.configure(&format!("consul {{\n address = {:?}\n service_identity {{}}\n}}\n", consul.address()));
+    agent.start();
+    let script = "echo $CONSUL_TOKEN $(cat secrets/consul_token); exec sleep 1000";
+    let identity = "identity {\n name = \"consul_default\"\n change_mode = \"restart\"\n}\ndriver";
+    let job = jobs::shell("shop", 1, script, "service {\n name = \"shop\"\n}").replacen("driver", identity, 1);
+    cluster.run_job_on(&agent, &job);
+    let alloc = agent.api().wait_running("shop", 1, SOON).remove(0);
+    let tokens_other_than = |agent: &Agent, old: &[String]| {
+        wait_for("task and service have new tokens", SOON, || {
+            let output = agent.api().stdout(&alloc.id, "main")?;
+            let (in_env, in_file) = output.lines().last().and_then(|line| line.split_once(' ')).context("no output")?;
+            let service = consul.services("shop").pop().context("it is not registered")?;
+            let tokens = [in_env.to_owned(), text(&service["Token"])];
+            ensure!(in_env == in_file && !tokens.iter().any(|token| old.contains(token)), "{output} {service}");
+            Ok(tokens)
+        })
+    };
+    let first = tokens_other_than(&agent, &[]);
+    // An agent asks for the life of a token once, so only the next one sees the change.
+    agent.terminate();
+    consul.backdate_tokens();
+    agent.start();
+    tokens_other_than(&agent, &first);
+    assert!(first.iter().all(|token| consul.logins().contains_key(token)), "the old tokens stay valid");
 }
 
 #[test]

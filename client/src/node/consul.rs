@@ -84,7 +84,10 @@ impl ConsulWorkloads {
     pub(crate) fn keep_token(&self, alloc: AllocId, holder: TokenHolder<'_>, token: Option<Token>) {
         let mut tokens = self.tokens.lock();
         let own = tokens.entry(alloc).or_default();
-        own.insert(holder.query(), token);
+        // A task may still use the replaced token. It is destroyed with the others when the allocation has ended.
+        if let Some(replaced @ Some(_)) = own.insert(holder.query(), token) {
+            own.insert(format!("replaced&{}", holder.query()), replaced);
+        }
         self.state.put_consul_tokens(alloc, own);
     }
 

@@ -1,5 +1,6 @@
 //! Registers this node's services in Consul, and exchanges workload identities for Consul's tokens.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,11 +8,14 @@ use orch_api::identity::IdentityToken;
 use orch_consul::{AgentFacts, REPAIR_INTERVAL, Registrar, Registration, Token};
 use orch_failure::Backoff;
 use orch_model::AllocId;
+use orch_model::allocation::ServiceKey;
 use orch_model::node::NodeDescription;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
-use tracing::warn;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{info, warn};
 
+use crate::clock::wall_clock;
 use crate::config::ConsulAgent;
 use crate::context::Context;
 use crate::node::consul::{ConsulStep, TokenHolder};
@@ -22,13 +26,72 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_BYTES: usize = 1 << 20;
 /// Pause after the first failed login of a service, which servers may not know yet. It doubles up to the repair interval.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Pause after the replacement of a token. If the node's clock is far ahead of Consul's, each new token is due at once.
+pub(crate) const REPLACEMENT_PAUSE: Duration = Duration::from_secs(20);
 
-/// The Consul token of a task or service; `None` if it has no identity for that. Logs in only once.
+/// The Consul token of a task or service; `None` if it has no identity for that. Logs in unless it has a token with half
+/// of its life left.
 pub(crate) async fn token(context: &Context, alloc: AllocId, holder: TokenHolder<'_>) -> Result<Option<Token>, String> {
     let Some(consul) = &context.config.consul else { return Ok(None) };
-    if let Some(known) = context.consul.token(alloc, holder) {
-        return Ok(known);
+    let Some(known) = context.consul.token(alloc, holder) else {
+        let token = log_in(context, consul, alloc, holder).await?;
+        context.consul.keep_token(alloc, holder, token.clone());
+        return Ok(token);
+    };
+    let Some(known) = known else { return Ok(None) };
+    // A task also restarts while Consul or the servers are away. `next_token` retries, and logs the error.
+    if consul.client.half_life(&known, wall_clock()).await == Ok(Some(Duration::ZERO))
+        && let Ok(token) = replace(context, consul, alloc, holder).await
+    {
+        return Ok(Some(token));
     }
+    Ok(Some(known))
+}
+
+/// Waits until half of the life of the holder's token has passed, and replaces it. Never returns if it does not expire.
+pub(crate) async fn next_token(context: &Context, alloc: AllocId, holder: TokenHolder<'_>) -> Token {
+    let (Some(consul), Some(Some(current))) = (&context.config.consul, context.consul.token(alloc, holder)) else {
+        return std::future::pending().await;
+    };
+    let mut has_failed = false;
+    loop {
+        let replaced = async {
+            match consul.client.half_life(&current, wall_clock()).await.map_err(|error| error.to_string())? {
+                Some(left) => sleep(left).await,
+                None => std::future::pending().await,
+            }
+            replace(context, consul, alloc, holder).await
+        };
+        match replaced.await {
+            Ok(token) => return token,
+            Err(error) if !std::mem::replace(&mut has_failed, true) => {
+                warn!(alloc_id = %alloc, holder = holder.query(), error, "cannot check or replace a consul token: retrying");
+            }
+            Err(_) => {}
+        }
+        sleep(REPAIR_INTERVAL).await;
+    }
+}
+
+async fn replace(
+    context: &Context,
+    consul: &ConsulAgent,
+    alloc: AllocId,
+    holder: TokenHolder<'_>,
+) -> Result<Token, String> {
+    let token =
+        log_in(context, consul, alloc, holder).await?.ok_or("the servers give no identity for Consul any more")?;
+    context.consul.keep_token(alloc, holder, Some(token.clone()));
+    info!(alloc_id = %alloc, holder = holder.query(), "replaced an expiring consul token");
+    Ok(token)
+}
+
+async fn log_in(
+    context: &Context,
+    consul: &ConsulAgent,
+    alloc: AllocId,
+    holder: TokenHolder<'_>,
+) -> Result<Option<Token>, String> {
     let query = format!("consul=true&{}", holder.query());
     let answer = server_request::get(context, alloc, "identities", &query, MAX_BYTES, TIMEOUT).await;
     if let (Err(RequestError::Unsupported), TokenHolder::Task(_)) = (&answer, holder) {
@@ -42,20 +105,21 @@ pub(crate) async fn token(context: &Context, alloc: AllocId, holder: TokenHolder
         TokenHolder::Task(_) => &consul.task_auth_method,
         TokenHolder::Service(_) => &consul.service_auth_method,
     };
-    let mut token = None;
-    if let Some(identity) = identities.first() {
-        let login = consul.client.log_in(method, &identity.token, &alloc.to_string()).await;
-        token = Some(login.map_err(|error| format!("auth method {method:?}: {error}"))?);
-    }
-    context.consul.keep_token(alloc, holder, token.clone());
-    Ok(token)
+    let Some(identity) = identities.first() else { return Ok(None) };
+    let login = consul.client.log_in(method, &identity.token, &alloc.to_string()).await;
+    login.map(Some).map_err(|error| format!("auth method {method:?}: {error}"))
 }
 
 /// Keeps Consul current, if the configuration names an agent.
 pub(crate) async fn keep(context: Arc<Context>, description: watch::Sender<Arc<NodeDescription>>) {
     let Some(consul) = &context.config.consul else { return };
     // Side by side, so that a login that waits for the servers delays no removal.
-    tokio::join!(register(&context, consul), log_services_in(&context), fingerprint(consul, description));
+    tokio::join!(
+        register(&context, consul),
+        log_services_in(&context),
+        replace_service_tokens(&context),
+        fingerprint(consul, description)
+    );
 }
 
 async fn register(context: &Context, consul: &ConsulAgent) {
@@ -133,6 +197,34 @@ async fn log_services_in(context: &Context) {
         if timeout(backoff.delay(), changes.changed()).await.is_err() {
             backoff.double();
         }
+    }
+}
+
+/// Runs one replacement loop for each wanted service that has a token.
+async fn replace_service_tokens(context: &Arc<Context>) {
+    let mut changes = context.consul.wanted.subscribe();
+    let mut loops = BTreeMap::new();
+    loop {
+        let mut services = BTreeSet::new();
+        for (alloc, wanted) in changes.borrow_and_update().iter() {
+            services.extend(wanted.iter().map(|(key, _)| (*alloc, *key)));
+        }
+        services.retain(|(alloc, key)| context.consul.token(*alloc, TokenHolder::Service(*key)).flatten().is_some());
+        loops.retain(|service, _| services.contains(service));
+        for (alloc, key) in services {
+            let start = || AbortOnDropHandle::new(tokio::spawn(keep_service_token(Arc::clone(context), alloc, key)));
+            loops.entry((alloc, key)).or_insert_with(start);
+        }
+        drop(changes.changed().await);
+    }
+}
+
+async fn keep_service_token(context: Arc<Context>, alloc: AllocId, key: ServiceKey) {
+    loop {
+        next_token(&context, alloc, TokenHolder::Service(key)).await;
+        // Registers the service again: the Consul agent syncs it with the token that it was registered with.
+        context.consul.wanted.send_modify(|_| {});
+        sleep(REPLACEMENT_PAUSE).await;
     }
 }
 

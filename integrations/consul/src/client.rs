@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::{Method, StatusCode};
 use orch_http_client::{Endpoint, InvalidSettings, TlsSettings, cause};
 use orch_model::ids::Secret;
+use orch_model::{Nanos, Timestamp};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -91,6 +92,24 @@ impl ConsulClient {
         self.parse(&answer["SecretID"])
     }
 
+    /// The time from `now` until half of a token's life has passed; `None` if it never expires.
+    ///
+    /// Zero if Consul does not know the token. Consul cannot extend a token: its holder has to log in again.
+    pub async fn half_life(&self, token: &Token, now: Timestamp) -> Result<Option<Duration>, ConsulError> {
+        let answer = match self.call(Method::GET, &["acl", "token", "self"], None, Some(token), None).await {
+            Err(ConsulError::Refused { message, .. }) if message.contains("ACL not found") => {
+                return Ok(Some(Duration::ZERO));
+            }
+            answer => answer?,
+        };
+        let time = |name: &str| {
+            let time: jiff::Timestamp = answer[name].as_str()?.parse().ok()?;
+            i64::try_from(time.as_nanosecond()).ok().map(Timestamp)
+        };
+        let life = time("CreateTime").zip(time("ExpirationTime"));
+        Ok(life.map(|(created, expires)| created.plus(Nanos(expires.since(created).0 / 2)).since(now).to_std()))
+    }
+
     /// Destroys the token of a login. Succeeds if Consul does not know it.
     pub async fn log_out(&self, token: &Token) -> Result<(), ConsulError> {
         match self.call(Method::POST, &["acl", "logout"], None, Some(token), None).await {
@@ -148,5 +167,27 @@ impl ConsulClient {
 
     fn unreachable(&self, reason: String) -> ConsulError {
         ConsulError::Unreachable { address: self.settings.address.clone(), reason }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ConsulDouble;
+
+    #[tokio::test]
+    async fn a_token_is_due_at_half_of_its_life_or_when_consul_has_lost_it() {
+        let consul = ConsulDouble::start();
+        let settings =
+            ConsulSettings { address: consul.address(), timeout: Duration::from_secs(30), ..Default::default() };
+        let client = ConsulClient::open(settings).unwrap();
+        let token = client.log_in("method", &Secret::default(), "alloc").await.unwrap();
+        let at_minute = async |minute: i64| client.half_life(&token, Timestamp(Nanos::from_secs(60 * minute).0)).await;
+        assert_eq!(at_minute(10).await, Ok(None));
+        consul.backdate_tokens();
+        assert_eq!(at_minute(10).await, Ok(Some(Duration::from_secs(20 * 60))));
+        assert_eq!(at_minute(31).await, Ok(Some(Duration::ZERO)));
+        client.log_out(&token).await.unwrap();
+        assert_eq!(at_minute(10).await, Ok(Some(Duration::ZERO)));
     }
 }

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
@@ -11,6 +11,8 @@ use axum::{Json, Router};
 use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+
+const NOT_FOUND: (StatusCode, &str) = (StatusCode::NOT_FOUND, "");
 
 /// Serves until the process ends.
 #[derive(Debug)]
@@ -23,6 +25,8 @@ pub struct ConsulDouble {
 struct Records {
     services: BTreeMap<String, Value>,
     logins: BTreeMap<String, Value>,
+    /// The tokens that have an `ExpirationTime`.
+    backdated: BTreeSet<String>,
     issued: u32,
 }
 
@@ -53,6 +57,12 @@ impl ConsulDouble {
         self.records.lock().logins.clone()
     }
 
+    /// Describes the present tokens as valid for the first hour of 1970. It goes on accepting them.
+    pub fn backdate_tokens(&self) {
+        let mut records = self.records.lock();
+        records.backdated = records.logins.keys().cloned().collect();
+    }
+
     /// Behaves like an agent that has lost its data directory.
     pub fn lose_services(&self) {
         self.records.lock().services.clear();
@@ -65,11 +75,11 @@ async fn answer(
     Path(path): Path<String>,
     headers: HeaderMap,
     body: String,
-) -> Result<Json<Value>, StatusCode> {
+) -> Result<Json<Value>, (StatusCode, &'static str)> {
     let (mut records, mut body) = (records.lock(), serde_json::from_str::<Value>(&body).unwrap_or_default());
     let token = headers.get("x-consul-token").map_or("", |token| token.to_str().unwrap());
     if !token.is_empty() && !records.logins.contains_key(token) {
-        return Err(StatusCode::FORBIDDEN);
+        return Err((StatusCode::FORBIDDEN, "ACL not found"));
     }
     Ok(Json(match (method.as_str(), &path.splitn(4, '/').collect::<Vec<_>>()[..]) {
         ("GET", ["agent", "self"]) => json!({ "Config": { "NodeName": "double", "Datacenter": "lab" } }),
@@ -87,7 +97,7 @@ async fn answer(
         }
         ("PUT", ["agent", "service", "register"]) => {
             if body["Meta"].as_object().unwrap().keys().any(|key| key.starts_with("consul-")) {
-                return Err(StatusCode::BAD_REQUEST);
+                return Err((StatusCode::BAD_REQUEST, ""));
             }
             for check in body["Checks"].as_array_mut().unwrap() {
                 if let Some(known) = records.check(check["CheckID"].as_str().unwrap()) {
@@ -98,9 +108,9 @@ async fn answer(
             records.services.insert(body["ID"].as_str().unwrap().to_owned(), body);
             Value::Null
         }
-        ("PUT", ["agent", "service", "deregister", id]) => records.services.remove(*id).ok_or(StatusCode::NOT_FOUND)?,
+        ("PUT", ["agent", "service", "deregister", id]) => records.services.remove(*id).ok_or(NOT_FOUND)?,
         ("PUT", ["agent", "check", "update", id]) => {
-            records.check(id).ok_or(StatusCode::NOT_FOUND)?["Status"] = body["Status"].take();
+            records.check(id).ok_or(NOT_FOUND)?["Status"] = body["Status"].take();
             Value::Null
         }
         ("POST", ["acl", "login"]) if token.is_empty() => {
@@ -110,7 +120,11 @@ async fn answer(
             json!({ "SecretID": token })
         }
         ("POST", ["acl", "logout"]) => records.logins.remove(token).is_some().into(),
-        _ => return Err(StatusCode::NOT_FOUND),
+        ("GET", ["acl", "token", "self"]) if records.backdated.contains(token) => {
+            json!({ "CreateTime": "1970-01-01T00:00:00Z", "ExpirationTime": "1970-01-01T02:00:00.000000000+01:00" })
+        }
+        ("GET", ["acl", "token", "self"]) => json!({ "CreateTime": "1970-01-01T00:00:00Z" }),
+        _ => return Err(NOT_FOUND),
     }))
 }
 

@@ -13,6 +13,8 @@ pub(crate) enum Changed {
     Identities,
     /// The token for Vault.
     VaultToken,
+    /// The token for Consul.
+    ConsulToken,
 }
 
 /// Combined actions after a change. A restart replaces all others.
@@ -35,6 +37,7 @@ impl Changed {
         match self {
             Self::Templates => "Template with change_mode restart re-rendered",
             Self::Identities => "Identity with change_mode restart renewed",
+            Self::ConsulToken => "Consul: new token acquired",
             Self::VaultToken => "Vault: new token acquired",
         }
     }
@@ -44,6 +47,7 @@ impl Changed {
         match self {
             Self::Templates => "Template re-rendered",
             Self::Identities => "Identity renewed",
+            Self::ConsulToken => "Consul: new token acquired",
             Self::VaultToken => "Vault: new token acquired",
         }
     }
@@ -53,6 +57,7 @@ impl Changed {
         match self {
             Self::Templates => EventKind::Template(format!("Template failed: {message}").into()),
             Self::Identities => EventKind::SetupFailure(format!("Identity renewed: {message}").into()),
+            Self::ConsulToken => EventKind::SetupFailure(format!("Consul: new token acquired: {message}").into()),
             Self::VaultToken => EventKind::SetupFailure(format!("Vault: new token acquired: {message}").into()),
         }
     }

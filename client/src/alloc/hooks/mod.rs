@@ -194,6 +194,7 @@ async fn prepared_before(setup: &TaskSetup) -> Result<PreparedTask, PrepareError
 pub(crate) async fn resume(setup: &TaskSetup) -> Result<(), PrepareError> {
     identity::resume_socket(setup).await?;
     vault::resume(setup).await?;
+    consul::start_replacement(setup)?;
     if setup.templates.is_none() && !identity::has_tokens(setup.task()?) {
         return Ok(());
     }

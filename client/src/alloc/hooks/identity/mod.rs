@@ -43,6 +43,8 @@ pub(crate) struct TaskIdentity {
     /// The values of its `secret` blocks, as of its last start.
     secrets: Mutex<Option<Arc<BTreeMap<String, String>>>>,
     renewal: Mutex<Option<AbortOnDropHandle<()>>>,
+    /// Replaces the task's Consul token before it expires.
+    consul_replacement: Mutex<Option<AbortOnDropHandle<()>>>,
     socket: Mutex<Option<ApiSocket>>,
 }
 
@@ -66,9 +68,14 @@ impl TaskIdentity {
         *self.secrets.lock() = Some(secrets);
     }
 
+    pub(super) fn set_consul_replacement(&self, replacement: Option<AbortOnDropHandle<()>>) {
+        *self.consul_replacement.lock() = replacement;
+    }
+
     /// Ends the renewal of tokens and the access to the API.
     pub(crate) fn stop(&self) {
         self.renewal.lock().take();
+        self.consul_replacement.lock().take();
         self.socket.lock().take();
     }
 
