@@ -9,13 +9,14 @@
 pub mod cni;
 mod connections;
 mod firewall;
+mod foreign_tables;
 mod links;
 pub mod namespace;
 mod netlink;
 mod sysctl;
 mod table;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -142,6 +143,8 @@ struct State {
     last: u32,
     /// That of the packet filter, when firewalls were last looked at.
     generation: Option<u32>,
+    /// Firewalls that we cannot open, each with the remedy.
+    firewall_warnings: BTreeSet<String>,
     /// The connection that owns the packet filter table.
     table_owner: Option<Netlink>,
 }
@@ -230,7 +233,7 @@ impl Bridge {
         };
         create().map_err(failed(format!("create the bridge {}", self.name)))?;
         self.rebuild(state)?;
-        self.admit();
+        self.admit(state);
         state.is_up = true;
         Ok(())
     }
@@ -254,6 +257,7 @@ impl Bridge {
 
     fn take_down(&self, state: &mut State) -> Result<(), Error> {
         self.gateways().for_each(|network| firewall::withdraw(&self.name, network));
+        state.firewall_warnings.clear();
         state.table_owner = None;
         let remove = || {
             self.table().remove(&mut Netlink::netfilter()?)?;
@@ -273,7 +277,7 @@ impl Bridge {
         }
         let generation = table::generation();
         if std::mem::replace(&mut state.generation, generation) != generation {
-            self.admit();
+            self.admit(&mut state);
         }
         let is_complete = Netlink::netfilter().and_then(|mut netlink| self.table().is_complete(&mut netlink));
         let is_complete = is_complete.map_err(failed(format!("read the packet filter table {}", self.name)))?;
@@ -287,14 +291,21 @@ impl Bridge {
 
     /// Lets packets pass a firewall whose changes [`Self::repair`] does not notice.
     pub fn pass_firewalls(&self) {
-        let state = self.state.lock();
+        let mut state = self.state.lock();
         if state.is_up {
-            self.admit();
+            self.admit(&mut state);
         }
     }
 
-    fn admit(&self) {
-        self.gateways().for_each(|network| firewall::admit(&self.name, network));
+    /// Firewalls that drop packets of allocations until the operator acts: one sentence each, with the command to run.
+    pub fn firewall_warnings(&self) -> BTreeSet<String> {
+        self.state.lock().firewall_warnings.clone()
+    }
+
+    fn admit(&self, state: &mut State) {
+        let refused = self.gateways().flat_map(|gateway| firewall::admit(&self.name, gateway));
+        // Tables that cannot be read give no reason for a warning.
+        state.firewall_warnings = refused.chain(foreign_tables::warnings(&self.name).unwrap_or_default()).collect();
     }
 
     fn rebuild(&self, state: &mut State) -> Result<(), Error> {

@@ -218,7 +218,7 @@ impl Networks {
     }
 
     async fn repair_bridge(&self) {
-        let mut is_failing = false;
+        let (mut is_failing, mut reported) = (false, BTreeSet::new());
         for round in 1u32.. {
             self.pause(REPAIR_INTERVAL).await;
             let bridge = Arc::clone(&self.bridge);
@@ -226,9 +226,12 @@ impl Networks {
                 if round.is_multiple_of(SLOW_ROUNDS) {
                     bridge.pass_firewalls();
                 }
-                bridge.repair()
+                bridge.repair().map(|is_restored| (is_restored, bridge.firewall_warnings()))
             });
-            let repaired = repaired.await;
+            let repaired = repaired.await.map(|(is_restored, warnings)| {
+                report_firewalls(&mut reported, warnings);
+                is_restored
+            });
             match &repaired {
                 Ok(true) => info!("restored the network of allocations, which another program had changed"),
                 Err(error) if !is_failing => warn!(error, "cannot restore the rules of the bridge"),
@@ -237,6 +240,15 @@ impl Networks {
             is_failing = repaired.is_err();
         }
     }
+}
+
+/// Logs each warning when it begins, and the end of the last one.
+fn report_firewalls(reported: &mut BTreeSet<String>, current: BTreeSet<String>) {
+    current.difference(reported).for_each(|warning| warn!("firewall blocks bridge networks: {warning}"));
+    if current.is_empty() && !reported.is_empty() {
+        info!("no firewall blocks bridge networks any more");
+    }
+    *reported = current;
 }
 
 fn allocs_in(dir: &Path) -> impl Iterator<Item = AllocId> {

@@ -4,7 +4,7 @@ use std::error::Error as _;
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 use std::time::Duration;
@@ -144,4 +144,83 @@ fn neighbours_reach_only_published_ports_unless_the_subnet_is_the_operators() {
         bridge.detach("web").unwrap();
         [&web, &neighbour].into_iter().for_each(|path| namespace::remove(path).unwrap());
     }
+}
+
+/// A bridge with the allocation `web`, on a machine of this thread's own. The neighbour is 10.8.0.2, and sees it as 10.8.0.1.
+struct Machine {
+    bridge: Bridge,
+    web: PathBuf,
+    neighbour: PathBuf,
+    dir: tempfile::TempDir,
+}
+
+impl Machine {
+    fn new() -> Self {
+        unshare(CloneFlags::CLONE_NEWNET).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let [web, neighbour] = ["web", "neighbour"].map(|name| dir.path().join(name));
+        [&web, &neighbour].into_iter().for_each(|path| assert!(namespace::create(path).unwrap()));
+        run(&format!("ip link add lan type veth peer name lan netns {}", neighbour.display()));
+        run("ip address add 10.8.0.1/24 dev lan && ip link set lan up");
+        inside(&neighbour, || run("ip address add 10.8.0.2/24 dev lan && ip link set lan up")).join().unwrap();
+        let bridge = Bridge::new("orch".into(), "10.9.0.0/24".parse().unwrap());
+        bridge.attach("web", &web, vec![("10.8.0.1:20000".parse().unwrap(), 80)]).unwrap();
+        Self { bridge, web, neighbour, dir }
+    }
+
+    fn web_reaches(&self, address: &'static str) -> bool {
+        let connect = move || TcpStream::connect_timeout(&address.parse().unwrap(), Duration::from_secs(5)).is_ok();
+        inside(&self.web, connect).join().unwrap()
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        for file in self.dir.path().read_dir().unwrap() {
+            drop(namespace::remove(&file.unwrap().path()));
+        }
+    }
+}
+
+#[test]
+fn a_firewall_that_refuses_by_default_lets_names_and_forwarded_packets_pass_and_nothing_else() {
+    let machine = Machine::new();
+    let _listeners = [53, 22].map(|port| TcpListener::bind(("10.9.0.1", port)).unwrap());
+    for (path, port) in [(&machine.web, 80), (&machine.neighbour, 80), (&machine.neighbour, 25)] {
+        serve(path, port);
+    }
+    run("iptables -A INPUT -p tcp --dport 22 -j REJECT && iptables -P INPUT DROP");
+    run("iptables -A FORWARD -p tcp --dport 25 -j REJECT && iptables -A FORWARD -j REJECT");
+    machine.bridge.pass_firewalls();
+    let reached = ["10.9.0.1:53", "10.9.0.1:22", "10.8.0.2:80", "10.8.0.2:25"].map(|to| machine.web_reaches(to));
+    assert_eq!(reached, [true, false, true, false]);
+    inside(&machine.neighbour, || seen_by(([10, 8, 0, 1], 20_000))).join().unwrap().unwrap();
+    machine.bridge.pass_firewalls();
+    run("test $(iptables -S | grep -c orch) = 4");
+    assert!(machine.bridge.firewall_warnings().is_empty());
+    machine.bridge.detach("web").unwrap();
+    run("! iptables -S | grep orch");
+}
+
+#[test]
+fn a_firewall_with_its_own_table_is_named_with_the_command_that_opens_it() {
+    let machine = Machine::new();
+    let _names = TcpListener::bind("10.9.0.1:53").unwrap();
+    serve(&machine.neighbour, 80);
+    let warnings = || {
+        machine.bridge.repair().unwrap();
+        Vec::from_iter(machine.bridge.firewall_warnings())
+    };
+    run("nft add table inet own");
+    for hook in ["input", "forward"] {
+        run(&format!("nft 'add chain inet own {hook} {{ type filter hook {hook} priority 0; policy drop; }}'"));
+    }
+    assert_eq!(warnings().len(), 2);
+    warnings().iter().for_each(|warning| run(warning.split('`').nth(3).unwrap()));
+    assert!(warnings().is_empty() && machine.web_reaches("10.9.0.1:53") && machine.web_reaches("10.8.0.2:80"));
+
+    run("nft 'add table inet firewalld; add chain inet firewalld in { type filter hook input priority 10; }'");
+    assert!(warnings()[0].contains("--zone=trusted --add-interface=orch"));
+    run("nft 'add chain inet firewalld zones; add rule inet firewalld zones iifname orch accept'");
+    assert!(warnings().is_empty());
 }
