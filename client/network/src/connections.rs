@@ -1,31 +1,82 @@
 //! Connections that the kernel tracks, to translate their addresses.
+//!
+//! The first packet of a flow decides its translation. A UDP flow has no end, so it keeps that for as long as packets come.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
-use netlink_packet_netfilter::conntrack::{ConntrackAttribute, ConntrackMessage, IPTuple, Tuple};
+use netlink_packet_core::{DefaultNla, Emitable, NLA_F_NESTED};
+use netlink_packet_netfilter::conntrack::{ConntrackAttribute, ConntrackMessage, IPTuple, ProtoTuple, Protocol, Tuple};
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 
+use crate::PortForward;
 use crate::netlink::Netlink;
 
-/// Ends the translation of connections to an address. Otherwise packets of a client follow it for as long as they come.
+/// Ends the translation of connections to an address.
 pub(crate) fn forget(address: IpAddr) -> io::Result<()> {
-    let family = if address.is_ipv4() { NetfilterProtoFamily::IPv4 } else { NetfilterProtoFamily::IPv6 };
+    delete(address, ConntrackMessage::Get(Vec::new()), |_, reply| has_address(reply, &IPTuple::SourceAddress(address)))
+}
+
+/// Forgets UDP flows to ports of the host that do not lead where the ports do now, such as those that began without a rule.
+pub(crate) fn forget_stale(ports: &[PortForward]) -> io::Result<()> {
+    let is_stale = |original: &[Tuple], reply: &[Tuple]| {
+        let leads_elsewhere = |port: &PortForward| {
+            is_udp_to(original, port.from) && !has_address(reply, &IPTuple::SourceAddress(port.to.ip()))
+        };
+        ports.iter().any(leads_elsewhere)
+    };
+    let families = [true, false].map(|is_ipv4| ports.iter().find(|port| port.from.is_ipv4() == is_ipv4));
+    families.into_iter().flatten().try_for_each(|port| delete(port.from.ip(), list_udp(), is_stale))
+}
+
+/// Asks for the UDP flows alone: the whole list is long on a busy node. Kernels before 5.8 ignore the filter.
+fn list_udp() -> ConntrackMessage {
+    const GET: u8 = 1;
+    const CTA_TUPLE_ORIG: u16 = 1;
+    const CTA_FILTER: u16 = 25;
+    const CTA_FILTER_ORIG_FLAGS: u16 = 1;
+    const BY_PROTOCOL: u32 = 1 << 3;
+    let nested = |kind: u16, inner: &dyn Emitable| {
+        let mut bytes = vec![0; inner.buffer_len()];
+        inner.emit(&mut bytes);
+        DefaultNla::new(kind | NLA_F_NESTED, bytes)
+    };
+    let attributes = vec![
+        nested(CTA_TUPLE_ORIG, &Tuple::Proto(vec![ProtoTuple::Protocol(Protocol::Udp)])),
+        nested(CTA_FILTER, &DefaultNla::new(CTA_FILTER_ORIG_FLAGS, BY_PROTOCOL.to_ne_bytes().into())),
+    ];
+    // `ConntrackMessage::Get` would clear the flag for nesting, without which the kernel refuses the filter.
+    ConntrackMessage::Other { message_type: GET, attributes }
+}
+
+fn has_address(tuple: &[Tuple], address: &IPTuple) -> bool {
+    tuple.iter().any(|part| matches!(part, Tuple::Ip(parts) if parts.contains(address)))
+}
+
+fn is_udp_to(tuple: &[Tuple], to: SocketAddr) -> bool {
+    let wanted = [ProtoTuple::Protocol(Protocol::Udp), ProtoTuple::DestinationPort(to.port())];
+    let has_port = |part: &Tuple| matches!(part, Tuple::Proto(parts) if wanted.iter().all(|it| parts.contains(it)));
+    tuple.iter().any(has_port) && has_address(tuple, &IPTuple::DestinationAddress(to.ip()))
+}
+
+/// Deletes connections in the address family of `like`, chosen by their original and reply directions.
+fn delete(like: IpAddr, listing: ConntrackMessage, is_chosen: impl Fn(&[Tuple], &[Tuple]) -> bool) -> io::Result<()> {
+    let family = if like.is_ipv4() { NetfilterProtoFamily::IPv4 } else { NetfilterProtoFamily::IPv6 };
     let message = |inner| NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), inner);
     let mut netlink = Netlink::netfilter()?;
     let mut found = Vec::new();
-    netlink.list(message(ConntrackMessage::Get(Vec::new())), |answer| {
+    netlink.list(message(listing), |answer| {
         let NetfilterMessageInner::Conntrack(ConntrackMessage::New(attributes)) = answer.inner else { return };
-        let answers_from = |attribute: &ConntrackAttribute| match attribute {
-            ConntrackAttribute::CtaTupleReply(reply) => reply.iter().any(|part| match part {
-                Tuple::Ip(parts) => parts.contains(&IPTuple::SourceAddress(address)),
-                _ => false,
-            }),
-            _ => false,
-        };
-        if attributes.iter().any(answers_from) {
-            let named = attributes.into_iter().find(|it| matches!(it, ConntrackAttribute::CtaTupleOrig(_)));
-            found.extend(named);
+        let (mut original, mut reply) = (Vec::new(), Vec::new());
+        for attribute in attributes {
+            match attribute {
+                ConntrackAttribute::CtaTupleOrig(tuple) => original = tuple,
+                ConntrackAttribute::CtaTupleReply(tuple) => reply = tuple,
+                _ => {}
+            }
+        }
+        if is_chosen(&original, &reply) {
+            found.push(ConntrackAttribute::CtaTupleOrig(original));
         }
     })?;
     for connection in found {

@@ -313,6 +313,8 @@ impl Bridge {
         state.table_owner = None;
         let rebuilt = self.table().rebuild_protected(&ports);
         state.table_owner = Some(rebuilt.map_err(failed(format!("write the packet filter table {}", self.name)))?);
+        // New flows work in any case.
+        drop(connections::forget_stale(&ports));
         Ok(())
     }
 
@@ -338,16 +340,18 @@ impl Bridge {
         let attachment = Attachment { address, address_ipv6: self.ipv6_of(address).map(|it| it.addr()), ports };
         let interface = interface_of(id);
         let connected = self.connect(&interface, namespace, address);
-        let forwarded = connected.and_then(|()| {
-            let ports: Vec<_> = attachment.forwards().collect();
-            self.table().change(state.packet_filter()?, &ports, true)
-        });
+        let ports: Vec<_> = attachment.forwards().collect();
+        let forwarded = connected.and_then(|()| self.table().change(state.packet_filter()?, &ports, true));
         if let Err(error) = forwarded {
             // The first error counts.
             drop(Netlink::route().and_then(|mut netlink| links::remove(&mut netlink, &interface)));
             return Err(failed(format!("connect allocation {id} to the bridge {}", self.name))(error));
         }
         state.attached.insert(id.to_owned(), attachment.clone());
+        // Listing flows takes milliseconds, for which other allocations need not wait.
+        drop(state);
+        // New flows work in any case.
+        drop(connections::forget_stale(&ports));
         Ok(attachment)
     }
 

@@ -224,3 +224,20 @@ fn a_firewall_with_its_own_table_is_named_with_the_command_that_opens_it() {
     run("nft 'add chain inet firewalld zones; add rule inet firewalld zones iifname orch accept'");
     assert!(warnings().is_empty());
 }
+
+#[test]
+fn a_udp_flow_that_began_before_its_port_was_forwarded_reaches_the_allocation() {
+    let machine = Machine::new();
+    let (port, statsd): (SocketAddr, _) = ("10.8.0.1:8125".parse().unwrap(), machine.dir.path().join("statsd"));
+    let bind = |path: &Path| inside(path, || UdpSocket::bind("0.0.0.0:8125").unwrap()).join().unwrap();
+    let sender = bind(&machine.neighbour);
+    let arrives_at = |receiver: UdpSocket| {
+        receiver.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+        sender.send_to(b"1", port).unwrap();
+        receiver.recv(&mut [0]).is_ok()
+    };
+    assert!(arrives_at(UdpSocket::bind(port).unwrap()), "the flow is tracked as one to the host");
+    namespace::create(&statsd).unwrap();
+    machine.bridge.attach("statsd", &statsd, vec![(port, 8125)]).unwrap();
+    assert!(arrives_at(bind(&statsd)));
+}
