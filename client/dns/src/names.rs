@@ -9,8 +9,10 @@ pub(crate) enum Subject {
     Node(String),
     /// An address in hexadecimal digits, as the targets of SRV records have them.
     Address(IpAddr),
-    /// The zone itself, or a name that only has others below it.
+    /// The zone itself.
     Zone,
+    /// A name that only has others below it.
+    Branch,
     /// A name that cannot exist.
     Nothing,
 }
@@ -26,15 +28,26 @@ pub(crate) struct ServiceName {
 /// Reads a name, whose labels are in lower case. `None` if it is not in our zones.
 pub(crate) fn parse(labels: &[String]) -> Option<Subject> {
     let (zone, rest) = labels.split_last()?;
-    // Resolvers that ask label by label give up at a name that does not exist.
-    let is_branch = rest.is_empty() || matches!(rest, [kind] if ["service", "node", "addr"].contains(&kind.as_str()));
-    match zone.as_str() {
-        "consul" if is_branch => Some(Subject::Zone),
-        "consul" => Some(in_consul(rest).unwrap_or(Subject::Nothing)),
-        "nomad" if is_branch => Some(Subject::Zone),
-        "nomad" => Some(in_nomad(rest).unwrap_or(Subject::Nothing)),
-        _ => None,
-    }
+    let found = match zone.as_str() {
+        "consul" | "nomad" if rest.is_empty() => Some(Subject::Zone),
+        "consul" => in_consul(rest).or_else(|| is_end_of_place(rest).then_some(Subject::Branch)),
+        "nomad" => in_nomad(rest),
+        _ => return None,
+    };
+    Some(found.unwrap_or(Subject::Nothing))
+}
+
+/// Whether names can end with these labels: `dc1`, `dc1.dc`, `ns.dc1.dc`. Resolvers that ask label by label give up at a
+/// name that does not exist (RFC 8020).
+fn is_end_of_place(labels: &[String]) -> bool {
+    let has_pairs = |pairs: &[String]| pairs.len() != 1 && place(pairs).is_some();
+    place(labels).is_some()
+        || matches!(labels, [kind, pairs @ ..] if (kind == "dc" || kind == "ns") && has_pairs(pairs))
+}
+
+/// Whether the label is the protocol in `_web._tcp.service`.
+fn is_protocol(label: &str) -> bool {
+    label == "_tcp" || label == "_udp"
 }
 
 /// `web.service`, `v2.web.service.dc1`, `_web._tcp.service`, `web.service.NAMESPACE.ns.dc1.dc`, `n1.node`, `0a000001.addr`.
@@ -47,7 +60,8 @@ fn in_consul(labels: &[String]) -> Option<Subject> {
     })?;
     let (before, kind) = (labels.get(..at)?, labels.get(at)?);
     match kind.as_str() {
-        "node" => Some(Subject::Node(before.join("."))).filter(|_| !before.is_empty()),
+        _ if before.is_empty() || matches!(before, [label] if is_protocol(label)) => Some(Subject::Branch),
+        "node" => Some(Subject::Node(before.join("."))),
         "addr" => before.first().and_then(|hex| address(hex)).map(Subject::Address),
         _ => service(before, place).map(Subject::Service),
     }
@@ -86,6 +100,8 @@ fn service(before: &[String], place: ServiceName) -> Option<ServiceName> {
 /// `web.service`, `web.NAMESPACE.service`, `v2.web.NAMESPACE.service` and `_web._tcp.service`.
 fn in_nomad(labels: &[String]) -> Option<Subject> {
     let name = match labels {
+        [kind] if kind == "service" => return Some(Subject::Branch),
+        [label, kind] if kind == "service" && is_protocol(label) => return Some(Subject::Branch),
         [name, kind] if kind == "service" => ServiceName { name: name.clone(), ..ServiceName::default() },
         [name, _, kind] if kind == "service" && name.starts_with('_') => service(&labels[..2], ServiceName::default())?,
         [before @ .., namespace, kind] if kind == "service" => {
@@ -163,7 +179,11 @@ mod tests {
             assert_eq!(read(name.trim_end_matches('.')), Some(Subject::Address(address)));
         }
         assert_eq!(read("consul"), Some(Subject::Zone));
-        for nothing in ["x.consul", "x.addr.consul", "a.b.nomad"] {
+        for branch in ["dc1", "service", "service.dc1", "_tcp.service", "dc1.dc", "ns.dc1.dc", "node.prod.ns.dc1.dc"] {
+            assert_eq!(read(&format!("{branch}.consul")), Some(Subject::Branch), "{branch}");
+        }
+        assert_eq!(read("service.nomad"), Some(Subject::Branch));
+        for nothing in ["x.y.consul", "x.addr.consul", "a.b.nomad"] {
             assert_eq!(read(nothing), Some(Subject::Nothing), "{nothing}");
         }
         assert_eq!(read("example.org"), None);

@@ -17,7 +17,7 @@ use tracing::debug;
 use super::answer::{Answer, Data, of_address_only, of_service};
 use super::names::{ServiceName, Subject, parse};
 use super::response::respond;
-use super::upstream::Upstream;
+use super::upstream::{AS_HOST, PAST_RESOLVED, Upstream};
 use super::{Sources, Unavailable};
 
 /// Time for the servers to say which instances a service has, when it is asked for the first time.
@@ -72,19 +72,23 @@ impl Server {
                 Err(source) => failed.push(BindError { address: *address, source }),
             }
         }
-        (Self::with_sockets(sockets, sources), failed)
+        (Self::with_sockets(sockets, sources, PAST_RESOLVED), failed)
     }
 
-    /// Listens on sockets that are bound already.
+    /// Listens on sockets that are bound already. Only tasks may ask there: other names go to the machine's own resolver.
     pub fn new(udp: UdpSocket, tcp: TcpListener, sources: Sources) -> std::io::Result<Self> {
-        Ok(Self::with_sockets(vec![(ServerSocket::new(udp)?, tcp)], sources))
+        Ok(Self::with_sockets(vec![(ServerSocket::new(udp)?, tcp)], sources, AS_HOST))
     }
 
-    fn with_sockets(sockets: Vec<(ServerSocket, TcpListener)>, sources: Sources) -> Self {
+    fn with_sockets(
+        sockets: Vec<(ServerSocket, TcpListener)>,
+        sources: Sources,
+        files: &'static [&'static str],
+    ) -> Self {
         let own = sockets.iter().filter_map(|(udp, _)| udp.local_addr().ok()).collect();
         let shared = Arc::new(Shared {
             sources,
-            upstream: Upstream::new(own),
+            upstream: Upstream::new(own, files),
             waiting: Arc::new(Semaphore::new(MAX_WAITING)),
             connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
         });
@@ -209,6 +213,7 @@ impl Shared {
                 let is_asked = [RecordType::SOA, RecordType::ANY].contains(&query.query_type());
                 Answer { exists: true, records: is_asked.then_some(Data::Authority).into_iter().collect() }
             }
+            Subject::Branch => Answer { exists: true, records: Vec::new() },
             Subject::Nothing => Answer::default(),
         };
         if known.alias().is_some() { Step::Wait(request) } else { Step::Done(respond(&request, &known, by_udp)) }
@@ -233,7 +238,7 @@ impl Shared {
                 Some(address) => of_address_only(query.query_type(), address),
                 None => Answer::default(),
             }),
-            Subject::Address(_) | Subject::Zone | Subject::Nothing => Ok(Answer::default()),
+            Subject::Address(_) | Subject::Zone | Subject::Branch | Subject::Nothing => Ok(Answer::default()),
         };
         let Ok(mut found) = found else { return failure(&request, ResponseCode::ServFail) };
         if let Some(further) = aliases.checked_sub(1) {
