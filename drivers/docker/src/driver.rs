@@ -61,6 +61,7 @@ struct DriverCore {
     tasks: TaskTable,
     /// Whether the engine was available at any time since the agent started.
     was_available: AtomicBool,
+    fingerprinter: fingerprint::Fingerprinter,
     /// Removes dangling containers periodically.
     sweeper: OnceLock<AbortOnDropHandle<()>>,
 }
@@ -79,6 +80,7 @@ impl DockerDriver {
             images,
             tasks: TaskTable::default(),
             was_available: AtomicBool::new(false),
+            fingerprinter: fingerprint::Fingerprinter::default(),
             sweeper: OnceLock::new(),
         }))
     }
@@ -286,8 +288,11 @@ impl Driver for DockerDriver {
     }
 
     async fn fingerprint(&self) -> Fingerprint {
-        let DriverCore { engine, config, was_available, .. } = &*self.0;
-        let fingerprint = fingerprint::collect(engine, config, was_available.load(Ordering::Relaxed)).await;
+        let DriverCore { engine, config, was_available, fingerprinter, .. } = &*self.0;
+        let (engine, config, is_known) =
+            (Arc::clone(engine), Arc::clone(config), was_available.load(Ordering::Relaxed));
+        let query = async move { fingerprint::collect(&engine, &config, is_known).await };
+        let fingerprint = fingerprinter.current(query).await;
         if fingerprint.health == Health::Healthy {
             was_available.store(true, Ordering::Relaxed);
         }

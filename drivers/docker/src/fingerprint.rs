@@ -6,12 +6,47 @@ use bollard::errors::Error as EngineError;
 use bollard::models::{NetworkInspect, SystemInfo};
 use bollard::query_parameters::InspectNetworkOptions;
 use orch_driver::{Fingerprint, Health};
+use tokio::sync::Mutex;
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::Config;
 use crate::engine::{self, Engine};
 
-const TIMEOUT: Duration = Duration::from_millis(900);
+/// How long a caller waits for the engine.
+const WAIT: Duration = Duration::from_millis(900);
+/// Time after which a silent engine is unhealthy. A busy one takes seconds to answer.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Takes the fingerprints of an engine. A slow query goes on in the background, and the last result holds meanwhile.
+#[derive(Debug, Default)]
+pub(crate) struct Fingerprinter(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    query: Option<AbortOnDropHandle<Fingerprint>>,
+    last: Option<Fingerprint>,
+}
+
+impl Fingerprinter {
+    /// Returns within [`WAIT`]. `query` is only run if no earlier one is still running.
+    pub(crate) async fn current(&self, query: impl Future<Output = Fingerprint> + Send + 'static) -> Fingerprint {
+        let mut state = self.0.lock().await;
+        if let Some(ended) = state.query.take_if(|query| query.is_finished()) {
+            state.last = ended.await.ok();
+        }
+        let running = state.query.get_or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(query)));
+        if let Ok(ended) = timeout(WAIT, running).await {
+            *state = State { query: None, last: ended.ok() };
+        }
+        state.last.clone().unwrap_or_else(|| unanswered(WAIT))
+    }
+}
+
+fn unanswered(time: Duration) -> Fingerprint {
+    let description = format!("Failed to connect to docker daemon: no answer within {time:?}");
+    Fingerprint { attributes: BTreeMap::new(), health: Health::Unhealthy, description }
+}
 
 /// Queries the engine's version and settings.
 ///
@@ -29,10 +64,7 @@ pub(crate) async fn collect(engine: &Engine, config: &Config, was_available: boo
             let is_complete = message.starts_with("Failed to connect");
             (health, if is_complete { message } else { format!("Failed to connect to docker daemon: {message}") })
         }
-        Err(_elapsed) => {
-            let ms = TIMEOUT.as_millis();
-            (Health::Unhealthy, format!("Failed to connect to docker daemon: no answer within {ms} ms"))
-        }
+        Err(_elapsed) => return unanswered(TIMEOUT),
     };
     Fingerprint { attributes: BTreeMap::new(), health, description }
 }
@@ -127,5 +159,26 @@ mod tests {
             assert_eq!(fingerprint.description, "Failed to connect to docker daemon: there is no /no/such/docker.sock");
             assert!(fingerprint.attributes.is_empty());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_fingerprint_holds_while_the_engine_is_slow() {
+        let fingerprinter = Fingerprinter::default();
+        let after = |time: Duration, health| async move {
+            tokio::time::sleep(time).await;
+            Fingerprint { health, ..Fingerprint::default() }
+        };
+        let mut seen = Vec::new();
+        for (time, health) in [
+            (WAIT * 2, Health::Healthy),
+            (WAIT * 2, Health::Healthy),
+            (TIMEOUT, Health::Unhealthy),
+            (TIMEOUT, Health::Unhealthy),
+            (Duration::ZERO, Health::Healthy),
+        ] {
+            seen.push(fingerprinter.current(after(time, health)).await.health == Health::Healthy);
+            tokio::time::sleep(TIMEOUT * 2).await;
+        }
+        assert_eq!(seen, [false, true, true, false, true]);
     }
 }

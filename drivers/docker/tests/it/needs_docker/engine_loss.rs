@@ -1,4 +1,4 @@
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use orch_driver::{Driver, Health};
 use serde_json::json;
@@ -21,9 +21,8 @@ async fn tasks_survive_a_frozen_and_a_restarted_engine() {
     eventually("output", async || (lines() > 3).then_some(())).await;
 
     engine.freeze();
-    let began = Instant::now();
-    let frozen = driver.fingerprint().await;
-    assert!(began.elapsed() < Duration::from_millis(1_500), "it took {:?}", began.elapsed());
+    assert_eq!(driver.fingerprint().await.health, Health::Healthy, "it may only be busy");
+    let frozen = node.driver().fingerprint().await;
     assert_eq!(frozen.health, Health::Unhealthy);
     assert!(frozen.description.contains("no answer within"), "{}", frozen.description);
     engine.thaw();
