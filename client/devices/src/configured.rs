@@ -69,7 +69,7 @@ impl DevicePlugin for ConfiguredDevices {
             paths.dedup();
             (name, paths.join(","))
         };
-        Ok(Reservation { env: variables.into_iter().map(variable).collect(), devices: given })
+        Ok(Reservation { env: variables.into_iter().map(variable).collect(), devices: given, ..Reservation::default() })
     }
 }
 

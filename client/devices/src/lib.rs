@@ -49,6 +49,8 @@ impl Error {
 pub struct Reservation {
     /// Environment variables.
     pub env: BTreeMap<String, String>,
+    /// Further variables for a task that is not isolated, and so can open all devices.
+    pub unconfined_env: BTreeMap<String, String>,
     pub devices: Vec<TaskDevice>,
 }
 
@@ -96,8 +98,9 @@ impl Devices {
             let own = devices.iter().copied().filter(|device| self.owner(&device.model) == Some(number));
             let own: Vec<_> = own.collect();
             if !own.is_empty() {
-                let Reservation { env, devices } = plugin.reserve(&own)?;
+                let Reservation { env, unconfined_env, devices } = plugin.reserve(&own)?;
                 all.env.extend(env);
+                all.unconfined_env.extend(unconfined_env);
                 all.devices.extend(devices);
             }
         }

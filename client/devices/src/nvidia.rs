@@ -19,8 +19,10 @@ use crate::{DevicePlugin, Error, Reservation};
 const LIBRARY: &str = "libnvidia-ml.so.1";
 const VENDOR: &str = "nvidia";
 const TYPE: &str = "gpu";
-/// The variable by which NVIDIA's container runtime and CUDA programs know the GPUs of a task.
+/// The variable by which NVIDIA's container runtime knows the GPUs of a task.
 const VARIABLE: &str = "NVIDIA_VISIBLE_DEVICES";
+/// The same for CUDA. Isolated tasks do not get it: they see only their own GPUs, and some programs expect numbers in it.
+const CUDA_VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
 /// Device files that programs need beside that of their GPU.
 const COMMON_FILES: [&str; 4] = ["nvidiactl", "nvidia-uvm", "nvidia-uvm-tools", "nvidia-modeset"];
 /// Bandwidth of a PCI Express lane in MB/s, by generation.
@@ -183,6 +185,7 @@ impl DevicePlugin for NvidiaGpus {
             |file: String| TaskDevice { host_path: self.dev.join(&file), task_path: PathBuf::from("/dev").join(file) };
         Ok(Reservation {
             env: [(VARIABLE.to_owned(), ids.join(","))].into(),
+            unconfined_env: [(CUDA_VARIABLE.to_owned(), ids.join(","))].into(),
             devices: files.into_iter().map(device).filter(|device| device.host_path.exists()).collect(),
         })
     }
@@ -286,6 +289,7 @@ mod tests {
         }
         let reservation = plugin.reserve(&[&assigned("GPU-1"), &assigned("MIG-0")]).unwrap();
         assert_eq!(reservation.env[VARIABLE], "GPU-1,MIG-0");
+        assert_eq!(reservation.unconfined_env["CUDA_VISIBLE_DEVICES"], "GPU-1,MIG-0");
         let files: Vec<_> = reservation.devices.iter().map(|device| device.task_path.to_str().unwrap()).collect();
         assert_eq!(files, ["/dev/nvidia1", "/dev/nvidiactl"]);
         let error = plugin.reserve(&[&assigned("GPU-9")]).unwrap_err();

@@ -1,6 +1,7 @@
 //! Devices that the scheduler has assigned to a task.
 
 use async_trait::async_trait;
+use orch_driver::FsIsolation;
 use orch_failure::ErrorChain;
 use tokio::task::spawn_blocking;
 
@@ -21,7 +22,8 @@ impl TaskHook for DevicesHook {
         if own.is_empty() {
             return Ok(());
         }
-        if !super::driver(&setup.context, task)?.capabilities().devices {
+        let capabilities = super::driver(&setup.context, task)?.capabilities();
+        if !capabilities.devices {
             return Err(PrepareError::Invalid(format!(
                 "task {:?} requests devices, which its driver {:?} does not support",
                 task.name, task.driver
@@ -32,6 +34,10 @@ impl TaskHook for DevicesHook {
         let reserved = reserved.map_err(|error| PrepareError::Setup(error.to_string()))?;
         let reservation = reserved.map_err(|error| PrepareError::Setup(ErrorChain(&error).to_string()))?;
         prepared.variables.env.extend(reservation.env);
+        if capabilities.fs_isolation == FsIsolation::None {
+            let unset = reservation.unconfined_env.into_iter().filter(|(name, _)| !task.env.contains_key(name));
+            prepared.variables.env.extend(unset);
+        }
         prepared.devices = reservation.devices;
         Ok(())
     }
