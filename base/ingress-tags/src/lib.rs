@@ -214,6 +214,18 @@ pub fn canary_share(meta: &BTreeMap<String, String>) -> Result<Option<u8>, Strin
     }
 }
 
+/// The tag that says whether critical instances get requests while none is ready.
+const FALLBACK: &str = "orch.fallback";
+
+fn fallback_value(tag: &str) -> Option<&str> {
+    Some(tag.trim_start().strip_prefix(FALLBACK)?.trim_start().strip_prefix('=')?.trim())
+}
+
+/// Whether an instance with these tags gets no requests while its checks fail, even if those of all others fail too.
+pub fn forbids_fallback(tags: &[String]) -> bool {
+    tags.iter().filter_map(|tag| fallback_value(tag)).any(|value| traefik::boolean(value) == Some(false))
+}
+
 /// The host names that the default rule of a proxy gives a service.
 pub fn default_hosts(default_rule: &str, service: &str) -> Vec<String> {
     let rule = traefik::default_rule(default_rule, service, &Budget::default());
@@ -265,6 +277,8 @@ pub fn check(service: &str, tags: &[String]) -> Mistakes {
         }
         warnings.extend(unsupported.map(|step| format!("the route {name:?} answers 503: {step}")));
     }
+    let invalid = tags.iter().filter_map(|tag| fallback_value(tag)).filter(|value| traefik::boolean(value).is_none());
+    warnings.extend(invalid.map(|value| format!("the tag {FALLBACK} must be true or false, not {value:?}")));
     Mistakes { warnings, exceeded, pattern_size }
 }
 
@@ -284,6 +298,8 @@ mod tests {
             (&[ON, "traefik.http.routers.a.entrypoints=web-secure"], "entry point web-secure"),
             (&[ON, "traefik.frontend.rule=Host:a;PathPrefixStrip:/b"], ""),
             (&["traefik.enable=false", "traefik.other=1"], ""),
+            (&["orch.fallback=no"], "orch.fallback must be true or false"),
+            (&["orch.fallback = false"], ""),
         ] {
             let found = check("shop", &tags.iter().map(ToString::to_string).collect::<Vec<_>>()).warnings.join("\n");
             assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{tags:?}: {found}");

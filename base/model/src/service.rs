@@ -11,7 +11,7 @@ use crate::allocation::{ServiceInstance, ServiceStatus};
 pub const DEFAULT_RULE_ATTRIBUTE: &str = "orch.ingress.default_rule";
 
 /// An instance of a service.
-#[derive(Debug, Clone, PartialEq, GoJson)]
+#[derive(Debug, Clone, PartialEq, Hash, GoJson)]
 pub struct ServiceRegistration {
     /// ID of the instance.
     #[json(rename = "ID")]
@@ -63,7 +63,7 @@ pub struct ServiceRegistration {
 }
 
 /// A service of a namespace.
-#[derive(Debug, Clone, PartialEq, GoJson)]
+#[derive(Debug, Clone, PartialEq, Hash, GoJson)]
 pub struct ServiceStub {
     /// Name of the service.
     pub service_name: String,
@@ -113,12 +113,14 @@ impl ServiceRegistration {
 /// The instances that should get requests.
 ///
 /// If none is ready, those that were ready before are used as long as they are proven: a broken check must not take a
-/// service down, but an update that does not work gets no requests.
+/// service down, but an update that does not work gets no requests. The tag `orch.fallback=false` switches that off.
 pub fn usable(instances: &[ServiceRegistration]) -> impl Iterator<Item = &ServiceRegistration> {
     let has_ready = instances.iter().any(|instance| instance.status.is_ready());
     instances.iter().filter(move |instance| match instance.status {
         ServiceStatus::Passing | ServiceStatus::Warning => true,
-        ServiceStatus::Critical => !has_ready && instance.proven,
+        ServiceStatus::Critical => {
+            !has_ready && instance.proven && !orch_ingress_tags::forbids_fallback(&instance.tags)
+        }
         ServiceStatus::Starting => false,
     })
 }
@@ -167,6 +169,19 @@ mod tests {
             let instances = instances(&statuses);
             let used: Vec<_> = usable(&instances).map(|instance| instance.id.as_str()).collect();
             assert_eq!(used, expected, "{statuses:?}");
+        }
+    }
+
+    #[test]
+    fn a_tag_keeps_requests_from_critical_instances() {
+        for (status, tag, count) in [
+            (ServiceStatus::Critical, "orch.fallback=false", 0),
+            (ServiceStatus::Critical, "orch.fallback=true", 1),
+            (ServiceStatus::Passing, "orch.fallback=false", 1),
+        ] {
+            let mut all = instances(&[(status, true)]);
+            all[0].tags.push(tag.to_owned());
+            assert_eq!(usable(&all).count(), count, "{status:?} {tag}");
         }
     }
 
