@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use nix::sys::signal::Signal;
 use orch_tests::http::Connection;
 use orch_tests::{Agent, Cluster, Role, address, http, processes, wait_for};
 use parking_lot::Mutex;
@@ -132,16 +133,27 @@ fn no_request_fails_while_a_service_is_updated_and_the_agent_restarts() {
         ensure!(text.lines().any(|line| line.contains("\"path\":\"/version\"")), "{text}");
         Ok(())
     });
-    wait_for("the only proxy has its threads", SOON, || {
+    let pid = wait_for("the only proxy has its threads", SOON, || {
         let all = processes::of_directory(&agent.dir);
         let proxies: Vec<_> = all.iter().filter(|process| process.command.contains("__ingress")).collect();
         let [proxy] = proxies[..] else { bail!("{} proxies", proxies.len()) };
         let threads = fs::read_dir(format!("/proc/{}/task", proxy.pid))?.flatten();
         let names = threads.filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
         ensure!(names.filter(|name| name.starts_with("proxy-")).count() == 3);
-        Ok(())
+        Ok(proxy.pid)
     });
     load.finish();
+
+    // With the agent paused, no new proxy can have opened the port.
+    agent.signal(Signal::SIGSTOP);
+    processes::signal(pid, Signal::SIGKILL);
+    wait_for("the proxy has ended", SOON, || {
+        ensure!(!Path::new(&format!("/proc/{pid}")).exists());
+        Ok(())
+    });
+    let waiting = Connection::open(proxy, SOON);
+    agent.signal(Signal::SIGCONT);
+    assert_eq!(waiting.unwrap().send("GET", "/version", b"").unwrap().text(), "6", "the port has stayed open");
 
     agent.cli().ok(["job", "stop", "-purge", "shop"]);
     let gone = wait_for("an unknown service is not served", SOON, || {

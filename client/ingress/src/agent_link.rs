@@ -1,6 +1,8 @@
 //! The proxy's side of the connection with the agent.
 
 use std::collections::BTreeSet;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::{UnixListener as StdUnixListener, UnixStream as StdUnixStream};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::builder::TableBuilder;
 use crate::control::{self, Report, Update};
+use crate::ports;
 use crate::table::Table;
 use crate::tls::CertificateStore;
 use crate::traffic::Traffic;
@@ -22,6 +25,15 @@ use crate::traffic::Traffic;
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Time for the agent to take a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Where agents connect.
+pub(crate) struct AgentPort {
+    pub(crate) listener: StdUnixListener,
+    /// The agent that has started the proxy. It has the sockets already.
+    pub(crate) first: StdUnixStream,
+    /// Copies of the entry points' sockets, for later agents.
+    pub(crate) sockets: Vec<OwnedFd>,
+}
 
 /// The agent that has connected last.
 struct Agent {
@@ -54,13 +66,16 @@ async fn next_update(agent: &mut Option<Agent>) -> Option<Update> {
 
 /// Serves what the agent says last. While there is no agent, goes on with that.
 pub(crate) async fn follow(
-    control: UnixListener,
+    AgentPort { listener, first, sockets }: AgentPort,
     mut builder: TableBuilder,
     tables: &watch::Sender<Arc<Table>>,
     certificates: &ArcSwap<CertificateStore>,
     traffic: &Traffic,
-) {
-    let mut agent = None;
+) -> std::io::Result<()> {
+    listener.set_nonblocking(true)?;
+    first.set_nonblocking(true)?;
+    let control = UnixListener::from_std(listener)?;
+    let mut agent = Some(Agent::new(UnixStream::from_std(first)?));
     let (mut secrets, mut certificate_problems) = (IngressSecrets::default(), Vec::new());
     let mut reported: Option<BTreeSet<String>> = None;
     let mut next_report = Instant::now() + REPORT_INTERVAL;
@@ -69,7 +84,10 @@ pub(crate) async fn follow(
         tokio::select! {
             accepted = control.accept() => match accepted {
                 Ok((stream, _)) => {
-                    (agent, reported) = (Some(Agent::new(stream)), None);
+                    // The agent connects again after a failure.
+                    if ports::exchange(&stream, &sockets).await.is_ok() {
+                        (agent, reported) = (Some(Agent::new(stream)), None);
+                    }
                     continue;
                 }
                 Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,

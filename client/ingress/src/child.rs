@@ -26,6 +26,14 @@ pub struct Launched {
     pub is_new: bool,
 }
 
+impl Launched {
+    /// Describes a failure to reach the process.
+    pub(crate) fn unreachable(&self, error: &std::io::Error) -> String {
+        let dir = self.socket.parent().unwrap_or(&self.socket).display();
+        format!("cannot connect to it: {error}; the reason may be in its log in {dir}")
+    }
+}
+
 /// Starts the process of the proxy.
 #[async_trait]
 pub trait Launcher: Send + Sync {
@@ -44,16 +52,18 @@ pub trait Launcher: Send + Sync {
 
 /// Connects to the proxy with this configuration, which is started if need be.
 pub async fn connect(launcher: &dyn Launcher, config: &str) -> Result<UnixStream, String> {
+    reach(launcher, config).await.map(|(stream, _)| stream)
+}
+
+/// The same, and returns the process too.
+pub(crate) async fn reach(launcher: &dyn Launcher, config: &str) -> Result<(UnixStream, Launched), String> {
     let mut launched = launcher.ensure_running(config).await?;
     let mut attempts = 0;
     loop {
         match UnixStream::connect(&launched.socket).await {
-            Ok(stream) => return Ok(stream),
+            Ok(stream) => return Ok((stream, launched)),
             Err(_) if attempts < START_ATTEMPTS => tokio::time::sleep(START_DELAY).await,
-            Err(error) => {
-                let dir = launched.socket.parent().unwrap_or(&launched.socket).display();
-                return Err(format!("cannot connect to it: {error}; the reason may be in its log in {dir}"));
-            }
+            Err(error) => return Err(launched.unreachable(&error)),
         }
         attempts += 1;
         if !launched.is_new {
@@ -65,13 +75,23 @@ pub async fn connect(launcher: &dyn Launcher, config: &str) -> Result<UnixStream
 
 /// Opens the socket for the agent, and becomes an unprivileged user. Must be called before any thread exists.
 pub fn settle(socket: &Path) -> Result<StdUnixListener, String> {
+    let control = open_control(socket)?;
+    become_unprivileged()?;
+    Ok(control)
+}
+
+/// The first half of [`settle`].
+pub(crate) fn open_control(socket: &Path) -> Result<StdUnixListener, String> {
     // Each connection takes two descriptors, and the limit that processes begin with is low.
     let raised =
         getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, most)| setrlimit(Resource::RLIMIT_NOFILE, most, most));
     raised.map_err(|error| format!("cannot raise the limit of open files: {error}"))?;
-    let control = listen(socket).map_err(|error| format!("cannot listen on {}: {error}", socket.display()))?;
-    drop_privileges().map_err(|error| format!("cannot become the user {USER}: {error}"))?;
-    Ok(control)
+    listen(socket).map_err(|error| format!("cannot listen on {}: {error}", socket.display()))
+}
+
+/// The second half of [`settle`].
+pub(crate) fn become_unprivileged() -> Result<(), String> {
+    drop_privileges().map_err(|error| format!("cannot become the user {USER}: {error}"))
 }
 
 /// Only the agent's user can connect.

@@ -1,4 +1,6 @@
 //! Messages between the agent and the proxy, over a Unix socket: a length of four bytes, then JSON.
+//!
+//! They follow the exchange of [`crate::ports`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,6 +1,7 @@
 //! The agent's side: keeps the proxy running, and tells it about services.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,15 +16,17 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-use crate::child::{Launcher, connect};
+use crate::child::{Launcher, reach};
 use crate::control::{self, Certificates, Report, Update};
 use crate::table::PATIENCE;
-use crate::{CertificateFiles, Config, metrics};
+use crate::{CertificateFiles, Config, metrics, ports};
 
 /// How often certificate files are read again.
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause between attempts to reach the proxy.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The same after the second failure in a row.
+const FAILURE_DELAY: Duration = Duration::from_secs(2);
 /// Time for which a replaced proxy runs on without new connections, so that its last ones can send their requests.
 const HANDOVER: Duration = Duration::from_secs(1);
 
@@ -121,21 +124,27 @@ impl Keeper {
         let mut certificates = self.certificates().await;
         let mut next_reading = Instant::now() + CERTIFICATE_INTERVAL;
         let mut proxy: Option<Proxy> = None;
+        // Copies of the proxy's sockets, which keep its ports open if it crashes.
+        let mut sockets = Vec::new();
         let mut is_failing = false;
         loop {
             if let Some(services) = self.services(&mut followed, proxy.is_none()) {
-                match self.send(&mut proxy, &services, &certificates).await {
+                match self.send(&mut proxy, &mut sockets, &services, &certificates).await {
                     Ok(()) if is_failing => {
                         info!("the proxy works again");
                         is_failing = false;
                     }
                     Ok(()) => {}
                     Err(error) => {
-                        if !is_failing {
+                        proxy = None;
+                        if std::mem::replace(&mut is_failing, true) {
+                            // A balancer in front must learn that this node serves nothing.
+                            sockets.clear();
+                            tokio::time::sleep(FAILURE_DELAY).await;
+                        } else {
                             warn!(error, "the proxy for ingress does not work");
+                            tokio::time::sleep(RETRY_DELAY).await;
                         }
-                        (proxy, is_failing) = (None, true);
-                        tokio::time::sleep(RETRY_DELAY).await;
                         continue;
                     }
                 }
@@ -210,14 +219,32 @@ impl Keeper {
     async fn send(
         &self,
         proxy: &mut Option<Proxy>,
+        sockets: &mut Vec<OwnedFd>,
         services: &BTreeMap<String, Instances>,
         certificates: &Certificates,
     ) -> Result<(), String> {
         if let Some(proxy) = proxy {
             return proxy.update(&self.catalog, services, certificates).await;
         }
-        let stream = connect(self.launcher.as_ref(), &self.config_text()?).await?;
+        let stream = self.connect(sockets).await?;
         proxy.insert(Proxy::new(stream)).update(&self.catalog, services, certificates).await
+    }
+
+    /// Connects to the proxy, which is started if need be, and exchanges the sockets with it.
+    async fn connect(&self, sockets: &mut Vec<OwnedFd>) -> Result<UnixStream, String> {
+        let mut is_first = true;
+        loop {
+            let (stream, launched) = reach(self.launcher.as_ref(), &self.config_text()?).await?;
+            match ports::exchange(&stream, sockets).await {
+                Ok(served) => {
+                    *sockets = served;
+                    return Ok(stream);
+                }
+                // A killed proxy can take a connection while the kernel closes its descriptors.
+                Err(_) if is_first && !launched.is_new => is_first = false,
+                Err(error) => return Err(launched.unreachable(&error)),
+            }
+        }
     }
 
     /// Stops the proxies that this one replaces. After a failure it is given up, and the next connection tries again.

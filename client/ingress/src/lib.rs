@@ -23,6 +23,7 @@ mod keeper;
 mod metrics;
 mod passwords;
 mod path;
+mod ports;
 mod process;
 mod proxy_protocol;
 mod redirect;

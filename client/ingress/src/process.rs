@@ -1,7 +1,7 @@
 //! The process of the proxy.
 
 use std::net::{SocketAddr, TcpListener as StdListener};
-use std::os::unix::net::UnixListener as StdUnixListener;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use orch_host::udp::ServerSocket;
 use orch_http_server::FIRST_REQUEST_TIMEOUT;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -24,7 +24,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
 use crate::access_log::AccessLog;
-use crate::agent_link::follow;
+use crate::agent_link::{AgentPort, follow};
 use crate::builder::TableBuilder;
 use crate::http::Proxy;
 use crate::request::{Connection, HttpConnection};
@@ -34,7 +34,7 @@ use crate::stream::{self, Kind};
 use crate::table::Table;
 use crate::tls::{ACME_PROTOCOL, CertificateStore};
 use crate::traffic::Traffic;
-use crate::{Config, EntryPoint, child, datagram, proxy_protocol, tls};
+use crate::{Config, EntryPoint, child, datagram, ports, proxy_protocol, tls};
 
 /// The first argument of a process that has to run [`child_main`]. A file with its configuration follows, and the path of the
 /// socket where the agent connects.
@@ -64,18 +64,35 @@ fn run() -> Result<(), String> {
     let replaces = std::env::args().nth(4).is_some_and(|argument| argument == REPLACE);
     let text = std::fs::read_to_string(&file).map_err(|error| format!("cannot read {file}: {error}"))?;
     let ingress: Config = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+    let listener = child::open_control(&socket)?;
+    let lost = |error: std::io::Error| format!("cannot exchange sockets with the agent: {error}");
+    listener.set_nonblocking(false).map_err(lost)?;
+    let (first, _) = listener.accept().map_err(lost)?;
+    let sockets = open_ports(&ingress, ports::receive(first.as_fd()).map_err(lost)?, replaces)?;
+    child::become_unprivileged()?;
+    let copies = sockets.iter().map(Socket::duplicate).collect::<Result<Vec<_>, _>>().map_err(lost)?;
+    ports::send(first.as_fd(), &copies).map_err(lost)?;
+    let control = AgentPort { listener, first, sockets: copies };
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
+    runtime.block_on(serve(ingress, sockets, control)).map_err(|error| error.to_string())
+}
+
+/// Takes the sockets of a crashed proxy with the same configuration, or else binds the entry points.
+fn open_ports(config: &Config, inherited: Vec<OwnedFd>, replaces: bool) -> Result<Vec<Socket>, String> {
+    if inherited.len() == config.entry_points.len() {
+        let pairs = config.entry_points.iter().zip(inherited);
+        return Ok(pairs.map(|(entry_point, socket)| Socket::inherit(entry_point, socket)).collect());
+    }
     let bind = |entry_point: &EntryPoint| {
         Socket::bind(entry_point, replaces)
             .map_err(|error| format!("cannot listen on {} for {:?}: {error}", entry_point.address, entry_point.name))
     };
-    let sockets = ingress.entry_points.iter().map(bind).collect::<Result<Vec<_>, String>>()?;
-    let control = child::settle(&socket)?;
+    let sockets = config.entry_points.iter().map(bind).collect::<Result<Vec<_>, String>>()?;
     if replaces && let Err(error) = sockets.iter().try_for_each(Socket::take_over) {
         warn!(%error, "cannot take new connections from the previous proxy: some may be reset when it stops");
     }
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
-    runtime.block_on(serve(ingress, sockets, control)).map_err(|error| error.to_string())
+    Ok(sockets)
 }
 
 /// What the threads of the proxy share.
@@ -90,7 +107,7 @@ struct Shared {
     stop: CancellationToken,
 }
 
-async fn serve(config: Config, sockets: Vec<Socket>, control: StdUnixListener) -> std::io::Result<()> {
+async fn serve(config: Config, sockets: Vec<Socket>, control: AgentPort) -> std::io::Result<()> {
     let config = Arc::new(config);
     let (tables, table) = watch::channel(Arc::new(Table::default()));
     let certificates = Arc::new(ArcSwap::from_pointee(CertificateStore::default()));
@@ -131,11 +148,12 @@ async fn serve(config: Config, sockets: Vec<Socket>, control: StdUnixListener) -
         let thread = std::thread::Builder::new().name(format!("proxy-{number}"));
         threads.push(thread.spawn(move || serve_thread(&shared, own))?);
     }
-    // A port is closed with the last copy of its socket, which must be that of a thread that accepts connections.
+    // A port is closed with the last copy of its socket, which must be that of a thread that accepts connections. The
+    // copies for the agent end with `follow`.
     drop(listeners);
-    let updates = follow(UnixListener::from_std(control)?, TableBuilder::new(config), &tables, &certificates, &traffic);
+    let updates = follow(control, TableBuilder::new(config), &tables, &certificates, &traffic);
     tokio::select! {
-        () = updates => {}
+        ended = updates => ended?,
         _ = terminate.recv() => {}
     }
     shared.stop.cancel();

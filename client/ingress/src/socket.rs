@@ -1,6 +1,7 @@
 //! The ports of the proxy, and how they pass from one process to the next.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener as StdListener, UdpSocket as StdUdpSocket};
+use std::os::fd::OwnedFd;
 
 use nix::libc::{sock_filter, sock_fprog};
 use nix::sys::socket::setsockopt;
@@ -38,6 +39,18 @@ impl Socket {
         // More than the standard library's, for many clients that come at once.
         socket.listen(BACKLOG)?;
         Ok(Self::Tcp(socket.into()))
+    }
+
+    /// The socket that a crashed proxy had for this entry point.
+    pub(crate) fn inherit(entry_point: &EntryPoint, socket: OwnedFd) -> Self {
+        if entry_point.is_udp { Self::Udp(socket.into()) } else { Self::Tcp(socket.into()) }
+    }
+
+    pub(crate) fn duplicate(&self) -> std::io::Result<OwnedFd> {
+        match self {
+            Self::Tcp(socket) => socket.try_clone().map(Into::into),
+            Self::Udp(socket) => socket.try_clone().map(Into::into),
+        }
     }
 
     /// Steers all new connections of the `SO_REUSEPORT` group to this socket. Otherwise the old proxy's socket would get
