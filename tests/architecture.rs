@@ -110,6 +110,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-failure",
             "orch-api",
             "orch-catalog",
+            // `forwardauth` can name a service as DNS does.
+            "orch-dns",
             "orch-model",
             "orch-ingress-tags",
             "orch-tls",

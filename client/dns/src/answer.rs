@@ -53,6 +53,24 @@ impl Answer {
     }
 }
 
+impl ServiceName {
+    /// The instances of a catalogue that should get requests for this name, in random order. `nearest` chooses the
+    /// namespace if the name has none.
+    pub fn choose<'a>(
+        &self,
+        instances: &'a [ServiceRegistration],
+        nearest: impl FnOnce(&'a [ServiceRegistration]) -> &'a [ServiceRegistration],
+    ) -> Vec<&'a ServiceRegistration> {
+        let instances = match &self.namespace {
+            Some(namespace) => in_named_namespace(instances, namespace),
+            None => nearest(instances),
+        };
+        let mut found: Vec<_> = usable(instances).filter(|instance| fits(instance, self)).collect();
+        found.shuffle(&mut rand::rng());
+        found
+    }
+}
+
 /// The records of a service, in random order.
 pub(crate) fn of_service(
     kind: RecordType,
@@ -60,12 +78,7 @@ pub(crate) fn of_service(
     instances: &[ServiceRegistration],
     own_namespace: &str,
 ) -> Answer {
-    let instances = match &wanted.namespace {
-        Some(namespace) => in_named_namespace(instances, namespace),
-        None => in_nearest_namespace(instances, own_namespace),
-    };
-    let mut found: Vec<_> = usable(instances).filter(|instance| fits(instance, wanted)).collect();
-    found.shuffle(&mut rand::rng());
+    let found = wanted.choose(instances, |all| in_nearest_namespace(all, own_namespace));
     let records = match kind {
         RecordType::SRV => found.iter().copied().filter_map(service).collect(),
         RecordType::A | RecordType::AAAA | RecordType::ANY | RecordType::CNAME => addresses(kind, &found),

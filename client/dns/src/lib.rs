@@ -17,6 +17,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use orch_catalog::Catalog;
 
+pub use self::names::ServiceName;
 pub use self::server::{BindError, Server};
 
 /// Finds the nodes of the cluster.

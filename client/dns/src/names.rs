@@ -17,12 +17,21 @@ pub(crate) enum Subject {
     Nothing,
 }
 
+/// A service, as a name such as `v2.web.service.consul` describes it. All parts are in lower case.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct ServiceName {
-    pub(crate) name: String,
+pub struct ServiceName {
+    pub name: String,
     pub(crate) tag: Option<String>,
     pub(crate) namespace: Option<String>,
     pub(crate) datacenter: Option<String>,
+}
+
+impl ServiceName {
+    /// The service that a host name stands for, if any.
+    pub fn of_host(host: &str) -> Option<Self> {
+        let labels: Vec<_> = host.trim_end_matches('.').split('.').map(str::to_ascii_lowercase).collect();
+        if let Subject::Service(service) = parse(&labels)? { Some(service) } else { None }
+    }
 }
 
 /// Reads a name, whose labels are in lower case. `None` if it is not in our zones.
