@@ -226,6 +226,14 @@ pub fn forbids_fallback(tags: &[String]) -> bool {
     tags.iter().filter_map(|tag| fallback_value(tag)).any(|value| traefik::boolean(value) == Some(false))
 }
 
+/// The URL in a tag or middleware option that sets the address of `forwardauth`.
+pub fn forward_auth_address(setting: &str) -> Option<&str> {
+    const KEY: &str = "forwardauth.address";
+    let (key, value) = setting.split_once('=')?;
+    let key = key.trim_end();
+    key.get(key.len().checked_sub(KEY.len())?..)?.eq_ignore_ascii_case(KEY).then(|| value.trim())
+}
+
 /// The host names that the default rule of a proxy gives a service.
 pub fn default_hosts(default_rule: &str, service: &str) -> Vec<String> {
     let rule = traefik::default_rule(default_rule, service, &Budget::default());

@@ -14,9 +14,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::auth_services::AuthServices;
 use crate::builder::TableBuilder;
 use crate::control::{self, Report, Update};
 use crate::ports;
+use crate::steps::Steps;
 use crate::table::Table;
 use crate::tls::CertificateStore;
 use crate::traffic::Traffic;
@@ -70,6 +72,7 @@ pub(crate) async fn follow(
     mut builder: TableBuilder,
     tables: &watch::Sender<Arc<Table>>,
     certificates: &ArcSwap<CertificateStore>,
+    steps: &Steps,
     traffic: &Traffic,
 ) -> std::io::Result<()> {
     listener.set_nonblocking(true)?;
@@ -102,6 +105,9 @@ pub(crate) async fn follow(
                         let (store, problems) = CertificateStore::load(&given);
                         (secrets, certificate_problems) = (given.secrets, problems);
                         certificates.store(Arc::new(store));
+                    }
+                    if let Some(services) = update.auth_services {
+                        steps.auth_services.store(Arc::new(AuthServices(services)));
                     }
                     builder.update(update.services, update.is_complete);
                     builder.remove(&update.withdrawn);

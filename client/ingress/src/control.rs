@@ -26,6 +26,8 @@ pub(crate) struct Update {
     pub(crate) withdrawn: BTreeSet<String>,
     /// `None` if they have not changed.
     pub(crate) certificates: Option<Certificates>,
+    /// The instances of all services that `forwardauth` names; `None` if they have not changed.
+    pub(crate) auth_services: Option<BTreeMap<String, Vec<ServiceRegistration>>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
+use crate::auth_services::FollowedAuthServices;
 use crate::child::{Launcher, reach};
 use crate::control::{self, Certificates, Report, Update};
 use crate::table::PATIENCE;
@@ -59,6 +60,7 @@ struct Proxy {
     _reader: AbortOnDropHandle<()>,
     /// The services as they were sent.
     services: BTreeMap<String, Instances>,
+    auth_services: BTreeMap<String, Instances>,
     certificates: Option<Certificates>,
     /// When the proxies that it replaces are stopped; `None` once they are.
     handover_ends: Option<Instant>,
@@ -77,7 +79,8 @@ impl Proxy {
         };
         let reader = AbortOnDropHandle::new(tokio::spawn(read_all));
         let handover_ends = Some(Instant::now() + HANDOVER);
-        Self { writer, reports, _reader: reader, services: BTreeMap::new(), certificates: None, handover_ends }
+        let (services, auth_services) = (BTreeMap::new(), BTreeMap::new());
+        Self { writer, reports, _reader: reader, services, auth_services, certificates: None, handover_ends }
     }
 
     /// Sends what the proxy does not know yet.
@@ -85,6 +88,7 @@ impl Proxy {
         &mut self,
         catalog: &Catalog,
         current: &BTreeMap<String, Instances>,
+        auth: &BTreeMap<String, Instances>,
         certificates: &Certificates,
     ) -> Result<(), String> {
         let is_complete = self.certificates.is_none();
@@ -97,14 +101,20 @@ impl Proxy {
         let gone = self.services.keys().filter(|name| !current.contains_key(*name));
         services.extend(gone.map(|name| (name.clone(), Vec::new())));
         let certificates = Some(certificates).filter(|certificates| self.certificates.as_ref() != Some(certificates));
-        if services.is_empty() && certificates.is_none() {
+        let is_sent = |(name, instances): (&String, &Instances)| {
+            self.auth_services.get(name).is_some_and(|sent| Arc::ptr_eq(sent, instances))
+        };
+        let has_new_auth = auth.len() != self.auth_services.len() || !auth.iter().all(is_sent);
+        let auth_services = has_new_auth.then(|| auth.iter().map(|(name, it)| (name.clone(), it.to_vec())).collect());
+        if services.is_empty() && certificates.is_none() && !has_new_auth {
             return Ok(());
         }
         let is_withdrawn = |name: &&String| catalog.is_withdrawn(name);
         let withdrawn = services.keys().filter(is_withdrawn).cloned().collect();
-        let update = Update { services, is_complete, withdrawn, certificates: certificates.cloned() };
+        let update = Update { services, is_complete, withdrawn, certificates: certificates.cloned(), auth_services };
         control::send(&mut self.writer, &update).await.map_err(|error| format!("cannot write to it: {error}"))?;
         self.services.clone_from(current);
+        self.auth_services.clone_from(auth);
         self.certificates = update.certificates.or(self.certificates.take());
         Ok(())
     }
@@ -126,10 +136,12 @@ impl Keeper {
         let mut proxy: Option<Proxy> = None;
         // Copies of the proxy's sockets, which keep its ports open if it crashes.
         let mut sockets = Vec::new();
+        let mut auth_services = FollowedAuthServices::default();
         let mut is_failing = false;
         loop {
+            let auth = auth_services.update(&self.catalog, &self.config);
             if let Some(services) = self.services(&mut followed, proxy.is_none()) {
-                match self.send(&mut proxy, &mut sockets, &services, &certificates).await {
+                match self.send(&mut proxy, &mut sockets, &services, &auth, &certificates).await {
                     Ok(()) if is_failing => {
                         info!("the proxy works again");
                         is_failing = false;
@@ -221,13 +233,14 @@ impl Keeper {
         proxy: &mut Option<Proxy>,
         sockets: &mut Vec<OwnedFd>,
         services: &BTreeMap<String, Instances>,
+        auth: &BTreeMap<String, Instances>,
         certificates: &Certificates,
     ) -> Result<(), String> {
         if let Some(proxy) = proxy {
-            return proxy.update(&self.catalog, services, certificates).await;
+            return proxy.update(&self.catalog, services, auth, certificates).await;
         }
         let stream = self.connect(sockets).await?;
-        proxy.insert(Proxy::new(stream)).update(&self.catalog, services, certificates).await
+        proxy.insert(Proxy::new(stream)).update(&self.catalog, services, auth, certificates).await
     }
 
     /// Connects to the proxy, which is started if need be, and exchanges the sockets with it.

@@ -9,6 +9,7 @@
 
 mod access_log;
 mod agent_link;
+mod auth_services;
 pub mod backend;
 mod body;
 mod builder;

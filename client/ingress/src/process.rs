@@ -151,7 +151,7 @@ async fn serve(config: Config, sockets: Vec<Socket>, control: AgentPort) -> std:
     // A port is closed with the last copy of its socket, which must be that of a thread that accepts connections. The
     // copies for the agent end with `follow`.
     drop(listeners);
-    let updates = follow(control, TableBuilder::new(config), &tables, &certificates, &traffic);
+    let updates = follow(control, TableBuilder::new(config), &tables, &certificates, &shared.steps, &traffic);
     tokio::select! {
         ended = updates => ended?,
         _ = terminate.recv() => {}

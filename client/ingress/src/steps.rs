@@ -16,7 +16,9 @@ use ::http::header::{
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_METHOD,
     AUTHORIZATION, CONTENT_LENGTH, HOST, ORIGIN, RETRY_AFTER, STRICT_TRANSPORT_SECURITY, WWW_AUTHENTICATE,
 };
+use ::http::uri::Authority;
 use ::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use arc_swap::ArcSwap;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
@@ -36,6 +38,7 @@ use percent_encoding::percent_decode_str;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use crate::auth_services::AuthServices;
 use crate::passwords::Passwords;
 use crate::request::{Outgoing, Pending, ResponseChange, is_of_proxies, remove_hop_by_hop, set};
 use crate::response::{Content, Reply, refusal};
@@ -45,6 +48,9 @@ use crate::{Config, path, redirect};
 
 /// Time for a server to decide about a request.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Time for it to accept a connection, after which another instance is asked.
+const AUTH_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Log lines a minute about servers that cannot be asked.
 const FAILURE_LINES: NonZeroU32 = NonZeroU32::new(6).expect("6 is not 0");
@@ -62,6 +68,7 @@ pub(crate) struct Steps {
     config: Arc<Config>,
     passwords: Passwords,
     authorities: Client<HttpConnector<CheckedResolver>, Empty<Bytes>>,
+    pub(crate) auth_services: ArcSwap<AuthServices>,
     /// Limits the log lines about servers for `forwardauth`.
     failures: DefaultDirectRateLimiter,
     limiters: ByLimit<RateLimit, Limiter>,
@@ -72,11 +79,12 @@ impl Steps {
     pub(crate) fn new(config: Arc<Config>) -> Self {
         let resolver = CheckedResolver { config: Arc::clone(&config), names: GaiResolver::new() };
         let mut connector = HttpConnector::new_with_resolver(resolver);
-        connector.set_connect_timeout(Some(AUTH_TIMEOUT));
+        connector.set_connect_timeout(Some(AUTH_CONNECT_TIMEOUT));
         let authorities = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector);
         let (limiters, places) = (Mutex::default(), Mutex::default());
         let failures = RateLimiter::direct(Quota::per_minute(FAILURE_LINES));
-        Self { config, passwords: Passwords::default(), authorities, failures, limiters, places }
+        let (passwords, auth_services) = (Passwords::default(), ArcSwap::default());
+        Self { config, passwords, authorities, auth_services, failures, limiters, places }
     }
 
     /// What an instance gets. An error is the response of a request that gets no further.
@@ -126,7 +134,9 @@ impl Steps {
                     outgoing.headers.to_mut().remove(AUTHORIZATION);
                 }
             }
-            Action::ForwardAuth(authority) => Box::pin(self.ask(&request.method, authority, outgoing)).await?,
+            Action::ForwardAuth(authority) => {
+                Box::pin(self.ask(&request.method, &route.name, authority, outgoing)).await?;
+            }
             Action::AllowClients(networks) => {
                 if !networks.iter().any(|network| network.contains(&request.client)) {
                     return Err(refusal(StatusCode::FORBIDDEN));
@@ -197,12 +207,18 @@ impl Steps {
     async fn ask(
         &self,
         method: &Method,
+        route: &RouteName,
         authority: &ForwardAuth,
         outgoing: &mut Outgoing<'_>,
     ) -> Result<(), Box<Reply>> {
-        let mut answer = self.answer_of(authority, method, outgoing).await.map_err(|error| {
+        let mut answer = self.answer_of(authority, &route.namespace, method, outgoing).await.map_err(|error| {
             if self.failures.check().is_ok() {
-                tracing::warn!(address = authority.address, error, "request for `forwardauth` failed");
+                tracing::warn!(
+                    service = route.service,
+                    address = authority.address,
+                    error,
+                    "request for `forwardauth` failed"
+                );
             }
             refusal(StatusCode::INTERNAL_SERVER_ERROR)
         })?;
@@ -224,6 +240,7 @@ impl Steps {
     async fn answer_of(
         &self,
         authority: &ForwardAuth,
+        namespace: &str,
         method: &Method,
         outgoing: &Outgoing<'_>,
     ) -> Result<Response<Incoming>, String> {
@@ -244,9 +261,27 @@ impl Steps {
             let value = HeaderValue::from_str(value).map_err(|error| error.to_string())?;
             headers.insert(HeaderName::from_static(name), value);
         }
-        let answer =
-            timeout(AUTH_TIMEOUT, self.authorities.request(question)).await.map_err(|_| "no answer in time")?;
-        answer.map_err(|error| ErrorChain(&error).to_string())
+        timeout(AUTH_TIMEOUT, self.send(question, namespace)).await.map_err(|_| "no answer in time")?
+    }
+
+    /// Sends a question to the first instance of the named service that accepts it, or to what the machine's resolver finds.
+    async fn send(&self, question: Request<Empty<Bytes>>, namespace: &str) -> Result<Response<Incoming>, String> {
+        let found = self.auth_services.load().addresses(question.uri(), namespace, &self.config.addresses);
+        let mut refused = None;
+        for address in found.iter().flatten() {
+            let addressed = addressed_to(&question, *address).ok_or("its address is not a URL")?;
+            match self.authorities.request(addressed).await {
+                Err(error) if error.is_connect() => refused = Some(format!("{address}: {}", ErrorChain(&error))),
+                answer => return answer.map_err(|error| format!("{address}: {}", ErrorChain(&error))),
+            }
+        }
+        if let Some(error) = refused {
+            return Err(error);
+        }
+        // Also for the name of a service, which a Consul beside this cluster may know.
+        let context =
+            if found.is_some() { "the service has no usable instance, and the resolver failed: " } else { "" };
+        self.authorities.request(question).await.map_err(|error| format!("{context}{}", ErrorChain(&error)))
     }
 
     fn check_rate(&self, client: IpAddr, name: &Arc<RouteName>, limit: RateLimit) -> Result<(), Box<Reply>> {
@@ -265,6 +300,15 @@ impl Steps {
             reply
         })
     }
+}
+
+/// A copy of a request that goes to `address`, and keeps the name in its `Host` header.
+fn addressed_to(request: &Request<Empty<Bytes>>, address: SocketAddr) -> Option<Request<Empty<Bytes>>> {
+    let (mut copy, mut uri) = (request.clone(), request.uri().clone().into_parts());
+    let name = uri.authority.replace(Authority::try_from(address.to_string()).ok()?)?;
+    copy.headers_mut().insert(HOST, HeaderValue::from_str(name.as_str()).ok()?);
+    *copy.uri_mut() = Uri::from_parts(uri).ok()?;
+    Some(copy)
 }
 
 /// Answers the question of a browser whether a page of another origin may send a request, or adds what lets the page read

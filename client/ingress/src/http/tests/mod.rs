@@ -14,28 +14,30 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
+use crate::auth_services::AuthServices;
 use crate::builder::TableBuilder;
 
 struct TestProxy {
     address: SocketAddr,
     builder: TableBuilder,
     tables: watch::Sender<Arc<Table>>,
+    steps: Arc<Steps>,
 }
 
 impl TestProxy {
     async fn start() -> Self {
+        Self::with_config(Config::default()).await
+    }
+
+    async fn with_config(config: Config) -> Self {
         let (tables, table) = watch::channel(Arc::default());
         let config = Arc::new(Config {
             addresses: crate::AddressPolicy { serves_loopback: true, denied_ports: Vec::new() },
-            ..Config::default()
+            ..config
         });
-        let proxy = Proxy::new(
-            Arc::clone(&config),
-            table,
-            Arc::default(),
-            Arc::new(Traffic::new(None)),
-            Arc::new(Steps::new(Arc::clone(&config))),
-        );
+        let steps = Arc::new(Steps::new(Arc::clone(&config)));
+        let proxy =
+            Proxy::new(Arc::clone(&config), table, Arc::default(), Arc::new(Traffic::new(None)), Arc::clone(&steps));
         let proxy = Arc::new(proxy);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -52,7 +54,7 @@ impl TestProxy {
                 });
             }
         });
-        Self { address, builder: TableBuilder::new(config), tables }
+        Self { address, builder: TableBuilder::new(config), tables, steps }
     }
 
     /// Serves these instances, by number and address.
@@ -247,6 +249,27 @@ async fn another_server_can_decide_about_requests() {
         let answer = proxy.ask("GET /x HTTP/1.1\r\nHost: a.b\r\nConnection: close\r\n\r\n").await;
         assert!(answer.starts_with(&format!("HTTP/1.1 {expected}")), "{answer}");
         assert_eq!(answer.contains("x-user: ann"), expected == "200", "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_service_that_decides_about_requests_is_found_by_its_name() {
+    let mut proxy = TestProxy::start().await;
+    let port = instance("HTTP/1.1 403 Forbidden\r\nconnection: close\r\n\r\n").await.port();
+    // The first refuses connections.
+    let instances = ["127.0.0.2", "127.0.0.1"].map(|address| ServiceRegistration {
+        address: address.into(),
+        status: ServiceStatus::Passing,
+        ..ServiceRegistration::default()
+    });
+    proxy.steps.auth_services.store(Arc::new(AuthServices([("login".to_owned(), instances.into())].into())));
+    let tag = format!("traefik.http.middlewares.m.forwardauth.address=http://login.service.consul:{port}/verify?a");
+    proxy.serve(&[(1, instance(ECHO).await)], &[RULE, "traefik.http.routers.a.middlewares=m", &tag]);
+    for _ in 0..10 {
+        let answer = proxy.ask("GET /x HTTP/1.1\r\nHost: a.b\r\nConnection: close\r\n\r\n").await;
+        for part in ["HTTP/1.1 403", "GET /verify?a ", &format!("host: login.service.consul:{port}\r")] {
+            assert!(answer.contains(part), "{part} in {answer}");
+        }
     }
 }
 
