@@ -110,6 +110,9 @@ impl FileReader<'_> {
                         self.merged.vaults.entry(own.clone()).or_default();
                         label = Some(own);
                     }
+                    if section.path == "ingress.servers_transport" {
+                        self.merged.transports.entry(block.label(0).to_owned()).or_default();
+                    }
                     if section.path == "keyring" {
                         // There can be several blocks of one provider.
                         let name = inner.opt_string("name").filter(|name| !name.is_empty());

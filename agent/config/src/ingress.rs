@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ipnet::IpNet;
-use orch_ingress::{CertificateFiles, Config, EntryPoint, MAX_ENTRY_POINTS};
+use orch_ingress::{CertificateFiles, Config, EntryPoint, MAX_ENTRY_POINTS, Transport};
 
 use crate::merged::{MergedSettings, Setting};
 use crate::value::SettingValue;
@@ -41,6 +41,7 @@ pub(crate) fn build(merged: &mut MergedSettings) -> Option<Config> {
         entry_points,
         default_rule: merged.text("ingress.default_rule").map(str::to_owned),
         middlewares: middlewares(merged),
+        transports: transports(merged),
         trusted_proxies: trusted_proxies(merged),
         access_log: merged.bool("ingress.access_log").unwrap_or(false),
         threads: merged.int("ingress.threads", 1, 1024),
@@ -61,6 +62,36 @@ fn middlewares(merged: &mut MergedSettings) -> BTreeMap<String, Vec<String>> {
     blocks.into_iter().map(|(name, settings)| (name.to_ascii_lowercase(), options(settings))).collect()
 }
 
+fn transports(merged: &mut MergedSettings) -> BTreeMap<String, Transport> {
+    let mut transports = BTreeMap::new();
+    for (name, settings) in std::mem::take(&mut merged.transports) {
+        let origin = settings.values().next().map(|setting| setting.origin.clone()).unwrap_or_default();
+        match transport(&settings) {
+            Ok(transport) => drop(transports.insert(name.to_ascii_lowercase(), transport)),
+            Err(problem) => merged.problems.push(format!("{origin}: servers_transport \"{name}\" {problem}")),
+        }
+    }
+    transports
+}
+
+fn transport(settings: &BTreeMap<String, Setting>) -> Result<Transport, String> {
+    let skips = matches!(settings.get("insecure_skip_verify").map(|it| &it.value), Some(SettingValue::Bool(true)));
+    let transport = match text(settings, "ca_file") {
+        Some(_) if skips => return Err("has a `ca_file`, but `insecure_skip_verify = true`".to_owned()),
+        None if skips => Transport::unverified(),
+        file => Transport::verified(file.map(Path::new)).map_err(|error| format!("has no usable CA: {error}"))?,
+    };
+    let Some(name) = text(settings, "server_name") else { return Ok(transport) };
+    transport.with_server_name(name).ok_or_else(|| format!("has the `server_name` {name:?}, which is not a host name"))
+}
+
+fn text<'a>(settings: &'a BTreeMap<String, Setting>, key: &str) -> Option<&'a str> {
+    match settings.get(key).map(|setting| &setting.value) {
+        Some(SettingValue::Text(text)) if !text.is_empty() => Some(text),
+        _ => None,
+    }
+}
+
 fn trusted_proxies(merged: &mut MergedSettings) -> Vec<IpNet> {
     let mut networks = Vec::new();
     for text in merged.list("ingress.trusted_proxies") {
@@ -73,10 +104,7 @@ fn trusted_proxies(merged: &mut MergedSettings) -> Vec<IpNet> {
 }
 
 fn entry_point(name: &str, settings: &BTreeMap<String, Setting>) -> Result<EntryPoint, String> {
-    let text = |key: &str| match settings.get(key).map(|setting| &setting.value) {
-        Some(SettingValue::Text(text)) if !text.is_empty() => Some(text.as_str()),
-        _ => None,
-    };
+    let text = |key: &str| text(settings, key);
     let address = text("address").ok_or("needs an `address` such as \":80\"")?;
     let certificate = match (text("cert_file"), text("key_file")) {
         (Some(certificate), Some(key)) => {
@@ -108,5 +136,32 @@ fn parse_address(text: &str) -> Result<SocketAddr, String> {
     match text.strip_prefix(':') {
         Some(port) => Ok(SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), port.parse().map_err(|_| invalid())?)),
         None => text.parse().map_err(|_| invalid()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::ConfigFiles;
+
+    fn load(blocks: &str) -> Result<Config, String> {
+        let text = format!("data_dir = \"/d\"\nclient {{ enabled = true }}\ningress {{\n{blocks}\n}}");
+        let agent = ConfigFiles::new().with("a.hcl", &text).load().map_err(|error| error.to_string())?;
+        Ok(agent.ingress.unwrap())
+    }
+
+    #[test]
+    fn transports_verify_unless_they_say_otherwise() {
+        let blocks = "servers_transport \"Empty\" {}\nservers_transport \"skip\" { insecure_skip_verify = true }";
+        let expected = [("empty", Transport::verified(None).unwrap()), ("skip", Transport::unverified())];
+        assert_eq!(load(blocks).unwrap().transports, expected.map(|(name, it)| (name.to_owned(), it)).into());
+        for (keys, expected) in [
+            ("ca_file = \"/no/ca.pem\"", "/no/ca.pem"),
+            ("ca_file = \"/no/ca.pem\"\ninsecure_skip_verify = true", "but `insecure_skip_verify = true`"),
+            ("server_name = \"a b\"", "is not a host name"),
+        ] {
+            let error = load(&format!("servers_transport \"a\" {{\n{keys}\n}}")).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
     }
 }

@@ -27,6 +27,8 @@ pub(crate) struct MergedSettings {
     pub(crate) entry_points: BTreeMap<String, BTreeMap<String, Setting>>,
     /// Settings of `ingress.middleware` blocks, by name and key.
     pub(crate) middlewares: BTreeMap<String, BTreeMap<String, Setting>>,
+    /// Settings of `ingress.servers_transport` blocks, by name and key. Some have none.
+    pub(crate) transports: BTreeMap<String, BTreeMap<String, Setting>>,
     /// Settings of `keyring` blocks, by provider and name. Some have none.
     pub(crate) keyrings: BTreeMap<String, BTreeMap<String, Setting>>,
     /// Settings of `vault` blocks, by name and key. Some have none.
@@ -52,6 +54,7 @@ impl MergedSettings {
                 ("client.device.", &mut self.devices),
                 ("ingress.entrypoint.", &mut self.entry_points),
                 ("ingress.middleware.", &mut self.middlewares),
+                ("ingress.servers_transport.", &mut self.transports),
                 ("keyring.", &mut self.keyrings),
                 ("vault.", &mut self.vaults),
                 ("audit.sink.", &mut self.audit_sinks),

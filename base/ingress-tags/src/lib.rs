@@ -121,6 +121,8 @@ pub enum RouterKind {
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Target {
     pub scheme: Scheme,
+    /// The name of the operator's TLS settings for these instances, in lower case.
+    pub transport: Option<String>,
     /// A port that replaces the service's.
     pub port: Option<u16>,
     /// The cookie that keeps a client at its instance.
@@ -154,7 +156,7 @@ pub enum Scheme {
     Http,
     /// HTTP/2 without encryption.
     H2c,
-    /// Encrypted. The certificate is not verified: instances are known by their addresses, not by names.
+    /// Encrypted. Without a transport, the certificate is not verified: instances are known by addresses, not by names.
     Https,
 }
 

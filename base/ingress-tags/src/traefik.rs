@@ -303,6 +303,9 @@ impl Reader<'_> {
                 router.unsupported = Some(problem);
             }
         }
+        if protocol != "http" && target.transport.is_some() {
+            router.unsupported = Some("loadbalancer.serverstransport is only supported for HTTP".to_owned());
+        }
         router.target = target;
     }
 }
@@ -318,6 +321,9 @@ fn set(target: &mut Target, service: &str, setting: &str, value: &str) -> Result
         ("server.scheme", "h2c") => target.scheme = Scheme::H2c,
         ("server.scheme", "https") => target.scheme = Scheme::Https,
         ("server.scheme", "http") => {}
+        ("serverstransport", "" | "default@internal") => {}
+        // Only the operator defines transports, so the provider in `name@file` says nothing.
+        ("serverstransport", name) => target.transport = name.split('@').next().map(str::to_ascii_lowercase),
         ("passhostheader", _) => target.replaces_host = !is_set()?,
         ("proxyprotocol", _) => target.proxy_protocol = is_set()?.then_some(2),
         ("proxyprotocol.version", "1") => target.proxy_protocol = Some(1),
@@ -418,6 +424,18 @@ mod tests {
         let with_client_certificates =
             read_all(&["traefik.http.routers.a.rule=Host(`a`)", "traefik.http.routers.a.tls.options=mtls@file"]);
         assert!(with_client_certificates.routers[0].unsupported.is_some());
+    }
+
+    #[test]
+    fn a_transport_is_named_with_or_without_its_provider() {
+        for (reference, name) in [("Inner@file", Some("inner")), ("inner", Some("inner")), ("default@internal", None)] {
+            let tag = format!("traefik.http.services.a.loadBalancer.serversTransport={reference}");
+            let Router { target, unsupported, .. } = read_all(&["traefik.enable=true", &tag]).routers.remove(0);
+            assert_eq!((target.transport.as_deref(), unsupported), (name, None));
+        }
+        let stream =
+            ["traefik.tcp.routers.a.rule=HostSNI(`*`)", "traefik.tcp.services.a.loadbalancer.serverstransport=b"];
+        assert!(read_all(&stream).routers[0].unsupported.is_some());
     }
 
     #[test]

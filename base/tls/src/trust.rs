@@ -36,6 +36,11 @@ pub fn unverified() -> ClientConfig {
     builder(None).with_no_client_auth()
 }
 
+/// Settings for connections that accept certificates of these CAs, or of the system's if there are none.
+pub fn verified(authorities: Vec<CertificateDer<'static>>) -> ClientConfig {
+    builder(Some(Trust::new(authorities))).with_no_client_auth()
+}
+
 fn builder(trust: Option<Trust>) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
     let provider = crate::provider();
     let verifier = ServerVerifier { rules: trust, algorithms: provider.signature_verification_algorithms };
@@ -62,16 +67,7 @@ impl ClientFiles {
             (None, Some(directory)) => certificates_of_directory(directory)?,
             (None, None) => Vec::new(),
         };
-        let mut roots = RootCertStore::empty();
-        if named.is_empty() {
-            // Without any, the check fails with a message that names the remedy.
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        } else {
-            roots.add_parsable_certificates(named.iter().cloned());
-        }
-        // Fails only without roots.
-        let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crate::provider()).build().ok();
-        Ok(Trust { webpki, named })
+        Ok(Trust::new(named))
     }
 }
 
@@ -102,6 +98,21 @@ struct Trust {
     webpki: Option<Arc<WebPkiServerVerifier>>,
     /// Certificates that the user has named.
     named: Vec<CertificateDer<'static>>,
+}
+
+impl Trust {
+    fn new(named: Vec<CertificateDer<'static>>) -> Self {
+        let mut roots = RootCertStore::empty();
+        if named.is_empty() {
+            // Without any, the check fails with a message that names the remedy.
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        } else {
+            roots.add_parsable_certificates(named.iter().cloned());
+        }
+        // Fails only without roots.
+        let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crate::provider()).build().ok();
+        Self { webpki, named }
+    }
 }
 
 impl CheckServer for Option<Trust> {

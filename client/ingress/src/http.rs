@@ -12,22 +12,22 @@ use http_body::Body as _;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use orch_failure::Backoff;
-use orch_ingress_tags::Scheme;
+use orch_ingress_tags::{Scheme, Target};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::Config;
 use crate::access_log::LoggedRequest;
 use crate::backend::{Backend, choose};
 use crate::connect::{CONNECT_TIMEOUT, Failure};
-use crate::http1::{self, InstanceRequest};
-use crate::http2;
+use crate::http1::InstanceRequest;
 use crate::request::{Connection, HttpConnection, Outgoing, Pending, is_grpc, remove_hop_by_hop};
 use crate::response::{Content, Reply, ResponseBody, refusal};
 use crate::steps::Steps;
 use crate::table::{Route, Table};
 use crate::tls::CertificateStore;
 use crate::traffic::{Exchange, Traffic};
+use crate::transport::{Clients, is_untrusted};
+use crate::{Config, FastMap, Transport};
 
 /// Requests that wait for an instance at the same time; others are answered at once.
 const MAX_WAITING: usize = 10_000;
@@ -45,10 +45,11 @@ pub(crate) struct Proxy {
     certificates: Arc<ArcSwap<CertificateStore>>,
     pub(crate) traffic: Arc<Traffic>,
     steps: Arc<Steps>,
-    http1: http1::Client,
-    https: http1::Client,
-    h2c: Arc<http2::Pool>,
-    h2: Arc<http2::Pool>,
+    plain: Clients,
+    /// For instances that speak HTTPS and name no transport.
+    unverified: Clients,
+    /// By name of the transport.
+    transports: FastMap<String, Clients>,
     waiting: Semaphore,
 }
 
@@ -61,15 +62,14 @@ impl Proxy {
         steps: Arc<Steps>,
     ) -> Self {
         Self {
+            transports: config.transports.iter().map(|(name, it)| (name.clone(), it.clients())).collect(),
             steps,
             config,
             table,
             certificates,
             traffic,
-            http1: http1::Client::new(None),
-            https: http1::Client::new(Some(Arc::new(orch_tls::trust::unverified()))),
-            h2c: Arc::default(),
-            h2: Arc::new(http2::Pool::encrypted()),
+            plain: Clients::plain(),
+            unverified: Transport::unverified().clients(),
             waiting: Semaphore::new(MAX_WAITING),
         }
     }
@@ -160,7 +160,11 @@ impl Proxy {
             };
             match self.attempt(request, &mut outgoing, route, &backend, exchange).await {
                 Attempt::Answered(reply) => return Ok(reply),
-                Attempt::Refused => {
+                // Waiting does not mend a certificate.
+                Attempt::Untrusted if tried.len() + 1 >= service.backends.len() => {
+                    return Err(refusal_after(&outgoing, StatusCode::BAD_GATEWAY));
+                }
+                Attempt::Refused | Attempt::Untrusted => {
                     backend.pause();
                     tried.push(backend.id.clone());
                 }
@@ -187,6 +191,15 @@ impl Proxy {
         drop(timeout_at(deadline, table.wait_for(|table| !Arc::ptr_eq(table, current))).await);
     }
 
+    /// `None` for a transport that the operator has not defined.
+    fn clients(&self, target: &Target) -> Option<&Clients> {
+        match (target.scheme, &target.transport) {
+            (Scheme::Http | Scheme::H2c, _) => Some(&self.plain),
+            (Scheme::Https, None) => Some(&self.unverified),
+            (Scheme::Https, Some(name)) => self.transports.get(name),
+        }
+    }
+
     async fn attempt(
         &self,
         request: &Pending,
@@ -204,17 +217,16 @@ impl Proxy {
             let Ok(host) = HeaderValue::from_str(&backend.address) else { return Attempt::Broken };
             outgoing.headers.to_mut().insert(HOST, host);
         }
+        let Some(clients) = self.clients(target) else { return Attempt::Broken };
         let answered = if target.scheme == Scheme::H2c || is_grpc(&request.headers) {
             let Some(request) = outgoing.to_http2(request, &route.service, &backend.address) else {
                 return Attempt::Broken;
             };
-            let pool = if target.scheme == Scheme::Https { &self.h2 } else { &self.h2c };
-            Box::pin(pool.send(&backend.address, request)).await.map(|response| response.map(Content::Passed))
+            Box::pin(clients.http2.send(&backend.address, request)).await.map(|response| response.map(Content::Passed))
         } else {
-            let client = if target.scheme == Scheme::Https { &self.https } else { &self.http1 };
             let (Pending { method, body, .. }, Outgoing { path, headers, .. }) = (request, &*outgoing);
             let request = InstanceRequest { address: &backend.address, method, path, headers, body };
-            client.send(request).await.map(|response| response.map(Content::Http1))
+            clients.http1.send(request).await.map(|response| response.map(Content::Http1))
         };
         let mut response = match answered {
             Ok(response) => response,
@@ -222,7 +234,11 @@ impl Proxy {
                 if !request.body.has_failed() && !request.body.is_too_large() {
                     backend.log_failure(&route.name.service, &failure);
                 }
-                return if matches!(failure, Failure::Refused(_)) { Attempt::Refused } else { Attempt::Broken };
+                return match failure {
+                    Failure::Refused(error) if is_untrusted(&error) => Attempt::Untrusted,
+                    Failure::Refused(_) => Attempt::Refused,
+                    Failure::Broken(_) => Attempt::Broken,
+                };
             }
         };
         backend.is_well();
@@ -252,6 +268,8 @@ enum Attempt {
     Answered(Reply),
     /// No connection was made, so nothing was sent.
     Refused,
+    /// The same, because the instance's certificate was rejected.
+    Untrusted,
     /// The connection ended before the response.
     Broken,
 }

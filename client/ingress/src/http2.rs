@@ -12,16 +12,15 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
 
 use crate::FastMap;
 use crate::body::RequestBody;
 use crate::connect::{CONNECT_TIMEOUT, Failure, STREAM_LOST_AFTER, open};
+use crate::transport::Encryption;
 
 /// A node that is gone ends no connection, so one with open requests is pinged.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
@@ -30,19 +29,15 @@ const PING_TIMEOUT: Duration = Duration::from_secs(7);
 /// Empty while the connection is being opened.
 type Slot = Arc<OnceCell<SendRequest<RequestBody>>>;
 
-#[derive(Default)]
 pub(crate) struct Pool {
     /// By address of the instance.
     connections: Mutex<FastMap<String, Slot>>,
-    tls: Option<Arc<ClientConfig>>,
+    tls: Option<Encryption>,
 }
 
 impl Pool {
-    /// A pool for instances that speak HTTPS.
-    pub(crate) fn encrypted() -> Self {
-        let mut tls = orch_tls::trust::unverified();
-        tls.alpn_protocols = vec![b"h2".to_vec()];
-        Self { connections: Mutex::default(), tls: Some(Arc::new(tls)) }
+    pub(crate) fn new(tls: Option<Encryption>) -> Self {
+        Self { connections: Mutex::default(), tls }
     }
 
     /// Sends a request, and returns the response when its head has arrived.
@@ -74,8 +69,8 @@ impl Pool {
 
     async fn connect(self: &Arc<Self>, address: &str, slot: &Slot) -> io::Result<SendRequest<RequestBody>> {
         let stream = open(address, STREAM_LOST_AFTER).await?;
-        let stream = match self.tls.clone() {
-            Some(tls) => Either::Left(TlsConnector::from(tls).connect(stream.peer_addr()?.ip().into(), stream).await?),
+        let stream = match &self.tls {
+            Some(tls) => Either::Left(tls.connect(stream).await?),
             None => Either::Right(stream),
         };
         self.handshake(stream, address, slot).await.map_err(io::Error::other)

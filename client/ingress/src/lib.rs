@@ -37,6 +37,7 @@ mod stream;
 mod table;
 mod tls;
 mod traffic;
+mod transport;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -47,6 +48,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::keeper::Keeper;
 pub use self::process::{CHILD, REPLACE, child_main};
+pub use self::transport::Transport;
 
 /// A map that each request looks into. Clients cannot choose its keys, so a cheap hash is safe.
 type FastMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
@@ -62,6 +64,8 @@ pub struct Config {
     pub default_rule: Option<String>,
     /// Middlewares that tags can name, with their settings in the form of tags.
     pub middlewares: BTreeMap<String, Vec<String>>,
+    /// TLS settings that tags can name, by name in lower case.
+    pub transports: BTreeMap<String, Transport>,
     /// Proxies in front of this one, which are believed what they say about clients.
     pub trusted_proxies: Vec<IpNet>,
     /// Whether each request is logged.

@@ -152,6 +152,12 @@ fn declare(key: &ServiceKey, tags: &[String], config: &Config, operator: &Operat
                     .map(|problem| format!("of `forwardauth`: {problem}"))
             })
         });
+        if let Some(name) = router.target.transport.as_ref().filter(|name| !config.transports.contains_key(*name)) {
+            // Going on without it could skip a verification that the tags ask for.
+            router
+                .unsupported
+                .get_or_insert(format!("`ingress` has no block `servers_transport {name:?}` on this node"));
+        }
         if let Some(step) = &router.unsupported {
             warnings.push(format!("the route {:?} answers 503, because {step}", router.name));
         }

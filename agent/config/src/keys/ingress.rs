@@ -75,6 +75,24 @@ pub(super) const SECTIONS: &[Section] = &[
         )]),
     },
     Section {
+        path: "ingress.servers_transport",
+        label: BlockLabel::Name,
+        contents: SectionContents::Keys(&[
+            supported(
+                "ca_file",
+                Kind::Text,
+                "CAs of the certificates of [instances that speak HTTPS](ingress.md#https-to-instances), a PEM file; default \
+                 those of the system",
+            ),
+            supported(
+                "server_name",
+                Kind::Text,
+                "Name that instances are asked for, and that their certificates must have; default their IP address",
+            ),
+            supported("insecure_skip_verify", Kind::Bool, "Accept any certificate; default `false`"),
+        ]),
+    },
+    Section {
         path: "ingress.entrypoint",
         label: BlockLabel::Name,
         contents: SectionContents::Keys(&[

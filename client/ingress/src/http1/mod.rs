@@ -15,7 +15,6 @@ use std::sync::Arc;
 use ::http::header::UPGRADE;
 use ::http::{Method, Response, StatusCode};
 use http_body::Body as _;
-use rustls::ClientConfig;
 use tokio::task::JoinHandle;
 
 pub(crate) use self::body::InstanceBody;
@@ -23,6 +22,7 @@ use self::decode::Head;
 pub(crate) use self::encode::InstanceRequest;
 use self::pool::{Pool, Reader, Writer};
 use crate::connect::{Failure, LOST_AFTER, STREAM_LOST_AFTER};
+use crate::transport::Encryption;
 
 /// Bytes of a body that the kernel of any instance takes, even if the instance does not read.
 const SMALL_BODY: u64 = 32 << 10;
@@ -36,7 +36,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(tls: Option<Arc<ClientConfig>>) -> Self {
+    pub(crate) fn new(tls: Option<Encryption>) -> Self {
         Self { small: Pool::new(tls.clone(), LOST_AFTER), streams: Pool::new(tls, STREAM_LOST_AFTER) }
     }
 

@@ -8,14 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 use tokio_util::io::poll_read_buf;
 
 use crate::FastMap;
 use crate::connect::{CONNECT_TIMEOUT, open};
+use crate::transport::Encryption;
 
 /// How often idle connections are checked for having been closed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,7 +57,7 @@ impl Reader {
 
 pub(super) struct Pool {
     connections: Mutex<Connections>,
-    tls: Option<Arc<ClientConfig>>,
+    tls: Option<Encryption>,
     lost_after: Duration,
 }
 
@@ -77,15 +76,14 @@ struct Idle {
 
 impl Pool {
     /// Its connections end when an instance takes no data for `lost_after`.
-    pub(super) fn new(tls: Option<Arc<ClientConfig>>, lost_after: Duration) -> Arc<Self> {
+    pub(super) fn new(tls: Option<Encryption>, lost_after: Duration) -> Arc<Self> {
         Arc::new(Self { connections: Mutex::default(), tls, lost_after })
     }
 
     pub(super) async fn connect(&self, address: &str) -> io::Result<(Box<Reader>, Writer)> {
         let stream = open(address, self.lost_after).await?;
-        let (stream, writer): (Box<dyn AsyncRead + Send + Unpin>, Writer) = if let Some(tls) = self.tls.clone() {
-            let encrypted = TlsConnector::from(tls).connect(stream.peer_addr()?.ip().into(), stream);
-            let (reader, writer) = tokio::io::split(timeout(CONNECT_TIMEOUT, encrypted).await??);
+        let (stream, writer): (Box<dyn AsyncRead + Send + Unpin>, Writer) = if let Some(tls) = &self.tls {
+            let (reader, writer) = tokio::io::split(timeout(CONNECT_TIMEOUT, tls.connect(stream)).await??);
             (Box::new(reader), Box::new(writer))
         } else {
             let (reader, writer) = stream.into_split();

@@ -1,4 +1,5 @@
 mod connections;
+mod transports;
 
 use std::net::SocketAddr;
 
