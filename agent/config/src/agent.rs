@@ -130,7 +130,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
         client.dev = scratch_dir.is_some();
         client.http_tls = http.https.is_some();
         client.upstream_addresses = orch_ingress::AddressPolicy {
-            serves_loopback: client.network_address.is_some_and(|address| address.is_loopback()),
+            serves_loopback: ingress::is_on_loopback(client, host),
             denied_ports: http.listen.iter().chain([&common.addresses.rpc]).map(SocketAddr::port).collect(),
         };
         if let Some(ingress) = &mut ingress {

@@ -7,8 +7,11 @@ use std::path::{Path, PathBuf};
 use ipnet::IpNet;
 use orch_ingress::{CertificateFiles, Config, EntryPoint, MAX_ENTRY_POINTS, Transport};
 
+use crate::host::Host;
 use crate::merged::{MergedSettings, Setting};
 use crate::value::SettingValue;
+
+const LOOPBACK: &str = "lo";
 
 /// The proxy's configuration; `None` without the block.
 pub(crate) fn build(merged: &mut MergedSettings) -> Option<Config> {
@@ -139,10 +142,21 @@ fn parse_address(text: &str) -> Result<SocketAddr, String> {
     }
 }
 
+/// Whether the ports of this node's own tasks are on loopback, so that instances must be reached there.
+///
+/// A node that merely lacks a default route does not count: jobs must not reach its loopback ports because of that.
+pub(crate) fn is_on_loopback(client: &orch_client::Config, host: &Host) -> bool {
+    match (client.network_address, &client.network_interface) {
+        (Some(address), _) => address.is_loopback(),
+        (None, Some(name)) => name == LOOPBACK,
+        (None, None) => matches!(&host.interfaces[..], [only] if only.name == LOOPBACK),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::ConfigFiles;
+    use crate::tests::{ConfigFiles, host};
 
     fn load(blocks: &str) -> Result<Config, String> {
         let text = format!("data_dir = \"/d\"\nclient {{ enabled = true }}\ningress {{\n{blocks}\n}}");
@@ -163,5 +177,18 @@ mod tests {
             let error = load(&format!("servers_transport \"a\" {{\n{keys}\n}}")).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn a_node_whose_interface_is_lo_serves_instances_on_loopback() {
+        let mut agent =
+            ConfigFiles::new().with("a.hcl", "data_dir = \"/d\"\nclient { enabled = true }").load().unwrap();
+        let (client, mut host) = (agent.client.as_mut().unwrap(), host());
+        for (interface, expected) in [(Some("lo"), true), (Some("eth0"), false), (None, false)] {
+            client.network_interface = interface.map(str::to_owned);
+            assert_eq!(is_on_loopback(client, &host), expected, "{interface:?}");
+        }
+        host.interfaces[0].name = LOOPBACK.to_owned();
+        assert!(is_on_loopback(client, &host), "the machine has no other interface");
     }
 }

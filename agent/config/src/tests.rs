@@ -12,7 +12,7 @@ use crate::{Agent, ConnectionLimit, Error, Flag, Host, LogFormat, LogLevel, Sour
 
 mod client_block;
 
-fn host() -> Host {
+pub(crate) fn host() -> Host {
     Host {
         hostname: "box".into(),
         address: Some("10.0.0.7".parse().unwrap()),
