@@ -7,10 +7,13 @@ use std::path::{Path, PathBuf};
 use orch_model::job::DnsConfig;
 
 use crate::error::Error;
-use crate::spec::{TaskDirs, TaskSpec};
+use crate::spec::{TaskDirs, TaskNetwork, TaskSpec};
 
 /// The path of the resolver's configuration, on the host and in tasks.
 pub const FILE: &str = "/etc/resolv.conf";
+
+/// The words that begin a line with search domains.
+const SEARCH: &[&str] = &["search", "domain"];
 
 /// Writes the file for `dns` to a directory that the task cannot change, and returns its path. Missing settings are those of
 /// the host. Blocks on the disk.
@@ -23,12 +26,37 @@ pub fn write(dns: &DnsConfig, dirs: &TaskDirs) -> Result<PathBuf, Error> {
 /// The path of the table of host names, on the host and in tasks.
 pub const HOSTS: &str = "/etc/hosts";
 
-/// Writes the host's table with the `hostname` of a task's network added; `None` without such a name. Blocks on the disk.
+/// Writes the host's table with the names of a task's network added; `None` without such names. Blocks on the disk.
 pub fn write_hosts(spec: &TaskSpec) -> Result<Option<PathBuf>, Error> {
-    let own = spec.network.as_ref().and_then(|network| Some((network.own_address(), network.hostname.as_ref()?)));
-    let Some((address, name)) = own else { return Ok(None) };
-    let host = std::fs::read_to_string(HOSTS).unwrap_or_default();
-    write_private("hosts", &format!("{host}\n{address} {name}\n"), &spec.dirs).map(Some)
+    let has_names = |network: &&TaskNetwork| network.hostname.is_some() || !network.task_names.is_empty();
+    let Some(network) = spec.network.as_ref().filter(has_names) else { return Ok(None) };
+    let mut table = std::fs::read_to_string(HOSTS).unwrap_or_default() + "\n";
+    table.extend(network.hostname.iter().map(|name| format!("{} {name}\n", network.own_address())));
+    add_task_names(&mut table, network);
+    write_private("hosts", &table, &spec.dirs).map(Some)
+}
+
+/// Appends the names of a group's tasks to a table of host names, except those that it has already.
+pub fn add_task_names(table: &mut String, network: &TaskNetwork) {
+    for name in &network.task_names {
+        let mut known = table.lines().filter_map(|line| line.split('#').next()).flat_map(str::split_whitespace);
+        if !known.any(|word| word.eq_ignore_ascii_case(name)) {
+            table.push_str(&format!("{} {name}\n", network.own_address()));
+        }
+    }
+}
+
+/// The search domains of the host. Blocks on the disk.
+pub fn searches_of_host() -> Vec<String> {
+    let line = values_of(&std::fs::read_to_string(FILE).unwrap_or_default(), SEARCH).pop().unwrap_or_default();
+    line.split_whitespace().take_while(|word| !word.starts_with(['#', ';'])).map(str::to_owned).collect()
+}
+
+/// The values of the lines of a resolver's configuration that begin with one of the `words`.
+fn values_of(file: &str, words: &[&str]) -> Vec<String> {
+    let lines = file.lines().filter_map(|line| line.split_once([' ', '\t']));
+    let values = lines.filter(|(word, _)| words.contains(word)).map(|(_, value)| value.trim().to_owned());
+    values.filter(|value| !value.is_empty()).collect()
 }
 
 /// Writes a file that the task can read, but not change.
@@ -56,19 +84,13 @@ fn replace(path: &Path, text: &str) -> std::io::Result<()> {
 /// Formats `dns` for the resolver. Missing settings are taken from the host's file.
 fn text(dns: &DnsConfig, host: &str) -> String {
     let mut text = String::new();
-    let of_host = |words: &[&str]| -> Vec<String> {
-        let lines = host.lines().filter_map(|line| line.split_once([' ', '\t']));
-        let values = lines.filter(|(word, _)| words.contains(word)).map(|(_, value)| value.trim().to_owned());
-        values.filter(|value| !value.is_empty()).collect()
-    };
+    let of_host = |words: &[&str]| values_of(host, words);
     let servers = if dns.servers.is_empty() { of_host(&["nameserver"]) } else { dns.servers.clone() };
     for server in servers {
         // Writing to a string cannot fail.
         let _infallible = writeln!(text, "nameserver {server}");
     }
-    for (word, given, on_host) in
-        [("search", &dns.searches, &["search", "domain"][..]), ("options", &dns.options, &["options"])]
-    {
+    for (word, given, on_host) in [("search", &dns.searches, SEARCH), ("options", &dns.options, &["options"])] {
         // The last line of a kind is the effective one.
         let value = if given.is_empty() { of_host(on_host).pop() } else { Some(given.join(" ")) };
         if let Some(value) = value {
@@ -105,5 +127,19 @@ mod tests {
         assert_eq!(text(&dns(&[], &[], &["rotate"]), HOST), format!("{servers}search lan.example\noptions rotate\n"));
         assert_eq!(text(&dns(&["10.0.0.1"], &[], &[]), HOST), "nameserver 10.0.0.1\nsearch lan.example\n");
         assert_eq!(text(&dns(&["10.0.0.1"], &[], &[]), ""), "nameserver 10.0.0.1\n");
+    }
+
+    #[test]
+    fn names_of_tasks_replace_no_other_name() {
+        let network = TaskNetwork {
+            namespace: PathBuf::new(),
+            address: Some([10, 0, 0, 5].into()),
+            gateway: None,
+            hostname: None,
+            task_names: ["db", "web"].map(String::from).into(),
+        };
+        let mut table = "192.0.2.7 DB # not web\n".to_owned();
+        add_task_names(&mut table, &network);
+        assert_eq!(table, "192.0.2.7 DB # not web\n10.0.0.5 web\n");
     }
 }

@@ -117,6 +117,8 @@ pub struct TaskNetwork {
     pub gateway: Option<IpAddr>,
     /// The name that the tasks see as that of their machine.
     pub hostname: Option<String>,
+    /// The names of the group's tasks that are valid as host names. They stand for the allocation's address.
+    pub task_names: Vec<String>,
 }
 
 impl TaskNetwork {

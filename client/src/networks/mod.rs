@@ -108,10 +108,15 @@ impl Networks {
     }
 
     /// The network that the tasks of an allocation enter.
-    pub(crate) fn task_network(&self, alloc: AllocId, hostname: Option<String>) -> TaskNetwork {
+    pub(crate) fn task_network(
+        &self,
+        alloc: AllocId,
+        hostname: Option<String>,
+        task_names: Vec<String>,
+    ) -> TaskNetwork {
         let is_bridged = self.read(alloc, |record| record.bridge.is_some()) == Some(true);
         let gateway = is_bridged.then(|| self.bridge.subnet().gateway().into());
-        TaskNetwork { namespace: self.shared_path(alloc), address: self.address(alloc), gateway, hostname }
+        TaskNetwork { namespace: self.shared_path(alloc), address: self.address(alloc), gateway, hostname, task_names }
     }
 
     /// A path of an allocation's network namespace for other processes. It stays valid as long as the network.
@@ -139,6 +144,11 @@ impl Networks {
             nameservers.extend(record.name_server.map(|address| address.to_string()));
             DnsConfig { servers: nameservers, searches: search, options }
         })
+    }
+
+    /// Whether the allocation asks our name server, not one that a CNI plugin has named.
+    pub(crate) fn serves_names(&self, alloc: AllocId) -> bool {
+        self.read(alloc, |record| record.name_server.is_some()) == Some(true)
     }
 
     /// The listeners that the relay must serve.

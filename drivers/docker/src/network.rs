@@ -231,6 +231,7 @@ fn hosts(network: &TaskNetwork, hostname: &str, extra: &[String]) -> String {
     for (name, address) in own.into_iter().chain(extra).filter(|(_, address)| !address.is_empty()) {
         text.push_str(&format!("{address} {name}\n"));
     }
+    resolver::add_task_names(&mut text, network);
     text
 }
 
@@ -245,6 +246,7 @@ mod tests {
             address: Some([10, 0, 0, 5].into()),
             gateway: Some([10, 0, 0, 1].into()),
             hostname: None,
+            task_names: Vec::new(),
         };
         let extra = ["db:192.0.2.7", "host.docker.internal:host-gateway", "six=[2001:db8::1]"].map(str::to_owned);
         let text = hosts(&network, "web", &extra);

@@ -35,7 +35,11 @@ pub(crate) fn make(mut spec: TaskSpec, node: &Config) -> Result<PlannedTask, Err
             "cap_add names {missing}, which this host does not let its tasks have"
         )));
     }
-    if let Some(host_path) = orch_driver::resolver::write_hosts(&spec)? {
+    // A table that the job provides gives way only to a `hostname` of the job.
+    let has_hostname = spec.network.as_ref().is_some_and(|network| network.hostname.is_some());
+    if (has_hostname || !spec.dirs.task.join("etc/hosts").exists())
+        && let Some(host_path) = orch_driver::resolver::write_hosts(&spec)?
+    {
         let (task_path, propagation) = (orch_driver::resolver::HOSTS.into(), orch_driver::Propagation::Private);
         spec.mounts.insert(0, TaskMount { host_path, task_path, read_only: true, propagation });
     }

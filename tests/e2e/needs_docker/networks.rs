@@ -112,6 +112,8 @@ fn tasks_of_a_group_share_a_network_and_reach_others_by_name() {
     for task in ["page", "beside", "isolated"] {
         let own = inside(&front, task, &["hostname", "-i"]);
         assert!(own.starts_with("172.26.64."), "{task}: {own}");
+        let address = own.split_whitespace().next().unwrap();
+        assert!(inside(&front, task, &["cat", "/etc/hosts"]).contains(&format!("{address} beside\n")), "{task}");
     }
     // This name is the short ID. If that has only digits, resolvers read it as an address.
     let own = inside(&customer, "main", &["sh", "-c", "grep -w $(hostname) /etc/hosts"]);
@@ -121,8 +123,10 @@ fn tasks_of_a_group_share_a_network_and_reach_others_by_name() {
         ensure!(found[0]["Status"] == "passing", "{found}");
         Ok(())
     });
-    let by_name = inside(&customer, "main", &["wget", "-q", "-O-", "http://inside.service.consul:8080/"]);
-    assert!(by_name.starts_with("hello"), "{by_name}");
+    for url in ["http://inside.service.consul:8080/", "http://inside:8080/"] {
+        let by_name = inside(&customer, "main", &["wget", "-q", "-O-", url]);
+        assert!(by_name.starts_with("hello"), "{by_name}");
+    }
 
     let before = containers(&engine);
     agent.kill();

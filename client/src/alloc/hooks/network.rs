@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use orch_driver::{Driver, TaskNetwork};
-use orch_model::job::{ConsulUpstream, NetworkMode, NetworkResource, Service, TaskGroup, check_hostname};
+use orch_driver::{Driver, TaskNetwork, resolver};
+use orch_model::job::{ConsulUpstream, DnsConfig, NetworkMode, NetworkResource, Service, TaskGroup, check_hostname};
 use orch_relay::Destination;
 
 use super::interpolate::Variables;
@@ -22,8 +22,30 @@ pub(crate) fn own_network(group: &TaskGroup) -> Option<&NetworkResource> {
 
 /// The network for the task's specification.
 pub(super) fn task_network(setup: &TaskSetup, variables: &Variables) -> Result<Option<TaskNetwork>, PrepareError> {
-    let Some(network) = own_network(setup.group()?) else { return Ok(None) };
-    Ok(Some(setup.context.networks.task_network(setup.alloc.id, hostname(network, variables)?)))
+    let group = setup.group()?;
+    let Some(network) = own_network(group) else { return Ok(None) };
+    let names = group.tasks.iter().map(|task| task.name.clone()).filter(|name| is_label(name)).collect();
+    Ok(Some(setup.context.networks.task_network(setup.alloc.id, hostname(network, variables)?, names)))
+}
+
+/// Whether a name is one label of a host name. A task named `example.com` must not hide that site.
+fn is_label(name: &str) -> bool {
+    (1..=63).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+}
+
+/// The resolver settings that the group's network provides. `own` are those of the job.
+pub(super) fn provided_resolver(setup: &TaskSetup, own: Option<&DnsConfig>) -> Option<DnsConfig> {
+    let (networks, alloc) = (&setup.context.networks, &setup.alloc);
+    let mut provided = networks.resolver(alloc.id)?;
+    let namespace = alloc.job.namespace.to_string();
+    if networks.serves_names(alloc.id) && own.is_none_or(|own| own.servers.is_empty()) && is_label(&namespace) {
+        if provided.searches.is_empty() {
+            provided.searches = resolver::searches_of_host();
+        }
+        // Last, so that a service hides no machine. With the namespace, so that a bare name never leads to another tenant.
+        provided.searches.push(format!("{namespace}.service.nomad"));
+    }
+    Some(provided)
 }
 
 fn hostname(network: &NetworkResource, variables: &Variables) -> Result<Option<String>, PrepareError> {

@@ -36,7 +36,7 @@ pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpe
     }
     let network = network::task_network(setup, &prepared.variables)?;
     let provided =
-        if network.is_some() { setup.context.networks.resolver(alloc.id) } else { host_resolver(setup, task)? };
+        if network.is_some() { network::provided_resolver(setup, dns.as_ref()) } else { host_resolver(setup, task)? };
     // A container may leave the group's network, or name its DNS servers in its own configuration.
     let has_own_network = network.is_some() && task.config.contains_key("network_mode");
     let dns = with_defaults(dns, provided.filter(|_| !has_own_network && !task.config.contains_key("dns_servers")));
