@@ -178,6 +178,9 @@ impl AllocMachine {
                     self.enter(LifecycleStage::Prestart, now, &mut actions);
                 }
             }
+            // With data that keeps changing, a poststop task would never finish, nor would its allocation.
+            AllocInput::Task(index, TaskInput::Reload { .. })
+                if self.tasks.get(index).is_some_and(GroupTask::is_poststop) => {}
             AllocInput::Task(index, input) => self.step_task(now, index, input, &mut actions),
             AllocInput::Timer => {
                 self.check_run_time(now);

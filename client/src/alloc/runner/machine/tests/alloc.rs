@@ -272,6 +272,21 @@ fn a_failed_poststop_task_fails_the_allocation_but_stops_no_other_task() {
 }
 
 #[test]
+fn changed_files_restart_all_but_poststop_tasks() {
+    let mut sim = Simulation::started(JobType::Service, "a:main bye:stop");
+    let reload = |index| AllocInput::Task(index, TaskInput::Reload { reason: "changed".into() });
+    sim.log();
+    sim.step(reload(0));
+    assert_eq!(sim.log(), "-a +a");
+    sim.step(AllocInput::Stop(KillReason::Requested));
+    assert_eq!(sim.log(), "-a +bye");
+    sim.step(reload(1));
+    assert_eq!(sim.log(), "");
+    sim.exit("bye", 0);
+    assert_eq!(sim.status(), ClientStatus::Complete);
+}
+
+#[test]
 fn stopping_starts_only_poststop_tasks() {
     for (ends, expected) in [(vec![], "-init -side +bye"), (vec!["init"], "-app -ping -side -mesh +bye")] {
         let mut sim = Simulation::started(JobType::Service, EVERYTHING);
