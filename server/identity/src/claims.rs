@@ -100,7 +100,7 @@ pub fn claims_of(
         Holder::Task(name) => (name, name, ""),
         Holder::Service(name) => (name, "", name),
     };
-    let job_id = if job.parent_id.is_empty() { job.id.clone() } else { job.parent_id.as_str().into() };
+    let job_id = orch_model::JobId::from(job.submitted_id());
     let group = alloc.task_group().map_or("", |group| group.name.as_str());
     let now = now.0.div_euclid(1_000_000_000);
     // At least a second, because zero stands for no end.

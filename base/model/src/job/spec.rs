@@ -234,6 +234,20 @@ impl Job {
         self.is_parameterized() || self.is_periodic()
     }
 
+    /// ID of the job that was submitted: this one, or the one that it was dispatched or launched from. Tasks have the
+    /// variables, policies and identity of that job.
+    pub fn submitted_id(&self) -> &str {
+        if self.parent_id.is_empty() {
+            return self.id.as_str();
+        }
+        // A launch of a dispatched job is two levels down. Its parent may have been collected, so only the IDs tell.
+        let is_launch = self.id.as_str().strip_prefix(&self.parent_id).is_some_and(|own| own.starts_with("/periodic-"));
+        match self.parent_id.rsplit_once("/dispatch-") {
+            Some((submitted, _)) if self.dispatched && is_launch => submitted,
+            Some(_) | None => &self.parent_id,
+        }
+    }
+
     /// The metadata of a task: that of the job, overridden by that of the group, then by its own.
     pub fn combined_meta(&self, group: &str, task: &str) -> BTreeMap<String, String> {
         let mut meta = self.meta.clone();
