@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::json::null_as_default;
 
 /// A variable. Lists leave out its items.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "PascalCase", default)]
+#[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct Variable {
     /// Its namespace.
     pub namespace: String,
@@ -27,10 +26,10 @@ pub struct Variable {
     /// When it was last changed, in nanoseconds since 1970.
     pub modify_time: i64,
     /// Its lock, while it is held.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[json(omit_empty)]
     pub lock: Option<VariableLock>,
     /// Keys and values, at most 64 KiB in all.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_as_default")]
+    #[json(omit_empty)]
     pub items: BTreeMap<String, String>,
 }
 
@@ -42,6 +41,10 @@ pub struct TaskVariables {
     pub variables: Vec<Variable>,
     /// Variables that the task may not read: `path@namespace`.
     pub denied: Vec<String>,
+    /// The variables below the requested prefixes that the task may list, without their items. Absent if no prefix was
+    /// requested, and from servers that predate `prefixes`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub listed: Option<Vec<Variable>>,
 }
 
 /// A lock on a variable.

@@ -1,5 +1,6 @@
 //! What clients ask the servers on behalf of their tasks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::HeaderName;
@@ -25,6 +26,8 @@ use crate::routes::variables::{opened, opened_items};
 /// The secret by which a node proves itself.
 const NODE_SECRET: HeaderName = HeaderName::from_static("x-orch-node-secret");
 
+const ALL_NAMESPACES: &str = "*";
+
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(
@@ -37,6 +40,7 @@ pub(crate) fn routes() -> Vec<Route> {
             text("node_id", "The node that asks"),
             text("task", "Name of the task"),
             text("paths", "Variables beside those of the task's job: `path@namespace`, with commas in between"),
+            text("prefixes", "Variables to list, in the form of `paths`; the namespace `*` stands for all"),
         ])
         .reads::<TaskVariables>(),
     ]
@@ -53,12 +57,19 @@ async fn variables(call: Call, id: String) -> Result<Response, Error> {
     let workload = workload_of(&alloc, call.params.get("task"))?;
     let own = paths_of_task(&workload.job_id, &workload.group, &workload.task);
     let mut paths: Vec<_> = own.into_iter().map(|path| (alloc.job.namespace.clone(), path)).collect();
-    for named in call.params.get("paths").split(',').filter(|named| !named.is_empty()) {
-        let (path, namespace) = named.split_once('@').unwrap_or((named, alloc.job.namespace.as_str()));
-        paths.push((namespace.into(), path.to_owned()));
+    let own_count = paths.len();
+    for named in named_paths(call.params.get("paths"), &alloc.job.namespace) {
+        if !paths.iter().take(own_count).any(|own| *own == named) {
+            paths.push(named);
+        }
     }
+    let prefixes = named_paths(call.params.get("prefixes"), &alloc.job.namespace);
+    let lists = prefixes.iter().map(|(namespace, _)| match namespace.as_str() {
+        ALL_NAMESPACES => Scope::Table(Table::Variables),
+        _ => Scope::Namespace(Table::Variables, namespace.clone()),
+    });
     let scopes = paths.iter().map(|(namespace, path)| Scope::Variable(namespace.clone(), path.clone()));
-    let scopes: Vec<_> = scopes.chain([Scope::Table(Table::AclPolicies)]).collect();
+    let scopes: Vec<_> = scopes.chain(lists).chain([Scope::Table(Table::AclPolicies)]).collect();
     query::object(&call, &scopes, |view| {
         // It may have moved or ended while this query waited.
         permitted_alloc(&call, view, id)?;
@@ -76,9 +87,35 @@ async fn variables(call: Call, id: String) -> Result<Response, Error> {
                 answer.variables.push(opened(&**control, stored)?);
             }
         }
+        answer.listed = (!prefixes.is_empty()).then(|| listed(view, &prefixes, acl.as_ref()));
         Ok(answer)
     })
     .await
+}
+
+/// Namespaces and paths from `path@namespace,path`.
+fn named_paths(names: &str, own: &Namespace) -> Vec<(Namespace, String)> {
+    let parse = |named: &str| {
+        let (path, namespace) = named.split_once('@').unwrap_or((named, own.as_str()));
+        (namespace.into(), path.to_owned())
+    };
+    names.split(',').filter(|named| !named.is_empty()).map(parse).collect()
+}
+
+/// The variables below `prefixes` that may be listed, each once.
+fn listed(view: &View, prefixes: &[(Namespace, String)], acl: Option<&Acl>) -> Vec<Variable> {
+    let mut found = BTreeMap::new();
+    for (namespace, prefix) in prefixes {
+        let below: Vec<_> = match namespace.as_str() {
+            ALL_NAMESPACES => view.variables().filter(|variable| variable.path.starts_with(prefix)).collect(),
+            _ => view.variables_below(namespace, prefix).collect(),
+        };
+        found.extend(below.into_iter().map(|variable| ((variable.namespace.as_str(), &variable.path), variable)));
+    }
+    found.retain(|(namespace, path), _| {
+        acl.is_none_or(|acl| acl.allows_variable(namespace, path, VariableCapability::List))
+    });
+    found.into_values().map(|variable| Variable { lock: None, ..Variable::of(variable) }).collect()
 }
 
 /// The items that a task goes on to read although the variable has others by now, which are being rolled out.
@@ -102,7 +139,7 @@ fn workload_of(alloc: &Allocation, task: &str) -> Result<Workload, Error> {
     let job = &alloc.job;
     Ok(Workload {
         namespace: job.namespace.to_string(),
-        job_id: if job.parent_id.is_empty() { job.id.to_string() } else { job.parent_id.clone() },
+        job_id: job.submitted_id().to_owned(),
         group: group.name.clone(),
         task: task.to_owned(),
     })

@@ -180,6 +180,49 @@ async fn with_access_control_other_variables_need_a_policy_of_the_job() {
     );
 }
 
+#[tokio::test]
+async fn a_task_lists_the_variables_that_its_policies_let_it_list() {
+    let servers = running(testing::job("web", 1));
+    let open = routers(Some(servers.clone()), None, None);
+    for path in ["nomad/jobs/web", "sites/blog", "sites/shop", "sitesecret"] {
+        put(&open.users, &format!("/v1/var/{path}"), r#"{"Items":{"k":"v"}}"#).await;
+    }
+    let listed = async |router: &axum::Router, prefixes: &str| {
+        let answer = of_alloc(router, 1, NODE_SECRET, &format!("&prefixes={prefixes}")).await.json();
+        let listed = answer["Listed"].as_array().unwrap();
+        assert!(listed.iter().all(|variable| variable.get("Items").is_none()), "{answer}");
+        listed.iter().map(|variable| variable["Path"].as_str().unwrap()).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(listed(&open.clients, "site@default,sites/@*").await, "sites/blog sites/shop sitesecret");
+    assert_eq!(listed(&open.clients, "site@other").await, "");
+
+    let closed = super::access::routers(Some(servers.clone()), None);
+    assert_eq!(listed(&closed.clients, "@*").await, "nomad/jobs/web");
+    let policy = r#"namespace "default" { variables { path "sites/*" { capabilities = ["list"] } } }"#;
+    super::identities::attach_policy(&servers, policy, "web");
+    assert_eq!(listed(&closed.clients, "site@default").await, "sites/blog sites/shop");
+}
+
+#[tokio::test]
+async fn a_launch_of_a_dispatched_job_reads_the_variables_of_the_submitted_job() {
+    for (parent, own, dispatched, submitted) in [
+        ("backup/dispatch-1-a", "periodic-2", true, "backup"),
+        ("backup/dispatch-x/dispatch-1-a", "periodic-2", true, "backup/dispatch-x"),
+        // Submitted jobs whose IDs only look like those of children.
+        ("backup/dispatch-x", "periodic-2", false, "backup/dispatch-x"),
+        ("backup/dispatch-x", "dispatch-1-a", true, "backup/dispatch-x"),
+    ] {
+        let job = Job { parent_id: parent.into(), dispatched, ..testing::job(&format!("{parent}/{own}"), 1) };
+        let routers = routers(Some(running(job)), None, None);
+        for path in ["backup", "backup/dispatch-x"] {
+            put(&routers.users, &format!("/v1/var/nomad/jobs/{path}"), r#"{"Items":{"k":"v"}}"#).await;
+        }
+        let answer = of_alloc(&routers.clients, 1, NODE_SECRET, "").await.json();
+        let read: Vec<_> = answer["Variables"].as_array().unwrap().iter().map(|it| it["Path"].clone()).collect();
+        assert_eq!(read, [format!("nomad/jobs/{submitted}")], "{parent}/{own}");
+    }
+}
+
 /// Secures a cluster whose agents have access control off in their configuration.
 fn close(servers: &Servers) {
     let authority = CertificateAuthority {
