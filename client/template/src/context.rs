@@ -1,10 +1,11 @@
 //! State of one rendering, which all template functions get: limits, dependencies and `scratch`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hash;
 use std::path::Path;
 use std::time::Instant;
 
-use crate::data::{DataSource, Dependency, Lookup};
+use crate::data::{DataSource, Dependency, Fingerprint, Lookup};
 use crate::sandbox::{FileStamp, Sandbox};
 use crate::template::Limits;
 use crate::value::{Entries, EvalError, Value};
@@ -17,8 +18,10 @@ pub(crate) struct RenderContext<'a> {
     began: Instant,
     steps: u64,
     values: usize,
-    /// Everything the template has read so far, with stamps of files.
-    pub(crate) reads: BTreeMap<Dependency, Option<FileStamp>>,
+    /// The files that the template has read so far; `None` for missing ones.
+    pub(crate) files: BTreeMap<String, Option<FileStamp>>,
+    /// Everything else that it has read.
+    pub(crate) lookups: BTreeMap<Dependency, Fingerprint>,
     pub(crate) missing: BTreeSet<Dependency>,
     pub(crate) scratch: Entries,
 }
@@ -35,7 +38,8 @@ impl<'a> RenderContext<'a> {
             began: Instant::now(),
             steps: 0,
             values: 0,
-            reads: BTreeMap::new(),
+            files: BTreeMap::new(),
+            lookups: BTreeMap::new(),
             missing: BTreeSet::new(),
             scratch: Entries::new(),
         }
@@ -93,23 +97,27 @@ impl<'a> RenderContext<'a> {
 
     /// Reads a file and records it as a dependency. A missing file reads as empty.
     pub(crate) fn read_file(&mut self, path: &str) -> Result<Value, EvalError> {
-        let dependency = Dependency::File(path.to_owned());
         match self.sandbox.read(Path::new(path), self.limits.output)? {
             Some((content, stamp)) => {
-                self.reads.insert(dependency, Some(stamp));
+                self.files.insert(path.to_owned(), Some(stamp));
                 Ok(Value::bytes(content))
             }
             None => {
-                self.reads.insert(dependency.clone(), None);
-                self.missing.insert(dependency);
+                self.files.insert(path.to_owned(), None);
+                self.missing.insert(Dependency::File(path.to_owned()));
                 Ok(Value::text(""))
             }
         }
     }
 
     /// Records a dependency and unwraps its value; `None` while it is missing.
-    pub(crate) fn resolve<T>(&mut self, dependency: Dependency, lookup: Lookup<T>) -> Result<Option<T>, EvalError> {
-        self.reads.insert(dependency.clone(), None);
+    pub(crate) fn resolve<T: Hash>(
+        &mut self,
+        dependency: Dependency,
+        lookup: Lookup<T>,
+    ) -> Result<Option<T>, EvalError> {
+        // The first result counts: if the data changes during the rendering, another rendering must follow.
+        self.lookups.entry(dependency.clone()).or_insert_with(|| lookup.fingerprint());
         match lookup {
             Lookup::Found(value) => Ok(Some(value)),
             Lookup::Missing => {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use orch_model::service::{ServiceRegistration, ServiceStub};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 /// Result of a lookup in a [`DataSource`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Lookup<T> {
     /// The value.
     Found(T),
@@ -18,10 +19,23 @@ pub enum Lookup<T> {
     Unavailable(String),
 }
 
+impl<T: Hash> Lookup<T> {
+    pub(crate) fn fingerprint(&self) -> Fingerprint {
+        let mut hasher = DefaultHasher::new();
+        self.hash(&mut hasher);
+        Fingerprint(hasher.finish())
+    }
+}
+
+/// Hash of the result of a lookup. It tells whether the result has changed, without a copy for each template.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Fingerprint(u64);
+
 /// Source of the values in a task's templates.
 ///
 /// Lookups never block. Data that must be fetched first is [`Lookup::Missing`]; once it has arrived, the source
-/// increments the count of [`changes`](Self::changes), and the template is rendered again.
+/// increments the count of [`changes`](Self::changes), and the templates whose lookups have
+/// another result now are rendered again.
 pub trait DataSource: Send + Sync {
     /// A variable of the task's environment.
     fn env(&self, name: &str) -> Option<String>;
@@ -38,8 +52,8 @@ pub trait DataSource: Send + Sync {
     /// Whether a variable exists; missing only while that is unknown.
     fn variable_exists(&self, path: &VariablePath) -> Lookup<bool>;
 
-    /// The variables whose path begins with `prefix`.
-    fn variables(&self, prefix: &VariablePath) -> Lookup<Vec<VariablePath>>;
+    /// The variables whose path begins with `prefix`, without their items.
+    fn variables(&self, prefix: &VariablePath) -> Lookup<Vec<Variable>>;
 
     /// The response of Vault to a request, as JSON.
     fn vault(&self, request: &VaultRequest) -> Lookup<serde_json::Value>;
@@ -76,7 +90,7 @@ impl DataSource for Local {
         Lookup::Unavailable("variables are not available yet".into())
     }
 
-    fn variables(&self, _: &VariablePath) -> Lookup<Vec<VariablePath>> {
+    fn variables(&self, _: &VariablePath) -> Lookup<Vec<Variable>> {
         Lookup::Unavailable("variables are not available yet".into())
     }
 
@@ -90,7 +104,7 @@ impl DataSource for Local {
 }
 
 /// Namespaces in which a service is looked up.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ServiceScope {
     /// That of the task.
     OwnNamespace,
@@ -99,7 +113,7 @@ pub enum ServiceScope {
 }
 
 /// Namespace and path of a variable.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct VariablePath {
     /// The namespace; empty for the task's own.
     pub namespace: String,
@@ -113,6 +127,11 @@ impl VariablePath {
         let (path, namespace) = text.split_once('@').unwrap_or((text, ""));
         Self { namespace: namespace.to_owned(), path: path.to_owned() }
     }
+
+    /// Whether the path begins with that of `prefix`, in its namespace. The namespace `*` stands for all.
+    pub fn is_below(&self, prefix: &Self) -> bool {
+        (prefix.namespace == "*" || prefix.namespace == self.namespace) && self.path.starts_with(&prefix.path)
+    }
 }
 
 impl fmt::Display for VariablePath {
@@ -125,12 +144,27 @@ impl fmt::Display for VariablePath {
 }
 
 /// A variable and its items.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Variable {
     /// Its path, always with a namespace.
     pub path: VariablePath,
+    /// When it was written.
+    pub revision: VariableRevision,
     /// Its keys and values.
     pub items: BTreeMap<String, String>,
+}
+
+/// When a variable was created and last changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct VariableRevision {
+    /// Index of its creation.
+    pub create_index: u64,
+    /// Index of its last change.
+    pub modify_index: u64,
+    /// Time of its creation, in nanoseconds since 1970.
+    pub create_time: i64,
+    /// Time of its last change, in nanoseconds since 1970.
+    pub modify_time: i64,
 }
 
 /// A request to Vault. Paths are those of its API, without `/v1/`.
@@ -161,9 +195,9 @@ pub enum Dependency {
     /// A file, with the path as written in the template.
     File(String),
     /// The instances of a service.
-    Service(String),
+    Service(String, ServiceScope),
     /// The list of services.
-    Services,
+    Services(ServiceScope),
     /// The items of a variable.
     Variable(VariablePath),
     /// Whether a variable exists.
@@ -174,12 +208,27 @@ pub enum Dependency {
     Vault(VaultRequest),
 }
 
+impl Dependency {
+    /// Repeats the lookup. `None` for files, which are not in a data source.
+    pub(crate) fn fingerprint(&self, data: &dyn DataSource) -> Option<Fingerprint> {
+        Some(match self {
+            Self::File(_) => return None,
+            Self::Service(name, scope) => data.service(name, *scope).fingerprint(),
+            Self::Services(scope) => data.services(*scope).fingerprint(),
+            Self::Variable(path) => data.variable(path).fingerprint(),
+            Self::VariableExists(path) => data.variable_exists(path).fingerprint(),
+            Self::Variables(prefix) => data.variables(prefix).fingerprint(),
+            Self::Vault(request) => data.vault(request).fingerprint(),
+        })
+    }
+}
+
 impl fmt::Display for Dependency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File(path) => write!(f, "file({path})"),
-            Self::Service(name) => write!(f, "nomad.service({name})"),
-            Self::Services => f.write_str("nomad.services"),
+            Self::Service(name, _) => write!(f, "nomad.service({name})"),
+            Self::Services(_) => f.write_str("nomad.services"),
             Self::Variable(path) => write!(f, "nomad.var.block({path})"),
             Self::VariableExists(path) => write!(f, "nomad.var.exists({path})"),
             Self::Variables(prefix) => write!(f, "nomad.var.list({prefix})"),

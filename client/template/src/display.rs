@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use crate::time_layout;
-use crate::value::Value;
+use crate::value::{Map, Value};
 
 /// Power of ten from which `%v` uses an exponent.
 const EXPONENT_FROM: i32 = 6;
@@ -54,19 +54,27 @@ fn write_value(value: &Value, out: &mut String) {
             }
             out.push(']');
         }
-        Value::Map(map) | Value::Variable(map, _) => {
-            out.push_str("map[");
-            for (index, (key, item)) in map.entries.iter().enumerate() {
-                if index > 0 {
-                    out.push(' ');
-                }
-                out.push_str(key);
-                out.push(':');
-                write_value(item, out);
-            }
-            out.push(']');
-        }
+        Value::Map(map) | Value::Variable(map, _) => write_map(map, out),
     }
+}
+
+fn write_map(map: &Map, out: &mut String) {
+    if let Some(text) = map.record.as_ref().and_then(|record| record.text.as_ref()) {
+        return out.push_str(text);
+    }
+    let is_record = map.record.is_some();
+    out.push_str(if is_record { "{" } else { "map[" });
+    for (index, (key, item)) in map.visible().into_iter().enumerate() {
+        if index > 0 {
+            out.push(' ');
+        }
+        if !is_record {
+            out.push_str(key);
+            out.push(':');
+        }
+        write_value(item, out);
+    }
+    out.push(if is_record { '}' } else { ']' });
 }
 
 /// Formats a number like `%v`: the shortest digits that represent it, with an exponent below 10^-4 and from 10^6.

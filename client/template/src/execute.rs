@@ -322,9 +322,14 @@ impl<'a> Executor<'a, '_, '_> {
             .ok_or_else(|| LineError::at(at.line, format!("variable {name} is not defined")))
     }
 
-    fn walk(&self, at: Pos, mut value: Value, chain: &[SmolStr]) -> Result<Value, LineError> {
+    fn walk(&mut self, at: Pos, mut value: Value, chain: &[SmolStr]) -> Result<Value, LineError> {
         for name in chain {
+            let is_computed = matches!(value, Value::Variable(..) | Value::Item(_));
             value = fields::get(&value, name, self.strict).map_err(at_line(at))?;
+            // Fields such as `.Tuples` are built on each access.
+            if is_computed && value.as_text().is_none() {
+                self.ctx.allocate(value.weight()).map_err(at_line(at))?;
+            }
         }
         Ok(value)
     }

@@ -41,6 +41,7 @@ mod error;
 mod execute;
 mod functions;
 mod manager;
+mod markers;
 mod parse;
 mod render;
 mod sandbox;
@@ -48,9 +49,12 @@ mod template;
 mod time_layout;
 mod value;
 
-pub use data::{DataSource, Dependency, Local, Lookup, ServiceScope, Variable, VariablePath, VaultRequest};
+pub use data::{
+    DataSource, Dependency, Local, Lookup, ServiceScope, Variable, VariablePath, VariableRevision, VaultRequest,
+};
 pub use error::Error;
 pub use manager::{Change, Config, Manager, Update};
+pub use markers::ChangeMarkers;
 pub use render::{Rendered, render};
 pub use sandbox::Sandbox;
 pub use template::{Limits, Source, Template, Wait};

@@ -11,9 +11,10 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use crate::data::{DataSource, Dependency};
+use crate::data::{DataSource, Dependency, Fingerprint};
 use crate::env_file;
 use crate::error::{Error, LineError};
+use crate::markers::ChangeMarkers;
 use crate::parse::ParsedTemplate;
 use crate::render::{parse_source, render_parsed};
 use crate::sandbox::{FileStamp, Sandbox};
@@ -31,6 +32,9 @@ pub struct Config {
     /// Whether the task is already running. Files that the first rendering changes are then reported as
     /// [`Update::Changed`].
     pub restored: bool,
+    /// Where changes are recorded until the caller has applied them. If the task is `restored`, those that are still
+    /// there are reported again.
+    pub markers: Option<ChangeMarkers>,
     /// Interval for polling the files that templates read.
     pub poll: Duration,
 }
@@ -38,7 +42,14 @@ pub struct Config {
 impl Config {
     /// The defaults for a task that is about to start: default limits, immediate rendering, polling each second.
     pub fn new(sandbox: Sandbox) -> Self {
-        Self { sandbox, limits: Limits::default(), wait: None, restored: false, poll: Duration::from_secs(1) }
+        Self {
+            sandbox,
+            limits: Limits::default(),
+            wait: None,
+            restored: false,
+            markers: None,
+            poll: Duration::from_secs(1),
+        }
     }
 }
 
@@ -85,7 +96,7 @@ struct ManagedTemplate {
     /// Whether its file was written at least once.
     written: bool,
     env: BTreeMap<String, String>,
-    reads: Vec<Dependency>,
+    lookups: BTreeMap<Dependency, Fingerprint>,
     missing: Vec<Dependency>,
     files: BTreeMap<String, Option<FileStamp>>,
     /// The next rendering, if one is scheduled.
@@ -144,7 +155,7 @@ impl Manager {
 
     async fn keep_current(&mut self, shutdown: &CancellationToken) -> Result<(), Error> {
         let mut changes = self.data.changes();
-        let mut changed = BTreeSet::new();
+        let mut changed = self.unapplied_changes().await;
         let mut ready = false;
         let mut poll_at = Instant::now() + self.config.poll;
         self.report_at = Instant::now() + REPORT_INTERVAL;
@@ -193,6 +204,15 @@ impl Manager {
         }
     }
 
+    /// The templates whose changes an earlier agent has written, but not applied to the running task.
+    async fn unapplied_changes(&self) -> BTreeSet<usize> {
+        let Some(markers) = self.config.markers.clone().filter(|_| self.config.restored) else {
+            return BTreeSet::new();
+        };
+        let indexes = 0..self.templates.len();
+        spawn_blocking(move || indexes.filter(|index| markers.is_set(*index)).collect()).await.unwrap_or_default()
+    }
+
     /// Waits for the next event.
     async fn next_wakeup(
         &self,
@@ -225,12 +245,16 @@ impl Manager {
         // file.
         let cancelled = CancellationToken::new();
         let _guard = cancelled.clone().drop_guard();
-        let outcome = spawn_blocking(move || RenderResult::of(&template, parsed, &*data, &config, &cancelled)).await;
+        // The first content is not a change, unless the task runs already.
+        let markers = config.markers.clone().filter(|_| managed.written || config.restored);
+        let mark = move || markers.iter().for_each(|markers| markers.set(index));
+        let outcome =
+            spawn_blocking(move || RenderResult::of(&template, parsed, &*data, &config, &cancelled, &mark)).await;
         let outcome = outcome.map_err(|_| LineError::without_line("rendering was aborted").in_template(&name))??;
-        let RenderResult { parsed, reads, missing, files, written } = outcome;
+        let RenderResult { parsed, lookups, missing, files, written } = outcome;
         let managed = &mut self.templates[index];
         managed.parsed = Some(parsed);
-        (managed.reads, managed.missing, managed.files) = (reads, missing, files);
+        (managed.lookups, managed.missing, managed.files) = (lookups, missing, files);
         managed.pending = None;
         let Some(WrittenFile { changed, env }) = written else {
             debug!(template = %name.display(), missing = managed.missing.len(), "template waits for missing dependencies");
@@ -241,15 +265,21 @@ impl Manager {
         Ok(changed)
     }
 
-    /// Schedules all templates that read services or variables.
+    /// Schedules the templates whose lookups have another result now.
+    ///
+    /// Rendering the others would not be harmless: it undoes the task's own edits and renews timestamps, which counts
+    /// as a change.
     fn schedule_data_readers(&mut self) {
-        let wait = self.config.wait;
-        for managed in self
-            .templates
-            .iter_mut()
-            .filter(|managed| managed.reads.iter().any(|read| !matches!(read, Dependency::File(_))))
-        {
-            managed.schedule(wait);
+        for managed in self.templates.iter_mut().filter(|managed| !managed.is_fixed()) {
+            let mut differs = false;
+            for (dependency, seen) in &mut managed.lookups {
+                if let Some(now) = dependency.fingerprint(&*self.data) {
+                    differs |= std::mem::replace(seen, now) != now;
+                }
+            }
+            if differs {
+                managed.schedule(self.config.wait);
+            }
         }
     }
 
@@ -315,7 +345,7 @@ impl ManagedTemplate {
             parsed: None,
             written: false,
             env: BTreeMap::new(),
-            reads: Vec::new(),
+            lookups: BTreeMap::new(),
             missing: Vec::new(),
             files: BTreeMap::new(),
             pending: Some(PendingRender { at: now, since: now }),
@@ -324,8 +354,8 @@ impl ManagedTemplate {
 
     /// Whether the template will never be rendered again.
     fn is_final(&self, data_changes: bool) -> bool {
-        let can_change = |read: &Dependency| data_changes || matches!(read, Dependency::File(_));
-        self.written && self.pending.is_none() && (self.template.once || !self.reads.iter().any(can_change))
+        let can_change = !self.files.is_empty() || (data_changes && !self.lookups.is_empty());
+        self.written && self.pending.is_none() && (self.template.once || !can_change)
     }
 
     /// Whether the template ignores changes from now on.
@@ -355,7 +385,7 @@ impl ManagedTemplate {
 /// Result of rendering a template on a blocking thread.
 struct RenderResult {
     parsed: Arc<ParsedTemplate>,
-    reads: Vec<Dependency>,
+    lookups: BTreeMap<Dependency, Fingerprint>,
     missing: Vec<Dependency>,
     files: BTreeMap<String, Option<FileStamp>>,
     /// `None` if dependencies are missing.
@@ -375,6 +405,7 @@ impl RenderResult {
         data: &dyn DataSource,
         config: &Config,
         cancelled: &CancellationToken,
+        before_change: &dyn Fn(),
     ) -> Result<Self, Error> {
         let Config { sandbox, limits, .. } = config;
         let parsed = match parsed {
@@ -386,7 +417,7 @@ impl RenderResult {
         let written = if rendered.missing.is_empty() && !cancelled.is_cancelled() {
             let env = if template.env { env_file::parse(&rendered.content) } else { Ok(BTreeMap::new()) };
             let env = env.map_err(|error| error.in_template(template.name()))?;
-            let changed = sandbox.write(template, &rendered.content);
+            let changed = sandbox.write(template, &rendered.content, before_change);
             Some(WrittenFile {
                 changed: changed.map_err(|cause| LineError::without_line(cause).in_template(template.name()))?,
                 env,
@@ -394,7 +425,7 @@ impl RenderResult {
         } else {
             None
         };
-        Ok(Self { parsed, reads: rendered.reads, missing: rendered.missing, files: attempt.files, written })
+        Ok(Self { parsed, lookups: attempt.lookups, missing: rendered.missing, files: attempt.files, written })
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::thread;
 
 use crate::context::RenderContext;
-use crate::data::{DataSource, Dependency};
+use crate::data::{DataSource, Dependency, Fingerprint};
 use crate::error::{Error, LineError};
 use crate::execute::execute;
 use crate::parse::{ParsedTemplate, parse};
@@ -23,11 +23,12 @@ pub struct Rendered {
     pub missing: Vec<Dependency>,
 }
 
-/// A rendering with the stamps of the files that it read.
+/// A rendering with the state of the files and data that it read.
 #[derive(Debug)]
 pub(crate) struct RenderAttempt {
     pub(crate) rendered: Rendered,
     pub(crate) files: BTreeMap<String, Option<FileStamp>>,
+    pub(crate) lookups: BTreeMap<Dependency, Fingerprint>,
 }
 
 /// Stack size for parsing and executing, which are recursive.
@@ -88,18 +89,10 @@ pub(crate) fn render_parsed(
             Err(_) if !ctx.missing.is_empty() => Vec::new(),
             Err(error) => return Err(error),
         };
-        let files = ctx.reads.iter().filter_map(|(dependency, stamp)| match dependency {
-            Dependency::File(path) => Some((path.clone(), *stamp)),
-            Dependency::Service(_)
-            | Dependency::Services
-            | Dependency::Variable(_)
-            | Dependency::VariableExists(_)
-            | Dependency::Variables(_)
-            | Dependency::Vault(_) => None,
-        });
-        let files = files.collect();
-        let reads = ctx.reads.into_keys().collect();
-        Ok(RenderAttempt { rendered: Rendered { content, reads, missing: ctx.missing.into_iter().collect() }, files })
+        let RenderContext { files, lookups, missing, .. } = ctx;
+        let reads = files.keys().cloned().map(Dependency::File).chain(lookups.keys().cloned()).collect();
+        let rendered = Rendered { content, reads, missing: missing.into_iter().collect() };
+        Ok(RenderAttempt { rendered, files, lookups })
     })
     .map_err(|error| error.in_template(template.name()))
 }

@@ -81,11 +81,13 @@ impl Sandbox {
     pub fn write_file(&self, path: &Path, content: &[u8], mode: u32) -> Result<(), String> {
         let mut template = Template::new(Source::Inline(String::new()), path);
         template.perms = mode;
-        self.write(&template, content).map(drop)
+        self.write(&template, content, &|| ()).map(drop)
     }
 
     /// Atomically writes the rendered file with its mode and owner. Returns whether the content has changed.
-    pub(crate) fn write(&self, template: &Template, content: &[u8]) -> Result<bool, String> {
+    ///
+    /// `before_change` is called before other content is written.
+    pub(crate) fn write(&self, template: &Template, content: &[u8], before_change: &dyn Fn()) -> Result<bool, String> {
         let path = template.destination.as_path();
         let resolved = self.resolve(path)?;
         let name = resolved.relative.file_name().map(OsStr::to_owned);
@@ -94,6 +96,9 @@ impl Sandbox {
         let same = has_content(&parent, &name, content);
         if same && has_attributes(&parent, &name, template) {
             return Ok(false);
+        }
+        if !same {
+            before_change();
         }
         replace(&parent, &name, template, content).map_err(|error| access_error("write", path, error))?;
         Ok(!same)
@@ -336,7 +341,7 @@ mod tests {
 
         fn write(&self, destination: &str, content: &str) -> Result<bool, String> {
             let template = Template { perms: 0o4640, ..Template::new(Source::Inline(String::new()), destination) };
-            self.sandbox.write(&template, content.as_bytes())
+            self.sandbox.write(&template, content.as_bytes(), &|| ())
         }
     }
 

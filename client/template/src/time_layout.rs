@@ -70,9 +70,15 @@ pub(crate) fn parse(layout: &str, text: &str) -> Result<Zoned, EvalError> {
     let failed = |error: jiff::Error| EvalError(format!("cannot parse {text:?} with the layout {layout:?}: {error}"));
     // jiff parses only numeric offsets.
     let numeric = if pattern.ends_with("%:z") { text.replace('Z', "+00:00") } else { text.to_owned() };
-    let found = jiff::fmt::strtime::parse(&pattern, &numeric).map_err(failed)?;
-    if found.offset().is_some() {
-        return found.to_timestamp().map(|at| at.to_zoned(TimeZone::UTC)).map_err(failed);
+    let mut found = jiff::fmt::strtime::parse(&pattern, &numeric).map_err(failed)?;
+    // As in Go, the parts of a date that the layout lacks are those of 0000-01-01.
+    found.set_year(found.year().or(Some(0))).map_err(failed)?;
+    if found.day_of_year().is_none() {
+        found.set_month(found.month().or(Some(1))).map_err(failed)?;
+        found.set_day(found.day().or(Some(1))).map_err(failed)?;
+    }
+    if let Some(offset) = found.offset() {
+        return found.to_timestamp().map(|at| at.to_zoned(TimeZone::fixed(offset))).map_err(failed);
     }
     let date = found.to_date().map_err(failed)?;
     let time = found.to_time().unwrap_or_default();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use jiff::Zoned;
 
-use crate::data::VariablePath;
+use crate::data::Variable;
 
 /// Error of a function or operator, without a full stop. The caller adds the line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,8 +44,8 @@ pub(crate) enum Value {
     Time(Arc<Zoned>),
     /// An item of a variable. Behaves like a string with the fields `Key` and `Value`.
     Item(Arc<VariableItem>),
-    /// A variable. Behaves like a map with the extra fields `Keys`, `Values`, `Tuples` and `Metadata`.
-    Variable(Arc<Map>, Arc<VariablePath>),
+    /// A variable. Behaves like a map with extra fields, such as `Keys` and `Metadata`.
+    Variable(Arc<Map>, Arc<Variable>),
     /// The object `scratch`, which only has methods.
     Scratch,
 }
@@ -61,17 +61,52 @@ pub(crate) struct List {
 #[derive(Debug)]
 pub(crate) struct Map {
     pub(crate) entries: Entries,
+    /// Set if the map stands for a struct of Go.
+    pub(crate) record: Option<Record>,
     size: ValueSize,
+}
+
+/// How a map that stands for a struct of Go is written.
+#[derive(Debug)]
+pub(crate) struct Record {
+    /// The fields that are printed and encoded, in their order. Further entries can only be read by name.
+    pub(crate) fields: &'static [&'static str],
+    /// The result of its method `String`, which is printed instead of the fields.
+    pub(crate) text: Option<Arc<str>>,
+    /// The number that it is compared and encoded as, if it is an integer with methods.
+    pub(crate) number: Option<i64>,
+}
+
+impl Record {
+    pub(crate) const fn of(fields: &'static [&'static str]) -> Self {
+        Self { fields, text: None, number: None }
+    }
+
+    pub(crate) fn printed_as(self, text: impl Into<Arc<str>>) -> Self {
+        Self { text: Some(text.into()), ..self }
+    }
+}
+
+impl Map {
+    /// The entries that are printed and encoded, in their order.
+    pub(crate) fn visible(&self) -> Vec<(&str, &Value)> {
+        match &self.record {
+            Some(record) => record.fields.iter().filter_map(|name| Some((*name, self.entries.get(*name)?))).collect(),
+            None => self.entries.iter().map(|(key, value)| (&**key, value)).collect(),
+        }
+    }
 }
 
 /// Entries of a map.
 pub(crate) type Entries = BTreeMap<Arc<str>, Value>;
 
 /// An item of a variable.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct VariableItem {
     pub(crate) key: Arc<str>,
     pub(crate) value: Arc<str>,
+    /// `None` for the empty item that stands for a missing key.
+    pub(crate) variable: Option<Arc<Variable>>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -130,8 +165,21 @@ impl Value {
         Ok(Self::Map(Arc::new(Self::measure_map(entries)?)))
     }
 
-    pub(crate) fn variable(entries: Entries, path: VariablePath) -> Result<Self, EvalError> {
-        Ok(Self::Variable(Arc::new(Self::measure_map(entries)?), Arc::new(path)))
+    pub(crate) fn record(
+        record: Record,
+        entries: impl IntoIterator<Item = (&'static str, Value)>,
+    ) -> Result<Self, EvalError> {
+        let map = Self::measure_map(entries.into_iter().map(|(name, value)| (name.into(), value)).collect())?;
+        Ok(Self::Map(Arc::new(Map { record: Some(record), ..map })))
+    }
+
+    pub(crate) fn variable(variable: &Arc<Variable>) -> Result<Self, EvalError> {
+        let items = variable.items.iter().map(|(key, value)| {
+            let variable = Some(Arc::clone(variable));
+            let item = VariableItem { key: key.as_str().into(), value: value.as_str().into(), variable };
+            (item.key.clone(), Self::Item(item.into()))
+        });
+        Ok(Self::Variable(Arc::new(Self::measure_map(items.collect())?), Arc::clone(variable)))
     }
 
     fn measure_map(entries: Entries) -> Result<Map, EvalError> {
@@ -139,7 +187,7 @@ impl Value {
             let ValueSize { weight, depth } = value.size();
             ValueSize { weight: weight.saturating_add(byte_count(key.len())), depth }
         }))?;
-        Ok(Map { entries, size })
+        Ok(Map { entries, record: None, size })
     }
 
     fn size(&self) -> ValueSize {
@@ -188,7 +236,8 @@ impl Value {
             Self::Bytes(bytes) => !bytes.is_empty(),
             Self::List(list) => !list.items.is_empty(),
             Self::Map(map) | Self::Variable(map, _) => !map.entries.is_empty(),
-            Self::Item(_) | Self::Time(_) | Self::Scratch => true,
+            Self::Item(item) => item.variable.is_some(),
+            Self::Time(_) | Self::Scratch => true,
         }
     }
 
@@ -239,6 +288,24 @@ impl Value {
             | Self::Bytes(_)
             | Self::List(_)
             | Self::Time(_)
+            | Self::Scratch => None,
+        }
+    }
+
+    /// The number, for integers with and without methods.
+    pub(crate) fn as_int(&self) -> Option<i64> {
+        match self {
+            Self::Int(number) => Some(*number),
+            Self::Map(map) => map.record.as_ref()?.number,
+            Self::Nil
+            | Self::Bool(_)
+            | Self::Float(_)
+            | Self::Text(_)
+            | Self::Item(_)
+            | Self::Bytes(_)
+            | Self::List(_)
+            | Self::Time(_)
+            | Self::Variable(..)
             | Self::Scratch => None,
         }
     }

@@ -169,6 +169,25 @@ async fn changes_while_the_agent_was_stopped_take_effect_after_its_restart() {
 }
 
 #[tokio::test]
+async fn a_restart_that_waits_for_its_splay_survives_the_agent() {
+    let (server, machine) = (Server::start().await, Machine::new());
+    let files = Files::new(&machine, "one");
+    let node = machine.start(&server).await;
+    let marker = files.0.join("app/private/template-0.changed");
+    server.put(with(template("restart"), json!({}))).await;
+    server.wait_status(alloc_id(1), ClientStatus::Running).await;
+    node.kill().await;
+    // What an agent leaves behind that has rendered a change, and ends before the splay is over.
+    files.write("another");
+    std::fs::write(&marker, "").unwrap();
+    std::fs::write(files.0.join("app/local/out"), "it says another").unwrap();
+    let node = machine.start(&server).await;
+    wait_for(&server, "a second run", runs_as(1)).await;
+    assert!(!marker.exists(), "the next agent would restart the task again");
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_restarted_task_gets_new_templates_only_with_render_templates() {
     for (render_templates, expected) in [(true, "it says one"), (false, "changed by the task")] {
         let (server, machine) = (Server::start().await, Machine::new());

@@ -5,6 +5,7 @@
 
 mod differences;
 mod instance;
+mod nomad;
 mod traefik;
 
 use std::collections::BTreeMap;

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use orch_model::allocation::EventKind;
 use orch_model::job::Secret;
-use orch_model::variable::Items;
-use orch_template::VariablePath;
+use orch_template::{Variable, VariablePath};
 
 use super::interpolate::Variables;
-use super::variables::VariableReader;
+use super::variables::{VariableQuery, VariableReader};
 use super::{PrepareError, TaskSetup, vault};
 use crate::server_request::RequestError;
 
@@ -30,18 +29,18 @@ async fn read_variables(setup: &TaskSetup, variables: &Variables) -> Result<BTre
     let reader = VariableReader::new(setup)?;
     let paths: BTreeMap<_, _> =
         blocks.map(|secret| (&secret.name, reader.full_path(&path_of(secret, variables)))).collect();
-    let wanted: BTreeSet<_> = paths.values().cloned().collect();
+    let wanted = VariableQuery { paths: paths.values().cloned().collect(), prefixes: BTreeSet::new() };
     let (mut index, mut told) = (0, String::new());
     loop {
         let waits_for = match reader.read(&wanted, index).await {
             Ok((known, newest)) => {
-                if let Some(denied) = wanted.iter().find(|path| known.denied.contains(path)) {
+                if let Some(denied) = wanted.paths.iter().find(|path| known.denied.contains(path)) {
                     return Err(PrepareError::Invalid(format!(
                         "this task may not read the secret {denied}: attach a policy to its job with `orch acl policy apply -job`"
                     )));
                 }
-                let Some(missing) = wanted.iter().find(|path| !known.items.contains_key(path)) else {
-                    return Ok(values(&paths, &known.items));
+                let Some(missing) = wanted.paths.iter().find(|path| !known.found.contains_key(path)) else {
+                    return Ok(values(&paths, &known.found));
                 };
                 index = newest;
                 format!("the variable {missing} does not exist yet")
@@ -66,8 +65,11 @@ fn path_of(secret: &Secret, variables: &Variables) -> VariablePath {
     VariablePath { namespace: variables.interpolate(namespace), path: variables.interpolate(&secret.path) }
 }
 
-fn values(paths: &BTreeMap<&String, VariablePath>, known: &BTreeMap<VariablePath, Items>) -> BTreeMap<String, String> {
-    let items = paths.iter().filter_map(|(name, path)| Some((name, known.get(path)?)));
+fn values(
+    paths: &BTreeMap<&String, VariablePath>,
+    known: &BTreeMap<VariablePath, Variable>,
+) -> BTreeMap<String, String> {
+    let items = paths.iter().filter_map(|(name, path)| Some((name, &known.get(path)?.items)));
     let named = items.flat_map(|(name, items)| {
         items.iter().map(move |(key, value)| (format!("secret.{name}.{key}"), value.clone()))
     });

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
-use super::variables::{KnownVariables, VariableReader};
+use super::variables::{KnownVariables, VariableQuery, VariableReader};
 use super::vault::VaultValues;
 use super::{PrepareError, TaskSetup};
 
@@ -28,7 +28,7 @@ pub(super) struct TaskValues {
     reader: VariableReader,
     known: Mutex<KnownVariables>,
     /// The variables that templates have read so far.
-    wanted: Mutex<BTreeSet<VariablePath>>,
+    wanted: Mutex<VariableQuery>,
     /// Notified when a template reads another variable for the first time.
     wants_more: Notify,
     changes: watch::Sender<u64>,
@@ -36,7 +36,7 @@ pub(super) struct TaskValues {
     catalog: Arc<Catalog>,
     /// Whether templates have read the list of all services.
     reads_list: AtomicBool,
-    /// The services that templates have read, as they were then.
+    /// The services that templates have read, as they were at the last signal of a change.
     services: Mutex<BTreeMap<String, (Interest, Option<Instances>)>>,
 }
 
@@ -78,10 +78,12 @@ impl TaskValues {
         let mut changes = self.catalog.changes();
         // The catalogue lives as long as the agent.
         while changes.changed().await.is_ok() {
-            let is_changed = |(name, (_, read)): (&String, &(Interest, Option<Instances>))| {
-                self.catalog.look_up(name).map(|now| Arc::as_ptr(&now)) != read.as_ref().map(Arc::as_ptr)
-            };
-            let has_changed = self.services.lock().iter().any(is_changed);
+            let mut has_changed = false;
+            for (name, (_, seen)) in self.services.lock().iter_mut() {
+                let now = self.catalog.look_up(name);
+                has_changed |= now.as_ref().map(Arc::as_ptr) != seen.as_ref().map(Arc::as_ptr);
+                *seen = now;
+            }
             if has_changed || self.reads_list.load(Ordering::Relaxed) {
                 self.changes.send_modify(|count| *count += 1);
             }
@@ -112,7 +114,8 @@ impl TaskValues {
                     if !is_failing {
                         warn!(alloc_id = %self.alloc, %error, "cannot read variables for templates: retrying");
                     }
-                    is_failing = true;
+                    // An upgraded server may have more to say about the same index.
+                    (index, is_failing) = (0, true);
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
@@ -140,10 +143,10 @@ impl TaskValues {
                 "this task may not read {path}: attach a policy to its job with `orch acl policy apply -job`"
             ));
         }
-        if known.asked.contains(&path) {
+        if known.asked.paths.contains(&path) {
             return find(&known, &path);
         }
-        if self.wanted.lock().insert(path) {
+        if self.wanted.lock().paths.insert(path) {
             self.wants_more.notify_one();
         }
         Lookup::Missing
@@ -156,14 +159,13 @@ impl DataSource for TaskValues {
     }
 
     fn service(&self, name: &str, scope: ServiceScope) -> Lookup<Vec<ServiceRegistration>> {
-        let found = self.catalog.look_up(name);
+        // Locked first, so that `follow_services` cannot pass over a change between this lookup and its record.
         let mut read = self.services.lock();
-        match read.get_mut(name) {
-            Some((_, seen)) => seen.clone_from(&found),
-            None => {
-                read.insert(name.to_owned(), (self.catalog.follow(name), found.clone()));
-            }
+        let found = self.catalog.look_up(name);
+        if !read.contains_key(name) {
+            read.insert(name.to_owned(), (self.catalog.follow(name), found.clone()));
         }
+        drop(read);
         let Some(found) = found else { return Lookup::Missing };
         let own = &self.reader.namespace;
         Lookup::Found(match scope {
@@ -190,25 +192,25 @@ impl DataSource for TaskValues {
     }
 
     fn variable(&self, path: &VariablePath) -> Lookup<Variable> {
-        self.look_up(path, |known, path| match known.items.get(path) {
-            Some(items) => Lookup::Found(Variable { path: path.clone(), items: items.clone() }),
-            None => Lookup::Missing,
-        })
+        self.look_up(path, |known, path| known.found.get(path).cloned().map_or(Lookup::Missing, Lookup::Found))
     }
 
     fn variable_exists(&self, path: &VariablePath) -> Lookup<bool> {
-        self.look_up(path, |known, path| Lookup::Found(known.items.contains_key(path)))
+        self.look_up(path, |known, path| Lookup::Found(known.found.contains_key(path)))
     }
 
-    fn variables(&self, prefix: &VariablePath) -> Lookup<Vec<VariablePath>> {
+    fn variables(&self, prefix: &VariablePath) -> Lookup<Vec<Variable>> {
         let prefix = self.reader.full_path(prefix);
         let known = self.known.lock();
-        if known.asked.is_empty() {
-            self.wants_more.notify_one();
+        if !known.asked.prefixes.contains(&prefix) {
+            if self.wanted.lock().prefixes.insert(prefix) {
+                self.wants_more.notify_one();
+            }
             return Lookup::Missing;
         }
-        let is_below = |path: &&VariablePath| path.namespace == prefix.namespace && path.path.starts_with(&prefix.path);
-        Lookup::Found(known.items.keys().filter(is_below).cloned().collect())
+        let below = known.listed.iter().filter(|(path, _)| path.is_below(&prefix));
+        let below = below.map(|(path, &revision)| Variable { path: path.clone(), revision, items: BTreeMap::new() });
+        Lookup::Found(below.collect())
     }
 
     fn vault(&self, request: &VaultRequest) -> Lookup<serde_json::Value> {

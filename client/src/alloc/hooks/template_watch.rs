@@ -1,13 +1,13 @@
 //! Renders the templates of one task in the background, and reports what a change requires.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use orch_failure::ErrorChain;
 use orch_model::allocation::EventKind;
 use orch_model::job::ChangeScript;
-use orch_template::{Change, Config, DataSource, Manager, Sandbox, Template, Update};
+use orch_template::{Change, ChangeMarkers, Config, DataSource, Manager, Sandbox, Template, Update};
 use parking_lot::Mutex;
 use rand::RngExt;
 use tokio::sync::{mpsc, watch};
@@ -45,6 +45,7 @@ pub(super) struct TemplatePlan {
     pub(super) on_change: Vec<ChangeRule>,
     pub(super) values: TaskValues,
     pub(super) sandbox: Sandbox,
+    pub(super) markers: ChangeMarkers,
     pub(super) settings: TemplateConfig,
     /// Whether the task is running already, so that differences from the existing files count as changes.
     pub(super) running: bool,
@@ -130,11 +131,12 @@ impl TemplateWatch {
 }
 
 async fn render(plan: TemplatePlan, state: watch::Sender<RenderState>) {
-    let TemplatePlan { templates, on_change, values, sandbox, settings, running, reporter } = plan;
-    let config = Config { wait: settings.wait, restored: running, ..Config::new(sandbox) };
+    let TemplatePlan { templates, on_change, values, sandbox, markers, settings, running, reporter } = plan;
+    let config =
+        Config { wait: settings.wait, restored: running, markers: Some(markers.clone()), ..Config::new(sandbox) };
     let values = Arc::new(values);
     let (manager, updates) = Manager::new(templates, Arc::clone(&values) as Arc<dyn DataSource>, config);
-    let handler = UpdateHandler { on_change, running, reporter, state, pending: None };
+    let handler = UpdateHandler { on_change, running, reporter, state, markers, pending: None };
     let rendering = async { tokio::join!(manager.run(CancellationToken::new()), handler.run(updates)) };
     tokio::select! {
         _ = rendering => {}
@@ -148,14 +150,22 @@ struct UpdateHandler {
     running: bool,
     reporter: TaskReporter,
     state: watch::Sender<RenderState>,
-    /// Effects of recent changes, and when their splay is over.
-    pending: Option<(Instant, Effects)>,
+    markers: ChangeMarkers,
+    pending: Option<PendingEffects>,
+}
+
+/// Effects of recent changes that wait for their splay.
+struct PendingEffects {
+    due: Instant,
+    effects: Effects,
+    /// Positions of the changed templates.
+    templates: BTreeSet<usize>,
 }
 
 impl UpdateHandler {
     async fn run(mut self, mut updates: mpsc::Receiver<Update>) {
         loop {
-            let due = self.pending.as_ref().map(|(due, _)| *due);
+            let due = self.pending.as_ref().map(|pending| pending.due);
             tokio::select! {
                 update = updates.recv() => match update {
                     Some(update) => self.handle(update).await,
@@ -167,8 +177,8 @@ impl UpdateHandler {
             }
         }
         // The manager ends if all templates are rendered only once. Pending effects still apply.
-        if let Some((due, _)) = &self.pending {
-            tokio::time::sleep_until(*due).await;
+        if let Some(pending) = &self.pending {
+            tokio::time::sleep_until(pending.due).await;
             self.report_pending().await;
         }
     }
@@ -202,18 +212,24 @@ impl UpdateHandler {
     /// Adds the effects of changed templates to the pending ones. The first change determines the delay.
     fn schedule(&mut self, changed: &[usize]) {
         let rules: Vec<&ChangeRule> = changed.iter().filter_map(|index| self.on_change.get(*index)).collect();
-        let (due, mut effects) = self.pending.take().unwrap_or_else(|| {
+        let mut pending = self.pending.take().unwrap_or_else(|| {
             let effective = rules.iter().filter(|rule| rule.action != ChangeAction::Nothing);
             let splay = effective.map(|rule| rule.splay).max().unwrap_or_default();
-            (Instant::now() + rand::rng().random_range(Duration::ZERO..=splay), Effects::default())
+            let due = Instant::now() + rand::rng().random_range(Duration::ZERO..=splay);
+            PendingEffects { due, effects: Effects::default(), templates: BTreeSet::new() }
         });
-        rules.iter().for_each(|rule| rule.action.add_to(&mut effects));
-        self.pending = Some((due, effects)).filter(|(_, effects)| !effects.is_empty());
+        rules.iter().for_each(|rule| rule.action.add_to(&mut pending.effects));
+        pending.templates.extend(changed);
+        self.pending = Some(pending).filter(|pending| !pending.effects.is_empty());
     }
 
     async fn report_pending(&mut self) {
-        if let Some((_, effects)) = self.pending.take() {
-            self.reporter.send(TaskReport::Changed(Changed::Templates, effects)).await;
+        let Some(PendingEffects { effects, templates, .. }) = self.pending.take() else { return };
+        // After a restart, the task's next start clears the markers.
+        let is_restart = effects.restart;
+        self.reporter.send(TaskReport::Changed(Changed::Templates, effects)).await;
+        if !is_restart {
+            self.markers.clear(templates.into_iter().collect()).await;
         }
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use async_trait::async_trait;
 use orch_model::job::{ChangeMode, RestartPolicy, Task, Template};
-use orch_template::{Sandbox, Source, Wait};
+use orch_template::{ChangeMarkers, Sandbox, Source, Wait};
 
 use super::interpolate::Variables;
 use super::task_values::TaskValues;
@@ -30,6 +30,8 @@ impl TaskHook for TemplatesHook {
             watch.start(plan(setup, prepared, false)?);
         }
         watch.wait_ready().await?;
+        // The task is about to read its files as they are now.
+        markers(setup)?.clear((0..setup.task()?.templates.len()).collect()).await;
         prepared.variables.env.extend(watch.env());
         Ok(())
     }
@@ -41,6 +43,10 @@ pub(super) fn resume(setup: &TaskSetup, prepared: &PreparedTask) -> Result<(), P
         watch.start(plan(setup, prepared, true)?);
     }
     Ok(())
+}
+
+fn markers(setup: &TaskSetup) -> Result<ChangeMarkers, PrepareError> {
+    Ok(ChangeMarkers::new(setup.dir.task(&setup.task()?.name).task.join("private")))
 }
 
 fn restart_policy(setup: &TaskSetup) -> Result<RestartPolicy, PrepareError> {
@@ -60,6 +66,7 @@ fn plan(setup: &TaskSetup, prepared: &PreparedTask, running: bool) -> Result<Tem
         on_change: change_rules(task)?,
         values: TaskValues::new(setup, env.collect(), running)?,
         sandbox: Sandbox::new(dirs.task, dirs.shared),
+        markers: markers(setup)?,
         settings: config.clone(),
         running,
         reporter: setup.reporter.clone(),

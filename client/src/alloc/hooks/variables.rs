@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use orch_api::variable::TaskVariables;
 use orch_model::AllocId;
-use orch_model::variable::{Items, MAX_ITEMS_BYTES, paths_of_task};
-use orch_template::VariablePath;
+use orch_model::variable::MAX_ITEMS_BYTES;
+use orch_template::{Variable, VariablePath, VariableRevision};
 
 use super::{PrepareError, TaskSetup};
 use crate::context::Context;
@@ -29,33 +29,36 @@ pub(super) struct VariableReader {
     alloc: AllocId,
     task: String,
     pub(super) namespace: String,
-    /// The variables that belong to the task's job.
-    own: BTreeSet<VariablePath>,
 }
 
-/// What the servers have said about variables.
+/// The variables that a task reads.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct VariableQuery {
+    /// Variables to read with their items.
+    pub(super) paths: BTreeSet<VariablePath>,
+    /// Prefixes of variables to list.
+    pub(super) prefixes: BTreeSet<VariablePath>,
+}
+
+/// The answer of the servers to a query.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct KnownVariables {
-    pub(super) items: BTreeMap<VariablePath, Items>,
-    /// The requested paths, whether the variables exist or not.
-    pub(super) asked: BTreeSet<VariablePath>,
+    pub(super) asked: VariableQuery,
+    /// The requested variables that exist.
+    pub(super) found: BTreeMap<VariablePath, Variable>,
+    /// The variables below the requested prefixes, without items.
+    pub(super) listed: BTreeMap<VariablePath, VariableRevision>,
     /// Paths that the task may not read.
     pub(super) denied: BTreeSet<VariablePath>,
 }
 
 impl VariableReader {
     pub(super) fn new(setup: &TaskSetup) -> Result<Self, PrepareError> {
-        let (job, task) = (&setup.alloc.job, setup.task()?);
-        let job_id = if job.parent_id.is_empty() { job.id.as_str() } else { &job.parent_id };
-        let namespace = job.namespace.to_string();
-        let own = paths_of_task(job_id, &setup.group()?.name, &task.name).into_iter();
-        let own = own.map(|path| VariablePath { namespace: namespace.clone(), path });
         Ok(Self {
             context: Arc::clone(&setup.context),
             alloc: setup.alloc.id,
-            task: task.name.clone(),
-            own: own.collect(),
-            namespace,
+            task: setup.task()?.name.clone(),
+            namespace: setup.alloc.job.namespace.to_string(),
         })
     }
 
@@ -65,16 +68,14 @@ impl VariableReader {
         VariablePath { namespace: namespace.clone(), path: path.path.clone() }
     }
 
-    /// The variables of the task's job and `more`, once one of them is newer than `index`; with their index.
-    pub(super) async fn read(
-        &self,
-        more: &BTreeSet<VariablePath>,
-        index: u64,
-    ) -> Result<(KnownVariables, u64), RequestError> {
-        let paths: Vec<_> = more.difference(&self.own).map(VariablePath::to_string).collect();
+    /// The wanted variables, once one of them is newer than `index`; with their index.
+    pub(super) async fn read(&self, wanted: &VariableQuery, index: u64) -> Result<(KnownVariables, u64), RequestError> {
+        let joined =
+            |paths: &BTreeSet<VariablePath>| paths.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         let query = form_urlencoded::Serializer::new(String::new())
             .append_pair("task", &self.task)
-            .append_pair("paths", &paths.join(","))
+            .append_pair("paths", &joined(&wanted.paths))
+            .append_pair("prefixes", &joined(&wanted.prefixes))
             .append_pair("index", &index.to_string())
             .append_pair("wait", &format!("{}s", WAIT.as_secs()))
             .finish();
@@ -85,14 +86,47 @@ impl VariableReader {
         // The error of the parser would show a part of the secret.
         let answer: TaskVariables =
             serde_json::from_slice(&body).map_err(|_| RequestError::Failed("the answer is malformed".into()))?;
-        let item = |variable: orch_api::Variable| {
-            (VariablePath { namespace: variable.namespace, path: variable.path }, variable.items)
-        };
-        let known = KnownVariables {
-            items: answer.variables.into_iter().map(item).collect(),
-            asked: self.own.union(more).cloned().collect(),
-            denied: answer.denied.iter().map(|path| VariablePath::parse(path)).collect(),
-        };
-        Ok((known, newest.unwrap_or(0)))
+        Ok((KnownVariables::from_answer(wanted, answer), newest.unwrap_or(0)))
+    }
+}
+
+impl KnownVariables {
+    fn from_answer(asked: &VariableQuery, answer: TaskVariables) -> Self {
+        let TaskVariables { variables, denied, listed } = answer;
+        // Servers that cannot list for a task still send the variables of its job.
+        let listed = listed.as_ref().unwrap_or(&variables).iter().map(path_and_revision);
+        let listed = listed.filter(|(path, _)| asked.prefixes.iter().any(|prefix| path.is_below(prefix))).collect();
+        let found = variables.into_iter().map(|variable| {
+            let (path, revision) = path_and_revision(&variable);
+            (path.clone(), Variable { path, revision, items: variable.items })
+        });
+        Self {
+            asked: asked.clone(),
+            found: found.filter(|(path, _)| asked.paths.contains(path)).collect(),
+            listed,
+            denied: denied.iter().map(|path| VariablePath::parse(path)).collect(),
+        }
+    }
+}
+
+fn path_and_revision(variable: &orch_api::Variable) -> (VariablePath, VariableRevision) {
+    let &orch_api::Variable { create_index, modify_index, create_time, modify_time, .. } = variable;
+    let path = VariablePath { namespace: variable.namespace.clone(), path: variable.path.clone() };
+    (path, VariableRevision { create_index, modify_index, create_time, modify_time })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_of_an_older_server_have_the_variables_of_the_job() {
+        let asked = VariableQuery { prefixes: [VariablePath::parse("nomad@default")].into(), ..Default::default() };
+        let stored =
+            |path: &str| orch_api::Variable { namespace: "default".into(), path: path.into(), ..Default::default() };
+        let answer = TaskVariables { variables: vec![stored("nomad/jobs/web"), stored("app")], ..Default::default() };
+        let known = KnownVariables::from_answer(&asked, answer);
+        assert_eq!(known.listed.into_keys().collect::<Vec<_>>(), [VariablePath::parse("nomad/jobs/web@default")]);
+        assert!(known.found.is_empty(), "items that no template reads are not kept");
     }
 }

@@ -1,13 +1,9 @@
 //! Built-in functions of Go's `text/template`, except `and` and `or`.
 
 use std::cmp::Ordering;
-use std::fmt::Write;
-use std::sync::Arc;
 
-use gotmpl::Value as Go;
-use gotmpl::parse::{ActionNode, CommandNode, Expr, ListNode, Node, PipeNode, Pos, SmolStr};
-
-use super::{FunctionTable, at_least, exactly, expected, int, text};
+use super::printf::printf;
+use super::{FunctionTable, at_least, exactly, expected, int, nomad, text};
 use crate::context::RenderContext;
 use crate::display;
 use crate::value::{EvalError, Value};
@@ -44,18 +40,7 @@ pub(super) const TABLE: FunctionTable = &[
     }),
     ("slice", |_, args| slice(args)),
     ("call", |_, _| Err("values cannot be functions".into())),
-    ("print", |ctx, args| {
-        ctx.check_text_size(weight(args))?;
-        let mut out = String::new();
-        for (position, value) in args.iter().enumerate() {
-            let between_texts = position > 0 && value.as_text().is_none() && args[position - 1].as_text().is_none();
-            if between_texts {
-                out.push(' ');
-            }
-            out.push_str(&display::to_text(value));
-        }
-        Ok(Value::text(out))
-    }),
+    ("print", |ctx, args| print(ctx, args).map(Value::text)),
     ("println", |ctx, args| {
         ctx.check_text_size(weight(args))?;
         let texts: Vec<_> = args.iter().map(display::to_text).collect();
@@ -92,7 +77,7 @@ fn equal(a: &Value, b: &Value) -> Result<bool, EvalError> {
     match (a, b) {
         (Value::Nil, _) | (_, Value::Nil) => Ok(matches!((a, b), (Value::Nil, Value::Nil))),
         (Value::Bool(a), Value::Bool(b)) => Ok(a == b),
-        (Value::Int(a), Value::Int(b)) => Ok(a == b),
+        (a, b) if a.as_int().is_some() && b.as_int().is_some() => Ok(a.as_int() == b.as_int()),
         (Value::Float(a), Value::Float(b)) => Ok(a == b),
         (Value::Time(a), Value::Time(b)) => Ok(a == b),
         (a, b) => match (a.as_text(), b.as_text()) {
@@ -105,7 +90,7 @@ fn equal(a: &Value, b: &Value) -> Result<bool, EvalError> {
 fn compare(args: &[Value], holds: fn(Ordering) -> bool) -> Result<Value, EvalError> {
     let [a, b] = exactly(args)?;
     let order = match (a, b) {
-        (Value::Int(a), Value::Int(b)) => Some(a.cmp(b)),
+        (a, b) if a.as_int().is_some() && b.as_int().is_some() => Some(a.as_int().cmp(&b.as_int())),
         (Value::Float(a), Value::Float(b)) => a.partial_cmp(b),
         (a, b) => a.as_text().zip(b.as_text()).map(|(a, b)| a.cmp(b)),
     };
@@ -118,7 +103,8 @@ pub(super) fn index(value: &Value, key: &Value) -> Result<Value, EvalError> {
         return Err("cannot index nil".into());
     }
     if let Some(entries) = value.as_map() {
-        return Ok(entries.get(text(key)?).cloned().unwrap_or(Value::Nil));
+        let missing = || if let Value::Variable(..) = value { nomad::missing_item() } else { Value::Nil };
+        return Ok(entries.get(text(key)?).cloned().unwrap_or_else(missing));
     }
     let out_of_range = || EvalError(format!("index {} is out of range", display::to_text(key)));
     let position = usize::try_from(int(key)?).map_err(|_| out_of_range())?;
@@ -161,89 +147,19 @@ fn slice(args: &[Value]) -> Result<Value, EvalError> {
 }
 
 fn escaped(ctx: &mut RenderContext<'_>, args: &[Value], escape: fn(&str) -> String) -> Result<Value, EvalError> {
-    let [value] = exactly(args)?;
-    ctx.check_text_size(value.weight())?;
-    let plain = if let Value::Nil = value { "<no value>".to_owned() } else { display::to_text(value) };
+    let plain = if let [Value::Nil] = args { "<no value>".to_owned() } else { print(ctx, args)? };
     Ok(Value::text(escape(&plain)))
 }
 
-/// Maximum width of a padded value in gotmpl.
-const MAX_WIDTH: usize = 65_535;
-
-fn printf(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, EvalError> {
-    let [format, values @ ..] = at_least(args, 1)? else { return Ok(Value::Nil) };
-    let format = text(format)?;
-    // Upper bound of the result's size, so that a format such as `%9999999d` fails before it allocates.
-    let widest = values.iter().map(Value::weight).max().unwrap_or(0);
-    let verbs = format.matches('%').count();
-    let padded = format.split(|c: char| !c.is_ascii_digit()).fold(0_usize, |sum, digits| {
-        sum.saturating_add(digits.parse().unwrap_or(if digits.is_empty() { 0 } else { MAX_WIDTH }).min(MAX_WIDTH))
-    });
-    let starred = format.matches('*').count().saturating_mul(MAX_WIDTH);
-    ctx.check_text_size(
-        verbs.saturating_mul(widest).saturating_add(padded).saturating_add(starred).saturating_add(format.len()),
-    )?;
-    formatted(format, &format_v_arguments(format, values))
-}
-
-/// Formats the arguments of `%v` in advance, because gotmpl prints large numbers differently than Go.
-///
-/// Stops at `%[1]v` and `%*v`, which choose their arguments themselves.
-fn format_v_arguments(format: &str, values: &[Value]) -> Vec<Value> {
-    let mut values = values.to_vec();
-    let mut slots = values.iter_mut();
-    let mut rest = format;
-    while let Some((_, directive)) = rest.split_once('%') {
-        let directive = directive.trim_start_matches(|c: char| c.is_ascii_digit() || "+-# .".contains(c));
-        let Some(verb) = directive.chars().next() else { break };
-        rest = &directive[verb.len_utf8()..];
-        match verb {
-            '%' => {}
-            '[' | '*' => break,
-            'v' => {
-                if let Some(slot @ (Value::Float(_) | Value::List(_) | Value::Map(_) | Value::Variable(..))) =
-                    slots.next()
-                {
-                    *slot = Value::text(display::to_text(slot));
-                }
-            }
-            _ => drop(slots.next()),
+/// Joins values, with a space between two of which neither is a string.
+fn print(ctx: &RenderContext<'_>, args: &[Value]) -> Result<String, EvalError> {
+    ctx.check_text_size(weight(args))?;
+    let mut out = String::new();
+    for (position, value) in args.iter().enumerate() {
+        if position > 0 && value.as_text().is_none() && args[position - 1].as_text().is_none() {
+            out.push(' ');
         }
+        out.push_str(&display::to_text(value));
     }
-    values
-}
-
-/// Calls gotmpl's `printf`. The crate does not export it, so this executes a template that only calls it.
-fn formatted(format: &str, values: &[Value]) -> Result<Value, EvalError> {
-    let at = Pos::new(0, 1);
-    let mut exprs = vec![Expr::Identifier(at, SmolStr::new_static("printf")), Expr::String(at, Arc::from(format))];
-    let mut data = std::collections::BTreeMap::<Arc<str>, Go>::new();
-    for (position, value) in values.iter().enumerate() {
-        let mut name = String::from("v");
-        write!(name, "{position}").unwrap_or_default();
-        exprs.push(Expr::Field(at, vec![SmolStr::from(name.as_str())]));
-        data.insert(Arc::from(name), to_go(value));
-    }
-    let commands = vec![CommandNode { pos: at, args: exprs }];
-    let pipe = PipeNode { pos: at, decl: Vec::new(), commands, is_assign: false };
-    let tree = ListNode { pos: at, nodes: vec![Node::Action(ActionNode { pos: at, pipe })] };
-    let template = gotmpl::Template::new("printf").add_parse_tree("printf", tree);
-    let result = template.execute_template_to_string("printf", &Go::Map(Arc::new(data)));
-    result.map(Value::text).map_err(|error| EvalError(error.to_string()))
-}
-
-fn to_go(value: &Value) -> Go {
-    match value {
-        Value::Nil => Go::Nil,
-        Value::Bool(value) => Go::Bool(*value),
-        Value::Int(number) => Go::Int(*number),
-        Value::Float(number) => Go::Float(*number),
-        Value::Text(text) => Go::String(text.clone()),
-        Value::Item(item) => Go::String(item.value.clone()),
-        Value::List(list) => Go::List(list.items.iter().map(to_go).collect()),
-        Value::Map(map) | Value::Variable(map, _) => {
-            Go::Map(Arc::new(map.entries.iter().map(|(key, value)| (key.clone(), to_go(value))).collect()))
-        }
-        Value::Bytes(_) | Value::Time(_) | Value::Scratch => Go::String(display::to_text(value).into()),
-    }
+    Ok(out)
 }

@@ -170,15 +170,14 @@ fn merged(ctx: &mut RenderContext<'_>, args: &[Value], over: bool) -> Result<Val
 
 /// Merges the map `from` into `into`.
 ///
-/// Of a key in both, nested maps are merged. Other values stay unless they are empty, or `over` is set and the new one
-/// is not.
+/// Of a key in both, nested maps are merged. Other values stay unless they are empty or `over` is set.
 pub(super) fn merge(ctx: &mut RenderContext<'_>, into: &Value, from: &Value, over: bool) -> Result<Value, EvalError> {
     let (mut entries, from) = (map(into)?.clone(), map(from)?);
     ctx.allocate(entries.len().saturating_add(from.len()).saturating_mul(64))?;
     for (key, theirs) in from {
         let value = match entries.get(key) {
             Some(own) if own.as_map().is_some() && theirs.as_map().is_some() => merge(ctx, own, theirs, over)?,
-            Some(own) if own.is_true() && !(over && theirs.is_true()) => continue,
+            Some(own) if own.is_true() && !over => continue,
             Some(_) | None => theirs.clone(),
         };
         entries.insert(key.clone(), value);

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::{FunctionTable, exactly, expected, text};
+use super::{FunctionTable, exactly, expected, text, yaml};
 use crate::context::RenderContext;
 use crate::display;
 use crate::time_layout;
@@ -16,7 +16,8 @@ pub(super) const TABLE: FunctionTable = &[
         if document.is_empty() {
             return Value::map(Entries::new());
         }
-        let parsed = orch_documents::yaml(document, ctx.values_left()).map_err(refused)?;
+        let mut parsed = orch_documents::yaml(document, ctx.values_left()).map_err(refused)?;
+        parsed.apply_merge().map_err(|error| EvalError(format!("invalid YAML: {error}")))?;
         count_against_limits(ctx, from_yaml(parsed)?)
     }),
     ("toJSON", |ctx, args| json(ctx, args, JsonStyle { escaped: true, pretty: false })),
@@ -30,15 +31,13 @@ pub(super) const TABLE: FunctionTable = &[
     ("toYAML", |ctx, args| {
         let [value] = exactly(args)?;
         ctx.check_text_size(value.weight())?;
-        let document = serde_yaml_ng::to_string(&to_yaml(value)).map_err(|error| EvalError(error.to_string()))?;
-        Ok(Value::text(document.trim()))
+        Ok(Value::text(yaml::document(ctx, value)?.trim()))
     }),
     ("toTOML", |ctx, args| {
         let [value] = exactly(args)?;
         ctx.check_text_size(value.weight())?;
         let entries = value.as_map().ok_or_else(|| expected("a map", value))?;
-        let table = entries.iter().map(|(key, value)| Some((key.to_string(), to_toml(value)?)));
-        let table: toml::Table = table.collect::<Option<_>>().ok_or_else(|| EvalError::from("TOML has no null"))?;
+        let table = to_table(entries).ok_or_else(|| EvalError::from("TOML has no null"))?;
         let document = toml::to_string(&table).map_err(|error| EvalError(error.to_string()))?;
         Ok(Value::text(document.trim()))
     }),
@@ -104,27 +103,10 @@ fn from_yaml(value: serde_yaml_ng::Value) -> Result<Value, EvalError> {
     }
 }
 
-/// The integer that a float represents, if it has no fraction.
-#[expect(clippy::cast_possible_truncation, reason = "it has no fraction and is below 2^53")]
-fn whole(number: f64) -> Option<i64> {
-    (number.fract() == 0.0 && number.abs() < 1e15).then_some(number as i64)
-}
-
-fn to_yaml(value: &Value) -> serde_yaml_ng::Value {
-    use serde_yaml_ng::Value as Yaml;
-    match value {
-        Value::Nil => Yaml::Null,
-        Value::Bool(value) => Yaml::Bool(*value),
-        Value::Int(number) => Yaml::Number((*number).into()),
-        Value::Float(number) => Yaml::Number(whole(*number).map_or_else(|| (*number).into(), Into::into)),
-        Value::List(list) => Yaml::Sequence(list.items.iter().map(to_yaml).collect()),
-        Value::Map(map) | Value::Variable(map, _) => Yaml::Mapping(
-            map.entries.iter().map(|(key, value)| (Yaml::String(key.to_string()), to_yaml(value))).collect(),
-        ),
-        Value::Text(_) | Value::Item(_) | Value::Bytes(_) | Value::Time(_) | Value::Scratch => {
-            Yaml::String(display::to_text(value))
-        }
-    }
+/// Entries that are nil are left out. `None` if a list has one.
+fn to_table(entries: &Entries) -> Option<toml::Table> {
+    let entries = entries.iter().filter(|(_, value)| !matches!(value, Value::Nil));
+    entries.map(|(key, value)| Some((key.to_string(), to_toml(value)?))).collect()
 }
 
 fn to_toml(value: &Value) -> Option<toml::Value> {
@@ -134,10 +116,7 @@ fn to_toml(value: &Value) -> Option<toml::Value> {
         Value::Int(number) => toml::Value::Integer(*number),
         Value::Float(number) => toml::Value::Float(*number),
         Value::List(list) => toml::Value::Array(list.items.iter().map(to_toml).collect::<Option<_>>()?),
-        Value::Map(map) | Value::Variable(map, _) => {
-            let entries = map.entries.iter().map(|(key, value)| Some((key.to_string(), to_toml(value)?)));
-            toml::Value::Table(entries.collect::<Option<_>>()?)
-        }
+        Value::Map(map) | Value::Variable(map, _) => toml::Value::Table(to_table(&map.entries)?),
         Value::Text(_) | Value::Item(_) | Value::Bytes(_) | Value::Time(_) | Value::Scratch => {
             toml::Value::String(display::to_text(value))
         }
@@ -168,6 +147,7 @@ fn write_json(out: &mut String, value: &Value, style: JsonStyle, depth: usize) -
         Value::Nil => out.push_str("null"),
         Value::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
         Value::Int(number) => write!(out, "{number}").unwrap_or_default(),
+        Value::Map(_) if value.as_int().is_some() => write!(out, "{}", value.as_int().unwrap_or(0)).unwrap_or_default(),
         Value::Float(number) => out.push_str(&json_number(*number)?),
         Value::Time(at) => write_text(out, &time_layout::rfc3339(at), style.escaped),
         Value::Text(_) | Value::Item(_) | Value::Bytes(_) | Value::Scratch => {
@@ -185,7 +165,7 @@ fn write_json(out: &mut String, value: &Value, style: JsonStyle, depth: usize) -
         }
         Value::Map(map) | Value::Variable(map, _) if map.entries.is_empty() => out.push_str("{}"),
         Value::Map(map) | Value::Variable(map, _) => {
-            for (index, (key, item)) in map.entries.iter().enumerate() {
+            for (index, (key, item)) in map.visible().into_iter().enumerate() {
                 out.push(if index == 0 { '{' } else { ',' });
                 new_line(out, style, depth + 1);
                 write_text(out, key, style.escaped);
@@ -206,7 +186,7 @@ fn new_line(out: &mut String, style: JsonStyle, depth: usize) {
     }
 }
 
-fn json_number(number: f64) -> Result<String, EvalError> {
+pub(super) fn json_number(number: f64) -> Result<String, EvalError> {
     if !number.is_finite() {
         return Err(EvalError(format!("JSON has no {}", display::float_text(number))));
     }

@@ -52,7 +52,7 @@ fn encode(ctx: &mut RenderContext<'_>, args: &[Value], engine: &GeneralPurpose) 
 
 fn decode(args: &[Value], engine: &GeneralPurpose) -> Result<Value, EvalError> {
     let [value] = exactly(args)?;
-    let decoded = engine.decode(text(value)?.trim_end_matches(['\n', '\r']));
+    let decoded = engine.decode(text(value)?.replace(['\n', '\r'], ""));
     decoded
         .map(Value::bytes)
         .map_err(|error| EvalError(format!("invalid Base64: {}", error.to_string().to_lowercase())))

@@ -18,12 +18,14 @@ pub(super) const TABLE: FunctionTable = &[
     }),
     ("envOrDefault", |ctx, args| {
         let [name, default] = exactly(args)?;
-        let value = ctx.data.env(text(name)?).filter(|value| !value.is_empty());
-        Ok(value.map_or_else(|| default.clone(), Value::text))
+        Ok(ctx.data.env(text(name)?).map_or_else(|| default.clone(), Value::text))
     }),
     ("file", |ctx, args| {
         let [path] = exactly(args)?;
-        ctx.read_file(text(path)?)
+        match text(path)? {
+            "" => Ok(Value::text("")),
+            path => ctx.read_file(path),
+        }
     }),
     ("scratch", |_, args| exactly(args).map(|[]| Value::Scratch)),
 ];

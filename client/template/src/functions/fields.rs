@@ -1,26 +1,30 @@
 //! Fields and methods of values, such as `.Name` and `.Tags.Contains "x"`.
 
-use super::{at_least, exactly, key, map, text, time};
+use super::{at_least, exactly, key, map, nomad, sprig_versions, text, time};
 use crate::context::RenderContext;
-use crate::data::VariablePath;
 use crate::time_layout;
-use crate::value::{Entries, EvalError, Value, VariableItem};
+use crate::value::{Entries, EvalError, Value};
 
 /// A field of a value: the entry of a map, or a method without arguments.
 ///
-/// A missing map key is nil, or an error if `strict` is set.
+/// A missing map key is nil, and a missing item of a variable is empty. Both are errors if `strict` is set.
 pub(crate) fn get(value: &Value, name: &str, strict: bool) -> Result<Value, EvalError> {
     let none = || if strict { Err(EvalError(format!("the map has no key {name:?}"))) } else { Ok(Value::Nil) };
     match value {
         Value::Nil => none(),
-        Value::Map(map) => map.entries.get(name).cloned().map_or_else(none, Ok),
-        Value::Variable(map, path) => match map.entries.get(name) {
-            Some(value) => Ok(value.clone()),
-            None => of_variable(&map.entries, path, name)?.map_or_else(none, Ok),
+        Value::Map(map) => match (map.entries.get(name), map.record.as_ref().and_then(|record| record.text.as_ref())) {
+            (Some(value), _) => Ok(value.clone()),
+            (None, Some(text)) if name == "String" => Ok(Value::Text(text.clone())),
+            (None, _) => none(),
         },
-        Value::Item(item) => match name {
-            "Key" => Ok(Value::Text(item.key.clone())),
-            "Value" => Ok(Value::Text(item.value.clone())),
+        Value::Variable(map, variable) => match map.entries.get(name) {
+            Some(value) => Ok(value.clone()),
+            None => nomad::field(variable, name).unwrap_or_else(|| none().map(|_| nomad::missing_item())),
+        },
+        Value::Item(item) => match (name, &item.variable) {
+            ("Key", _) => Ok(Value::Text(item.key.clone())),
+            ("Value" | "String", _) => Ok(Value::Text(item.value.clone())),
+            ("Metadata" | "Parent", Some(variable)) => nomad::field(variable, name).unwrap_or_else(none),
             _ => Err(no_field(name, value)),
         },
         Value::Time(at) => time::field(at, name).ok_or_else(|| no_field(name, value)),
@@ -36,33 +40,6 @@ pub(crate) fn get(value: &Value, name: &str, strict: bool) -> Result<Value, Eval
 
 fn no_field(name: &str, value: &Value) -> EvalError {
     EvalError(format!("{} has no field {name:?}", value.kind()))
-}
-
-/// The fields that a variable has besides its items.
-fn of_variable(entries: &Entries, path: &VariablePath, name: &str) -> Result<Option<Value>, EvalError> {
-    let items =
-        || entries.values().filter_map(|value| if let Value::Item(item) = value { Some(&**item) } else { None });
-    let pair = |item: &VariableItem| {
-        Value::map(Entries::from([
-            ("Key".into(), Value::Text(item.key.clone())),
-            ("Value".into(), Value::Text(item.value.clone())),
-        ]))
-    };
-    Ok(Some(match name {
-        "Keys" => Value::texts(entries.keys().cloned())?,
-        "Values" => Value::texts(items().map(|item| item.value.clone()))?,
-        "Tuples" => Value::list(items().map(pair).collect::<Result<_, _>>()?)?,
-        "Metadata" | "Parent" => variable_path(path)?,
-        _ => return Ok(None),
-    }))
-}
-
-/// Path and namespace of a variable, as `nomadVarList` returns them.
-pub(super) fn variable_path(variable: &VariablePath) -> Result<Value, EvalError> {
-    Value::map(Entries::from([
-        ("Path".into(), Value::text(variable.path.as_str())),
-        ("Namespace".into(), Value::text(variable.namespace.as_str())),
-    ]))
 }
 
 /// Calls a method with arguments.
@@ -82,6 +59,7 @@ pub(crate) fn call(
             let [layout] = exactly(args)?;
             Ok(Value::text(time_layout::format(at, text(layout)?)))
         }
+        (Value::Map(version), "Compare") if version.record.is_some() => sprig_versions::compare(value, args),
         (value, _) => Err(EvalError(format!("{} has no such method", value.kind()))),
     }
 }
@@ -124,7 +102,7 @@ fn scratch(ctx: &mut RenderContext<'_>, method: &str, args: &[Value]) -> Result<
         "MapValues" => {
             let [name] = at_least(args, 1)? else { return Err("takes one argument".into()) };
             match ctx.scratch.get(text(name)?) {
-                None => Ok(Value::Nil),
+                None => Value::list(Vec::new()),
                 Some(value) => Value::list(map(value)?.values().cloned().collect()),
             }
         }

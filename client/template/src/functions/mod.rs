@@ -8,6 +8,7 @@ use crate::context::RenderContext;
 use crate::value::{Entries, EvalError, Value};
 
 mod basics;
+mod case;
 mod collections;
 mod documents;
 mod encoding;
@@ -15,6 +16,7 @@ mod environment;
 pub(crate) mod fields;
 mod nomad;
 mod numbers;
+mod printf;
 #[cfg(test)]
 mod reference_tests;
 mod services;
@@ -26,6 +28,7 @@ mod strings;
 mod time;
 mod unsupported;
 mod vault;
+mod yaml;
 
 /// A function. A piped value is its last argument.
 pub(crate) type Function = fn(&mut RenderContext<'_>, &[Value]) -> Result<Value, EvalError>;
@@ -82,6 +85,17 @@ const MUST_VARIANTS: &[&str] = &[
     "Without",
 ];
 
+/// Second names of functions of Sprig.
+const ALIASES: &[(&str, &str)] = &[
+    ("sprig_biggest", "sprig_max"),
+    ("sprig_osBase", "sprig_base"),
+    ("sprig_osClean", "sprig_clean"),
+    ("sprig_osDir", "sprig_dir"),
+    ("sprig_osExt", "sprig_ext"),
+    ("sprig_osIsAbs", "sprig_isAbs"),
+    ("sprig_trimall", "sprig_trimAll"),
+];
+
 static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
     let tables = [
         basics::TABLE,
@@ -105,7 +119,8 @@ static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
 
 /// Looks up a function by its name.
 pub(crate) fn find(name: &str) -> FunctionLookup {
-    match (FUNCTIONS.get(name), name) {
+    let unaliased = || ALIASES.iter().find(|(alias, _)| *alias == name).and_then(|(_, name)| FUNCTIONS.get(name));
+    match (FUNCTIONS.get(name).or_else(unaliased), name) {
         (Some(function), _) => FunctionLookup::Found(*function),
         (None, "and" | "or") => FunctionLookup::ShortCircuit,
         (None, name) => match name.strip_prefix("sprig_must").filter(|rest| MUST_VARIANTS.contains(rest)) {
@@ -135,7 +150,7 @@ fn text(value: &Value) -> Result<&str, EvalError> {
 
 /// The integer of an argument.
 fn int(value: &Value) -> Result<i64, EvalError> {
-    if let Value::Int(number) = value { Ok(*number) } else { Err(expected("an integer", value)) }
+    value.as_int().ok_or_else(|| expected("an integer", value))
 }
 
 /// The items of a list argument. Nil is an empty list.

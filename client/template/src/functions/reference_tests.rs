@@ -1,7 +1,9 @@
-//! Compares `docs/templates.md` with the functions that exist.
+//! Compares `docs/templates.md` and the cases of `make compare` with the functions that exist.
 
 use std::collections::BTreeSet;
 use std::fs;
+
+use orch_model::admission::VAULT_FUNCTIONS;
 
 use super::FUNCTIONS;
 use crate::{Limits, Local, Sandbox, Source, Template, render};
@@ -19,6 +21,15 @@ fn every_function_is_documented() {
     let documented: BTreeSet<&str> = rows().flat_map(|row| row[0].split('`').skip(1).step_by(2)).collect();
     let missing: Vec<_> = FUNCTIONS.keys().filter(|name| !documented.contains(**name)).collect();
     assert!(missing.is_empty(), "docs/templates.md does not name {missing:?}");
+}
+
+#[test]
+fn every_function_is_compared_with_nomad() {
+    const CASES: &str = include_str!("../../../../tests/compare/nomad/cases.toml");
+    let used: BTreeSet<&str> = CASES.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
+    let needs_another_peer = |name: &str| ["service", "services"].contains(&name) || VAULT_FUNCTIONS.contains(&name);
+    let missing: Vec<_> = FUNCTIONS.keys().filter(|name| !used.contains(**name) && !needs_another_peer(name)).collect();
+    assert!(missing.is_empty(), "tests/compare/nomad/cases.toml does not call {missing:?}");
 }
 
 #[test]

@@ -2,17 +2,24 @@
 
 use orch_model::service::{ServiceRegistration, ServiceStub, choose, usable};
 
+use super::nomad::check_region;
 use super::{FunctionTable, exactly, expected, int, text};
 use crate::context::RenderContext;
 use crate::data::{Dependency, ServiceScope};
 use crate::display;
-use crate::value::{Entries, EvalError, Value};
+use crate::value::{EvalError, Record, Value};
 
 pub(super) const TABLE: FunctionTable = &[
     ("nomadService", |ctx, args| nomad_service(ctx, args)),
-    ("nomadServices", |ctx, args| services(ctx, args, ServiceScope::OwnNamespace)),
+    ("nomadServices", |ctx, args| {
+        if !args.is_empty() {
+            let [region] = exactly(args)?;
+            check_region(ctx, text(region)?.trim_start_matches('@'))?;
+        }
+        services(ctx, ServiceScope::OwnNamespace)
+    }),
     ("service", |ctx, args| consul_service(ctx, args)),
-    ("services", |ctx, args| services(ctx, args, ServiceScope::NearestNamespace)),
+    ("services", |ctx, args| exactly(args).and_then(|[]| services(ctx, ServiceScope::NearestNamespace))),
 ];
 
 /// What a template asks for: `tag.name@place`, each part but the name optional.
@@ -30,14 +37,9 @@ impl<'a> ServiceQuery<'a> {
     }
 
     /// The instances with the tag, from the datacenter or region that the query names.
-    fn find(
-        &self,
-        ctx: &mut RenderContext<'_>,
-        given: &str,
-        scope: ServiceScope,
-    ) -> Result<Vec<ServiceRegistration>, EvalError> {
+    fn find(&self, ctx: &mut RenderContext<'_>, scope: ServiceScope) -> Result<Vec<ServiceRegistration>, EvalError> {
         let answer = ctx.data.service(self.name, scope);
-        let mut found = ctx.resolve(Dependency::Service(given.to_owned()), answer)?.unwrap_or_default();
+        let mut found = ctx.resolve(Dependency::Service(self.name.to_owned(), scope), answer)?.unwrap_or_default();
         if let Some(tag) = self.tag {
             found.retain(|instance| instance.tags.iter().any(|own| own == tag));
         }
@@ -52,12 +54,9 @@ fn nomad_service(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, E
         [count, key, name] => (name, Some((int(count)?, display::to_text(key)))),
         _ => return Err("takes a name, or a count, a key and a name".into()),
     };
-    let given = text(name)?;
-    let query = ServiceQuery::parse(given);
-    if query.place.is_some() {
-        return Err("services of other regions are not supported: regions are not joined".into());
-    }
-    let mut found = query.find(ctx, given, ServiceScope::OwnNamespace)?;
+    let query = ServiceQuery::parse(text(name)?);
+    check_region(ctx, query.place.unwrap_or_default())?;
+    let mut found = query.find(ctx, ServiceScope::OwnNamespace)?;
     if let Some((count, key)) = chosen {
         let count = usize::try_from(count).map_err(|_| expected("a count", &Value::Int(count)))?;
         found = choose(found, count, &key);
@@ -76,7 +75,7 @@ fn consul_service(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, 
     let (service, inline) = given.split_once('|').map_or((given, None), |(service, inline)| (service, Some(inline)));
     // Consul sorts by distance from the node after `~`, which needs coordinates.
     let query = ServiceQuery::parse(service.split_once('~').map_or(service, |(service, _)| service));
-    let mut found = query.find(ctx, given, ServiceScope::NearestNamespace)?;
+    let mut found = query.find(ctx, ServiceScope::NearestNamespace)?;
     if let Some(datacenter) = query.place {
         found.retain(|instance| instance.datacenter == datacenter);
     }
@@ -90,56 +89,56 @@ fn consul_service(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, 
     };
     found.sort_by(|a, b| (&a.node_name, &a.id).cmp(&(&b.node_name, &b.id)));
     let values = found.iter().map(|found| {
-        let mut entries = fields(found)?;
         let meta = found.meta.iter().map(|(key, value)| (key.as_str().into(), Value::text(value.as_str())));
-        entries.extend([
-            ("Node".into(), Value::text(found.node_name.as_str())),
-            ("NodeID".into(), Value::text(found.node_id.as_str())),
-            ("NodeAddress".into(), Value::text(found.address.as_str())),
-            ("NodeDatacenter".into(), Value::text(found.datacenter.as_str())),
-            ("ServiceMeta".into(), Value::map(meta.collect())?),
-            ("Status".into(), Value::text(found.status.as_str())),
-        ]);
-        Value::map(entries)
+        let more = [
+            ("Node", Value::text(found.node_name.as_str())),
+            ("NodeID", Value::text(found.node_id.as_str())),
+            ("NodeAddress", Value::text(found.address.as_str())),
+            ("NodeDatacenter", Value::text(found.datacenter.as_str())),
+            ("ServiceMeta", Value::map(meta.collect())?),
+            ("Status", Value::text(found.status.as_str())),
+            ("Tags", Value::texts(found.tags.iter().map(String::as_str))?),
+        ];
+        Value::map(fields(found).into_iter().chain(more).map(|(name, value)| (name.into(), value)).collect())
     });
     Value::list(values.collect::<Result<_, EvalError>>()?)
 }
 
-fn services(ctx: &mut RenderContext<'_>, args: &[Value], scope: ServiceScope) -> Result<Value, EvalError> {
-    let [] = exactly(args)?;
+fn services(ctx: &mut RenderContext<'_>, scope: ServiceScope) -> Result<Value, EvalError> {
     let answer = ctx.data.services(scope);
-    let found = ctx.resolve(Dependency::Services, answer)?.unwrap_or_default();
+    let found = ctx.resolve(Dependency::Services(scope), answer)?.unwrap_or_default();
     let value = |ServiceStub { service_name, tags }: &ServiceStub| {
-        Value::map(Entries::from([
-            ("Name".into(), Value::text(service_name.as_str())),
-            ("Tags".into(), Value::texts(tags.iter().map(String::as_str))?),
-        ]))
+        let fields = [("Name", Value::text(service_name.as_str())), ("Tags", sorted(tags)?)];
+        Value::record(Record::of(&["Name", "Tags"]), fields)
     };
     Value::list(found.iter().map(value).collect::<Result<_, _>>()?)
 }
 
+fn sorted(tags: &[String]) -> Result<Value, EvalError> {
+    let mut tags: Vec<_> = tags.iter().map(String::as_str).collect();
+    tags.sort_unstable();
+    Value::texts(tags)
+}
+
 /// The fields that instances have in both dialects.
-fn fields(service: &ServiceRegistration) -> Result<Entries, EvalError> {
-    let texts = [
-        ("ID", &service.id),
-        ("Name", &service.service_name),
-        ("Namespace", &service.namespace),
-        ("Address", &service.address),
-    ];
-    let mut entries: Entries = texts.map(|(key, value)| (key.into(), Value::text(value.as_str()))).into();
-    entries.insert("Port".into(), Value::Int(i64::from(service.port)));
-    entries.insert("Tags".into(), Value::texts(service.tags.iter().map(String::as_str))?);
-    Ok(entries)
+fn fields(service: &ServiceRegistration) -> [(&'static str, Value); 5] {
+    [
+        ("ID", Value::text(service.id.as_str())),
+        ("Name", Value::text(service.service_name.as_str())),
+        ("Namespace", Value::text(service.namespace.as_str())),
+        ("Address", Value::text(service.address.as_str())),
+        ("Port", Value::Int(i64::from(service.port))),
+    ]
 }
 
 fn instance(service: &ServiceRegistration) -> Result<Value, EvalError> {
-    let mut entries = fields(service)?;
-    let texts = [
-        ("Node", &service.node_id),
-        ("Datacenter", &service.datacenter),
-        ("JobID", &service.job_id),
-        ("AllocID", &service.alloc_id),
+    const WRITTEN: &[&str] = &["ID", "Name", "Node", "Address", "Port", "Datacenter", "Tags", "JobID", "AllocID"];
+    let more = [
+        ("Node", Value::text(service.node_id.as_str())),
+        ("Datacenter", Value::text(service.datacenter.as_str())),
+        ("JobID", Value::text(service.job_id.as_str())),
+        ("AllocID", Value::text(service.alloc_id.as_str())),
+        ("Tags", sorted(&service.tags)?),
     ];
-    entries.extend(texts.map(|(key, value)| (key.into(), Value::text(value.as_str()))));
-    Value::map(entries)
+    Value::record(Record::of(WRITTEN), fields(service).into_iter().chain(more))
 }

@@ -32,7 +32,7 @@ pub(super) const TABLE: FunctionTable = &[
         let [name, value] = exactly(args)?;
         Ok(Value::Bool(text(name)? == kind(value)))
     }),
-    ("sprig_add", |_, args| fold_ints(args, i64::checked_add)),
+    ("sprig_add", |_, args| if args.is_empty() { Ok(Value::Int(0)) } else { fold_ints(args, i64::checked_add) }),
     ("sprig_mul", |_, args| fold_ints(args, i64::checked_mul)),
     ("sprig_max", |_, args| fold_ints(args, |a, b| Some(a.max(b)))),
     ("sprig_min", |_, args| fold_ints(args, |a, b| Some(a.min(b)))),
@@ -63,22 +63,32 @@ pub(super) const TABLE: FunctionTable = &[
     ("sprig_typeIs", |_, args| is_type(args)),
     ("sprig_typeIsLike", |_, args| is_type(args)),
     ("sprig_deepEqual", |_, args| exactly(args).map(|[a, b]| Value::Bool(a == b))),
-    ("sprig_addf", |_, args| fold_floats(args, |a, b| a + b)),
-    ("sprig_subf", |_, args| fold_floats(args, |a, b| a - b)),
-    ("sprig_mulf", |_, args| fold_floats(args, |a, b| a * b)),
-    ("sprig_divf", |_, args| fold_floats(args, |a, b| a / b)),
+    ("sprig_addf", |_, args| fold_floats(args, add_decimals)),
+    ("sprig_subf", |_, args| fold_floats(args, |a, b| add_decimals(a, -b))),
+    ("sprig_mulf", |_, args| fold_floats(args, |a, b| with_places(a * b, places(a) + places(b)))),
+    ("sprig_divf", |_, args| fold_floats(args, divide_decimals)),
     ("sprig_maxf", |_, args| fold_floats(args, f64::max)),
     ("sprig_minf", |_, args| fold_floats(args, f64::min)),
     ("sprig_add1f", |_, args| {
         let [value] = exactly(args)?;
-        Ok(Value::Float(as_float(value)? + 1.0))
+        Ok(Value::Float(add_decimals(as_float(value)?, 1.0)))
     }),
     ("sprig_floor", |_, args| rounded(args, f64::floor)),
     ("sprig_ceil", |_, args| rounded(args, f64::ceil)),
     ("sprig_round", |_, args| {
-        let [value, places] = exactly(args)?;
+        let (value, places, up_from) = match args {
+            [value, places] => (value, places, None),
+            [value, places, up_from] => (value, places, Some(as_float(up_from)?)),
+            _ => return Err("takes a number, its places, and optionally the fraction from which to round up".into()),
+        };
         let factor = 10_f64.powi(i32::try_from(as_int(places)?).map_err(|_| too_large())?);
-        Ok(Value::Float((as_float(value)? * factor).round() / factor))
+        let scaled = as_float(value)? * factor;
+        let rounded = match up_from {
+            None => scaled.round(),
+            Some(up_from) if scaled.fract() >= up_from => scaled.ceil(),
+            Some(_) => scaled.floor(),
+        };
+        Ok(Value::Float(rounded / factor))
     }),
 ];
 
@@ -101,7 +111,7 @@ fn kind(value: &Value) -> &'static str {
 }
 
 /// Go's name for the type of a value.
-fn type_of(value: &Value) -> &'static str {
+pub(super) fn type_of(value: &Value) -> &'static str {
     match value {
         Value::Nil => "<nil>",
         Value::List(_) => "[]interface {}",
@@ -130,15 +140,53 @@ fn as_int(value: &Value) -> Result<i64, EvalError> {
         Value::Int(number) => Ok(*number),
         Value::Float(number) => Ok(*number as i64),
         Value::Bool(value) => Ok(i64::from(*value)),
-        Value::Nil => Ok(0),
+        empty if !empty.is_true() => Ok(0),
         value => {
             let text = text(value)?;
-            text.parse().map_err(|_| EvalError(format!("{text:?} is not an integer")))
+            parse_int(text).ok_or_else(|| EvalError(format!("{text:?} is not an integer")))
         }
     }
 }
 
+/// Parses a decimal or hexadecimal integer, which may end in `.0`.
+fn parse_int(text: &str) -> Option<i64> {
+    let whole = text.split_once('.').filter(|(_, fraction)| fraction.bytes().all(|digit| digit == b'0'));
+    let text = whole.map_or(text, |(whole, _)| whole);
+    match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
+        Some(digits) => i64::from_str_radix(digits, 16).ok(),
+        None => text.parse().ok(),
+    }
+}
+
+/// Digits after the point in the shortest form of a number. Sprig calculates in decimal, so that 0.1 + 0.2 is 0.3;
+/// rounding a result to the digits that it can have gives the same.
+fn places(number: f64) -> usize {
+    number.to_string().split_once('.').map_or(0, |(_, fraction)| fraction.len())
+}
+
+fn with_places(number: f64, places: usize) -> f64 {
+    format!("{number:.places$}").parse().unwrap_or(number)
+}
+
+fn add_decimals(a: f64, b: f64) -> f64 {
+    with_places(a + b, places(a).max(places(b)))
+}
+
+/// The quotient, rounded to 16 places.
+fn divide_decimals(a: f64, b: f64) -> f64 {
+    let places = places(a).max(places(b));
+    let digits = |number: f64| format!("{number:.places$}").replace('.', "").parse::<i128>().ok();
+    let in_decimal = || {
+        let with_17_places = digits(a)?.checked_mul(10_i128.pow(17))?.checked_div(digits(b)?)?;
+        format!("{}e-16", with_17_places.checked_add(5 * with_17_places.signum())? / 10).parse().ok()
+    };
+    in_decimal().unwrap_or(a / b)
+}
+
 fn as_float(value: &Value) -> Result<f64, EvalError> {
+    if let Value::Bool(value) = value {
+        return Ok(f64::from(u8::from(*value)));
+    }
     match value.as_text() {
         Some(text) => text.parse().map_err(|_| EvalError(format!("{text:?} is not a number"))),
         None => float(value),

@@ -87,17 +87,22 @@ pub(super) const TABLE: FunctionTable = &[
     }),
     ("sprig_seq", |ctx, args| {
         let (from, to, step) = match args {
+            [] => return Ok(Value::text("")),
             [to] => (1, int(to)?, None),
             [from, to] => (int(from)?, int(to)?, None),
             [from, step, to] => (int(from)?, int(to)?, Some(int(step)?)),
-            _ => return Err("takes one to three numbers".into()),
+            _ => return Err("takes at most three numbers".into()),
         };
         let step = step.unwrap_or(if to < from { -1 } else { 1 });
         let numbers = number_range(ctx, from, to.saturating_add(step.signum()), step)?;
         let shown: Vec<String> = list(&numbers)?.iter().map(crate::display::to_text).collect();
         Ok(Value::text(shown.join(" ")))
     }),
-    ("sprig_dict", |_, args| {
+    ("sprig_dict", |ctx, args| {
+        let key = |name: &Value| match name.as_text() {
+            Some(name) => Ok(name.clone()),
+            None => ctx.check_text_size(name.weight()).map(|()| crate::display::to_text(name).into()),
+        };
         let entries = args.chunks(2).map(|pair| match pair {
             [name, value] => Ok((key(name)?, value.clone())),
             [name] => Ok((key(name)?, Value::text(""))),

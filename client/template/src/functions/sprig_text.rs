@@ -2,28 +2,21 @@
 
 use std::fmt::Write;
 
-use super::strings::{join, map_text, map_text_with, regex as compiled, replace, replace_matches, split, title, trim};
-use super::{FunctionTable, at_least, exactly, int, list, text};
+use regex::Regex;
+
+use super::strings::{join, map_text, map_text_with, regex as compiled, replace, replace_matches, split, trim};
+use super::{FunctionTable, at_least, case, exactly, int, text};
 use crate::context::RenderContext;
 use crate::display;
 use crate::value::{Entries, EvalError, Value};
 
 pub(super) const TABLE: FunctionTable = &[
     ("sprig_trim", |_, args| map_text(args, |s| s.trim().to_owned())),
-    ("sprig_upper", |_, args| map_text(args, |s| s.to_uppercase())),
-    ("sprig_lower", |_, args| map_text(args, |s| s.to_lowercase())),
-    ("sprig_title", |_, args| map_text(args, title)),
-    ("sprig_untitle", |_, args| {
-        map_text(args, |s| {
-            let mut chars = s.chars();
-            chars.next().map(|first| first.to_lowercase().chain(chars).collect()).unwrap_or_default()
-        })
-    }),
-    ("sprig_swapcase", |_, args| {
-        let swapped =
-            |c: char| if c.is_uppercase() { c.to_lowercase().collect() } else { c.to_uppercase().collect::<String>() };
-        map_text(args, |s| s.chars().map(swapped).collect())
-    }),
+    ("sprig_upper", |_, args| map_text(args, case::upper)),
+    ("sprig_lower", |_, args| map_text(args, case::lower)),
+    ("sprig_title", |_, args| map_text(args, case::initials_upper)),
+    ("sprig_untitle", |_, args| map_text(args, case::initials_lower)),
+    ("sprig_swapcase", |_, args| map_text(args, case::swapped)),
     ("sprig_initials", |_, args| {
         map_text(args, |s| s.split_whitespace().filter_map(|word| word.chars().next()).collect())
     }),
@@ -37,13 +30,16 @@ pub(super) const TABLE: FunctionTable = &[
     }),
     ("sprig_wrap", |ctx, args| {
         let [width, s] = exactly(args)?;
-        wrapped(ctx, int(width)?, "\n", text(s)?)
+        wrapped(ctx, int(width)?, "\n", text(s)?, LongWords::Keep)
     }),
     ("sprig_wrapWith", |ctx, args| {
         let [width, between, s] = exactly(args)?;
-        wrapped(ctx, int(width)?, text(between)?, text(s)?)
+        wrapped(ctx, int(width)?, text(between)?, text(s)?, LongWords::Split)
     }),
-    ("sprig_regexQuoteMeta", |_, args| map_text(args, regex::escape)),
+    ("sprig_regexQuoteMeta", |_, args| {
+        let quoted = |c: char| r"\.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]);
+        map_text(args, |s| s.chars().flat_map(quoted).collect())
+    }),
     ("sprig_isAbs", |_, args| {
         let [s] = exactly(args)?;
         Ok(Value::Bool(text(s)?.starts_with('/')))
@@ -112,17 +108,17 @@ pub(super) const TABLE: FunctionTable = &[
     }),
     ("sprig_toStrings", |_, args| {
         let [items] = exactly(args)?;
-        Value::texts(strings(items)?)
+        Value::texts(strings(items))
     }),
     ("sprig_sortAlpha", |_, args| {
         let [items] = exactly(args)?;
-        let mut sorted = strings(items)?;
+        let mut sorted = strings(items);
         sorted.sort();
         Value::texts(sorted)
     }),
     ("sprig_join", |ctx, args| {
         let [separator, items] = exactly(args)?;
-        let items = strings(items)?;
+        let items = strings(items);
         let items: Vec<&str> = items.iter().map(String::as_str).collect();
         join(ctx, &items, text(separator)?)
     }),
@@ -139,11 +135,9 @@ pub(super) const TABLE: FunctionTable = &[
         let count = usize::try_from(int(count)?).unwrap_or(usize::MAX);
         numbered_map(text(s)?.splitn(count, text(separator)?).collect())
     }),
-    ("sprig_snakecase", |_, args| map_text(args, |s| words(s).join("_").to_lowercase())),
-    ("sprig_kebabcase", |_, args| map_text(args, |s| words(s).join("-").to_lowercase())),
-    ("sprig_camelcase", |_, args| {
-        map_text(args, |s| words(s).iter().map(|word| title(&word.to_lowercase())).collect())
-    }),
+    ("sprig_snakecase", |_, args| map_text(args, |s| case::separated(s, '_'))),
+    ("sprig_kebabcase", |_, args| map_text(args, |s| case::separated(s, '-'))),
+    ("sprig_camelcase", |_, args| map_text(args, case::camel)),
     ("sprig_base", |_, args| {
         map_text(args, |s| {
             let last = s.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
@@ -154,13 +148,7 @@ pub(super) const TABLE: FunctionTable = &[
             }
         })
     }),
-    ("sprig_dir", |_, args| {
-        map_text(args, |s| match s.rsplit_once('/') {
-            None => ".".into(),
-            Some((dir, _)) if dir.trim_end_matches('/').is_empty() => "/".into(),
-            Some((dir, _)) => dir.trim_end_matches('/').into(),
-        })
-    }),
+    ("sprig_dir", |_, args| map_text(args, |s| clean(&s[..s.rfind('/').map_or(0, |slash| slash + 1)]))),
     ("sprig_ext", |_, args| {
         map_text(args, |s| {
             let last = s.rsplit('/').next().unwrap_or_default();
@@ -196,29 +184,50 @@ pub(super) const TABLE: FunctionTable = &[
         let [pattern, s, count] = exactly(args)?;
         let pattern = compiled(ctx, text(pattern)?)?;
         let count = usize::try_from(int(count)?).unwrap_or(usize::MAX);
-        collect_texts(ctx, pattern.splitn(text(s)?, count))
+        collect_texts(ctx, split_at_matches(&pattern, text(s)?, count))
     }),
 ];
 
-/// Wraps lines between words at `width` characters. Longer words are not split.
-fn wrapped(ctx: &mut RenderContext<'_>, width: i64, between: &str, s: &str) -> Result<Value, EvalError> {
+/// What becomes of a word that is longer than a line.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LongWords {
+    Keep,
+    Split,
+}
+
+/// Wraps lines between words at `width` characters.
+fn wrapped(ctx: &RenderContext<'_>, width: i64, between: &str, s: &str, long: LongWords) -> Result<Value, EvalError> {
     ctx.check_text_size(s.len().saturating_mul(between.len().max(1) + 1))?;
-    let width = usize::try_from(width).unwrap_or(0);
-    let mut out = String::new();
-    let mut length = 0;
-    for word in s.split(' ') {
-        let own = word.chars().count();
-        if length > 0 && length + 1 + own > width {
-            out.push_str(between);
-            length = 0;
-        } else if !out.is_empty() {
-            out.push(' ');
-            length += 1;
+    let width = usize::try_from(width).unwrap_or(0).max(1);
+    let (mut out, mut rest) = (String::new(), s);
+    while let Some((limit, next)) = rest.char_indices().nth(width) {
+        ctx.check_time()?;
+        if rest.starts_with(' ') {
+            rest = rest.trim_start_matches(' ');
+            continue;
         }
-        out.push_str(word);
-        length += own;
+        let (line, after) = match (rest[..limit + next.len_utf8()].rfind(' '), long) {
+            (Some(space), _) => (&rest[..space], &rest[space + 1..]),
+            (None, LongWords::Split) => rest.split_at(limit),
+            (None, LongWords::Keep) => match rest.split_once(' ') {
+                Some(parts) => parts,
+                None => break,
+            },
+        };
+        out.extend([line, between]);
+        rest = after;
     }
-    Ok(Value::text(out))
+    Ok(Value::text(out + rest))
+}
+
+/// Splits into at most `count` parts. As in Go, an empty match at either end makes no empty part.
+fn split_at_matches<'a>(pattern: &'a Regex, s: &'a str, count: usize) -> impl Iterator<Item = &'a str> {
+    let is_inner = move |found: &regex::Match<'_>| found.end() > 0 && found.start() < s.len();
+    let matches = pattern.find_iter(s).filter(is_inner).map(|found| found.range()).take(count.saturating_sub(1));
+    let parts = matches
+        .chain(std::iter::once(s.len()..s.len()))
+        .scan(0, move |from, separator| Some(&s[std::mem::replace(from, separator.end)..separator.start]));
+    parts.take(count)
 }
 
 /// Removes `.`, `..` and repeated slashes from a path, like Go's `path.Clean`.
@@ -272,34 +281,15 @@ fn indent(ctx: &mut RenderContext<'_>, args: &[Value], before: &str) -> Result<V
     Ok(Value::text(format!("{before}{padding}{}", s.replace('\n', &format!("\n{padding}")))))
 }
 
-/// The items of a list as strings, without nil.
-fn strings(items: &Value) -> Result<Vec<String>, EvalError> {
-    Ok(list(items)?.iter().filter(|item| !matches!(item, Value::Nil)).map(display::to_text).collect())
+/// The items of a list as strings, without nil. Any other value is a list of one.
+fn strings(items: &Value) -> Vec<String> {
+    let items = items.as_list().unwrap_or(std::slice::from_ref(items));
+    items.iter().filter(|item| !matches!(item, Value::Nil)).map(display::to_text).collect()
 }
 
 fn numbered_map(pieces: Vec<&str>) -> Result<Value, EvalError> {
     let entries = pieces.into_iter().enumerate().map(|(index, piece)| (format!("_{index}").into(), Value::text(piece)));
     Value::map(entries.collect::<Entries>())
-}
-
-/// Splits a name such as `fooBar`, `foo-bar` or `foo_bar` into words.
-fn words(s: &str) -> Vec<String> {
-    let mut words = vec![String::new()];
-    let mut before_upper = false;
-    for c in s.chars() {
-        let starts = c.is_uppercase() && !before_upper;
-        if (!c.is_alphanumeric() || starts) && words.last().is_some_and(|word| !word.is_empty()) {
-            words.push(String::new());
-        }
-        if let Some(word) = words.last_mut()
-            && c.is_alphanumeric()
-        {
-            word.push(c);
-        }
-        before_upper = c.is_uppercase();
-    }
-    words.retain(|word| !word.is_empty());
-    words
 }
 
 /// Splits the first argument from the others.

@@ -1,15 +1,18 @@
 //! Functions of Sprig for semantic versions.
 
-use semver::{Version, VersionReq};
+use semver::{Comparator, Op, Version, VersionReq};
 
 use super::{FunctionTable, exactly, text};
-use crate::value::{Entries, EvalError, Value};
+use crate::display;
+use crate::value::{EvalError, Record, Value};
 
 pub(super) const TABLE: FunctionTable = &[
     ("sprig_semver", |_, args| {
         let [given] = exactly(args)?;
         let given = text(given)?;
-        let Version { major, minor, patch, pre, build } = version(given)?;
+        let version = version(given)?;
+        let record = Record::of(&["Major", "Minor", "Patch", "Prerelease", "Metadata"]).printed_as(version.to_string());
+        let Version { major, minor, patch, pre, build } = version;
         let number = |number| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
         let parts = [
             ("Major", number(major)),
@@ -19,7 +22,7 @@ pub(super) const TABLE: FunctionTable = &[
             ("Metadata", Value::text(build.as_str())),
             ("Original", Value::text(given)),
         ];
-        Value::map(parts.into_iter().map(|(name, value)| (name.into(), value)).collect::<Entries>())
+        Value::record(record, parts)
     }),
     ("sprig_semverCompare", |_, args| {
         let [wanted, given] = exactly(args)?;
@@ -28,6 +31,30 @@ pub(super) const TABLE: FunctionTable = &[
         Ok(Value::Bool(met.contains(&true)))
     }),
 ];
+
+/// The method `Compare` of a version: -1, 0 or 1.
+pub(super) fn compare(own: &Value, args: &[Value]) -> Result<Value, EvalError> {
+    let [other] = exactly(args)?;
+    let order = version(&display::to_text(own))?.cmp_precedence(&version(&display::to_text(other))?);
+    Ok(Value::Int(i64::from(order.is_gt()) - i64::from(order.is_lt())))
+}
+
+/// In Sprig, a bound such as `>=1.0.0-0` admits the prereleases of all versions; in the `semver` crate, only its own.
+fn matches(range: &VersionReq, given: &Version) -> bool {
+    let holds = |bound: &Comparator| {
+        let limit = Version::new(bound.major, bound.minor.unwrap_or(0), bound.patch.unwrap_or(0));
+        let order = given.cmp_precedence(&Version { pre: bound.pre.clone(), ..limit });
+        match bound.op {
+            _ if bound.pre.is_empty() => bound.matches(given),
+            Op::Greater => order.is_gt(),
+            Op::GreaterEq => order.is_ge(),
+            Op::Less => order.is_lt(),
+            Op::LessEq => order.is_le(),
+            _ => bound.matches(given),
+        }
+    };
+    range.matches(given) || (!range.comparators.is_empty() && range.comparators.iter().all(holds))
+}
 
 /// Parses a version. Missing numbers are zero: `v1.2` means `1.2.0`.
 fn version(given: &str) -> Result<Version, EvalError> {
@@ -44,7 +71,7 @@ fn meets(given: &Version, one: &str, wanted: &str) -> Result<bool, EvalError> {
     let invalid = |why: &dyn std::fmt::Display| EvalError(format!("{wanted:?} is not a version constraint: {why}"));
     if let Some((from, to)) = one.split_once(" - ") {
         let range = VersionReq::parse(&format!(">={}, <={}", from.trim(), to.trim()));
-        return range.map(|range| range.matches(given)).map_err(|error| invalid(&error));
+        return range.map(|range| matches(&range, given)).map_err(|error| invalid(&error));
     }
     let mut parts: Vec<String> = Vec::new();
     for word in one.split([',', ' ']).filter(|word| !word.is_empty()) {
@@ -60,7 +87,7 @@ fn meets(given: &Version, one: &str, wanted: &str) -> Result<bool, EvalError> {
     let (unwanted, parts): (Vec<_>, Vec<_>) = parts.iter().partition(|part| part.starts_with("!="));
     let joined: Vec<String> = parts.into_iter().map(|part| exact(part)).collect();
     let mut met = (joined.is_empty() && !unwanted.is_empty())
-        || VersionReq::parse(&joined.join(", ")).map_err(|error| invalid(&error))?.matches(given);
+        || matches(&VersionReq::parse(&joined.join(", ")).map_err(|error| invalid(&error))?, given);
     for part in unwanted {
         let unwanted = VersionReq::parse(&part.replacen('!', "", 1)).map_err(|error| invalid(&error))?;
         met &= !unwanted.matches(given);

@@ -4,14 +4,14 @@ use std::collections::HashSet;
 
 use regex::Regex;
 
-use super::{FunctionTable, exactly, int, text};
+use super::{FunctionTable, case, exactly, int, text};
 use crate::context::RenderContext;
 use crate::value::{Entries, EvalError, Value};
 
 pub(super) const TABLE: FunctionTable = &[
-    ("toLower", |_, args| map_text(args, |s| s.to_lowercase())),
-    ("toUpper", |_, args| map_text(args, |s| s.to_uppercase())),
-    ("toTitle", |_, args| map_text(args, title)),
+    ("toLower", |_, args| map_text(args, case::lower)),
+    ("toUpper", |_, args| map_text(args, case::upper)),
+    ("toTitle", |_, args| map_text(args, case::title)),
     ("trimSpace", |_, args| map_text(args, |s| s.trim().to_owned())),
     ("trim", |_, args| map_text_with(args, trim)),
     ("trimPrefix", |_, args| map_text_with(args, |prefix, s| s.strip_prefix(prefix).unwrap_or(s).to_owned())),
@@ -39,12 +39,8 @@ pub(super) const TABLE: FunctionTable = &[
     ("splitToMap", |_, args| {
         let [separator, between, s] = exactly(args)?;
         let (between, s) = (text(between)?, text(s)?.trim());
-        let mut entries = Entries::new();
-        for pair in split(s, text(separator)?).into_iter().filter(|pair| !pair.is_empty()) {
-            let (key, value) = pair.split_once(between).unwrap_or((pair, ""));
-            entries.insert(key.into(), Value::text(value));
-        }
-        Value::map(entries)
+        let pairs = split(s, text(separator)?).into_iter().filter_map(|pair| pair.split_once(between));
+        Value::map(pairs.map(|(key, value)| (key.into(), Value::text(value))).collect::<Entries>())
     }),
     ("join", |ctx, args| {
         let [separator, items] = exactly(args)?;
@@ -77,21 +73,6 @@ pub(super) fn map_text_with(args: &[Value], change: impl Fn(&str, &str) -> Strin
 pub(super) fn trim(cutset: &str, s: &str) -> String {
     let cutset: HashSet<char> = cutset.chars().collect();
     s.trim_matches(|c| cutset.contains(&c)).to_owned()
-}
-
-/// Capitalises the first letter of each word.
-pub(super) fn title(s: &str) -> String {
-    let mut inside = false;
-    let mut out = String::with_capacity(s.len());
-    for c in s.chars() {
-        if inside {
-            out.push(c);
-        } else {
-            out.extend(c.to_uppercase());
-        }
-        inside = c.is_alphanumeric() || c == '_' || c == '\'';
-    }
-    out
 }
 
 /// Splits a string. An empty separator splits it into characters.

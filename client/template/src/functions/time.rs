@@ -62,7 +62,7 @@ fn now() -> Zoned {
 /// A time argument: a time or Unix seconds.
 fn time(value: &Value) -> Result<Zoned, EvalError> {
     match value {
-        Value::Time(at) => Ok((**at).clone()),
+        Value::Time(at) => Ok(at.with_time_zone(TimeZone::UTC)),
         Value::Int(seconds) => Timestamp::from_second(*seconds)
             .map(|at| at.to_zoned(TimeZone::UTC))
             .map_err(|_| EvalError(format!("{seconds} seconds since 1970 are out of range"))),
@@ -84,6 +84,7 @@ pub(super) fn field(at: &Zoned, name: &str) -> Option<Value> {
     let number = match name {
         "Unix" => at.timestamp().as_second(),
         "UnixMilli" => at.timestamp().as_millisecond(),
+        "UnixNano" => i64::try_from(at.timestamp().as_nanosecond()).ok()?,
         "Year" => at.year().into(),
         "Day" => at.day().into(),
         "YearDay" => at.day_of_year().into(),

@@ -14,6 +14,17 @@ const RANDOM: &[&str] = &[
     "sprig_randInt",
     "sprig_shuffle",
 ];
+const UNIMPLEMENTED: &[&str] = &[
+    "byMeta",
+    "sprig_abbrevboth",
+    "sprig_adler32sum",
+    "sprig_b32dec",
+    "sprig_b32enc",
+    "sprig_durationRound",
+    "sprig_toDecimal",
+    "sprig_urlJoin",
+    "sprig_urlParse",
+];
 const HOST: &[&str] = &["sprig_env", "sprig_expandenv", "sprig_getHostByName"];
 const KEYS: &[&str] = &[
     "sprig_genPrivateKey",
@@ -43,6 +54,7 @@ pub(super) fn reason(name: &str) -> Option<&'static str> {
         (RANDOM, "is not supported: the file would change each time it is rendered"),
         (HOST, "is denied to templates: use env"),
         (KEYS, "is not supported: create keys and passwords elsewhere and pass them to the task"),
+        (UNIMPLEMENTED, "is not implemented"),
         (&["sockaddr"], "is not supported: read the NOMAD_IP_, NOMAD_ADDR_ and NOMAD_HOST_IP_ variables with env"),
     ];
     reasons.iter().find(|(names, _)| names.contains(&name)).map(|(_, reason)| *reason)

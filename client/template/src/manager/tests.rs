@@ -35,14 +35,18 @@ impl DataSource for FakeData {
 
     fn variable(&self, path: &VariablePath) -> Lookup<Variable> {
         let Some(value) = self.values.lock().get(&path.path).cloned() else { return Lookup::Missing };
-        Lookup::Found(Variable { path: path.clone(), items: BTreeMap::from([("v".into(), value)]) })
+        Lookup::Found(Variable {
+            path: path.clone(),
+            items: BTreeMap::from([("v".into(), value)]),
+            ..Variable::default()
+        })
     }
 
     fn variable_exists(&self, _: &VariablePath) -> Lookup<bool> {
         Lookup::Missing
     }
 
-    fn variables(&self, _: &VariablePath) -> Lookup<Vec<VariablePath>> {
+    fn variables(&self, _: &VariablePath) -> Lookup<Vec<Variable>> {
         Lookup::Missing
     }
 
@@ -174,6 +178,46 @@ async fn a_change_is_reported_once_and_only_if_the_output_differs() {
     assert_eq!((test.read("local/a"), test.read("local/b")), ("2".into(), "B=2".into()));
     running.shutdown.cancel();
     running.ended().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_template_is_rendered_again_only_for_what_it_reads() {
+    let test = TestTask::new();
+    test.data.set("a", "1");
+    test.data.set("b", "1");
+    let templates = vec![inline("{{ (nomadVar \"a\").v }}", "local/a"), inline("{{ (nomadVar \"b\").v }}", "local/b")];
+    let mut running = test.start(templates);
+    assert_eq!(running.next().await, Update::Ready(change(&[0, 1])));
+    test.write("local/a", "edited by the task");
+    test.data.set("b", "2");
+    assert_eq!(running.next().await, Update::Changed(change(&[1])));
+    assert_eq!(test.read("local/a"), "edited by the task");
+    running.shutdown.cancel();
+    running.ended().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_is_reported_to_each_agent_until_it_is_applied() {
+    let mut test = TestTask::new();
+    let markers = ChangeMarkers::new(test.dir.path().to_owned());
+    test.config.markers = Some(markers.clone());
+    test.data.set("a", "1");
+    let templates = vec![inline("same", "local/b"), inline("{{ (nomadVar \"a\").v }}", "local/a")];
+    let mut running = test.start(templates.clone());
+    assert_eq!(running.next().await, Update::Ready(change(&[0, 1])));
+    test.data.set("a", "2");
+    assert_eq!(running.next().await, Update::Changed(change(&[1])));
+    running.shutdown.cancel();
+    running.ended().await;
+
+    test.config.restored = true;
+    for expected in [Some(Update::Changed(change(&[1]))), None] {
+        // The manager ends after their first rendering.
+        let mut running = test.start(templates.iter().map(|it| Template { once: true, ..it.clone() }).collect());
+        assert_eq!(running.next().await, Update::Ready(change(&[])));
+        assert_eq!(running.updates.recv().await, expected);
+        markers.clear(vec![1]).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -65,8 +65,13 @@ fn rolled_out_variables(template: &Template, namespace: &Namespace) -> BTreeMap<
     if template.change_mode() != Some(ChangeMode::Rollout) {
         return BTreeMap::new();
     }
-    let full = |path: &str| if path.contains('@') { path.to_owned() } else { format!("{path}@{namespace}") };
-    read_variables(template).unwrap_or_default().into_iter().map(|path| (full(path), 0)).collect()
+    let names = |given: &str| {
+        let (path, place) = given.trim().split_once('@').unwrap_or((given.trim(), namespace.as_str()));
+        let namespace = place.split_once('.').map_or(place, |(namespace, _region)| namespace);
+        // Templates fall back to the path without slashes at its ends.
+        [path, path.trim_matches('/')].map(|path| (format!("{path}@{namespace}"), 0))
+    };
+    read_variables(template).unwrap_or_default().into_iter().flat_map(names).collect()
 }
 
 /// Gives the task its default identity: the `identity` block that has no name or is named `default`, if any.
@@ -112,5 +117,18 @@ fn fill_vault(vault: &mut Vault) {
     default_text(&mut vault.change_mode, "restart");
     if vault.change_mode == "signal" {
         default_text(&mut vault.change_signal, "SIGHUP");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rollout_covers_each_variable_that_a_path_can_mean() {
+        let embedded_tmpl = r#"{{ nomadVar "/a/" }}{{ nomadVar " b@prod.global" }}"#.to_owned();
+        let template = Template { embedded_tmpl, change_mode: "rollout".into(), ..Template::default() };
+        let names: Vec<_> = rolled_out_variables(&template, &"default".into()).into_keys().collect();
+        assert_eq!(names, ["/a/@default", "a@default", "b@prod"]);
     }
 }

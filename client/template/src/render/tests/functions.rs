@@ -6,7 +6,7 @@ fn environment_and_files() {
         ("{{ env \"NOMAD_PORT_http\" }}{{ env \"NONE\" }}{{ mustEnv \"NOMAD_PORT_http\" }}", "80808080"),
         (
             "{{ envOrDefault \"NONE\" \"a\" }}{{ envOrDefault \"EMPTY\" \"b\" }}{{ envOrDefault \"NOMAD_PORT_http\" \"c\" }}",
-            "ab8080",
+            "a8080",
         ),
         (
             "{{ with file \"local/app.json\" | parseJSON }}{{ .name }}:{{ .port }} {{ range .tags }}{{ . }}{{ end }}{{ end }}",
@@ -37,7 +37,7 @@ fn strings() {
         ),
         ("{{ \"a ${b} é\" | regexReplaceAll `\\${(\\w+)}` \"<$1>\" }}", "a <b> é"),
         ("{{ env \"LIST\" | split \",\" }} {{ \"a1b\" | split \"\" }}", "[a b c] [a 1 b]"),
-        ("{{ \"a:1,b:2,c\" | splitToMap \",\" \":\" }}", "map[a:1 b:2 c:]"),
+        ("{{ \"a:1,b:2,c\" | splitToMap \",\" \":\" }}", "map[a:1 b:2]"),
         ("{{ split \",\" \"a,b\" | join \"+\" }}", "a+b"),
         ("{{ \"a\\n\\nb\\n\" | indent 2 }}", "  a\n\n  b\n"),
     ]);
@@ -125,9 +125,23 @@ fn documents() {
     expect_errors(&[
         ("{{ parseJSON \"{\" }}", "parseJSON: invalid JSON: EOF"),
         ("{{ parseYAML \"a: [\" }}", "parseYAML: invalid YAML"),
-        ("{{ parseJSON `{\"a\": null}` | toTOML }}", "TOML has no null"),
+        ("{{ parseJSON `{\"a\": [null]}` | toTOML }}", "TOML has no null"),
         ("{{ toTOML 1 }}", "expected a map"),
     ]);
+}
+
+#[test]
+fn written_yaml_is_read_back_unchanged() {
+    let parts = ["", " ", "\n", "a", "no", "1", ":", "#", "-", "?", "'", "\"", "\\", "\t", "\u{85}", ".", "|", "é"];
+    let pairs = || parts.iter().flat_map(|a| parts.iter().map(move |b| format!("{a}{b}")));
+    let texts: Vec<_> = pairs().flat_map(|ab| parts.map(|c| format!("{ab}{c}"))).chain(["k".repeat(2000)]).collect();
+    let nested: BTreeMap<_, _> = texts.iter().map(|text| (text, [BTreeMap::from([(text, text)])])).collect();
+    // The end of a document is trimmed, so its last value must not end in a line break.
+    let original = serde_json::json!([texts, nested, "end"]);
+    let task = TestTask::new();
+    fs::write(task.dir.path().join("web/local/texts"), original.to_string()).unwrap();
+    let written = rendered(&task, "{{ file \"local/texts\" | parseJSON | toYAML }}");
+    assert!(serde_yaml_ng::from_str::<serde_json::Value>(&written).unwrap() == original);
 }
 
 #[test]
@@ -203,7 +217,7 @@ fn sprig_strings() {
     expect(&[
         (
             "{{ sprig_trim \" a \" }}{{ sprig_upper \"a\" }}{{ sprig_lower \"A\" }}{{ sprig_title \"a b\" }}{{ sprig_untitle \"A B\" }}{{ sprig_nospace \"a b\" }}",
-            "aAaA Ba Bab",
+            "aAaA Ba bab",
         ),
         (
             "{{ sprig_trimAll \"$\" \"$5$\" }}{{ sprig_trimPrefix \"a\" \"ab\" }}{{ sprig_trimSuffix \"b\" \"ab\" }}",

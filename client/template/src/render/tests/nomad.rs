@@ -43,17 +43,18 @@ impl DataSource for ClusterData {
             return Lookup::Missing;
         }
         let items = BTreeMap::from([("password".into(), "s3cret".into()), ("user".into(), "app".into())]);
-        Lookup::Found(Variable { path: path.clone(), items })
+        Lookup::Found(Variable { path: path.clone(), items, ..Variable::default() })
     }
 
     fn variable_exists(&self, path: &VariablePath) -> Lookup<bool> {
         Lookup::Found(path.path == "app/db")
     }
 
-    fn variables(&self, prefix: &VariablePath) -> Lookup<Vec<VariablePath>> {
+    fn variables(&self, prefix: &VariablePath) -> Lookup<Vec<Variable>> {
         let all =
             ["app/db", "app/web", "other"].map(|path| VariablePath { namespace: "default".into(), path: path.into() });
-        Lookup::Found(all.into_iter().filter(|path| path.path.starts_with(&prefix.path)).collect())
+        let below = all.into_iter().filter(|path| path.path.starts_with(&prefix.path));
+        Lookup::Found(below.map(|path| Variable { path, ..Variable::default() }).collect())
     }
 
     fn vault(&self, request: &VaultRequest) -> Lookup<serde_json::Value> {
@@ -183,6 +184,15 @@ fn unavailable_data_is_missing_and_not_an_error() {
     assert_eq!(names, ["nomad.service(slow)", "nomad.var.block(none@prod)"]);
     let rendered = in_cluster("{{ nomadVarListSafe \"x/\" }}");
     assert_eq!(rendered.missing, [Dependency::Variables(VariablePath { namespace: String::new(), path: "x/".into() })]);
+}
+
+#[test]
+fn a_missing_item_is_empty_unless_that_is_an_error() {
+    let lenient = template("{{ with nomadVar \"app/db\" }}[{{ .none }}{{ or .none \"default\" }}]{{ end }}");
+    let render = |template| render(template, &ClusterData, &TestTask::new().sandbox(), Limits::default());
+    assert_eq!(render(&lenient).unwrap().content, b"[default]");
+    let strict = Template { error_on_missing_key: true, ..lenient.clone() };
+    assert!(render(&strict).unwrap_err().to_string().contains("no key \"none\""));
 }
 
 #[test]
