@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_model::allocation::{AllocUpdate, ClientStatus};
-use orch_model::job::TaskGroup;
 use orch_model::node::{DrainDeadline, NodeDescription, NodeStatus};
 use orch_model::{AllocId, Allocation, JobVersionKey, Nanos, NodeId, StateIndex, document};
 use orch_proto::v1::server_frame::Frame;
@@ -13,7 +12,7 @@ use orch_proto::v1::{
     Allocs, ClientFrame, Close, Drain, Empty, Inventory, InventoryItem, Need, Security, Updates, client_frame,
 };
 use orch_state::commands::{DescribeNode, DrainRequest, NodeTransition, NodeTransitions, SetDrain};
-use orch_state::{Command, RULES_WITH_DEVICES, RULES_WITH_DRAINS, RULES_WITH_SERVICES, State};
+use orch_state::{Command, RULES_WITH_DEVICES, RULES_WITH_DRAINS, State};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, watch};
 use tonic::Streaming;
@@ -21,7 +20,7 @@ use tracing::{debug, info, warn};
 use uuid::Uuid;
 
 use super::services::Subscription;
-use super::{Session, SessionContext, Sessions, UnsentChanges};
+use super::{Session, SessionContext, Sessions, UnsentChanges, withheld};
 
 /// Received frames that wait to be processed; when full, reading pauses.
 const QUEUED_FRAMES: usize = 256;
@@ -213,13 +212,9 @@ impl ServedSession<'_> {
                 return false;
             }
         };
-        if self.context.store.snapshot().rules() < RULES_WITH_SERVICES {
-            // An older server could not read them.
-            for update in &mut decoded {
-                if update.services.take().is_some() {
-                    self.withheld_until = RULES_WITH_SERVICES;
-                }
-            }
+        let rules = self.context.store.snapshot().rules();
+        for update in &mut decoded {
+            self.withheld_until = self.withheld_until.max(withheld::remove_unknown(update, rules));
         }
         let committed = self.context.updates.submit(self.session.node_id, decoded).await;
         match committed {
@@ -343,12 +338,9 @@ pub(crate) fn inventory(state: &State, node: &NodeId) -> Inventory {
         .allocs_of_node(node)
         .map(|alloc| InventoryItem { alloc_id: bytes(alloc), alloc_modify_index: alloc.alloc_modify_index.0 })
         .collect();
-    // Also those whose services were reported while an older server could not store them.
-    let lacks_services = |alloc: &Allocation| {
-        let has_some = !alloc.is_terminal() && alloc.task_group().is_some_and(TaskGroup::has_services);
-        has_some && alloc.services.is_none() && state.rules() >= RULES_WITH_SERVICES
+    let is_unknown = |alloc: &&Arc<Allocation>| {
+        alloc.client_status == ClientStatus::Unknown || withheld::may_be_incomplete(alloc, state.rules())
     };
-    let is_unknown = |alloc: &&Arc<Allocation>| alloc.client_status == ClientStatus::Unknown || lacks_services(alloc);
     let unknown = state.allocs_of_node(node).filter(is_unknown);
     Inventory { index: state.last_index().0, items, unknown: unknown.map(|alloc| bytes(alloc)).collect() }
 }

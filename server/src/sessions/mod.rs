@@ -27,6 +27,7 @@ pub mod job_documents;
 pub mod reporter;
 pub mod reports;
 pub mod services;
+mod withheld;
 
 pub use context::SessionContext;
 

@@ -7,7 +7,7 @@
 ///
 /// A new command, a new field, or a change to what `apply` does raises them. The cluster's version is the newest rules
 /// that all its servers know. Nothing newer is proposed, and entries of older rules are applied as they were then.
-pub const RULES: u16 = 8;
+pub const RULES: u16 = 9;
 
 /// The oldest rules of other servers with which this build can share a cluster.
 pub const OLDEST_RULES: u16 = 4;
@@ -82,5 +82,11 @@ pub const RULES_WITH_SERVICES: u16 = 8;
 /// Policies, tokens and roles of access control.
 pub const RULES_WITH_ACL: u16 = 8;
 
-// Rules 8 were released, and are frozen. The next new command, field or change to `apply` belongs to rules 9, and its
-// fields are omitted from the encoding while they have their default, as those of rules 5 are.
+// Rules 8 were released, and are frozen. Fields of rules 9 are omitted from the encoding while they have their default,
+// as those of rules 5 are.
+
+/// The report of a service has variables of its own, and names the check that fails.
+pub const RULES_WITH_SERVICE_DETAILS: u16 = 9;
+
+/// A node that returns keeps the lost allocations that have not been replaced.
+pub(crate) const RULES_WITH_RECLAIM: u16 = 9;

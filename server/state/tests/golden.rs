@@ -92,7 +92,7 @@ fn check(state: &State, format: u16) {
             check_volumes(state);
         }
         _ => {
-            check_deployments(state, StateIndex([57, 58, 65, 82, 133][usize::from(format) - 4]));
+            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 135][usize::from(format) - 4]));
             check_volumes(state);
             check_disconnect(state);
         }
@@ -106,9 +106,7 @@ fn check(state: &State, format: u16) {
     }
     if format >= 8 {
         check_enrolment(state);
-        let names: Vec<_> = state.services().map(|(namespace, name)| format!("{name}@{namespace}")).collect();
-        assert_eq!(names, ["shop-0@default"]);
-        assert_eq!(state.service_index(&"default".into(), "shop-0"), Some(StateIndex(133)));
+        check_services(state, format);
         assert_eq!((state.signing_keys().count(), state.binding_rules().count()), (1, 1));
         let quota = state.quota_of(&"default".into()).unwrap();
         assert_eq!((quota.name.as_str(), state.quota_usage("small").cpu > 0), ("small", true));
@@ -145,6 +143,16 @@ fn check_jobs_per_node_and_drains(state: &State) {
     let children: Vec<_> = state.children_of(&key("convert")).map(|row| row.job.clone()).collect();
     let [child] = &children[..] else { panic!("{children:#?}") };
     assert_eq!((child.payload.as_deref(), child.priority, child.dispatched), (Some("aGVsbG8="), 60, true));
+}
+
+fn check_services(state: &State, format: u16) {
+    let (name, index, failure) =
+        if format == 8 { ("shop-0", 133, "") } else { ("shop-own", 135, "check GET /health: 404") };
+    let names: Vec<_> = state.services().map(|(namespace, name)| format!("{name}@{namespace}")).collect();
+    assert_eq!(names, [format!("{name}@default")]);
+    assert_eq!(state.service_index(&"default".into(), name), Some(StateIndex(index)));
+    let instance = state.instances_of_service(&"default".into(), name).next().unwrap();
+    assert_eq!(instance.report.failure, failure);
 }
 
 fn check_enrolment(state: &State) {

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Allocation, ClientStatus};
+use super::{Allocation, ClientStatus, TaskRunState, TaskState};
 use crate::hash::Fnv;
 use crate::interpolation::replace_variables;
 use crate::job::{Service, Task, TaskGroup};
@@ -81,6 +81,12 @@ pub struct ServiceReport {
     /// Whether it is critical because its task has stopped, or is about to, and it was not ready since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restarting: bool,
+    /// Variables whose value in its task differs from that in [`AllocServices::variables`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub variables: BTreeMap<String, String>,
+    /// The check that fails, and how: `check GET /health: 404`. Empty if none does, or only since a moment.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub failure: String,
 }
 
 /// What a client reports about the services of an allocation.
@@ -93,6 +99,21 @@ pub struct AllocServices {
     /// Addresses of the allocation in a network of its own. They are reported without services, too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
+}
+
+impl AllocServices {
+    /// Whether a variable has different values in the tasks of the services.
+    pub fn has_variables_by_task(&self) -> bool {
+        self.services.iter().any(|report| !report.variables.is_empty())
+    }
+
+    /// Removes the fields that servers with rules 8 cannot read.
+    pub fn remove_details(&mut self) {
+        for report in &mut self.services {
+            report.variables.clear();
+            report.failure.clear();
+        }
+    }
 }
 
 /// An instance of a service: the service of one allocation.
@@ -108,7 +129,8 @@ pub struct ServiceInstance<'a> {
 
 impl<'a> ServiceInstance<'a> {
     fn text(&self, text: &str) -> String {
-        replace_variables(text, |name| self.variables.get(name).map(String::as_str))
+        let value = |name: &str| self.report.variables.get(name).or_else(|| self.variables.get(name));
+        replace_variables(text, |name| value(name).map(String::as_str))
     }
 
     pub fn name(&self) -> String {
@@ -180,6 +202,22 @@ impl Allocation {
         self.instances_in(self.services.as_deref().filter(|_| !self.is_terminal()))
     }
 
+    /// Whether it runs, and none of its tasks waits for a restart.
+    pub fn is_up(&self) -> bool {
+        let is_restarting = |task: &TaskState| task.state == TaskRunState::Pending && task.restarts > 0;
+        self.client_status == ClientStatus::Running && !self.tasks.iter().any(is_restarting)
+    }
+
+    /// Whether it [is up](Self::is_up), and the services of its group and of its running tasks are ready.
+    pub fn is_ready(&self) -> bool {
+        let runs = |task: &Task| {
+            let mut tasks = self.task_group().into_iter().flat_map(|group| &group.tasks).zip(&*self.tasks);
+            tasks.any(|(known, state)| known.name == task.name && state.state == TaskRunState::Running)
+        };
+        let mut instances = self.instances_in(self.services.as_deref());
+        self.is_up() && instances.all(|it| it.status().is_ready() || it.task.is_some_and(|task| !runs(task)))
+    }
+
     /// The instances that a report of its client describes.
     pub fn instances_in<'a>(
         &'a self,
@@ -243,5 +281,25 @@ mod tests {
         assert_eq!(list(&alloc)[0], r#"web-3 ["canary"]"#);
         alloc.desired = crate::allocation::DesiredStatus::Stop;
         assert!(list(&alloc).is_empty(), "it is stopping");
+    }
+
+    #[test]
+    fn a_variable_of_a_service_wins_over_that_of_its_allocation() {
+        let mut job = testing::job("shop", 1);
+        let service = |port: &str| Service { name: "${SITE}".into(), port_label: port.into(), ..Service::default() };
+        job.task_groups[0].services = vec![service("a"), service("b")];
+        let site = |value: &str| BTreeMap::from([("SITE".to_owned(), value.to_owned())]);
+        let report = |port, variables| ServiceReport {
+            key: ServiceKey::of(None, &service(port)),
+            variables,
+            ..Default::default()
+        };
+        let services = vec![report("a", BTreeMap::new()), report("b", site("admin"))];
+        let mut reports = AllocServices { services, variables: site("shop"), addresses: Vec::new() };
+        let alloc = testing::alloc(7, &Arc::new(job));
+        let names = |reports: &AllocServices| alloc.instances_in(Some(reports)).map(|it| it.name()).collect::<Vec<_>>();
+        assert_eq!(names(&reports), ["shop", "admin"]);
+        reports.remove_details();
+        assert_eq!(names(&reports), ["shop", "shop"]);
     }
 }

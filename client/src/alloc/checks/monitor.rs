@@ -21,6 +21,10 @@ const FIRST_INTERVAL: Nanos = Nanos(250_000_000);
 const FIRST_SCRIPT_INTERVAL: Nanos = Nanos::from_secs(1);
 /// An instance that starts slowly is checked after each further tenth of the time since its start.
 const START_FRACTION: i64 = 10;
+/// Time for which a check of a new instance fails before the servers are told how. Most instances are ready by then.
+const FAILURE_DELAY: Nanos = Nanos::from_secs(2);
+/// Different failures that are reported until a check passes again. Each costs an entry in the log.
+const MAX_FAILURE_TEXTS: u8 = 3;
 
 /// A task, as far as its services depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,6 +90,8 @@ struct MonitoredCheck {
     /// Since when it has been failing, for `check_restart`.
     unhealthy_since: Option<Timestamp>,
     last: Option<(Timestamp, Outcome)>,
+    /// How it fails, for the servers, and how many such texts it has had since it last passed.
+    failure: Option<(String, u8)>,
 }
 
 impl ServiceMonitor {
@@ -147,7 +153,7 @@ impl ServiceMonitor {
         let mut due = Vec::new();
         for (position, service) in self.services.iter_mut().enumerate().filter(|(_, service)| service.is_up()) {
             for (index, check) in service.checks.iter_mut().enumerate() {
-                if !check.is_running && check.next.is_some_and(|next| next <= now) {
+                if check.next_run().is_some_and(|next| next <= now) {
                     check.is_running = true;
                     due.push(CheckRun { service: position, check: index, generation: service.generation });
                 }
@@ -197,9 +203,10 @@ impl ServiceMonitor {
     pub(crate) fn deadline(&self) -> Option<Timestamp> {
         let up = self.services.iter().filter(|service| service.is_up());
         let times = up.flat_map(|service| {
-            service.checks.iter().flat_map(|check| {
-                check.next.filter(|_| !check.is_running).into_iter().chain(check.restart_at(service.changed))
-            })
+            service
+                .checks
+                .iter()
+                .flat_map(|check| check.next_run().into_iter().chain(check.restart_at(service.changed)))
         });
         times.min()
     }
@@ -212,6 +219,8 @@ impl ServiceMonitor {
             address: service.plan.address.clone(),
             port: service.plan.port,
             is_restarting: service.was_down && service.status() == ServiceStatus::Critical,
+            variables: service.plan.variables.clone(),
+            failure: service.failure().unwrap_or_default().to_owned(),
         };
         AllocServices {
             services: self.services.iter().map(report).collect(),
@@ -287,6 +296,11 @@ impl MonitoredService {
         if warns { ServiceStatus::Warning } else { ServiceStatus::Passing }
     }
 
+    fn failure(&self) -> Option<&str> {
+        let mut failures = self.checks.iter().filter_map(|check| check.failure.as_ref());
+        failures.next().filter(|_| self.is_up()).map(|(text, _)| text.as_str())
+    }
+
     fn tasks_changed(&mut self, now: Timestamp, runs: Vec<TaskRun>) {
         let (is_first, was_up) = (self.runs.is_empty(), self.is_up());
         self.runs = runs;
@@ -321,6 +335,7 @@ impl MonitoredCheck {
             accepted_since: None,
             unhealthy_since: None,
             last: None,
+            failure: None,
         };
         check.reset();
         if status.is_ready() {
@@ -336,11 +351,15 @@ impl MonitoredCheck {
     fn reset(&mut self) {
         self.verdict = self.plan.initial;
         (self.successes, self.failures) = (0, 0);
-        (self.accepted_since, self.unhealthy_since, self.last) = (None, None, None);
+        (self.accepted_since, self.unhealthy_since, self.last, self.failure) = (None, None, None, None);
+    }
+
+    fn next_run(&self) -> Option<Timestamp> {
+        self.next.filter(|_| !self.is_running && !self.plan.lacks_variables)
     }
 
     fn apply(&mut self, now: Timestamp, mut outcome: Outcome) {
-        let plan = &self.plan;
+        let (plan, was_critical) = (&self.plan, self.verdict == Verdict::Critical);
         if plan.warns_if_busy && outcome.status_code == 429 {
             outcome.verdict = Verdict::Warning;
         }
@@ -377,6 +396,31 @@ impl MonitoredCheck {
         } else {
             self.unhealthy_since.get_or_insert(now);
         }
+        let is_new = was_critical && self.unhealthy_since.is_some_and(|since| now.since(since) < FAILURE_DELAY);
+        if self.verdict != Verdict::Critical {
+            self.failure = None;
+        } else if !is_new {
+            self.describe_failure();
+        }
+    }
+
+    fn describe_failure(&mut self) {
+        let Some((_, outcome)) = self.last.as_ref().filter(|(_, last)| last.verdict == Verdict::Critical) else {
+            return;
+        };
+        let label = &self.plan.label;
+        // The body of a response and the output of a script may be secret, and may differ each time.
+        let text = match *self.plan.probe {
+            Probe::Port { port, .. } => format!("{label} {port} accepts no connections"),
+            Probe::Script { .. } => format!("{label} fails"),
+            _ if outcome.status_code > 0 => format!("{label}: {}", outcome.status_code),
+            _ => format!("{label}: {}", outcome.output),
+        };
+        match &self.failure {
+            Some((known, count)) if *known == text || *count >= MAX_FAILURE_TEXTS => {}
+            Some((_, count)) => self.failure = Some((text, count + 1)),
+            None => self.failure = Some((text, 1)),
+        }
     }
 
     /// Time until the next run, if there is one.
@@ -403,7 +447,7 @@ impl MonitoredCheck {
 
     /// When the tasks must restart if the check does not recover.
     fn restart_at(&self, started: Timestamp) -> Option<Timestamp> {
-        let restart = self.plan.restart.as_ref().filter(|_| !self.is_healthy())?;
+        let restart = self.plan.restart.as_ref().filter(|_| !self.is_healthy() && !self.plan.lacks_variables)?;
         let counts_from = self.unhealthy_since.unwrap_or(started).max(started.plus(restart.grace));
         Some(counts_from.plus(Nanos(self.plan.interval.0.saturating_mul(restart.limit - 1))))
     }
@@ -455,6 +499,7 @@ mod tests {
             own_addresses: Vec::new(),
             namespace: "/ns".into(),
             variables: &|_| Default::default(),
+            reported: None,
         });
         ServiceMonitor::new(plan.unwrap(), None, alloc.id, Timestamp(1))
     }
@@ -489,5 +534,27 @@ mod tests {
             monitor(ServiceCheck { success_before_passing: 2, failures_before_critical: 2, ..Default::default() });
         let ready = [0, 2, 0, 0, 2, 0, 2, 2, 0].map(|exit_code| after(&mut monitor, UP, exit_code).0.is_ready());
         assert_eq!(ready, [false, false, false, true, true, true, true, false, false]);
+    }
+
+    #[test]
+    fn a_failure_is_reported_unless_the_instance_is_new_or_the_text_keeps_changing() {
+        let mut monitor = monitor(ServiceCheck { r#type: "http".into(), path: "/up".into(), ..Default::default() });
+        for (second, status_code, expected) in [
+            (0, 500, ""),
+            (1, 500, ""),
+            (2, 404, "check GET /up: 404"),
+            (3, 500, "check GET /up: 500"),
+            (4, 502, "check GET /up: 502"),
+            (5, 503, "check GET /up: 502"),
+            (6, 200, ""),
+            (7, 503, "check GET /up: 503"),
+        ] {
+            let now = Timestamp(1).plus(Nanos::from_secs(second));
+            let outcome = if status_code == 200 { Outcome::passing("") } else { Outcome::critical("a body") };
+            monitor.observe(now, &[UP, UP]);
+            let run = monitor.due(now).remove(0);
+            monitor.finish(now, run, Outcome { status_code, ..outcome });
+            assert_eq!(monitor.report().services[0].failure, expected, "after {second} s");
+        }
     }
 }

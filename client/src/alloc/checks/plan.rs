@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use orch_model::allocation::ServiceKey;
+use orch_model::allocation::{AllocServices, ServiceKey};
 use orch_model::interpolation::replace_variables;
 use orch_model::job::{CheckRestart, LifecycleKind, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
 use orch_model::{Allocation, Nanos};
@@ -19,7 +19,7 @@ use crate::probe::{HttpProbe, Probe, Verdict};
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct ServicePlan {
     pub(crate) services: Vec<PlannedService>,
-    /// Values of the variables in names, tags and metadata.
+    /// Values of the variables in names, tags and metadata, as the first service that uses each has them.
     pub(crate) variables: BTreeMap<String, String>,
     /// Addresses of the allocation in a network of its own.
     pub(crate) addresses: Vec<IpAddr>,
@@ -40,6 +40,8 @@ pub(crate) struct PlannedService {
     pub(crate) address: String,
     pub(crate) port: u16,
     pub(crate) tagged_addresses: BTreeMap<String, String>,
+    /// Variables whose value in its task differs from that in [`ServicePlan::variables`].
+    pub(crate) variables: BTreeMap<String, String>,
     pub(crate) checks: Vec<PlannedCheck>,
 }
 
@@ -49,7 +51,11 @@ pub(crate) struct PlannedCheck {
     /// Unique among all allocations.
     pub(crate) id: String,
     pub(crate) name: String,
+    /// The check in a sentence about its failure, such as `check GET /health`. It contains no secrets.
+    pub(crate) label: String,
     pub(crate) probe: Arc<Probe>,
+    /// Whether it must not run yet, because it needs a value of a template or secret that is not known.
+    pub(crate) lacks_variables: bool,
     pub(crate) interval: Nanos,
     pub(crate) timeout: Nanos,
     /// Whether the service has no check in its job: this one only finds out when it is ready.
@@ -92,7 +98,32 @@ pub(crate) struct PlanInputs<'a> {
     /// The namespace of that network.
     pub(crate) namespace: PathBuf,
     /// The variables of the task at a position.
-    pub(crate) variables: &'a dyn Fn(usize) -> Variables,
+    pub(crate) variables: &'a dyn Fn(usize) -> ServiceVariables,
+    /// The last report, perhaps of the agent's previous run.
+    pub(crate) reported: Option<&'a AllocServices>,
+}
+
+/// The variables that the services of a task can refer to.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ServiceVariables {
+    /// For names, tags and metadata, which everyone who can list services sees.
+    pub(crate) public: Variables,
+    /// For checks: the same with the task's `secret` blocks, if it has any.
+    pub(crate) with_secrets: Option<Variables>,
+    /// Whether the task has `env` templates or secrets that have not been read yet.
+    pub(crate) is_incomplete: bool,
+}
+
+impl ServiceVariables {
+    /// Fills gaps with the values that were reported last, so that a restart of the agent changes no name or route.
+    fn complete_from(&mut self, reported: &AllocServices, key: ServiceKey) {
+        let own = reported.services.iter().filter(|report| report.key == key).flat_map(|report| &report.variables);
+        for (name, value) in own.chain(&reported.variables) {
+            if self.public.get(name).is_none() {
+                self.public.env.insert(name.clone(), value.clone());
+            }
+        }
+    }
 }
 
 /// Plans the services of an allocation; `None` if it has neither any nor addresses to report.
@@ -102,14 +133,19 @@ pub(crate) fn plan_services(inputs: &PlanInputs<'_>) -> Option<ServicePlan> {
     let mut plan = ServicePlan { addresses: inputs.own_addresses.clone(), ..ServicePlan::default() };
     for (task, service) in group.all_services() {
         let tasks = providers(group, task, service);
-        let variables = (inputs.variables)(tasks.first().copied().unwrap_or(0));
-        collect_variables(service, &variables, &mut plan.variables);
+        let key = ServiceKey::of(task.map(|task| task.name.as_str()), service);
+        let mut variables = (inputs.variables)(tasks.first().copied().unwrap_or(0));
+        if let Some(reported) = inputs.reported.filter(|_| variables.is_incomplete) {
+            variables.complete_from(reported, key);
+        }
+        let mut own = used_variables(service, &variables.public);
+        own.retain(|name, value| plan.variables.entry(name.clone()).or_insert_with(|| value.clone()) != value);
         let planner = Planner { inputs, group, ports: &ports, variables: &variables, tasks: &tasks };
         let asks_driver = [&service.address_mode].into_iter().chain(service.checks.iter().map(|it| &it.address_mode));
         if asks_driver.into_iter().any(|mode| mode == "driver") {
             plan.asks_driver.extend(tasks.first());
         }
-        plan.services.push(planner.service(task, service));
+        plan.services.push(PlannedService { variables: own, ..planner.service(task, service) });
     }
     Some(plan)
 }
@@ -125,8 +161,9 @@ fn providers(group: &TaskGroup, task: Option<&Task>, service: &Service) -> Vec<u
     tasks.filter(|(_, task)| provides(task)).map(|(index, _)| index).collect()
 }
 
-/// Adds the variables that others need to read the service's name, tags and metadata.
-fn collect_variables(service: &Service, variables: &Variables, found: &mut BTreeMap<String, String>) {
+/// The variables that others need to read the service's name, tags and metadata.
+fn used_variables(service: &Service, variables: &Variables) -> BTreeMap<String, String> {
+    let mut found = BTreeMap::new();
     let Service { name, tags, canary_tags, meta, canary_meta, .. } = service;
     let meta = meta.iter().chain(canary_meta).flat_map(|(key, value)| [key, value]);
     for text in [name].into_iter().chain(tags).chain(canary_tags).chain(meta) {
@@ -136,19 +173,43 @@ fn collect_variables(service: &Service, variables: &Variables, found: &mut BTree
             Some(value)
         });
     }
+    found
 }
 
 struct Planner<'a> {
     inputs: &'a PlanInputs<'a>,
     group: &'a TaskGroup,
     ports: &'a [LabelledPort],
-    variables: &'a Variables,
+    variables: &'a ServiceVariables,
     tasks: &'a [usize],
 }
 
 impl Planner<'_> {
     fn text(&self, text: &str) -> String {
-        self.variables.interpolate(text)
+        self.variables.public.interpolate(text)
+    }
+
+    /// Like [`Self::text`], for what only the task gets to see.
+    fn secret_text(&self, text: &str) -> String {
+        self.variables.with_secrets.as_ref().unwrap_or(&self.variables.public).interpolate(text)
+    }
+
+    fn lacks_variables(&self, check: &ServiceCheck) -> bool {
+        let headers = check.header.iter().flat_map(|(name, values)| values.iter().chain([name]));
+        let texts = [&check.path, &check.method, &check.body, &check.grpc_service, &check.command];
+        let mut texts = texts.into_iter().chain(&check.args).chain(headers);
+        self.variables.is_incomplete && texts.any(|text| self.secret_text(text).contains("${"))
+    }
+
+    fn label(&self, check: &ServiceCheck) -> String {
+        match check.r#type.to_ascii_lowercase().as_str() {
+            "http" => {
+                let method = if check.method.is_empty() { "GET".to_owned() } else { check.method.to_ascii_uppercase() };
+                format!("check {method} {}", check.path)
+            }
+            "script" => format!("check {:?}", check.name),
+            other => format!("{other} check"),
+        }
     }
 
     fn service(&self, task: Option<&Task>, service: &Service) -> PlannedService {
@@ -178,6 +239,7 @@ impl Planner<'_> {
             address: if own_address.is_empty() { host } else { own_address },
             port,
             tagged_addresses: service.tagged_addresses.iter().map(|(tag, it)| (tag.clone(), self.text(it))).collect(),
+            variables: BTreeMap::new(),
             checks,
         }
     }
@@ -245,7 +307,9 @@ impl Planner<'_> {
         PlannedCheck {
             id: check_id(self.inputs.alloc, task, service_name, check),
             name: self.text(&check.name),
+            label: self.label(check),
             probe: Arc::new(self.probe(check, host, port)),
+            lacks_variables: self.lacks_variables(check),
             interval: check.interval,
             timeout: check.timeout,
             is_implied: false,
@@ -273,14 +337,16 @@ impl Planner<'_> {
                 is_https: check.protocol.eq_ignore_ascii_case("https"),
                 host,
                 port,
-                path: self.text(&check.path),
-                method: self.text(&check.method).to_ascii_uppercase(),
+                path: self.secret_text(&check.path),
+                method: self.secret_text(&check.method).to_ascii_uppercase(),
                 headers: check
                     .header
                     .iter()
-                    .flat_map(|(name, values)| values.iter().map(|value| (self.text(name), self.text(value))))
+                    .flat_map(|(name, values)| {
+                        values.iter().map(|value| (self.secret_text(name), self.secret_text(value)))
+                    })
                     .collect(),
-                body: self.text(&check.body),
+                body: self.secret_text(&check.body),
                 skips_verification: check.tls_skip_verify,
                 server_name: self.text(&check.tls_server_name),
             })),
@@ -288,13 +354,14 @@ impl Planner<'_> {
                 is_tls: check.grpc_use_tls,
                 host,
                 port,
-                service: self.text(&check.grpc_service),
+                service: self.secret_text(&check.grpc_service),
                 skips_verification: check.tls_skip_verify,
                 server_name: self.text(&check.tls_server_name),
             },
             "script" => {
                 let position = self.group.tasks.iter().position(|task| task.name == check.task_name);
-                let command = std::iter::once(&check.command).chain(&check.args).map(|text| self.text(text)).collect();
+                let command =
+                    std::iter::once(&check.command).chain(&check.args).map(|text| self.secret_text(text)).collect();
                 Probe::Script { task: position.or(self.tasks.first().copied()).unwrap_or(0), command }
             }
             _ => Probe::Tcp { host, port },
@@ -306,7 +373,9 @@ fn implied_check(probe: Probe) -> PlannedCheck {
     PlannedCheck {
         id: String::new(),
         name: String::new(),
+        label: "its port".to_owned(),
         probe: Arc::new(probe),
+        lacks_variables: false,
         interval: Nanos::from_secs(10),
         timeout: CONNECT_TIMEOUT,
         is_implied: true,
@@ -361,7 +430,8 @@ mod tests {
             task_addresses: &task_addresses,
             own_addresses: own.into_iter().collect(),
             namespace: "/ns".into(),
-            variables: &|_| variables.clone(),
+            variables: &|_| ServiceVariables { public: variables.clone(), ..ServiceVariables::default() },
+            reported: None,
         };
         plan_services(&inputs).unwrap_or_default()
     }
@@ -423,5 +493,65 @@ mod tests {
         let planned = plan(|group| group.services = vec![service]);
         assert_eq!(planned.variables, [("NOMAD_ALLOC_INDEX".to_owned(), "3".to_owned())].into());
         assert_eq!(planned.services[0].name, "web-3");
+    }
+
+    /// The plan for two tasks that have the same service.
+    fn plan_twins(
+        service: &Service,
+        variables: &dyn Fn(usize) -> ServiceVariables,
+        reported: Option<&AllocServices>,
+    ) -> ServicePlan {
+        let mut job = testing::job("web", 1);
+        let tasks = &mut job.task_groups[0].tasks;
+        tasks[0].services = vec![service.clone()];
+        tasks.push(Task { name: "twin".into(), ..tasks[0].clone() });
+        let alloc = testing::alloc(1, &Arc::new(job));
+        let inputs = PlanInputs {
+            alloc: &alloc,
+            node_address: "10.0.0.7",
+            task_addresses: &BTreeMap::new(),
+            own_addresses: Vec::new(),
+            namespace: "/ns".into(),
+            variables,
+            reported,
+        };
+        plan_services(&inputs).unwrap()
+    }
+
+    fn site(value: &str) -> Variables {
+        Variables { env: [("SITE".to_owned(), value.to_owned())].into(), ..Variables::default() }
+    }
+
+    #[test]
+    fn each_service_has_the_variables_of_its_task_and_keeps_them_while_they_are_unknown() {
+        let service = Service { name: "${SITE}".into(), ..Service::default() };
+        let known = |task: usize| ServiceVariables { public: site(["shop", "admin"][task]), ..Default::default() };
+        let planned = plan_twins(&service, &known, None);
+        assert_eq!(planned.variables, site("shop").env);
+        assert_eq!((planned.services[0].variables.len(), &planned.services[1].variables), (0, &site("admin").env));
+
+        let report = |service: &PlannedService| orch_model::allocation::ServiceReport {
+            key: service.key,
+            variables: service.variables.clone(),
+            ..Default::default()
+        };
+        let services = planned.services.iter().map(report).collect();
+        let reported = AllocServices { services, variables: planned.variables.clone(), addresses: Vec::new() };
+        let unknown = |_| ServiceVariables { is_incomplete: true, ..ServiceVariables::default() };
+        assert_eq!(plan_twins(&service, &unknown, Some(&reported)), planned);
+    }
+
+    #[test]
+    fn only_the_request_of_a_check_has_secrets_and_it_waits_for_them() {
+        let check = ServiceCheck { r#type: "http".into(), path: "/${SITE}".into(), ..ServiceCheck::default() };
+        let service = Service { tags: vec!["${SITE}".into()], checks: vec![check], ..Service::default() };
+        let read = |_| ServiceVariables { with_secrets: Some(site("sesame")), ..ServiceVariables::default() };
+        let planned = plan_twins(&service, &read, None);
+        let check = &planned.services[0].checks[0];
+        assert!(matches!(&*check.probe, Probe::Http(probe) if probe.path == "/sesame"), "{check:?}");
+        assert_eq!((check.label.as_str(), check.lacks_variables), ("check GET /${SITE}", false));
+        assert!(planned.variables.is_empty());
+        let unread = |_| ServiceVariables { is_incomplete: true, ..ServiceVariables::default() };
+        assert!(plan_twins(&service, &unread, None).services[0].checks[0].lacks_variables);
     }
 }

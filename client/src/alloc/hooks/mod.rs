@@ -53,6 +53,7 @@ use self::template_watch::TemplateWatch;
 use self::templates::TemplatesHook;
 use self::vault::VaultHook;
 use self::volumes::VolumesHook;
+use crate::alloc::checks::plan::ServiceVariables;
 use crate::alloc::dir::{AllocDir, SecretsReader};
 use crate::context::Context;
 use crate::error::Error;
@@ -301,10 +302,35 @@ async fn prepare_environment(
     Ok(())
 }
 
-/// The variables that the services of a task or group can refer to. Secrets are not among them: services are public.
-pub(crate) fn service_variables(setup: &TaskSetup) -> Variables {
-    // The task fails with the same error when it is prepared.
-    variables(setup, &BTreeMap::new()).unwrap_or_default()
+/// The variables that the services of a task or group can refer to. `is_read` tells whether the task's templates and
+/// secrets have been read since the start of the agent.
+pub(crate) fn service_variables(setup: &TaskSetup, is_read: bool) -> ServiceVariables {
+    let rendered = setup.templates.as_ref().map(|templates| templates.env()).unwrap_or_default();
+    let with = |secrets: &BTreeMap<String, String>| {
+        // The task fails with the same error when it is prepared.
+        let mut variables = variables(setup, secrets).unwrap_or_default();
+        variables.env.extend(rendered.clone());
+        variables
+    };
+    ServiceVariables {
+        public: with(&BTreeMap::new()),
+        with_secrets: setup.identity.secrets().as_deref().map(with),
+        is_incomplete: !is_read && setup.task().is_ok_and(has_late_variables),
+    }
+}
+
+/// Whether some variables of a task come from its templates or secrets.
+pub(crate) fn has_late_variables(task: &Task) -> bool {
+    !task.secrets.is_empty() || task.templates.iter().any(|template| template.envvars)
+}
+
+/// Waits until the secrets and templates of a task that was [resumed](resume) have been read.
+pub(crate) async fn read_late_variables(setup: &TaskSetup) -> Result<(), PrepareError> {
+    prepare_environment(setup, &mut PreparedTask::default(), setup.identity.secrets()).await?;
+    match &setup.templates {
+        Some(templates) => templates.wait_ready().await,
+        None => Ok(()),
+    }
 }
 
 /// The variables of a task, with the values of its `secret` blocks.

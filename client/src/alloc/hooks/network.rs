@@ -72,7 +72,8 @@ impl TaskHook for NetworkHook {
         let mut drivers: Vec<Arc<dyn Driver>> = drivers.collect::<Result<_, _>>()?;
         drivers.sort_by_key(|driver| driver.name());
         drivers.dedup_by_key(|driver| driver.name());
-        let (variables, ports) = (super::service_variables(setup), ports_of(&setup.alloc).collect::<Vec<_>>());
+        let (variables, ports) =
+            (super::variables(setup, &BTreeMap::new())?, ports_of(&setup.alloc).collect::<Vec<_>>());
         let upstreams = group.services.iter().flat_map(Service::upstreams);
         let ask = NetworkAsk {
             alloc: setup.alloc.id,

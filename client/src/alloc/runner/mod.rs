@@ -116,6 +116,8 @@ struct IoResult {
     index: usize,
     /// Whether it was the current action of the queue.
     queued: bool,
+    /// Whether the background work of a recovered task has been resumed.
+    resumed: bool,
     input: Option<TaskInput>,
     spec: Option<Box<TaskSpec>>,
 }
@@ -354,7 +356,7 @@ impl AllocRunner {
     }
 
     fn complete(&mut self, result: IoResult) {
-        let IoResult { index, queued, input, spec } = result;
+        let IoResult { index, queued, resumed, input, spec } = result;
         if let Some(queue) = self.queues.get_mut(index)
             && queued
         {
@@ -364,6 +366,13 @@ impl AllocRunner {
         }
         let started = matches!(input, Some(TaskInput::Started(_)));
         let recovered = matches!(input, Some(TaskInput::Recovered));
+        if started {
+            // Before the step, which begins the checks.
+            self.apply_late_variables(index);
+        }
+        if resumed {
+            self.read_late_variables(index);
+        }
         if let Some(input) = input {
             if matches!(&input, TaskInput::Exited { status, .. } if status.oom_killed) {
                 metrics::task_oom_killed();

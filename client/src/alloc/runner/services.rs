@@ -1,6 +1,6 @@
 //! Services of the allocation: runs their checks, and reports their status.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use futures::stream::FuturesUnordered;
 use orch_api::service::CheckResult;
 use orch_model::allocation::{AllocServices, EventKind, ServiceStatus};
 use orch_model::{Nanos, Timestamp};
+use tracing::warn;
 
 use super::machine::{AllocInput, TaskInput};
 use super::{AllocRunner, ChecksState, hooks};
@@ -23,6 +24,8 @@ pub(super) struct Services {
     monitor: Option<Box<ServiceMonitor>>,
     /// Addresses of tasks with a network of their own, by position.
     task_addresses: BTreeMap<usize, IpAddr>,
+    /// Positions of the tasks whose `env` templates and secrets have been read.
+    read_tasks: BTreeSet<usize>,
     /// Checks in progress. They do not delay the end of the allocation.
     pub(super) probes: FuturesUnordered<BoxFuture<'static, ServiceEvent>>,
     reporter: StatusReporter,
@@ -37,6 +40,8 @@ pub(super) enum ServiceEvent {
     Checked(CheckRun, Outcome),
     /// The address of a task in its own network.
     Address(usize, Option<IpAddr>),
+    /// The templates and secrets of a recovered task have been read, or cannot be.
+    VariablesRead(usize),
 }
 
 impl Services {
@@ -72,21 +77,24 @@ impl AllocRunner {
     /// Plans the services anew, after a change of the job or of an address.
     pub(super) fn plan_services(&mut self) {
         let now = self.context.clock.now();
-        let Some(plan) = self.service_plan() else {
+        let reported = match &self.services.monitor {
+            Some(monitor) => Some(monitor.report()),
+            None => self.context.state.services(self.alloc.id),
+        };
+        let Some(plan) = self.service_plan(reported.as_ref()) else {
             (self.services.monitor, self.services.reporter) = (None, StatusReporter::default());
             return;
         };
         match &mut self.services.monitor {
             Some(monitor) => monitor.update(plan, self.alloc.id, now),
             None => {
-                let stored = self.context.state.services(self.alloc.id);
-                let monitor = ServiceMonitor::new(plan, stored.as_ref(), self.alloc.id, now);
+                let monitor = ServiceMonitor::new(plan, reported.as_ref(), self.alloc.id, now);
                 self.services.monitor = Some(Box::new(monitor));
             }
         }
     }
 
-    fn service_plan(&self) -> Option<ServicePlan> {
+    fn service_plan(&self, reported: Option<&AllocServices>) -> Option<ServicePlan> {
         let node = Arc::clone(&self.context.description.borrow());
         let address = node.attributes.get("unique.network.ip-address").map(String::as_str).unwrap_or_default();
         plan_services(&PlanInputs {
@@ -95,8 +103,38 @@ impl AllocRunner {
             task_addresses: &self.services.task_addresses,
             own_addresses: self.context.networks.addresses(self.alloc.id),
             namespace: self.context.networks.namespace(self.alloc.id),
-            variables: &|task| hooks::service_variables(&self.setup(task, 0)),
+            variables: &|task| hooks::service_variables(&self.setup(task, 0), self.services.read_tasks.contains(&task)),
+            reported,
         })
+    }
+
+    fn has_late_variables(&self, index: usize) -> bool {
+        let task = self.alloc.task_group().and_then(|group| group.tasks.get(index));
+        self.services.monitor.is_some() && task.is_some_and(hooks::has_late_variables)
+    }
+
+    /// Gives the services the values of a task's templates and secrets, which have just been read.
+    pub(super) fn apply_late_variables(&mut self, index: usize) {
+        // An update in place may add services later.
+        self.services.read_tasks.insert(index);
+        if self.has_late_variables(index) {
+            self.plan_services();
+        }
+    }
+
+    /// Reads the templates and secrets of a recovered task for its services. That needs the servers.
+    pub(super) fn read_late_variables(&mut self, index: usize) {
+        let Some(running) = self.running_task(index).filter(|_| self.has_late_variables(index)) else {
+            self.services.read_tasks.insert(index);
+            return;
+        };
+        let setup = self.setup(index, running.id.run);
+        self.services.probes.push(Box::pin(async move {
+            if let Err(error) = hooks::read_late_variables(&setup).await {
+                warn!(alloc_id = %setup.alloc.id, error = error.into_message(), "cannot read the variables of services");
+            }
+            ServiceEvent::VariablesRead(index)
+        }));
     }
 
     /// Updates the catalogue of this node, which must not wait for the servers.
@@ -154,7 +192,8 @@ impl AllocRunner {
             // It was not known when the allocation began.
             self.plan_services();
         }
-        if self.services.monitor.is_none() || !self.service_plan().is_some_and(|plan| plan.asks_driver.contains(&index))
+        if self.services.monitor.is_none()
+            || !self.service_plan(None).is_some_and(|plan| plan.asks_driver.contains(&index))
         {
             return;
         }
@@ -172,6 +211,7 @@ impl AllocRunner {
                     monitor.finish(now, run, outcome);
                 }
             }
+            ServiceEvent::VariablesRead(task) => self.apply_late_variables(task),
             ServiceEvent::Address(task, address) => {
                 let known = self.services.task_addresses.get(&task).copied();
                 if known != address {

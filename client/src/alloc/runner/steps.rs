@@ -30,12 +30,12 @@ impl AllocRunner {
         spec: Option<Box<TaskSpec>>,
     ) -> Option<BoxFuture<'static, IoResult>> {
         let task = self.task(index)?;
-        let done = move |input| IoResult { index, queued: true, input: Some(input), spec: None };
+        let done = move |input| IoResult { index, queued: true, input: Some(input), ..IoResult::default() };
         let driver = match hooks::driver(&self.context, task) {
             Ok(driver) => Arc::clone(driver),
             Err(error) => {
                 let input = missing_driver_result(&action, error);
-                return Some(Box::pin(async move { IoResult { index, queued: true, input, spec: None } }));
+                return Some(Box::pin(async move { IoResult { index, queued: true, input, ..IoResult::default() } }));
             }
         };
         let cancel = self.queues.get(index).and_then(|queue| queue.cancel.clone()).unwrap_or_default();
@@ -156,7 +156,7 @@ impl AllocRunner {
                 let event = EventKind::Template(error.into_message().into());
                 TaskInput::Kill(KillReason::Failed(Box::new(event)))
             });
-            IoResult { index, input, ..IoResult::default() }
+            IoResult { index, resumed: input.is_none(), input, ..IoResult::default() }
         }));
     }
 

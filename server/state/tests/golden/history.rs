@@ -144,6 +144,7 @@ pub(crate) fn history() -> Vec<Entry> {
         commands_of_rules_7(),
         security::commands_of_rules_8(),
         services::commands(131),
+        services::commands_of_rules_9(),
     ];
     let commands = [first_commands()].into_iter().chain(later);
     let stamped = (1..).zip(commands.flatten());

@@ -1,0 +1,74 @@
+//! Parts of a client's updates that are left out while an older server could not read them.
+
+use std::sync::Arc;
+
+use orch_model::Allocation;
+use orch_model::allocation::AllocUpdate;
+use orch_state::{RULES_WITH_SERVICE_DETAILS, RULES_WITH_SERVICES};
+
+/// Removes what `rules` do not know. Returns the rules under which the client must report again, or 0.
+pub(super) fn remove_unknown(update: &mut AllocUpdate, rules: u16) -> u16 {
+    if rules < RULES_WITH_SERVICES {
+        return update.services.take().map_or(0, |_| RULES_WITH_SERVICES);
+    }
+    let Some(services) = update.services.as_mut().filter(|_| rules < RULES_WITH_SERVICE_DETAILS) else { return 0 };
+    // The text of a failure is not worth a new session: requests do not depend on it.
+    let needed = if services.has_variables_by_task() { RULES_WITH_SERVICE_DETAILS } else { 0 };
+    Arc::make_mut(services).remove_details();
+    needed
+}
+
+/// Whether the stored report of an allocation may lack something that can be stored under `rules`.
+pub(super) fn may_be_incomplete(alloc: &Allocation, rules: u16) -> bool {
+    let Some(group) = alloc.task_group().filter(|group| !alloc.is_terminal() && group.has_services()) else {
+        return false;
+    };
+    match &alloc.services {
+        None => rules >= RULES_WITH_SERVICES,
+        Some(reported) => {
+            let may_differ = group.tasks.len() > 1 && reported.services.len() > 1 && !reported.variables.is_empty();
+            rules >= RULES_WITH_SERVICE_DETAILS && may_differ && !reported.has_variables_by_task()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use orch_model::allocation::{AllocServices, ClientStatus, ServiceReport};
+    use orch_model::job::Service;
+    use orch_model::testing;
+
+    use super::*;
+
+    #[test]
+    fn details_of_services_are_withheld_from_older_servers_and_asked_for_again() {
+        let mut job = testing::job("shop", 1);
+        let group = &mut job.task_groups[0];
+        group.tasks[0].services = vec![Service::default()];
+        group.tasks.push(group.tasks[0].clone());
+        let mut alloc = testing::alloc(1, &Arc::new(job));
+        let site = |value: &str| BTreeMap::from([("SITE".to_owned(), value.to_owned())]);
+        let detailed = ServiceReport { variables: site("b"), failure: "check fails".into(), ..Default::default() };
+        let reported = |last: &ServiceReport| {
+            let services = vec![ServiceReport::default(), last.clone()];
+            Some(Arc::new(AllocServices { services, variables: site("a"), addresses: Vec::new() }))
+        };
+        for (rules, stored, needed) in
+            [(4, None, 8), (8, reported(&ServiceReport::default()), 9), (9, reported(&detailed), 0)]
+        {
+            let mut update = AllocUpdate {
+                id: alloc.id,
+                client_status: ClientStatus::Running,
+                tasks: Arc::default(),
+                health: None,
+                services: reported(&detailed),
+            };
+            assert_eq!((remove_unknown(&mut update, rules), &update.services), (needed, &stored), "rules {rules}");
+            alloc.services = update.services;
+            assert!(!may_be_incomplete(&alloc, rules), "rules {rules}");
+            assert_eq!(may_be_incomplete(&alloc, 9), needed > 0, "rules {rules}");
+        }
+    }
+}
