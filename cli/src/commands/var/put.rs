@@ -5,7 +5,7 @@ use std::io::{IsTerminal as _, Read as _};
 
 use anyhow::{Context as _, bail};
 use orch_api::Variable;
-use orch_api::client::VariableWritten;
+use orch_api::client::{Error, QueryOptions, VariableWritten};
 
 use super::spec::{self, SpecFormat};
 use super::{Format, conflict, render};
@@ -33,19 +33,37 @@ pub(crate) struct VarPutArgs {
     /// Replace the variable whatever its index is
     #[arg(long)]
     force: bool,
+    /// Keep the items that are not given, and remove those given as key=
+    #[arg(long, conflicts_with = "force")]
+    merge: bool,
 }
+
+/// Attempts of `-merge` while others write the same variable.
+const MERGE_ATTEMPTS: usize = 10;
 
 pub(super) async fn run(context: &Context, args: VarPutArgs) -> CommandResult {
     let variable = variable_of(&args)?;
     let context = context.in_namespace(&variable.namespace);
-    let check_index = (!args.force).then_some(args.check_index.unwrap_or(variable.modify_index));
-    let written = match context.client.put_variable(&variable, check_index).await? {
+    // A token may be allowed to write only.
+    let replaced = if args.force { stored(&context, &variable.path).await.ok() } else { None };
+    let (written, check_index) = if args.merge {
+        merge(&context, &variable, &args).await?
+    } else {
+        let check_index = (!args.force).then_some(args.check_index.unwrap_or(variable.modify_index));
+        (context.client.put_variable(&variable, check_index).await?, check_index)
+    };
+    let written = match written {
         VariableWritten::Done(written) => written,
         VariableWritten::Conflict(stored) => {
             terminal::err(conflict(&stored, check_index));
             return Ok(FAILURE);
         }
     };
+    let keys = replaced.iter().flat_map(|replaced| replaced.items.keys());
+    let dropped: Vec<_> = keys.filter(|key| !variable.items.contains_key(*key)).collect();
+    if !dropped.is_empty() {
+        terminal::err(format!("Dropped the items {dropped:?}; -merge keeps items that are not given"));
+    }
     let default = if std::io::stdout().is_terminal() { Format::None } else { Format::Json };
     match args.out.unwrap_or(default) {
         Format::None => {
@@ -55,6 +73,39 @@ pub(super) async fn run(context: &Context, args: VarPutArgs) -> CommandResult {
         format => terminal::out(render(&written, format, context.style)?),
     }
     Ok(SUCCESS)
+}
+
+/// The stored variable; an empty one with index 0 if there is none.
+async fn stored(context: &Context, path: &str) -> Result<Variable, Error> {
+    match context.client.variable(path, &QueryOptions::default()).await {
+        Ok((variable, _)) => Ok(variable),
+        Err(error) if error.is_not_found() => Ok(Variable::default()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Writes the given items over the stored ones. Returns the last outcome, with the index that it expected.
+async fn merge(
+    context: &Context,
+    given: &Variable,
+    args: &VarPutArgs,
+) -> anyhow::Result<(VariableWritten, Option<u64>)> {
+    let is_removed = |key: &String| args.items.iter().any(|item| item.strip_suffix('=') == Some(key));
+    let mut attempts = 0;
+    loop {
+        let Variable { mut items, modify_index, .. } = stored(context, &given.path).await?;
+        items.retain(|key, _| !is_removed(key));
+        items.extend(given.items.clone());
+        if items.is_empty() {
+            bail!("no item would be left: `orch var purge` deletes a variable");
+        }
+        let check_index = Some(args.check_index.unwrap_or(modify_index));
+        let written = context.client.put_variable(&Variable { items, ..given.clone() }, check_index).await?;
+        attempts += 1;
+        if matches!(written, VariableWritten::Done(_)) || args.check_index.is_some() || attempts == MERGE_ATTEMPTS {
+            return Ok((written, check_index));
+        }
+    }
 }
 
 /// The variable that the arguments describe.
@@ -76,7 +127,7 @@ fn variable_of(args: &VarPutArgs) -> anyhow::Result<Variable> {
     if variable.path.is_empty() {
         bail!("the specification has no path: add it, or give it as the first argument");
     }
-    if variable.items.is_empty() {
+    if variable.items.is_empty() && !args.merge {
         bail!("a variable needs at least one item, such as user=app");
     }
     Ok(variable)
@@ -94,6 +145,11 @@ fn set_items<'a>(items: &mut BTreeMap<String, String>, given: impl Iterator<Item
             "-" => {
                 let mut text = String::new();
                 std::io::stdin().read_to_string(&mut text).context("cannot read standard input")?;
+                if text.ends_with('\n') && text.lines().count() == 1 {
+                    terminal::err(format!(
+                        "The value of {key:?} ends with a line break, which `printf %s` does not add"
+                    ));
+                }
                 text
             }
             value => match value.strip_prefix('@') {
@@ -119,6 +175,7 @@ mod tests {
             out: None,
             check_index: None,
             force: false,
+            merge: false,
         })
     }
 
