@@ -39,6 +39,7 @@ mod released;
 mod rollouts;
 mod secrets;
 mod service_certificates;
+mod service_variables;
 mod services;
 mod tasks;
 mod updates;
