@@ -1,12 +1,15 @@
 //! Draining nodes: which allocations move next, so that each group keeps as many instances as its `migrate` block promises.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_model::allocation::ClientStatus;
-use orch_model::job::{JobType, TaskGroup};
-use orch_model::{AllocId, Allocation, JobKey, Node, NodeId, Timestamp};
+use orch_model::job::{JobType, MigrateStrategy, TaskGroup};
+use orch_model::{AllocId, Allocation, JobKey, Nanos, Node, NodeId, Timestamp};
 use orch_state::State;
+
+/// For groups without `migrate.healthy_deadline`.
+const HEALTHY_DEADLINE: Nanos = Nanos::from_secs(300);
 
 /// The next step for all nodes that are being drained.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -22,8 +25,8 @@ pub struct DrainStep {
 impl DrainStep {
     /// The next step for all draining nodes. It is repeated until they are empty.
     ///
-    /// Service allocations move first, as many at a time as their group allows. Batch allocations may finish until the
-    /// deadline. System allocations stop last, because others may depend on them.
+    /// Service allocations move first, as many at a time as their group allows. Batch and sysbatch allocations may finish
+    /// until the deadline. System allocations stop last, because others may depend on them.
     pub fn next(state: &State, now: Timestamp) -> Self {
         let mut step = Self::default();
         let mut groups: BTreeMap<(JobKey, String), Vec<Arc<Allocation>>> = BTreeMap::new();
@@ -51,7 +54,7 @@ impl DrainStep {
             self.complete.push((node.id, drain.started_at));
             return;
         }
-        let only_system = left.iter().all(|alloc| runs_on_every_node(alloc));
+        let only_system = left.iter().all(|alloc| alloc.job.kind() == Some(JobType::System));
         for alloc in left.into_iter().filter(|alloc| !alloc.is_terminal()) {
             if drain.force_at.is_some_and(|at| at <= now) {
                 self.stop.push(alloc.id);
@@ -62,8 +65,8 @@ impl DrainStep {
                 Some(JobType::Service) | None => {
                     groups.entry((alloc.job_key(), alloc.group_name().to_owned())).or_default().push(Arc::clone(alloc));
                 }
-                Some(JobType::Batch) => {}
-                Some(JobType::System | JobType::Sysbatch) => self.migrate.extend(only_system.then_some(alloc.id)),
+                Some(JobType::Batch | JobType::Sysbatch) => {}
+                Some(JobType::System) => self.migrate.extend(only_system.then_some(alloc.id)),
             }
         }
     }
@@ -75,8 +78,8 @@ fn runs_on_every_node(alloc: &Allocation) -> bool {
 
 /// Selects the candidates that may leave their draining nodes now.
 ///
-/// The group keeps `count - max_parallel` instances that have been running for `min_healthy_time`. Allocations that are
-/// not running move at once.
+/// The group keeps `count - max_parallel` instances that are healthy, or that the drain has given up waiting for.
+/// Allocations that are not running move at once, and unhealthy ones before the others.
 fn may_migrate(
     state: &State,
     key: &JobKey,
@@ -89,26 +92,48 @@ fn may_migrate(
         return Vec::new();
     };
     let migrate = spec.migrate.clone().unwrap_or_default();
-    let min_healthy = migrate.min_healthy_time.unwrap_or_default();
-    let serves = |alloc: &Allocation| {
-        !alloc.is_terminal()
-            && !alloc.transition.migrate
-            && alloc.client_status == ClientStatus::Running
-            && !alloc.is_unhealthy()
-            && now.since(alloc.modify_time) >= min_healthy
-    };
-    let serving = state.allocs_of_job(key).filter(|alloc| alloc.group_name() == group && serves(alloc)).count();
-    let mut spare = serving.saturating_sub(kept(spec, migrate.max_parallel.unwrap_or(1)));
-    let is_idle = |alloc: &Allocation| alloc.client_status != ClientStatus::Running;
-    let may_go = |alloc: &&Arc<Allocation>| {
-        if is_idle(alloc) {
-            return true;
+    let drains = candidates.iter().filter_map(|alloc| state.node(&alloc.node_id)?.drain);
+    let started = drains.map(|drain| drain.started_at).min().unwrap_or(now);
+    let health = MigrationHealth { migrate: &migrate, drain_started: started, now };
+    let (running, idle): (Vec<_>, Vec<_>) =
+        candidates.iter().partition(|alloc| alloc.client_status == ClientStatus::Running);
+    let (healthy, unhealthy): (Vec<_>, Vec<_>) = running.into_iter().partition(|alloc| health.is_healthy(alloc));
+    // An unhealthy candidate will not recover by waiting. It counts as kept, so that no more than `max_parallel` move
+    // when all fail their checks: they may still get requests.
+    let leaving: BTreeSet<AllocId> = unhealthy.iter().map(|alloc| alloc.id).collect();
+    let others = state.allocs_of_job(key).filter(|alloc| alloc.group_name() == group && !leaving.contains(&alloc.id));
+    let settled = others.filter(|alloc| health.is_settled(alloc)).count() + unhealthy.len();
+    let spare = settled.saturating_sub(kept(spec, migrate.max_parallel.unwrap_or(1)));
+    let movable = unhealthy.into_iter().chain(healthy.into_iter().filter(|alloc| health.is_settled(alloc)));
+    idle.into_iter().chain(movable.take(spare)).map(|alloc| alloc.id).collect()
+}
+
+/// The health of a group's allocations, as its `migrate` block defines it.
+struct MigrationHealth<'a> {
+    migrate: &'a MigrateStrategy,
+    drain_started: Timestamp,
+    now: Timestamp,
+}
+
+impl MigrationHealth<'_> {
+    fn is_healthy(&self, alloc: &Allocation) -> bool {
+        let passes = if self.migrate.health_check == "task_states" { alloc.is_up() } else { alloc.is_ready() };
+        passes && !alloc.is_unhealthy()
+    }
+
+    /// Whether the drain need not wait for an allocation: it has been healthy for long enough, or has missed its deadline.
+    fn is_settled(&self, alloc: &Allocation) -> bool {
+        if alloc.is_terminal() || alloc.transition.migrate || alloc.client_status == ClientStatus::Unknown {
+            return false;
         }
-        let goes = serves(alloc) && spare > 0;
-        spare -= usize::from(goes);
-        goes
-    };
-    candidates.iter().filter(may_go).map(|alloc| alloc.id).collect()
+        let deadline = self.migrate.healthy_deadline.unwrap_or(HEALTHY_DEADLINE);
+        if !self.is_healthy(alloc) {
+            return self.now.since(alloc.create_time.max(self.drain_started)) >= deadline;
+        }
+        // Each change of health modifies the allocation, but so does each event of a task. Age covers one that has many.
+        self.now.since(alloc.modify_time) >= self.migrate.min_healthy_time.unwrap_or_default()
+            || self.now.since(alloc.create_time) >= deadline
+    }
 }
 
 /// Number of instances of a group that must keep running while others move.

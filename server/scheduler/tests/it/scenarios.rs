@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use orch_model::allocation::ClientStatus;
+use orch_model::allocation::{ClientStatus, ServiceStatus};
 use orch_model::job::{Constraint, Operator, Port, RequestedDevice, ReschedulePolicy, UpdateStrategy, VolumeRequest};
 use orch_model::node::{DeviceGroup, DrainDeadline, Eligibility, NodeDescription, NodeStatus, NodeVolume};
 use orch_model::testing::{job, node};
@@ -119,6 +119,8 @@ impl Script {
             ("alive", names) => report(world, names, ClientStatus::Running),
             ("healthy", names) => health(world, names, true),
             ("unhealthy", names) => health(world, names, false),
+            ("passing", names) => checks(world, names, ServiceStatus::Passing),
+            ("critical", names) => checks(world, names, ServiceStatus::Critical),
             ("watch", [id]) => world.watch(&key(id)),
             ("mark", names) => {
                 let allocs: Vec<_> = names.iter().map(|name| named(world, name).id).collect();
@@ -222,6 +224,9 @@ fn set(mut job: Job, setting: &str) -> Job {
             job.r#type = value.into();
         }
         "migrate" => group.migrate.get_or_insert_default().max_parallel = Some(value.parse().unwrap()),
+        "migrate_by" => group.migrate.get_or_insert_default().health_check = value.into(),
+        "migrate_deadline" => group.migrate.get_or_insert_default().healthy_deadline = Some(value.parse().unwrap()),
+        "service" => group.services = vec![orch_model::job::Service { name: value.into(), ..Default::default() }],
         "count" => group.count = value.parse().unwrap(),
         "image" => drop(task.config.insert("image".into(), value.into())),
         "driver" => task.driver = value.into(),
@@ -305,6 +310,12 @@ fn set(mut job: Job, setting: &str) -> Job {
 fn report(world: &mut World, names: &[&str], status: ClientStatus) {
     for name in names {
         world.report(&named(world, name), status);
+    }
+}
+
+fn checks(world: &mut World, names: &[&str], status: ServiceStatus) {
+    for name in names {
+        world.report_service(&named(world, name), status);
     }
 }
 

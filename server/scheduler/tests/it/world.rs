@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use orch_model::allocation::{AllocUpdate, ClientStatus, StopReason, TaskState};
+use orch_model::allocation::{
+    AllocServices, AllocUpdate, ClientStatus, ServiceKey, ServiceReport, ServiceStatus, StopReason, TaskState,
+};
 use orch_model::evaluation::{EvalStatus, Evaluation, Trigger};
 use orch_model::ids::{ClusterId, RaftId};
 use orch_model::job::{JobType, TaskGroup, UpdateStrategy};
@@ -184,6 +186,21 @@ impl World {
         }
         let update =
             AllocUpdate { id: alloc.id, client_status: status, tasks: Arc::from([task]), health: None, services: None };
+        let seed = self.seed();
+        self.apply(Command::UpdateAllocs(UpdateAllocs { updates: vec![(alloc.node_id, update)], seed }));
+    }
+
+    /// Reports that an allocation runs, with this status of its group's service.
+    pub(crate) fn report_service(&mut self, alloc: &Allocation, status: ServiceStatus) {
+        let key = ServiceKey::of(None, &alloc.task_group().unwrap().services[0]);
+        let services = vec![ServiceReport { key, status, ..ServiceReport::default() }];
+        let update = AllocUpdate {
+            id: alloc.id,
+            client_status: ClientStatus::Running,
+            tasks: Arc::from([TaskState { started_at: self.now, ..TaskState::default() }]),
+            health: None,
+            services: Some(Arc::new(AllocServices { services, ..AllocServices::default() })),
+        };
         let seed = self.seed();
         self.apply(Command::UpdateAllocs(UpdateAllocs { updates: vec![(alloc.node_id, update)], seed }));
     }
