@@ -310,6 +310,8 @@ impl Cluster {
                 let now = self.now().wall;
                 if self.clients[client].is_up && self.clients[client].set_status(alloc, run, status, now) {
                     self.send_updates(client);
+                    // Its successor may have waited for that.
+                    self.after(0, Event::SyncClient(client));
                 }
             }
             Event::HealthDetermined { client, alloc, run, deployment, is_healthy } => {
