@@ -12,12 +12,11 @@ use orch_state::State;
 use super::{DeploymentSummary, Remedy, UnhealthyAlloc};
 
 pub fn observe(state: &State, deployment: &Deployment) -> DeploymentSummary {
-    let unhealthy = if deployment.status == DeploymentStatus::Running {
-        let allocs = state.allocs_of_deployment(&deployment.id).filter(|alloc| is_unhealthy(alloc));
-        allocs.map(|alloc| UnhealthyAlloc { id: alloc.id, remedy: remedy(deployment, alloc) }).collect()
-    } else {
-        Vec::new()
-    };
+    let is_running = deployment.status == DeploymentStatus::Running;
+    let failing: Vec<_> =
+        state.allocs_of_deployment(&deployment.id).filter(|alloc| is_running && is_unhealthy(alloc)).collect();
+    let unhealthy =
+        failing.iter().map(|alloc| UnhealthyAlloc { id: alloc.id, remedy: remedy(deployment, alloc) }).collect();
     let job = state.job_version(&deployment.job);
     let is_manual = |name: &&String| {
         let update = job.and_then(|job| job.group(name)?.update.as_ref());
@@ -25,7 +24,9 @@ pub fn observe(state: &State, deployment: &Deployment) -> DeploymentSummary {
     };
     let evicted = state.allocs_of_deployment(&deployment.id).filter(|alloc| waits_for_room(alloc));
     let mut waiting: BTreeSet<String> = deployment.groups.keys().filter(is_manual).cloned().collect();
-    waiting.extend(evicted.map(|alloc| alloc.group_name().to_owned()));
+    // An eviction does not excuse a version that fails, which would otherwise be replaced for ever.
+    let failing: BTreeSet<_> = failing.iter().map(|alloc| alloc.group_name()).collect();
+    waiting.extend(evicted.map(|alloc| alloc.group_name()).filter(|group| !failing.contains(group)).map(str::to_owned));
     DeploymentSummary::new(deployment, unhealthy, &waiting)
 }
 
