@@ -59,6 +59,25 @@ fn a_lost_client_is_replaced_and_stops_its_old_tasks_when_it_returns() {
 }
 
 #[test]
+fn a_client_that_returns_keeps_the_tasks_that_found_no_other_node() {
+    let cluster = Cluster::builder().servers(1).clients(1).start();
+    cluster.run_job(&jobs::shell("db", 1, "exec sleep 100000", ""));
+    let api = cluster.api();
+    let before = api.wait_running("db", 1, SOON).remove(0);
+    let task = processes::of_alloc(&before.id);
+
+    cluster.clients[0].signal(Signal::SIGSTOP);
+    wait_for("the allocation is lost", REPLACEMENT_TIMEOUT + TASK_START, || {
+        let allocs = api.allocs("db")?;
+        ensure!(allocs[0].client == "lost", "{}", list(&allocs));
+        Ok(())
+    });
+    cluster.clients[0].signal(Signal::SIGCONT);
+    assert_eq!(api.wait_running("db", 1, SOON)[0].id, before.id);
+    assert_eq!((api.allocs("db").unwrap().len(), processes::of_alloc(&before.id)), (1, task));
+}
+
+#[test]
 fn allocations_with_lost_after_keep_running_when_their_client_returns() {
     let cluster = Cluster::builder().servers(1).clients(2).start();
     let disconnect =

@@ -19,6 +19,7 @@ use tonic::Streaming;
 use tracing::{debug, info, warn};
 use uuid::Uuid;
 
+use super::reporter::is_given_up;
 use super::services::Subscription;
 use super::{Session, SessionContext, Sessions, UnsentChanges, withheld};
 
@@ -293,6 +294,12 @@ impl ServedSession<'_> {
     }
 
     async fn send_allocs(&mut self, state: &State, allocs: Vec<Arc<Allocation>>, removed: Vec<AllocId>) -> bool {
+        let node = state.node(&self.session.node_id).filter(|node| node.session.epoch >= self.session.epoch);
+        if node.is_some_and(|node| is_given_up(node.status)) {
+            // A client that hangs would read the stops of its lost allocations later, although its return takes them back.
+            self.close("the node was given up, so it opens a new session").await;
+            return false;
+        }
         let mut frame = Allocs { index: state.last_index().0, ..Allocs::default() };
         frame.removed.extend(removed.iter().map(|id| id.as_uuid().as_bytes().to_vec()));
         let mut size = 0;

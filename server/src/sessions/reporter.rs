@@ -182,7 +182,7 @@ impl SilenceReporter {
 }
 
 /// Whether the leader has given the node up. It must open a new session then, even if its connection still works.
-const fn is_given_up(status: NodeStatus) -> bool {
+pub(super) const fn is_given_up(status: NodeStatus) -> bool {
     matches!(status, NodeStatus::Down | NodeStatus::Disconnected)
 }
 

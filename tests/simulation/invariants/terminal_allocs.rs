@@ -1,14 +1,14 @@
-//! A terminal allocation never runs again: it would run beside its replacement.
+//! A terminal allocation never runs again: it would run beside its replacement. Only a lost one that has none may.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use orch_model::AllocId;
-use orch_model::allocation::TaskRunState;
+use orch_model::allocation::{ClientStatus, TaskRunState};
 use orch_state::State;
 
 #[derive(Debug, Default)]
 pub(crate) struct TerminalAllocs {
-    ids: BTreeSet<AllocId>,
+    statuses: BTreeMap<AllocId, ClientStatus>,
     /// Whether a task was running when the allocation became terminal, as with lost ones.
     had_running_task: BTreeMap<AllocId, bool>,
 }
@@ -25,17 +25,14 @@ impl TerminalAllocs {
                     alloc.id,
                     alloc.client_status
                 );
-                self.ids.insert(alloc.id);
-            } else {
-                assert!(
-                    !self.ids.contains(&alloc.id),
-                    "terminal allocation {} became {}",
-                    alloc.id,
-                    alloc.client_status
-                );
+                self.statuses.insert(alloc.id, alloc.client_status);
+            } else if let Some(before) = self.statuses.remove(&alloc.id) {
+                let is_reclaimed = before == ClientStatus::Lost && alloc.next.is_none();
+                assert!(is_reclaimed, "{before} allocation {} became {}", alloc.id, alloc.client_status);
+                self.had_running_task.remove(&alloc.id);
             }
         }
-        self.ids.retain(|id| state.alloc(id).is_some());
+        self.statuses.retain(|id, _| state.alloc(id).is_some());
         self.had_running_task.retain(|id, _| state.alloc(id).is_some());
     }
 }

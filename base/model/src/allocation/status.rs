@@ -77,7 +77,7 @@ impl ClientStatus {
     /// Whether the transition to `next` is allowed.
     ///
     /// `complete` and `failed` are final. A client may still report them for an allocation that the servers assumed to
-    /// be `lost`, but a lost allocation never runs again.
+    /// be `lost`, but no report makes a lost allocation run again.
     pub const fn can_become(self, next: Self) -> bool {
         match self {
             Self::Pending => true,

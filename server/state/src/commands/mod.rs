@@ -32,6 +32,7 @@ mod node_pools;
 mod nodes;
 mod quotas;
 mod reap;
+mod reclaim;
 mod register_job;
 mod register_node;
 mod restore_state;

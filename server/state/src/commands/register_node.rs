@@ -12,6 +12,7 @@ use orch_model::{Node, NodeId, StateIndex, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
+use super::reclaim::reclaim_lost;
 use crate::tx::Tx;
 
 /// Register a node that has opened a session.
@@ -65,6 +66,9 @@ impl RegisterNode {
         }
         let is_ready = node.is_ready();
         tx.put_node(node);
+        if let Some(away) = old.as_deref().filter(|_| was_away) {
+            reclaim_lost(tx, away);
+        }
         if old.is_some() && (was_away || changed) {
             let jobs: Vec<_> = tx
                 .state

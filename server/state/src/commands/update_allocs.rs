@@ -15,8 +15,8 @@ use crate::tx::Tx;
 
 /// Update allocations with the reports of their clients.
 ///
-/// The final status from a client replaces a status that the servers assumed, but an allocation that counts as lost
-/// never runs again. The job of an allocation that has ended gets an evaluation in the same entry, so that no crash can
+/// The final status from a client replaces a status that the servers assumed, but no report makes a lost allocation
+/// run again. The job of an allocation that has ended gets an evaluation in the same entry, so that no crash can
 /// lose it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct UpdateAllocs {

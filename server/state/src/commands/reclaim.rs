@@ -1,0 +1,51 @@
+//! Lost allocations that go on when their node returns, because no replacement was placed meanwhile.
+
+use orch_model::allocation::{ClientStatus, DesiredStatus, StopReason};
+use orch_model::job::{JobType, TaskGroup};
+use orch_model::{Allocation, Node};
+
+use crate::rules::RULES_WITH_RECLAIM;
+use crate::state::State;
+use crate::tx::Tx;
+
+/// Takes back the stop of such allocations; `away` is the node before its return. They are `unknown` until its client
+/// reports them.
+///
+/// This happens in the entry that makes the node ready, so that neither a placement nor the client sees them lost.
+pub(super) fn reclaim_lost(tx: &mut Tx<'_>, away: &Node) {
+    if tx.rules < RULES_WITH_RECLAIM {
+        return;
+    }
+    let lost = tx.state.allocs_of_node(&away.id).filter(|alloc| may_go_on(alloc, away) && is_wanted(tx.state, alloc));
+    for alloc in lost.cloned().collect::<Vec<_>>() {
+        let (desired, client_status) = (DesiredStatus::Run, ClientStatus::Unknown);
+        tx.put_alloc_and_notify(Allocation { desired, client_status, stop_reason: None, ..(*alloc).clone() });
+    }
+}
+
+/// Whether the allocation had started, and its client has neither heard of the stop nor stopped it by itself.
+fn may_go_on(alloc: &Allocation, away: &Node) -> bool {
+    alloc.client_status == ClientStatus::Lost
+        && alloc.stop_reason == Some(StopReason::Lost)
+        && alloc.alloc_modify_index > away.last_missed_heartbeat
+        && alloc.tasks.iter().any(|task| !task.started_at.is_none())
+        && alloc.task_group().and_then(TaskGroup::stopped_after_loss).is_none()
+}
+
+/// Whether its job still runs, nothing has taken its place, and its volumes are not being deleted.
+fn is_wanted(state: &State, alloc: &Allocation) -> bool {
+    let key = alloc.job_key();
+    let is_current = state.job(&key).is_some_and(|job| !job.stop && job.create_index == alloc.job.create_index);
+    if alloc.next.is_some() || alloc.handed_over || !is_current {
+        return false;
+    }
+    // A successor is linked to its predecessor, except after a change of the job that made the instance vacant.
+    let is_replaced = !matches!(alloc.job.kind(), Some(JobType::System | JobType::Sysbatch))
+        && state.allocs_of_job(&key).any(|other| {
+            other.index == alloc.index
+                && other.create_index > alloc.create_index
+                && other.group_name() == alloc.group_name()
+        });
+    let mut deleted = state.host_volumes_of_node(&alloc.node_id).filter(|volume| volume.deleting);
+    !is_replaced && !deleted.any(|volume| alloc.host_volumes().any(|ask| ask.source == volume.name))
+}
