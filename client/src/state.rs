@@ -14,20 +14,24 @@ use orch_consul::Token;
 use orch_driver::TaskHandle;
 use orch_failure::ErrorChain;
 use orch_model::allocation::{AllocServices, TaskState};
-use orch_model::{AllocId, Allocation, DeploymentId, HostVolumeId, StateIndex, Timestamp, document};
+use orch_model::{AllocId, Allocation, DeploymentId, HostVolumeId, Job, StateIndex, Timestamp, document};
 use orch_network::{Attachment, cni};
 use orch_relay::Destination;
 use orch_wal::{Journal, JournalOptions, RealDisk};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
+use self::shared_jobs::{Assignment, SharedJobs};
 use crate::config::Config;
 use crate::error::Error;
 
-/// Format version of the records. A newer one refuses to open.
-const FORMAT: u32 = 1;
+mod shared_jobs;
+
+/// Format version of the records. A newer one refuses to open. Version 2 added the records of [`shared_jobs`].
+const FORMAT: u32 = 2;
 /// How long writes are collected before the journal is synced.
 const SYNC_DELAY: Duration = Duration::from_millis(200);
 const META_KEY: &[u8] = b"meta";
@@ -54,10 +58,10 @@ pub(crate) struct StoredMeta {
     pub(crate) servers: Vec<String>,
 }
 
-/// An allocation with its job, as last received from the servers.
+/// An allocation with its job, as last received from the servers. On disk, `J` may be the key of the job's record.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct StoredAlloc {
-    pub(crate) alloc: Allocation,
+pub(crate) struct StoredAlloc<J = Arc<Job>> {
+    pub(crate) alloc: Allocation<J>,
     /// Whether garbage collection has removed its directory and task records.
     #[serde(default)]
     pub(crate) collected: bool,
@@ -144,6 +148,7 @@ pub(crate) struct StoredState {
 #[derive(Debug, Clone)]
 pub(crate) struct LocalState {
     journal: Arc<Journal>,
+    jobs: Arc<Mutex<SharedJobs>>,
     written: Arc<Notify>,
     sync: bool,
 }
@@ -157,12 +162,15 @@ impl LocalState {
         for spot in damage {
             warn!(file = %spot.file.display(), offset = spot.offset, detail = spot.detail, "local state is damaged");
         }
-        let stored = read_all(&journal);
+        let (stored, jobs) = read_all(&journal);
         if stored.meta.format > FORMAT {
             let (path, found) = (config.state_dir.clone(), stored.meta.format);
             return Err(Error::NewerState { path, found, known: FORMAT });
         }
-        let state = Self { journal: Arc::new(journal), written: Arc::default(), sync: !config.dev };
+        let unused = journal.keys().into_iter().filter(|key| jobs.is_unused(key)).collect::<Vec<_>>();
+        let (journal, jobs) = (Arc::new(journal), Arc::new(Mutex::new(jobs)));
+        let state = Self { journal, jobs, written: Arc::default(), sync: !config.dev };
+        unused.iter().for_each(|key| state.delete(key));
         Ok((state, stored))
     }
 
@@ -171,7 +179,22 @@ impl LocalState {
     }
 
     pub(crate) fn put_alloc(&self, stored: &StoredAlloc) {
-        self.put(&alloc_key(stored.alloc.id), stored);
+        let (id, mut jobs) = (stored.alloc.id, self.jobs.lock());
+        // The job's record is written before the allocation's, and the old one deleted after it, in case of a crash.
+        let Assignment { key, is_new, released } = jobs.assign(id, &stored.alloc.job);
+        match key {
+            Some(key) => {
+                if is_new {
+                    self.put(key.as_bytes(), &stored.alloc.job);
+                }
+                self.put(
+                    &alloc_key(id),
+                    &StoredAlloc { alloc: stored.alloc.clone().with_job(key), collected: stored.collected },
+                );
+            }
+            None => self.put(&alloc_key(id), stored),
+        }
+        released.iter().for_each(|key| self.delete(key.as_bytes()));
     }
 
     pub(crate) fn put_task(&self, alloc_id: AllocId, task: &str, stored: &StoredTask) {
@@ -245,7 +268,9 @@ impl LocalState {
     }
 
     pub(crate) fn delete_alloc(&self, alloc_id: AllocId) {
+        let mut jobs = self.jobs.lock();
         self.delete(&alloc_key(alloc_id));
+        jobs.release(alloc_id).iter().for_each(|key| self.delete(key.as_bytes()));
     }
 
     /// Syncs the journal to disk shortly after each write, until `shutdown`, and a last time then.
@@ -330,6 +355,7 @@ fn task_key(alloc_id: AllocId, task: &str) -> Vec<u8> {
 enum RecordKey {
     Meta,
     Alloc(AllocId),
+    Job,
     Task(AllocId, String),
     Health,
     Services,
@@ -347,6 +373,7 @@ impl RecordKey {
         }
         match key.split_once('/')? {
             ("alloc", id) => id.parse().ok().map(Self::Alloc),
+            (shared_jobs::KEY_PREFIX, _) => Some(Self::Job),
             ("health", id) => id.parse::<AllocId>().ok().map(|_| Self::Health),
             ("services", id) => id.parse::<AllocId>().ok().map(|_| Self::Services),
             ("volume", id) => id.parse().ok().map(Self::Volume),
@@ -362,26 +389,41 @@ impl RecordKey {
     }
 }
 
-fn read_all(journal: &Journal) -> StoredState {
-    let mut stored = StoredState::default();
+fn read_all(journal: &Journal) -> (StoredState, SharedJobs) {
+    let (mut stored, mut jobs) = (StoredState::default(), SharedJobs::default());
     for (key, value) in journal.iter() {
         let read = value
             .map_err(|error| ErrorChain(&error).to_string())
-            .and_then(|value| read_record(&mut stored, &key, &value));
+            .and_then(|value| read_record(&mut stored, &mut jobs, journal, &key, &value));
         if let Err(error) = read {
             warn!(key = %String::from_utf8_lossy(&key), error, "skipping an unreadable record of the local state");
         }
     }
-    stored
+    (stored, jobs)
 }
 
-fn read_record(stored: &mut StoredState, key: &[u8], value: &[u8]) -> Result<(), String> {
+fn read_record(
+    stored: &mut StoredState,
+    jobs: &mut SharedJobs,
+    journal: &Journal,
+    key: &[u8],
+    value: &[u8],
+) -> Result<(), String> {
     let undecodable = |error: document::Error| ErrorChain(&error).to_string();
     match RecordKey::parse(key).ok_or("unknown key")? {
         RecordKey::Meta => stored.meta = document::decode(value).map_err(undecodable)?,
         RecordKey::Alloc(id) => {
-            stored.allocs.insert(id, document::decode(value).map_err(undecodable)?);
+            let alloc = match document::decode::<StoredAlloc<String>>(value) {
+                Ok(StoredAlloc { alloc, collected }) => {
+                    let job = jobs.load(id, &alloc.job, journal)?;
+                    StoredAlloc { alloc: alloc.with_job(job), collected }
+                }
+                Err(_) => document::decode(value).map_err(undecodable)?,
+            };
+            stored.allocs.insert(id, alloc);
         }
+        // Read with the first allocation that names it.
+        RecordKey::Job => {}
         RecordKey::Task(id, task) => {
             stored.tasks.insert((id, task), document::decode(value).map_err(undecodable)?);
         }
