@@ -7,7 +7,7 @@ use serde_json::Value;
 
 #[derive(Deserialize)]
 struct Request {
-    #[serde(rename = "Job")]
+    #[serde(rename = "Job", alias = "job", alias = "JOB")]
     job: Job,
 }
 
@@ -24,7 +24,9 @@ pub fn parse_api_json(source: &Source) -> Result<Job, Diagnostics> {
     let Some(object) = value.as_object() else {
         return Err(at_start("a job is a JSON object, bare or as {\"Job\": {..}}").into());
     };
-    if object.contains_key("Job") {
+    // In the JSON syntax of HCL, `job` has the job's name as its only key.
+    let has_name = |job: &Value| job.as_object().is_some_and(|job| job.values().any(Value::is_string));
+    if object.contains_key("Job") || object.contains_key("JOB") || object.get("job").is_some_and(has_name) {
         let request: Request = serde_json::from_slice(text).map_err(|error| located(source, &error))?;
         return Ok(request.job);
     }
@@ -57,6 +59,7 @@ mod tests {
     fn a_job_may_be_bare_or_wrapped() {
         assert_eq!(parse(r#"{"ID": "a"}"#).unwrap().id.as_str(), "a");
         assert_eq!(parse(r#"{"Job": {"ID": "a"}, "EnforceIndex": true}"#).unwrap().id.as_str(), "a");
+        assert_eq!(parse(r#"{"job": {"id": "a", "taskgroups": [{}]}}"#).unwrap().task_groups.len(), 1);
     }
 
     #[test]

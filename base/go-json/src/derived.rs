@@ -72,13 +72,19 @@ impl Keys {
     /// The index of `key`, or its name as the error if it has been seen before.
     fn index(&mut self, key: &str) -> Result<usize, &'static str> {
         let mut indexes = (self.likely..self.names.len()).chain(0..self.likely);
-        let Some(index) = indexes.find(|&index| self.names[index] == key) else { return Ok(self.names.len()) };
+        let Some(index) = indexes.find(|&index| self.names[index] == key) else { return Ok(self.in_any_case(key)) };
         if self.seen & 1 << index != 0 {
             return Err(self.names[index]);
         }
         self.seen |= 1 << index;
         self.likely = index + 1;
         Ok(index)
+    }
+
+    /// The index of a key that differs from its field's name in letter case. The exact name wins, wherever it stands.
+    fn in_any_case(&self, key: &str) -> usize {
+        let index = self.names.iter().position(|name| name.eq_ignore_ascii_case(key));
+        index.filter(|index| self.seen & 1 << index == 0).unwrap_or(self.names.len())
     }
 }
 

@@ -79,3 +79,12 @@ fn the_schema_has_json_names_doc_comments_and_nullable_maps() {
     assert_eq!(schema["properties"]["Meta"], meta);
     assert_eq!(schema["$defs"]["Limits"]["properties"]["Cores"]["items"]["type"], "integer");
 }
+
+#[test]
+fn keys_may_have_any_letter_case_and_the_exact_one_wins() {
+    let group = read(r#"{"id": "web", "maxcount": 1, "meta": {"Key": "a", "key": "b"}}"#).unwrap();
+    assert_eq!((group.id.as_str(), group.max_count, group.meta.len()), ("web", 1, 2));
+    for text in [r#"{"id": "other", "ID": "web"}"#, r#"{"ID": "web", "id": "other"}"#] {
+        assert_eq!(read(text).unwrap().id, "web", "{text}");
+    }
+}

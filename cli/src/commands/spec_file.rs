@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn misspelt_keys_are_found() {
-        let source = Source::new("v.json", r#"{"Path": "a", "Itms": {"k": "v"}}"#);
+        let source = Source::new("v.json", r#"{"path": "a", "Itms": {"k": "v"}}"#);
         let (variable, unknown) = decode_json_with_unknown_keys::<orch_api::Variable>(&source).unwrap();
         assert_eq!((variable.path.as_str(), &unknown[..]), ("a", &["Itms".to_owned()][..]));
     }

@@ -118,7 +118,8 @@ fn parse_config(text: &str) -> anyhow::Result<AclAuthMethodConfig> {
     let config = AclAuthMethodConfig::deserialize(&given).context("invalid configuration of the auth method")?;
     let known = serde_json::to_value(&config)?;
     let mut keys = given.as_object().into_iter().flat_map(|given| given.keys());
-    match keys.find(|key| known.get(key).is_none()) {
+    let is_known = |key: &str| known.as_object().into_iter().flatten().any(|(name, _)| name.eq_ignore_ascii_case(key));
+    match keys.find(|key| !is_known(key)) {
         Some(unknown) => bail!("the configuration of an auth method has no key {unknown:?}"),
         None => Ok(config),
     }
