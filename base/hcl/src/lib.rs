@@ -56,6 +56,7 @@ mod tree;
 mod hcl1;
 mod json;
 
+mod repeated_keys;
 mod scan;
 mod syntax_errors;
 

@@ -11,6 +11,7 @@ use crate::diagnostics::{Diagnostic, Diagnostics};
 use crate::expr::{self, Expr};
 use crate::hcl1;
 use crate::json;
+use crate::repeated_keys;
 use crate::scope::Scope;
 use crate::source::{Source, Span};
 use crate::syntax_errors;
@@ -67,7 +68,7 @@ pub fn parse(source: Source) -> Result<Document, Diagnostics> {
         let node = json::parse(&source).map_err(|diagnostic| Diagnostics::from(*diagnostic))?;
         return Ok(Document { source, root: DocumentBody::Json(node) });
     }
-    match parser::parse_body(source.text()) {
+    match repeated_keys::parse_body(source.text()) {
         Ok(body) => Ok(Document { source, root: DocumentBody::Native(Box::new(body)) }),
         Err(error) => Err(syntax_errors::of_document(&source, &error)),
     }

@@ -3,6 +3,7 @@
 use hcl_edit::parser;
 
 use crate::diagnostics::{Diagnostic, Diagnostics};
+use crate::repeated_keys;
 use crate::scan;
 use crate::source::{Source, Span};
 
@@ -14,8 +15,8 @@ const MAX_SYNTAX_ERRORS: usize = 5;
 /// The parser stops at the first error. To find the next one, the line of the error is blanked, provided that other
 /// lines do not depend on it, and the document is parsed again.
 pub(crate) fn of_document(source: &Source, first: &parser::Error) -> Diagnostics {
-    if let Some(defect) = explaining_defect(source, first) {
-        return defect.into();
+    if let Some(diagnostic) = yaml(source).or_else(|| explaining_defect(source, first)) {
+        return diagnostic.into();
     }
     let diagnostics = Diagnostics::new();
     let mut text = source.text().to_owned();
@@ -33,12 +34,30 @@ pub(crate) fn of_document(source: &Source, first: &parser::Error) -> Diagnostics
         if error.message() == "expected `{`" || !blank_line(&mut text, error.location().offset()) {
             break;
         }
-        match parser::parse_body(&text) {
+        match repeated_keys::parse_body(&text) {
             Ok(_) => break,
             Err(next) => error = next,
         }
     }
     diagnostics
+}
+
+/// The one error of a file for Docker Compose or Kubernetes, whose every line would be a syntax error.
+fn yaml(source: &Source) -> Option<Diagnostic> {
+    let text = source.text();
+    // YAML inside a template comes after a block has begun.
+    let head = text.split_inclusive('\n').take_while(|line| !line.trim_end().ends_with('{') && !line.contains("<<"));
+    let mut start = 0;
+    for line in head {
+        if let Some(key) = ["services:", "apiVersion:"].into_iter().find(|key| line.starts_with(key)) {
+            let help = "write a `job` with a `group` for each service, and in it a `task` with `driver = \"docker\"`; \
+                        `orch job init` writes an example";
+            let span = Span::new(start, start + key.len());
+            return Some(Diagnostic::error(source, span, "this file is YAML, not HCL").with_help(help));
+        }
+        start += line.len();
+    }
+    None
 }
 
 /// The syntax error of a single expression.
@@ -110,6 +129,10 @@ fn explain(source: &Source, error: &parser::Error) -> Diagnostic {
     let line = text[line_start..].split('\n').next().unwrap_or_default().trim();
     let width = rest.chars().next().map_or(1, char::len_utf8);
     let span = Span::new(at, at + width);
+    if repeated_keys::is_repeated_key(error.message()) {
+        return Diagnostic::error(source, span, "this key is in the map already")
+            .with_help("remove one of the entries");
+    }
     if let Some(key) = quoted_key(line) {
         let start = line_start + text[line_start..].find('"').unwrap_or(0);
         let key_span = Span::new(start, start + key.len() + 2);
