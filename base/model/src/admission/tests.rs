@@ -6,6 +6,7 @@ use super::validate::rules;
 use super::*;
 use crate::job::Job;
 
+mod containers;
 mod limits;
 mod names;
 mod services;

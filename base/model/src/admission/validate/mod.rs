@@ -1,5 +1,6 @@
 //! Checks a job against every rule of the job specification and collects all errors.
 
+mod container;
 mod group;
 mod host_volume;
 mod job;

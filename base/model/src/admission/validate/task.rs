@@ -1,7 +1,7 @@
 //! Rules about tasks.
 
 use super::text::{escapes, escapes_allocation, invalid_name, is_identifier, is_word};
-use super::{Checks, group, placement, policies, resources, service, task_files};
+use super::{Checks, container, group, placement, policies, resources, service, task_files};
 use crate::admission::canonicalize::DEFAULT_IDENTITY;
 use crate::job::{
     MAX_TASK_NAME, Secret, Task, TaskGroup, TaskScheduleCron, TaskWindows, Vault, WorkloadIdentity, check_task_name,
@@ -14,6 +14,9 @@ const REQUIRED: [(&str, &str); 4] =
 pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
     name(checks, &task.name);
     driver(checks, task);
+    if task.driver == "docker" {
+        container::check(checks, group, task);
+    }
     checks.refuse_if(task.kill_timeout.0 < 0, "kill_timeout", "must not be negative");
     checks.refuse_if(task.shutdown_delay.0 < 0, "shutdown_delay", "must not be negative");
     placement::constraints(checks, &task.constraints, placement::Level::Task);

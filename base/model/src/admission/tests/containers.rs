@@ -1,0 +1,41 @@
+//! Habits from Docker Compose.
+
+use super::*;
+
+fn container(config: Value) -> Value {
+    let template = json!([{"DestPath": "conf/app.ini", "EmbeddedTmpl": "x"}]);
+    with(
+        "service",
+        &[
+            ("g/Networks", http_network()),
+            ("t/Driver", json!("docker")),
+            ("t/Config", config),
+            ("t/Templates", template),
+        ],
+    )
+}
+
+#[test]
+fn ports_and_volumes_as_in_compose_get_the_block_to_write() {
+    let ports = |label: &str| container(json!({"ports": [label]}));
+    let volumes = |mount: &str| container(json!({"volumes": [mount]}));
+    judge(vec![
+        ("numbers", ports("8080:80"), Refused("`static = 8080` and `to = 80`")),
+        ("address and protocol", ports("127.0.0.1:53:5353/udp"), Refused("`static = 53` and `to = 5353`")),
+        ("misspelt", ports("htp"), Warned("has no such `port`")),
+        ("name", volumes("pgdata:/data:rw"), Warned("`destination = \"/data\"`")),
+        ("relative", volumes("./site:/www"), Warned("write the files to `local/site`")),
+    ]);
+}
+
+#[test]
+fn labels_and_directories_of_the_allocation_get_no_warning() {
+    let volumes = ["local/a:/a", "./secrets:/b", "../alloc/data:/c", "/srv:/d", "conf:/e", "${NOMAD_META_dir}:/f"];
+    for config in [
+        json!({"ports": ["http", "${NOMAD_META_port}"], "volumes": volumes}),
+        json!({"volumes": ["pgdata:/data"], "volume_driver": "local"}),
+    ] {
+        let report = rules(&canonical(container(config)), None, &ctx());
+        assert!(report.is_accepted() && report.warnings.is_empty(), "{report:?}");
+    }
+}
