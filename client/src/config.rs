@@ -361,7 +361,7 @@ impl Config {
             max_allocs: 0,
             default_ineligible: false,
             cgroup_parent: "orch.slice".to_owned(),
-            max_kill_timeout: Duration::from_secs(30),
+            max_kill_timeout: orch_model::node::DEFAULT_MAX_KILL_TIMEOUT.to_std(),
             contact_timeout: CONTACT_TIMEOUT.to_std(),
             offline_restart_delay: Duration::from_secs(30),
             env_denylist: Self::ENV_DENYLIST.iter().map(|name| (*name).to_owned()).collect(),

@@ -25,6 +25,7 @@ mod filter;
 mod gzip;
 mod hop;
 mod ids;
+mod kill_timeouts;
 mod lenient;
 mod limits;
 mod list;

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{HostVolumeId, NodeId, RaftId, Secret, StateIndex};
-use crate::time::Timestamp;
+use crate::time::{Nanos, Timestamp};
 use crate::units::{MebiBytes, Mhz, Usage};
 
 mod class;
@@ -138,7 +138,19 @@ pub struct NodeDescription {
     pub default_ineligible: bool,
 }
 
+/// The longest `kill_timeout` of tasks, unless a client's configuration says otherwise.
+pub const DEFAULT_MAX_KILL_TIMEOUT: Nanos = Nanos::from_secs(30);
+
+/// The attribute in which a node states its limit.
+pub const MAX_KILL_TIMEOUT_ATTRIBUTE: &str = "orch.max_kill_timeout";
+
 impl NodeDescription {
+    /// The longest `kill_timeout` that its tasks get. Clients of 0.2.0 do not say, so they count as having the default.
+    pub fn max_kill_timeout(&self) -> Nanos {
+        let stated = self.attributes.get(MAX_KILL_TIMEOUT_ATTRIBUTE).and_then(|text| text.parse().ok());
+        stated.unwrap_or(DEFAULT_MAX_KILL_TIMEOUT)
+    }
+
     /// Whether the driver is detected and healthy.
     pub fn has_driver(&self, driver: &str) -> bool {
         self.drivers.get(driver).is_some_and(|info| info.detected && info.healthy)

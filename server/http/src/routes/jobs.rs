@@ -259,6 +259,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
     }
     if report.is_accepted() {
         report.warnings.extend(crate::route_claims::warnings(view, job, &call.acl()));
+        report.warnings.extend(crate::kill_timeouts::warnings(view, job));
     }
     if job.is_periodic() && job.next_launch(now()).is_none() {
         report.warnings.push("the schedule of the job has no launch ahead".to_owned());
