@@ -60,6 +60,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-api",
             "orch-jobspec",
             "orch-state",
+            // When a failed allocation is replaced.
+            "orch-scheduler",
             "orch-node-api",
             "orch-tls",
             // Whether another job has the same route.
