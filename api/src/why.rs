@@ -1,6 +1,10 @@
 //! Why jobs and allocations are in their present state.
 
+use std::fmt;
+
 use orch_go_json::GoJson;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use crate::allocation::AllocMetric;
 use crate::json::Time;
@@ -12,6 +16,65 @@ pub struct JobReasons {
     pub summary: Reason,
     /// The groups, in the order of the job.
     pub groups: Vec<GroupReasons>,
+    /// The state in one word; `null` from servers of 0.2.0.
+    pub health: Option<JobHealth>,
+    /// The problem of a task or service that `summary` is about; `null` if it is about something else.
+    pub cause: Option<Cause>,
+}
+
+/// The state of a job or group in one word. A job has the greatest of those of its groups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum JobHealth {
+    /// It was stopped.
+    Stopped,
+    /// No allocation should run.
+    ScaledToZero,
+    /// Its work is done.
+    Complete,
+    /// All allocations run and are ready, or the job waits for a launch or a dispatch.
+    Healthy,
+    /// Its first allocations are starting.
+    Starting,
+    /// A new version is replacing the old one.
+    Deploying,
+    /// No allocation is ready, because there is no room, or because a task waits for data.
+    Waiting,
+    /// Some allocations are ready, and others fail, wait or are out of reach.
+    Degraded,
+    /// No allocation is ready, and some fail.
+    Failing,
+}
+
+impl fmt::Display for JobHealth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Stopped => "stopped",
+            Self::ScaledToZero => "scaled to 0",
+            Self::Complete => "complete",
+            Self::Healthy => "healthy",
+            Self::Starting => "starting",
+            Self::Deploying => "deploying",
+            Self::Waiting => "waiting",
+            Self::Degraded => "degraded",
+            Self::Failing => "failing",
+        })
+    }
+}
+
+/// Why a task does not run, or a service is not ready, as its node has reported it.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct Cause {
+    /// One line, such as `Task "web": OOM killed at 32 MiB, 3 times`.
+    pub text: String,
+    /// A command that shows more.
+    pub command: String,
+    /// ID of the newest allocation with this problem.
+    pub allocation: String,
+    /// Name of the task; empty for a service of the group.
+    pub task: String,
+    /// Whether the task has ended by itself, so that its log may say why.
+    pub has_exited: bool,
 }
 
 /// Why a group is in its present state.
@@ -27,6 +90,8 @@ pub struct GroupReasons {
     pub unplaced: u64,
     /// All reasons, the most important one first.
     pub reasons: Vec<Reason>,
+    /// The reason among them that keeps allocations on a draining node; `null` if nothing does.
+    pub holds_drain: Option<Reason>,
     /// If allocations have no node: the nodes that cannot run them, by reason.
     pub excluded: Vec<ExcludedNodes>,
     /// If allocations have no node: single changes that would help, the most effective one first.
@@ -42,6 +107,8 @@ pub struct AllocReasons {
     pub summary: Reason,
     /// All reasons, the most important one first.
     pub reasons: Vec<Reason>,
+    /// The problem of one of its tasks or services, also after its end; `null` if there is none.
+    pub cause: Option<Cause>,
     /// The nodes that could not run it when it was placed, by reason.
     pub excluded: Vec<ExcludedNodes>,
     /// Its placement, with the scores of the best nodes. Its own node comes first.
@@ -55,6 +122,8 @@ pub struct Reason {
     pub text: String,
     /// When this changes at the latest; `null` if no time is set.
     pub until: Time,
+    /// A command that shows more, or that ends this state; empty if there is none.
+    pub command: String,
 }
 
 /// Nodes that cannot run an allocation for the same reason.

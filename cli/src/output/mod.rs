@@ -11,5 +11,5 @@ pub(crate) use json::to_json;
 pub(crate) use pairs::Pairs;
 pub(crate) use style::Style;
 pub(crate) use table::Table;
-pub(crate) use text::{ago, duration, from_now, mebibytes, now, or_none, size, time, time_nanos};
+pub(crate) use text::{ago, duration, from_now, mebibytes, now, or_none, printable, size, time, time_nanos};
 pub(crate) use verbose::{Verbose, short_id};

@@ -95,7 +95,7 @@ pub(crate) fn size(bytes: u64) -> String {
 }
 
 /// Text of users with its control characters written as escapes, so that it adds no line and cannot command the terminal.
-pub(super) fn printable(text: String) -> String {
+pub(crate) fn printable(text: String) -> String {
     if !text.contains(char::is_control) {
         return text;
     }

@@ -4,26 +4,33 @@ use orch_api::AllocMetric;
 use orch_api::why::{AllocReasons, ExcludedNodes, GroupReasons, JobReasons, Reason};
 
 use super::placement;
-use crate::output::{Style, Table, from_now};
+use crate::output::{Style, Table, Verbose, from_now, printable};
 
 /// A reason with the time until which it holds.
 pub(crate) fn sentence(reason: &Reason) -> String {
-    let Reason { text, until } = reason;
+    let Reason { text, until, command: _ } = reason;
+    let text = printable(text.clone());
     // A time in the past has no text: what it announced is about to happen.
     match from_now(until.0.0) {
-        due if due.is_empty() => text.clone(),
+        due if due.is_empty() => text,
         due => format!("{text} (until {due})"),
     }
 }
 
-/// The reasons of a job, by group.
-pub(crate) fn of_job(reasons: &JobReasons, style: Style) -> String {
-    let groups: String = reasons.groups.iter().map(|group| of_group(group, style)).collect();
-    format!("{}\n{groups}", sentence(&reasons.summary))
+/// The line that suggests a command; empty if there is none.
+pub(crate) fn next_step(command: &str) -> String {
+    if command.is_empty() { String::new() } else { format!("Next: {}\n", printable(command.to_owned())) }
 }
 
-fn of_group(group: &GroupReasons, style: Style) -> String {
-    let GroupReasons { name, desired, running, unplaced: _, reasons, excluded, near_misses, placement } = group;
+/// The reasons of a job, by group.
+pub(crate) fn of_job(reasons: &JobReasons, verbose: Verbose, style: Style) -> String {
+    let groups: String = reasons.groups.iter().map(|group| of_group(group, verbose, style)).collect();
+    format!("{}\n{}{groups}", sentence(&reasons.summary), next_step(&reasons.summary.command))
+}
+
+fn of_group(group: &GroupReasons, verbose: Verbose, style: Style) -> String {
+    let GroupReasons { name, desired, running, reasons, excluded, near_misses, placement, .. } = group;
+    let name = printable(name.clone());
     let title = style.bold(&format!("Group \"{name}\": {running} of {desired} running"));
     let mut text = format!("\n{title}\n{}{}", list(reasons), excluded_nodes(excluded, style));
     if !near_misses.is_empty() {
@@ -31,14 +38,15 @@ fn of_group(group: &GroupReasons, style: Style) -> String {
         near_misses.iter().for_each(|near_miss| table.row([near_miss.nodes.to_string(), near_miss.change.clone()]));
         text.push_str(&format!("\n{}", table.render(style)));
     }
-    text.push_str(&scores(placement.as_ref(), style));
+    text.push_str(&scores(placement.as_ref().filter(|_| verbose.on), style));
     text
 }
 
 /// The reasons of an allocation.
 pub(crate) fn of_alloc(reasons: &AllocReasons, style: Style) -> String {
-    let AllocReasons { summary: _, reasons, excluded, placement } = reasons;
-    format!("{}{}{}", list(reasons), excluded_nodes(excluded, style), scores(placement.as_ref(), style))
+    let AllocReasons { summary, reasons, excluded, placement, cause: _ } = reasons;
+    let next = next_step(&summary.command);
+    format!("{}{next}{}{}", list(reasons), excluded_nodes(excluded, style), scores(placement.as_ref(), style))
 }
 
 fn list(reasons: &[Reason]) -> String {
@@ -77,9 +85,13 @@ mod tests {
             reasons: vec![reason.clone()],
             excluded: vec![ExcludedNodes { reason: "not enough memory".into(), nodes: 4 }],
             near_misses: vec![NearMiss { change: "with 120 MiB less memory".into(), nodes: 3 }],
-            placement: None,
+            ..GroupReasons::default()
         };
-        let shown = of_job(&JobReasons { summary: reason, groups: vec![group] }, Style::Plain);
+        let shown = of_job(
+            &JobReasons { summary: reason, groups: vec![group], ..Default::default() },
+            Verbose { on: false },
+            Style::Plain,
+        );
         let expected = "2 allocations have no node\n\n\
                         Group \"web\": 1 of 3 running\n\
                         * 2 allocations have no node\n\n\

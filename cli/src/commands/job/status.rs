@@ -85,7 +85,10 @@ async fn detail(context: &Context, args: &JobStatusArgs, given: &str) -> Command
     let mut overview = overview(&job);
     // Servers of older releases do not explain the state.
     if let Ok(reasons) = context.client.job_reasons(&found.id).await {
-        overview.add_some("Reason", &reasons::sentence(&reasons.summary));
+        overview
+            .add_some("Health", &reasons.health.map(|health| health.to_string()).unwrap_or_default())
+            .add_some("Reason", &reasons::sentence(&reasons.summary))
+            .add_some("Next", &reasons.summary.command);
     }
     terminal::out(overview.render());
     if job.is_template() {

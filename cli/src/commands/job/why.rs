@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::to_json;
+use crate::output::{Verbose, to_json};
 use crate::views::reasons;
 use crate::{resolve, terminal};
 
@@ -13,11 +13,13 @@ pub(crate) struct JobWhyArgs {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    verbose: Verbose,
 }
 
 pub(super) async fn run(context: &Context, args: JobWhyArgs) -> CommandResult {
     let found = resolve::job(context, &args.job).await?;
     let why = context.in_namespace(&found.namespace).client.job_reasons(&found.id).await?;
-    terminal::out(if args.json { to_json(&why)? } else { reasons::of_job(&why, context.style) });
+    terminal::out(if args.json { to_json(&why)? } else { reasons::of_job(&why, args.verbose, context.style) });
     Ok(SUCCESS)
 }

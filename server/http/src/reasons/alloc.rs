@@ -5,17 +5,24 @@ use std::sync::Arc;
 
 use orch_api::AllocMetric;
 use orch_api::why::{AllocReasons, Reason};
-use orch_model::allocation::{ClientStatus, EventKind, TaskState};
+use orch_model::allocation::ClientStatus;
 use orch_model::evaluation::EvalStatus;
 use orch_model::node::NodeStatus;
 use orch_model::{AllocId, Allocation, Timestamp};
 use orch_state::State;
 
+use super::cause::problem_of;
 use super::{Reasons, Weight, count, excluded, job_name};
 
 /// The reasons of an allocation.
 pub(crate) fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -> AllocReasons {
     let mut reasons = Reasons::default();
+    let problem = problem_of(alloc);
+    if let Some(problem) = &problem {
+        let (text, command) = (problem.cause.text.clone(), problem.cause.command.clone());
+        let until = problem.restart_at.unwrap_or(Timestamp::NONE).into();
+        reasons.push(Weight::Problem, Reason { text, until, command });
+    }
     add_end(state, alloc, &mut reasons);
     add_replacement(state, alloc, now, &mut reasons);
     add_start(state, alloc, &mut reasons);
@@ -33,6 +40,7 @@ pub(crate) fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -
     AllocReasons {
         summary: reasons.first().cloned().unwrap_or_default(),
         reasons,
+        cause: problem.map(|problem| problem.cause),
         excluded: placed.map(|explanation| excluded(explanation, &BTreeMap::new())).unwrap_or_default(),
         placement: Some(AllocMetric::of_placement(alloc, eval.map(Arc::as_ref))),
     }
@@ -48,32 +56,13 @@ fn add_end(state: &State, alloc: &Allocation, reasons: &mut Reasons) {
         reasons.add(if has_ended { Weight::Stuck } else { Weight::Waiting }, text, Timestamp::NONE);
     }
     match alloc.client_status {
-        ClientStatus::Failed => {
-            let text = failure(alloc).unwrap_or_else(|| "It failed".to_owned());
-            reasons.add(Weight::Stuck, text, Timestamp::NONE);
-        }
+        ClientStatus::Failed => reasons.add(Weight::Stuck, "It failed".to_owned(), Timestamp::NONE),
         ClientStatus::Lost => reasons.add(Weight::Stuck, "Its node was lost".to_owned(), Timestamp::NONE),
         ClientStatus::Complete if !alloc.desired.is_stop() => {
             reasons.add(Weight::Normal, alloc.client_description().to_owned(), Timestamp::NONE);
         }
         ClientStatus::Complete | ClientStatus::Pending | ClientStatus::Running | ClientStatus::Unknown => {}
     }
-}
-
-/// The failed task, with the event that explains the failure.
-fn failure(alloc: &Allocation) -> Option<String> {
-    let tasks = alloc.task_group()?.tasks.iter().zip(alloc.tasks.iter());
-    let (task, state) = tasks.into_iter().find(|(_, state)| state.failed)?;
-    Some(format!("Task {:?} failed: {}", task.name, last_cause(state)?))
-}
-
-/// The latest event that is more than a consequence.
-fn last_cause(state: &TaskState) -> Option<String> {
-    let is_consequence = |kind: &EventKind| {
-        matches!(kind, EventKind::NotRestarting(_) | EventKind::Killing { .. } | EventKind::Killed { .. })
-    };
-    let cause = state.events.iter().rev().find(|event| !is_consequence(&event.kind));
-    cause.or(state.events.last()).map(|event| event.kind.message())
 }
 
 fn add_replacement(state: &State, alloc: &Allocation, now: Timestamp, reasons: &mut Reasons) {

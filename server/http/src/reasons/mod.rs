@@ -8,6 +8,11 @@ use orch_model::{AllocId, Timestamp};
 use orch_state::State;
 
 mod alloc;
+mod cause;
+mod command;
+mod drain;
+mod failures;
+mod group;
 mod job;
 
 pub(crate) use alloc::explain_alloc;
@@ -16,6 +21,8 @@ pub(crate) use job::explain_job;
 /// How important a reason is. The lowest weight comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Weight {
+    /// A task or a check fails, or a task waits for data.
+    Problem,
     /// A user must act, or the cluster must change.
     Stuck,
     /// It changes by itself.
@@ -30,7 +37,11 @@ struct Reasons(Vec<(Weight, Reason)>);
 
 impl Reasons {
     fn add(&mut self, weight: Weight, text: String, until: Timestamp) {
-        self.0.push((weight, Reason { text, until: until.into() }));
+        self.push(weight, Reason { text, until: until.into(), command: String::new() });
+    }
+
+    fn push(&mut self, weight: Weight, reason: Reason) {
+        self.0.push((weight, reason));
     }
 
     /// The most important one first; those of equal weight in the order in which they were added.

@@ -28,8 +28,10 @@ async fn a_job_without_enough_nodes_says_what_would_help() {
             "Text": "2 allocations have no node: not enough memory on 3 nodes; \
                      it would fit on 2 nodes with 120 MiB less memory",
             "Until": null,
+            "Command": "",
         })
     );
+    assert_eq!(why["Health"], "waiting");
     let group = &why["Groups"][0];
     assert_eq!((&group["Desired"], &group["Unplaced"]), (&json!(2), &json!(2)));
     assert_eq!(group["Excluded"], json!([{ "Reason": "not enough memory", "Nodes": 3 }]));
@@ -52,6 +54,12 @@ async fn the_state_of_a_job_follows_its_allocations() {
     assert_eq!(summary().await, "1 allocation is starting");
     servers.report(2, ClientStatus::Running, None);
     assert_eq!(summary().await, "2 of 2 allocations run");
+    let health = async || get(&router, "/v1/orch/job/web/why").await.json()["Health"].clone();
+    assert_eq!(health().await, "healthy");
+    servers.report(1, ClientStatus::Failed, None);
+    assert_eq!(health().await, "degraded");
+    servers.report(2, ClientStatus::Failed, None);
+    assert_eq!(health().await, "failing");
     assert_eq!(get(&router, "/v1/orch/job/none/why").await.status, 404);
 }
 

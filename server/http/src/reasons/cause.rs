@@ -1,0 +1,269 @@
+//! The problem of an allocation in one line, from the task events and check results that its node has reported.
+
+use orch_api::why::Cause;
+use orch_model::allocation::{EventKind, TaskEvent, TaskRunState, TaskState, Termination};
+use orch_model::job::Task;
+use orch_model::{Allocation, Timestamp};
+
+use super::command::{command, short_id};
+use super::count;
+
+/// Characters of a message that fit a few lines of a terminal. The task's events have all of it.
+const MAX_CHARS: usize = 300;
+
+/// Why an allocation does not serve.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Problem {
+    pub(super) kind: ProblemKind,
+    pub(super) cause: Cause,
+    /// When the task starts again, by its node's clock.
+    pub(super) restart_at: Option<Timestamp>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ProblemKind {
+    /// A task cannot start, or has ended.
+    Task,
+    /// A check fails, or the allocation has missed its deadline.
+    Check,
+    /// A task waits for a variable, a service or a secret.
+    Data,
+}
+
+/// The most telling problem of an allocation.
+pub(super) fn problem_of(alloc: &Allocation) -> Option<Problem> {
+    let mut tasks: Vec<_> = alloc.task_group()?.tasks.iter().zip(&*alloc.tasks).collect();
+    // The others were stopped because of it.
+    tasks.sort_by_key(|(_, state)| !state.failed);
+    let of_tasks = tasks.iter().filter_map(|(task, state)| task_problem(alloc, task, state));
+    let missed_deadline = || tasks.iter().find_map(|(task, state)| missed_deadline(alloc, task, state));
+    of_tasks.chain(check_problem(alloc)).min_by_key(|problem| problem.kind).or_else(missed_deadline)
+}
+
+fn task_problem(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Problem> {
+    let is_waiting = state.state == TaskRunState::Pending && !state.paused.is_paused();
+    let was_stopped_unhealthy = state.state == TaskRunState::Dead && alloc.is_unhealthy();
+    if !is_waiting && !state.failed && !was_stopped_unhealthy {
+        return None;
+    }
+    let event = decisive_event(&state.events)?;
+    let (kind, text) = match (event, awaited(event, alloc)) {
+        (_, Some(awaited)) => (ProblemKind::Data, format!("waits for {awaited}")),
+        (EventKind::Terminated(end), None) => {
+            (ProblemKind::Task, ending(end, alloc, task) + &repetitions(event, state))
+        }
+        (other, None) => (ProblemKind::Task, one_line(&other.message())),
+    };
+    let has_exited = matches!(event, EventKind::Terminated(_));
+    let (id, namespace) = (short_id(&alloc.id), &alloc.job.namespace);
+    let command = if has_exited {
+        command("alloc logs -stderr", namespace, &[&format!("-task={}", task.name), &id])
+    } else {
+        command("alloc status", namespace, &[&id])
+    };
+    let text = format!("Task {:?}: {text}", task.name);
+    let cause = Cause { text, command, allocation: alloc.id.to_string(), task: task.name.clone(), has_exited };
+    let restart_at = state.events.last().filter(|_| is_waiting).and_then(|last| match last.kind {
+        EventKind::Restarting { delay, .. } => Some(last.time.plus(delay)),
+        _ => None,
+    });
+    Some(Problem { kind, cause, restart_at })
+}
+
+/// The newest event that is neither progress nor the consequence of another.
+fn decisive_event(events: &[TaskEvent]) -> Option<&EventKind> {
+    let mut has_gone_on = false;
+    for (position, event) in events.iter().enumerate().rev() {
+        match &event.kind {
+            EventKind::Started => return None,
+            EventKind::Terminated(_) if was_stopped(&events[..position]) => {}
+            EventKind::Terminated(end) => return (!end.success() || is_unwanted_end(events)).then_some(&event.kind),
+            EventKind::RestartSignaled(reason) => return reason.starts_with("healthcheck").then_some(&event.kind),
+            EventKind::Template(text) | EventKind::TaskSetup(text) if is_wait(text) => {
+                if !has_gone_on {
+                    return Some(&event.kind);
+                }
+            }
+            EventKind::Template(_)
+            | EventKind::FailedArtifactDownload(_)
+            | EventKind::DriverFailure(_)
+            | EventKind::SetupFailure(_)
+            | EventKind::FailedValidation(_)
+            | EventKind::FailedRestoring(_)
+            | EventKind::DiskExceeded(_) => return Some(&event.kind),
+            EventKind::Driver(_) | EventKind::DownloadingArtifacts => has_gone_on = true,
+            EventKind::SiblingFailed { .. } | EventKind::LeaderDead | EventKind::MainDead => return None,
+            EventKind::Received
+            | EventKind::BuildingTaskDir
+            | EventKind::TaskSetup(_)
+            | EventKind::Restarting { .. }
+            | EventKind::NotRestarting(_)
+            | EventKind::Signaling { .. }
+            | EventKind::Killing { .. }
+            | EventKind::WaitingForShutdownDelay { .. }
+            | EventKind::SkippingShutdownDelay { .. }
+            | EventKind::Killed(_)
+            | EventKind::Reconnected
+            | EventKind::AllocUnhealthy(_)
+            | EventKind::Pausing(_)
+            | EventKind::Resuming(_) => {}
+        }
+    }
+    None
+}
+
+/// Whether the run that these events end with was stopped by orch.
+fn was_stopped(events: &[TaskEvent]) -> bool {
+    let mut of_run = events.iter().rev().take_while(|event| event.kind != EventKind::Started);
+    of_run.any(|event| {
+        matches!(event.kind, EventKind::Killing { .. } | EventKind::RestartSignaled(_) | EventKind::Pausing(_))
+    })
+}
+
+/// Whether the restart policy has answered the last end, as it does when a service exits with 0.
+fn is_unwanted_end(events: &[TaskEvent]) -> bool {
+    let mut since = events.iter().rev().take_while(|event| !matches!(event.kind, EventKind::Terminated(_)));
+    since.any(|event| matches!(event.kind, EventKind::Restarting { .. } | EventKind::NotRestarting(_)))
+}
+
+fn is_wait(text: &str) -> bool {
+    text.starts_with("Missing: ") || text.starts_with("Waiting for ")
+}
+
+/// The data that an event says a task waits for.
+fn awaited(event: &EventKind, alloc: &Allocation) -> Option<String> {
+    let (EventKind::Template(text) | EventKind::TaskSetup(text)) = event else { return None };
+    let Some(missing) = text.strip_prefix("Missing: ") else { return text.strip_prefix("Waiting for ").map(one_line) };
+    let own_namespace = format!("@{}", alloc.job.namespace);
+    let in_words = |dependency: &str| {
+        let argument = |function: &str| dependency.strip_prefix(function)?.strip_suffix(')');
+        match (argument("nomad.var.block("), argument("nomad.service(")) {
+            (Some(path), _) => format!("variable {}", path.strip_suffix(&own_namespace).unwrap_or(path)),
+            (_, Some(name)) => format!("service {name}"),
+            (None, None) => dependency.to_owned(),
+        }
+    };
+    Some(one_line(&missing.split(", ").map(in_words).collect::<Vec<_>>().join(", ")))
+}
+
+fn ending(end: &Termination, alloc: &Allocation, task: &Task) -> String {
+    if end.oom_killed {
+        let resources = task.resources.clone().unwrap_or_default();
+        let limit = if alloc.oversubscribed { resources.memory_max_mb } else { 0 };
+        return format!("OOM killed at {} MiB", limit.max(resources.memory_mb));
+    }
+    match (end.signal.filter(|signal| *signal != 0), end.exit_code) {
+        (Some(signal), _) => format!("killed by signal {signal}"),
+        (None, Some(code)) => format!("exited with code {code}"),
+        (None, None) => one_line(&end.message()),
+    }
+}
+
+/// How often a task has ended in this way. Only the last events are kept, so older ends may have been different.
+fn repetitions(end: &EventKind, state: &TaskState) -> String {
+    let times = state.events.iter().filter(|event| event.kind == *end).count();
+    let ends = state.restarts as usize + usize::from(state.state == TaskRunState::Dead);
+    match times {
+        _ if times < ends => format!(", after {}", count(ends - 1, "restart")),
+        0 | 1 => String::new(),
+        _ => format!(", {times} times"),
+    }
+}
+
+fn check_problem(alloc: &Allocation) -> Option<Problem> {
+    let instance = alloc.service_instances().find(|instance| !instance.report.failure.is_empty())?;
+    let text = format!("Service {:?}: {}", instance.name(), one_line(&instance.report.failure));
+    let verb = if instance.service.checks.is_empty() { "alloc status" } else { "alloc checks" };
+    Some(unready(alloc, instance.task, text, verb))
+}
+
+fn missed_deadline(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Problem> {
+    let reason = state.events.iter().rev().find(|event| matches!(event.kind, EventKind::AllocUnhealthy(_)))?;
+    let text = format!("Task {:?}: {}", task.name, one_line(&reason.kind.message()));
+    (alloc.is_unhealthy() && !alloc.is_ready()).then(|| unready(alloc, Some(task), text, "alloc status"))
+}
+
+fn unready(alloc: &Allocation, task: Option<&Task>, text: String, verb: &str) -> Problem {
+    let cause = Cause {
+        text,
+        command: command(verb, &alloc.job.namespace, &[&short_id(&alloc.id)]),
+        allocation: alloc.id.to_string(),
+        task: task.map(|task| task.name.clone()).unwrap_or_default(),
+        has_exited: false,
+    };
+    Problem { kind: ProblemKind::Check, cause, restart_at: None }
+}
+
+fn one_line(text: &str) -> String {
+    let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    match line.char_indices().nth(MAX_CHARS) {
+        Some((end, _)) => format!("{}…", &line[..end]),
+        None => line,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use orch_model::allocation::EventKind::{
+        Driver, DriverFailure, Killed, Killing, NotRestarting, Received, RestartSignaled, Started, Template,
+    };
+    use orch_model::allocation::TaskRunState::{Dead, Pending, Running};
+    use orch_model::{Nanos, testing};
+
+    use super::*;
+
+    fn exit(code: i32) -> EventKind {
+        EventKind::Terminated(Box::new(Termination { exit_code: Some(code), ..Termination::default() }))
+    }
+
+    fn again() -> EventKind {
+        EventKind::Restarting { reason: "".into(), delay: Nanos::from_secs(15) }
+    }
+
+    fn text_of(state: TaskRunState, events: Vec<EventKind>) -> String {
+        let mut job = testing::job("web", 1);
+        job.task_groups[0].tasks[0].resources.get_or_insert_default().memory_mb = 32;
+        let restarts = u32::try_from(events.iter().filter(|event| **event == again()).count()).unwrap();
+        let mut task = TaskState { state, failed: state == Dead, restarts, ..TaskState::default() };
+        events.into_iter().for_each(|kind| task.note(TaskEvent { time: Timestamp(1), kind }));
+        let alloc = Allocation { tasks: Arc::from([task]), ..testing::alloc(1, &Arc::new(job)) };
+        let text = problem_of(&alloc).map(|problem| problem.cause.text).unwrap_or_default();
+        text.trim_start_matches("Task \"app\": ").to_owned()
+    }
+
+    #[test]
+    fn the_cause_is_the_newest_event_that_is_no_consequence() {
+        let oom = || EventKind::Terminated(Box::new(Termination { oom_killed: true, ..Termination::default() }));
+        let killing = || Killing { timeout: Nanos::from_secs(5) };
+        let missing = || Template("Missing: nomad.var.block(nomad/jobs/web@default), nomad.service(db)".into());
+        let pull = || Driver("Downloading image".into());
+        let gave_up = || NotRestarting("".into());
+        for (state, events, expected) in [
+            (Pending, vec![Received, pull()], ""),
+            (Pending, vec![Received, missing()], "waits for variable nomad/jobs/web, service db"),
+            (Pending, vec![missing(), pull()], ""),
+            (Pending, vec![pull(), DriverFailure("no such\nimage".into()), again(), pull()], "no such image"),
+            (Pending, vec![Started, exit(1), again()], "exited with code 1"),
+            (Pending, vec![Started, exit(0), again()], "exited with code 0"),
+            (Running, vec![Started, exit(1), again(), Started], ""),
+            (Pending, vec![Started, RestartSignaled("User requested".into()), exit(143), again()], ""),
+            (Pending, vec![Started, RestartSignaled("healthcheck: no".into()), exit(143), again()], "healthcheck: no"),
+            (Dead, vec![Started, Template("bad".into()), killing(), exit(143), Killed("".into())], "bad"),
+            (
+                Dead,
+                vec![Started, oom(), again(), Started, oom(), again(), Started, oom(), gave_up()],
+                "OOM killed at 32 MiB, 3 times",
+            ),
+            (
+                Pending,
+                (0..7).flat_map(|_| [Started, exit(2), again()]).collect(),
+                "exited with code 2, after 6 restarts",
+            ),
+        ] {
+            let shown = format!("{events:?}");
+            assert_eq!(text_of(state, events), expected, "{shown}");
+        }
+    }
+}

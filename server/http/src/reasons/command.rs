@@ -1,0 +1,35 @@
+//! Commands that reasons suggest, written so that they can be pasted into a shell.
+
+use orch_model::Namespace;
+
+/// `orch VERB ARGUMENTS`, for an object in `namespace`.
+pub(super) fn command(verb: &str, namespace: &Namespace, arguments: &[&str]) -> String {
+    let flag = format!("-namespace={namespace}");
+    let flag = (namespace.as_str() != "default").then_some(flag.as_str());
+    let words: Vec<_> = flag.into_iter().chain(arguments.iter().copied()).map(quoted).collect();
+    format!("orch {verb} {}", words.join(" "))
+}
+
+/// The start of an ID, as the tables of the command line show it.
+pub(super) fn short_id(id: &dyn std::fmt::Display) -> String {
+    id.to_string().chars().take(8).collect()
+}
+
+fn quoted(word: &str) -> String {
+    let is_plain = word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_=./".contains(letter));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_of_users_stay_one_word() {
+        assert_eq!(command("alloc logs", &"default".into(), &["-task=web", "1a"]), "orch alloc logs -task=web 1a");
+        assert_eq!(
+            command("alloc logs", &"apps".into(), &["-task=it's $(x)"]),
+            r"orch alloc logs -namespace=apps '-task=it'\''s $(x)'"
+        );
+    }
+}

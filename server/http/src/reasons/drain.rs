@@ -1,0 +1,63 @@
+//! What keeps the allocations of a group on a draining node.
+
+use orch_api::why::Reason;
+use orch_model::job::JobType;
+use orch_model::{Allocation, Timestamp};
+
+use super::command::short_id;
+use super::group::Group;
+use super::{Weight, count, verb};
+
+/// The state of a group's allocations on draining nodes.
+pub(super) struct Draining {
+    pub(super) weight: Weight,
+    pub(super) reason: Reason,
+    /// Whether the drain waits for something other than the end of tasks that are stopping.
+    pub(super) is_held: bool,
+}
+
+impl Group<'_> {
+    pub(super) fn draining(&self) -> Option<Draining> {
+        let drain_of = |alloc: &Allocation| {
+            let drain = self.state.node(&alloc.node_id).filter(|_| !alloc.is_client_terminal())?.drain;
+            drain.filter(|drain| !(drain.ignore_system_jobs && self.runs_on_every_node()))
+        };
+        let leaving: Vec<&Allocation> =
+            self.allocs.iter().map(|it| &***it).filter(|it| drain_of(it).is_some()).collect();
+        let until = leaving.iter().filter_map(|alloc| drain_of(alloc)?.force_at).max().unwrap_or(Timestamp::NONE);
+        let reason = |text: String| Reason { text, until: until.into(), command: String::new() };
+        let number = std::num::NonZero::new(leaving.len())?.get();
+        let allocations = count(number, "allocation");
+        let staying: Vec<_> = leaving.into_iter().filter(|alloc| !alloc.desired.is_stop()).collect();
+        if let Some(stuck) = staying.iter().find(|alloc| alloc.transition.migrate && self.unplaced.is_some()) {
+            let then = if until.is_none() { "the drain has no deadline" } else { "it runs to the drain's deadline" };
+            let text = format!("Allocation {} cannot move: {}; {then}", short_id(&stuck.id), self.obstacle(stuck));
+            let command = format!("orch node drain -disable {}", short_id(&stuck.node_id));
+            return Some(Draining { weight: Weight::Stuck, reason: Reason { command, ..reason(text) }, is_held: true });
+        }
+        let is_moving = staying.is_empty() || staying.iter().any(|alloc| alloc.transition.migrate);
+        let wait = match self.job.kind() {
+            _ if is_moving => None,
+            Some(JobType::Batch | JobType::Sysbatch) => Some("when the work is done"),
+            Some(JobType::Service) | None => Some("when the other allocations have been healthy for long enough"),
+            Some(JobType::System) => None,
+        };
+        let mut text = format!("{allocations} {} a node that is drained", verb(number, "leaves", "leave"));
+        text.extend(wait.map(|wait| format!(" {wait}")));
+        Some(Draining { weight: Weight::Waiting, reason: reason(text), is_held: wait.is_some() })
+    }
+
+    /// Why no other node takes the allocation.
+    fn obstacle(&self, alloc: &Allocation) -> String {
+        let others = || self.state.nodes().filter(|node| node.id != alloc.node_id);
+        let is_elsewhere = |name: &str| others().any(|node| node.described.host_volumes.contains_key(name));
+        if let Some(volume) = alloc.host_volumes().find(|volume| !is_elsewhere(&volume.source)) {
+            return format!("volume {} is only on this node", volume.source);
+        }
+        let is_own = |reason: &str, nodes: u64| reason == "being drained" && nodes == 1;
+        match self.excluded.iter().find(|excluded| !is_own(&excluded.reason, excluded.nodes)) {
+            Some(most) => format!("{} on {}", most.reason, count(usize::try_from(most.nodes).unwrap_or(0), "node")),
+            None => "there is no other node".to_owned(),
+        }
+    }
+}

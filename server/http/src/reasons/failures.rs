@@ -1,0 +1,114 @@
+//! The problems of a group's allocations, and what happens next.
+
+use std::collections::BTreeMap;
+
+use orch_api::why::Reason;
+use orch_model::allocation::ClientStatus;
+use orch_model::deployment::DeploymentStatus;
+use orch_model::evaluation::EvalStatus;
+use orch_model::{Allocation, Nanos, Timestamp};
+use orch_scheduler::reconcile::{policy_of, reschedule_due};
+
+use super::cause::{Problem, ProblemKind, problem_of};
+use super::group::Group;
+use super::{count, verb};
+
+/// Different problems of a group that are named.
+const MAX_FAILURES: usize = 5;
+
+/// Allocations with the same problem and the same outlook.
+struct Alike {
+    outlook: Outlook,
+    number: usize,
+    /// When the first of them restarts or is replaced.
+    at: Timestamp,
+    problem: Option<Problem>,
+}
+
+/// One reason for such allocations.
+pub(super) struct Failure {
+    pub(super) reason: Reason,
+    /// That of the newest allocation; `None` if its node has not said why it failed.
+    pub(super) problem: Option<Problem>,
+}
+
+/// What happens next to an allocation with a problem.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Outlook {
+    Abandoned(&'static str),
+    Replacement,
+    Restart,
+    Unready,
+    Unchanged,
+}
+
+impl Group<'_> {
+    /// The most frequent failure comes first.
+    pub(super) fn failures(&self) -> Vec<Failure> {
+        let mut current: Vec<_> = self.allocs.iter().filter(|it| it.next.is_none() && !it.desired.is_stop()).collect();
+        current.sort_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
+        let mut by_text: BTreeMap<(Outlook, Option<String>), Alike> = BTreeMap::new();
+        for alloc in current {
+            let problem = problem_of(alloc);
+            let Some((outlook, at)) = self.outlook(alloc, problem.as_ref()) else { continue };
+            let text = problem.as_ref().map(|problem| problem.cause.text.clone());
+            let alike = by_text.entry((outlook, text)).or_insert(Alike { outlook, number: 0, at, problem });
+            (alike.number, alike.at) = (alike.number + 1, alike.at.min(at));
+        }
+        let mut all: Vec<_> = by_text.into_values().collect();
+        all.sort_by_key(|alike| std::cmp::Reverse(alike.number));
+        all.into_iter().take(MAX_FAILURES).map(|alike| self.failure(alike)).collect()
+    }
+
+    fn outlook(&self, alloc: &Allocation, problem: Option<&Problem>) -> Option<(Outlook, Timestamp)> {
+        match (alloc.client_status, problem) {
+            (ClientStatus::Failed, _) => Some(match self.replacement_due(alloc) {
+                Ok(due) => (Outlook::Replacement, due),
+                Err(obstacle) => (Outlook::Abandoned(obstacle), Timestamp::NONE),
+            }),
+            (ClientStatus::Complete | ClientStatus::Lost | ClientStatus::Unknown, _) | (_, None) => None,
+            (ClientStatus::Pending | ClientStatus::Running, Some(problem)) => Some(match problem.restart_at {
+                Some(at) => (Outlook::Restart, at),
+                None if problem.kind == ProblemKind::Check => (Outlook::Unready, Timestamp::NONE),
+                None => (Outlook::Unchanged, Timestamp::NONE),
+            }),
+        }
+    }
+
+    /// When a failed allocation is replaced, or why it is not.
+    fn replacement_due(&self, failed: &Allocation) -> Result<Timestamp, &'static str> {
+        let deployment = self.deployment.filter(|deployment| failed.deployment_id == Some(deployment.id));
+        let rollout = deployment.and_then(|deployment| deployment.groups.get(&self.spec.name));
+        let is_final = rollout.is_some_and(|rollout| rollout.progress_deadline == Nanos::ZERO);
+        match deployment.map(|deployment| deployment.status) {
+            Some(DeploymentStatus::Running) if is_final => return Err("its deployment fails"),
+            Some(DeploymentStatus::Failed) => return Err("its deployment has failed"),
+            Some(DeploymentStatus::Paused) => return Err("its deployment is paused"),
+            Some(DeploymentStatus::Running | DeploymentStatus::Successful | DeploymentStatus::Cancelled) | None => {}
+        }
+        let followup = failed.followup_eval.and_then(|id| self.state.eval(&id));
+        let planned = followup.filter(|eval| eval.status == EvalStatus::Pending).map(|eval| eval.wait_until);
+        // In a deployment, no evaluation waits: its watcher asks for the replacement when it is due.
+        let by_policy = || reschedule_due(policy_of(self.job, self.spec)?, failed);
+        planned.or_else(by_policy).ok_or("its reschedule policy allows no further attempt")
+    }
+
+    fn failure(&self, Alike { outlook, number, at, problem }: Alike) -> Failure {
+        let allocations = count(number, "allocation");
+        let next = match outlook {
+            Outlook::Abandoned(obstacle) => {
+                Some(format!("{allocations} failed and {} not replaced, because {obstacle}", verb(number, "is", "are")))
+            }
+            Outlook::Replacement => {
+                Some(format!("{allocations} failed and {} for a replacement", verb(number, "waits", "wait")))
+            }
+            Outlook::Restart => Some(format!("{allocations} {} for a restart", verb(number, "waits", "wait"))),
+            Outlook::Unready => Some(format!("{} of {} ready", self.ready(), self.desired())),
+            Outlook::Unchanged => None,
+        };
+        let cause = problem.as_ref().map(|problem| &problem.cause);
+        let parts: Vec<_> = cause.map(|cause| cause.text.clone()).into_iter().chain(next).collect();
+        let command = cause.map(|cause| cause.command.clone()).unwrap_or_default();
+        Failure { reason: Reason { text: parts.join("; "), until: at.into(), command }, problem }
+    }
+}

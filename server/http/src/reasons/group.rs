@@ -1,0 +1,302 @@
+//! Why a group of a job is in its present state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use orch_api::AllocMetric;
+use orch_api::why::{Cause, ExcludedNodes, GroupReasons, JobHealth, NearMiss, Reason};
+use orch_model::allocation::{ClientStatus, ServiceStatus, StopReason};
+use orch_model::deployment::{DeploymentStatus, GroupRollout};
+use orch_model::evaluation::Unplaced;
+use orch_model::job::{JobType, TaskGroup, TaskWindows};
+use orch_model::{Allocation, Deployment, Job, Timestamp};
+use orch_state::State;
+
+use super::cause::ProblemKind;
+use super::command::{command, short_id};
+use super::failures::Failure;
+use super::{Reasons, Weight, count, job_name, verb};
+
+/// A group with everything that explains its state.
+pub(super) struct Group<'s> {
+    pub(super) state: &'s State,
+    pub(super) job: &'s Job,
+    pub(super) spec: &'s TaskGroup,
+    pub(super) allocs: Vec<&'s Arc<Allocation>>,
+    /// The latest deployment, if it is one of the current version.
+    pub(super) deployment: Option<&'s Deployment>,
+    pub(super) unplaced: Option<&'s Unplaced>,
+    /// The nodes that cannot take the unplaced allocations.
+    pub(super) excluded: Vec<ExcludedNodes>,
+    pub(super) now: Timestamp,
+}
+
+/// What a group contributes to the explanation of its job.
+pub(super) struct ExplainedGroup {
+    pub(super) report: GroupReasons,
+    /// The weight of the first reason.
+    pub(super) weight: Weight,
+    pub(super) health: JobHealth,
+    pub(super) cause: Option<Cause>,
+}
+
+impl Group<'_> {
+    pub(super) fn explain(self) -> ExplainedGroup {
+        let (failures, draining) = (self.failures(), self.draining());
+        let health = self.health(&failures);
+        let cause = failures.first().and_then(|failure| Some(failure.problem.as_ref()?.cause.clone()));
+        let mut reasons = Reasons::default();
+        failures.into_iter().for_each(|failure| reasons.push(Weight::Problem, failure.reason));
+        let holds_drain = draining.as_ref().filter(|draining| draining.is_held).map(|draining| draining.reason.clone());
+        if let Some(draining) = draining {
+            reasons.push(draining.weight, draining.reason);
+        }
+        self.add_progress(&mut reasons);
+        let reasons = reasons.sorted();
+        let weight = reasons.first().map_or(Weight::Normal, |(weight, _)| *weight);
+        let report = self.report(reasons.into_iter().map(|(_, reason)| reason).collect(), holds_drain);
+        ExplainedGroup { report, weight, health, cause }
+    }
+
+    fn health(&self, failures: &[Failure]) -> JobHealth {
+        let waits_for_data =
+            |failure: &Failure| failure.problem.as_ref().is_some_and(|it| it.kind == ProblemKind::Data);
+        let rollout = self.deployment.filter(|deployment| deployment.groups.contains_key(&self.spec.name));
+        let has_failed = !failures.iter().all(waits_for_data)
+            || rollout.is_some_and(|deployment| deployment.status == DeploymentStatus::Failed);
+        let is_short = !failures.is_empty() || self.unplaced.is_some() || self.number(ClientStatus::Unknown) > 0;
+        let (ready, desired) = (self.ready(), self.desired());
+        let done = self.number_where(|alloc| alloc.client_status == ClientStatus::Complete || alloc.is_paused());
+        let has_been_ready =
+            |alloc: &Allocation| alloc.service_instances().any(|it| it.status() == ServiceStatus::Critical);
+        if (has_failed || is_short) && ready > 0 {
+            JobHealth::Degraded
+        } else if has_failed {
+            JobHealth::Failing
+        } else if is_short {
+            JobHealth::Waiting
+        } else if desired == 0 {
+            JobHealth::ScaledToZero
+        } else if rollout.is_some_and(Deployment::is_active) {
+            if self.job.version > 0 { JobHealth::Deploying } else { JobHealth::Starting }
+        } else if self.number(ClientStatus::Complete) >= desired {
+            JobHealth::Complete
+        } else if ready + done >= desired {
+            JobHealth::Healthy
+        } else if self.number_where(has_been_ready) > 0 {
+            JobHealth::Degraded
+        } else {
+            JobHealth::Starting
+        }
+    }
+
+    /// Number of allocations that run and pass their checks.
+    pub(super) fn ready(&self) -> usize {
+        self.number_where(Allocation::is_ready)
+    }
+
+    fn report(self, reasons: Vec<Reason>, holds_drain: Option<Reason>) -> GroupReasons {
+        let running = self.number(ClientStatus::Running);
+        let unplaced = self.unplaced.map_or(0, |unplaced| unplaced.count);
+        GroupReasons {
+            name: self.spec.name.clone(),
+            desired: u64::try_from(self.desired()).unwrap_or(u64::MAX),
+            running: u64::try_from(running).unwrap_or(u64::MAX),
+            unplaced: u64::from(unplaced),
+            reasons,
+            holds_drain,
+            near_misses: self
+                .unplaced
+                .map(|group| group.near_misses.iter().map(near_miss).collect())
+                .unwrap_or_default(),
+            placement: self.latest_placement(),
+            excluded: self.excluded,
+        }
+    }
+
+    /// The outcome of the newest evaluation that placed an allocation of the group.
+    fn latest_placement(&self) -> Option<AllocMetric> {
+        let newest = self.allocs.iter().max_by_key(|alloc| alloc.create_index)?;
+        let outcome = self.state.eval(&newest.placing_eval())?.outcome.as_ref()?;
+        outcome.placed.get(&self.spec.name).map(AllocMetric::of)
+    }
+
+    /// Number of allocations with this status, of those that should run. Canaries that run beside the others do not
+    /// count.
+    fn number(&self, status: ClientStatus) -> usize {
+        self.number_where(|alloc| alloc.client_status == status)
+    }
+
+    /// The same for any condition.
+    fn number_where(&self, condition: impl Fn(&Allocation) -> bool) -> usize {
+        let runs_beside = |alloc: &Allocation| alloc.canary && !self.runs_on_every_node();
+        let counts = |alloc: &&&Arc<Allocation>| !alloc.desired.is_stop() && !runs_beside(alloc) && condition(alloc);
+        self.allocs.iter().filter(counts).count()
+    }
+
+    pub(super) fn runs_on_every_node(&self) -> bool {
+        matches!(self.job.kind(), Some(JobType::System | JobType::Sysbatch))
+    }
+
+    /// Number of allocations that the group should have.
+    pub(super) fn desired(&self) -> usize {
+        if self.runs_on_every_node() {
+            let unplaced = self.unplaced.map_or(0, |unplaced| unplaced.count as usize);
+            return self.allocs.iter().filter(|alloc| !alloc.desired.is_stop()).count() + unplaced;
+        }
+        usize::try_from(self.spec.count).unwrap_or_default()
+    }
+
+    /// The reasons that need no report of a task: placement, rollout, and the numbers of allocations.
+    fn add_progress(&self, reasons: &mut Reasons) {
+        self.add_unplaced(reasons);
+        self.add_evicted(reasons);
+        self.add_rollout(reasons);
+        let unknown = self.number(ClientStatus::Unknown);
+        if unknown > 0 {
+            let text = format!("{} {} on disconnected nodes", count(unknown, "allocation"), verb(unknown, "is", "are"));
+            reasons.add(Weight::Waiting, text, Timestamp::NONE);
+        }
+        let paused = self.number_where(Allocation::is_paused);
+        if paused > 0 {
+            self.add_paused(reasons, paused);
+        }
+        let starting = self.number(ClientStatus::Pending) - paused;
+        if starting > 0 {
+            let text = format!("{} {} starting", count(starting, "allocation"), verb(starting, "is", "are"));
+            reasons.add(Weight::Waiting, text, Timestamp::NONE);
+        }
+        self.add_normal(reasons);
+    }
+
+    fn add_unplaced(&self, reasons: &mut Reasons) {
+        let Some(unplaced) = self.unplaced else { return };
+        let number = unplaced.count as usize;
+        if let Some(exceeded) = unplaced.explanation.quota_exhausted.first() {
+            let namespace = self.job.namespace.as_str();
+            let text = format!(
+                "{} {} for the quota of namespace {namespace:?}: {exceeded}",
+                count(number, "allocation"),
+                verb(number, "waits", "wait")
+            );
+            return reasons.add(Weight::Stuck, text, Timestamp::NONE);
+        }
+        let mut text = match number {
+            0 => "No node can run the group".to_owned(),
+            _ => format!("{} {} no node", count(number, "allocation"), verb(number, "has", "have")),
+        };
+        match self.excluded.first() {
+            Some(most) => {
+                let nodes = usize::try_from(most.nodes).unwrap_or(usize::MAX);
+                text.push_str(&format!(": {} on {}", most.reason, count(nodes, "node")));
+            }
+            None => text.push_str(&format!(": there are no nodes in node pool {:?}", self.job.node_pool)),
+        }
+        if let Some(near_miss) = unplaced.near_misses.first() {
+            text.push_str(&format!(
+                "; it would fit on {} {}",
+                count(near_miss.nodes as usize, "node"),
+                near_miss.change
+            ));
+        }
+        reasons.add(Weight::Stuck, text, Timestamp::NONE);
+    }
+
+    /// Allocations that were evicted for other jobs and wait for a node.
+    fn add_evicted(&self, reasons: &mut Reasons) {
+        if self.unplaced.is_none() {
+            return;
+        }
+        let is_waiting =
+            |alloc: &&&Arc<Allocation>| alloc.stop_reason == Some(StopReason::Preempted) && alloc.next.is_none();
+        let mut evicted: BTreeMap<String, usize> = BTreeMap::new();
+        for alloc in self.allocs.iter().filter(is_waiting) {
+            *evicted.entry(job_name(self.state, alloc.preempted_by())).or_default() += 1;
+        }
+        for (job, number) in evicted {
+            let text = format!("{} {} evicted for {job}", count(number, "allocation"), verb(number, "was", "were"));
+            reasons.add(Weight::Stuck, text, Timestamp::NONE);
+        }
+    }
+
+    /// Allocations that wait for the hours of their schedule, or for a user.
+    fn add_paused(&self, reasons: &mut Reasons, paused: usize) {
+        let windows =
+            self.spec.tasks.iter().filter_map(|task| TaskWindows::parse(task.schedule.as_ref()?.cron.as_ref()?).ok());
+        let next = windows
+            .filter(|windows| !windows.is_open(self.now))
+            .filter_map(|windows| windows.next_change(self.now))
+            .min();
+        let by = if next.is_some() { "by its schedule" } else { "by a user" };
+        let text = format!("{} {} paused {by}", count(paused, "allocation"), verb(paused, "is", "are"));
+        reasons.add(Weight::Normal, text, next.unwrap_or(Timestamp::NONE));
+    }
+
+    fn add_rollout(&self, reasons: &mut Reasons) {
+        let Some(deployment) = self.deployment else { return };
+        let Some(rollout) = deployment.groups.get(&self.spec.name) else { return };
+        let id = deployment.id;
+        let stuck_until = |text: String, verb: &str| Reason {
+            text,
+            command: command(verb, &self.job.namespace, &[&short_id(&id)]),
+            ..Reason::default()
+        };
+        match deployment.status {
+            DeploymentStatus::Paused => {
+                let text = format!("Deployment {id} is paused until it is resumed");
+                reasons.push(Weight::Stuck, stuck_until(text, "deployment resume"));
+            }
+            DeploymentStatus::Failed => {
+                let text = format!("Deployment {id}: {}", deployment.description());
+                reasons.push(Weight::Stuck, stuck_until(text, "deployment status"));
+            }
+            DeploymentStatus::Running if !rollout.has_enough_healthy() => {
+                reasons.add(
+                    Weight::Waiting,
+                    healthy_so_far(rollout, deployment.job.version),
+                    rollout.require_progress_by,
+                );
+            }
+            DeploymentStatus::Running if rollout.needs_promotion() && !rollout.auto_promote => {
+                let text = format!("The canaries are healthy and wait for the promotion of deployment {id}");
+                reasons.push(Weight::Stuck, stuck_until(text, "deployment promote"));
+            }
+            DeploymentStatus::Running | DeploymentStatus::Successful | DeploymentStatus::Cancelled => {}
+        }
+    }
+
+    fn add_normal(&self, reasons: &mut Reasons) {
+        let (running, complete) = (self.number(ClientStatus::Running), self.number(ClientStatus::Complete));
+        let desired = self.desired();
+        let overdue = self.allocs.iter().filter(|alloc| alloc.exceeded_max_run()).count();
+        if overdue > 0 {
+            let text =
+                format!("{} ended by max_run_duration", count(overdue, "allocation") + verb(overdue, " was", " were"));
+            reasons.add(Weight::Stuck, text, Timestamp::NONE);
+        }
+        let text = if desired == 0 && self.allocs.iter().all(|alloc| alloc.is_terminal()) {
+            "The group has no allocations, because its count is 0 or no node suits it".to_owned()
+        } else if running > 0 {
+            format!("{running} of {} {}", count(desired.max(running), "allocation"), verb(running, "runs", "run"))
+        } else if complete > 0 {
+            format!("{} {} completed", count(complete, "allocation"), verb(complete, "has", "have"))
+        } else {
+            return;
+        };
+        reasons.add(Weight::Normal, text, Timestamp::NONE);
+    }
+}
+
+/// How many allocations of a running deployment are healthy.
+fn healthy_so_far(rollout: &GroupRollout, version: u64) -> String {
+    let (wanted, what) = if rollout.needs_promotion() {
+        (rollout.desired_canaries, "canaries")
+    } else {
+        (rollout.desired_total, "allocations")
+    };
+    format!("{} of {wanted} {what} of version {version} are healthy", rollout.healthy)
+}
+
+fn near_miss(near_miss: &orch_model::evaluation::NearMiss) -> NearMiss {
+    NearMiss { change: near_miss.change.clone(), nodes: u64::from(near_miss.nodes) }
+}
