@@ -7,59 +7,91 @@ use orch_api::client::QueryOptions;
 use orch_model::deployment::DeploymentStatus;
 use tokio::time::Instant;
 
-use super::screen::Screen;
+use super::problem::Problem;
+use super::progress::{Progress, Snapshot};
 use super::{heading, now, step};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
-use crate::output::Verbose;
+use crate::output::{Verbose, printable};
 use crate::retry;
 use crate::terminal;
-use crate::views::{allocations, deployments};
+use crate::views::allocations;
 
 /// Time to wait for the deployment of a rollback.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Shortest time between two requests for the problem of a deployment.
+const EXPLAIN_PAUSE: Duration = Duration::from_millis(500);
+/// In the description of a failed deployment, before the version that is restored.
+const ROLLING_BACK: &str = " - rolling back to job version ";
 
 /// Follows the deployment `id` to its end. If the job is rolled back, follows that deployment as well.
 ///
 /// `wait` is the longest time between two requests. The exit code is a failure unless the deployment `id` succeeds.
 pub(crate) async fn deployment(context: &Context, id: &str, wait: Duration, verbose: Verbose) -> CommandResult {
-    let mut first_code = None;
-    let mut id = id.to_owned();
-    loop {
-        heading(&format!("Monitoring deployment \"{}\"", verbose.id(&id)));
-        terminal::line("");
-        let ended = follow(context, &id, wait, verbose).await?;
-        if verbose.on {
-            print_allocations(context, &id, verbose).await?;
-        }
-        heading(&summary(&ended, verbose));
-        let code = if ended.status == DeploymentStatus::Successful { SUCCESS } else { FAILURE };
-        let code = *first_code.get_or_insert(code);
-        if !is_rolled_back(&ended) {
-            return Ok(code);
-        }
-        match rollback_of(context, &ended).await? {
-            Some(next) => id = next.id,
-            None => {
-                step("The deployment of the rollback has not started yet; see `orch job status`");
-                return Ok(code);
-            }
-        }
+    let (first, problem) = follow(context, id, wait, verbose).await?;
+    if first.status == DeploymentStatus::Successful {
+        return Ok(SUCCESS);
     }
+    let mut last = first.clone();
+    while is_rolled_back(&last) {
+        let Some(next) = rollback_of(context, &last).await? else {
+            step("The deployment of the rollback has not started yet; see `orch job status`");
+            break;
+        };
+        (last, _) = follow(context, &next.id, wait, verbose).await?;
+    }
+    if first.status == DeploymentStatus::Failed {
+        heading(&context.style.red(&failure(&first, problem.as_ref(), &last)));
+    }
+    Ok(FAILURE)
 }
 
-/// Shows the deployment until it has ended.
-async fn follow(context: &Context, id: &str, wait: Duration, verbose: Verbose) -> anyhow::Result<Deployment> {
+/// Shows the deployment until it has ended. Returns it with its last problem.
+async fn follow(
+    context: &Context,
+    id: &str,
+    wait: Duration,
+    verbose: Verbose,
+) -> anyhow::Result<(Deployment, Option<Problem>)> {
+    heading(&format!("Monitoring deployment \"{}\"", verbose.id(id)));
     let mut options = QueryOptions { wait: Some(wait), ..QueryOptions::default() };
-    let mut screen = Screen::stdout();
+    let mut progress = Progress::for_stdout();
+    let (mut problem, mut last_problem, mut asked) = (None, None, None::<Instant>);
     loop {
         let (deployment, meta) = retry::read(async || context.client.deployment(id, &options).await).await?;
-        screen.show(&now(), &deployments::detail(&deployment, verbose, context.style));
-        if deployment.status.is_terminal() {
-            return Ok(deployment);
+        let has_ended = deployment.status.is_terminal();
+        // A large deployment changes many times a second, and each explanation visits all its allocations.
+        if has_ended || asked.is_none_or(|asked| asked.elapsed() >= EXPLAIN_PAUSE) {
+            problem = Problem::of_deployment(context, &deployment, last_problem.as_ref()).await;
+            last_problem = problem.clone().or(last_problem);
+            asked = Some(Instant::now());
+        }
+        let (time, style) = (now(), context.style);
+        let shown = Snapshot { time: &time, deployment: &deployment, problem: problem.as_ref(), verbose, style };
+        terminal::out(progress.render(&shown));
+        if has_ended {
+            if verbose.on {
+                print_allocations(context, id, verbose).await?;
+            }
+            heading(&summary(&deployment, verbose));
+            return Ok((deployment, last_problem));
         }
         options.index = meta.index;
     }
+}
+
+/// The last line after a failed deployment. `last` is that deployment again, or its rollback.
+fn failure(failed: &Deployment, problem: Option<&Problem>, last: &Deployment) -> String {
+    let mut text = format!("Version {} failed", failed.job_version);
+    if let Some(problem) = problem {
+        let cause = problem.cause.as_ref().map_or(&problem.reason.text, |cause| &cause.text);
+        text.push_str(&format!(" ({})", printable(cause.clone())));
+    }
+    if let Some((_, stable)) = failed.status_description.split_once(ROLLING_BACK).filter(|_| last.id != failed.id) {
+        let outcome = if last.status == DeploymentStatus::Successful { "runs again" } else { "could not be restored" };
+        text.push_str(&format!("; version {stable} {outcome}"));
+    }
+    text
 }
 
 async fn print_allocations(context: &Context, id: &str, verbose: Verbose) -> anyhow::Result<()> {
@@ -82,7 +114,7 @@ fn summary(ended: &Deployment, verbose: Verbose) -> String {
 fn is_rolled_back(ended: &Deployment) -> bool {
     ended.status == DeploymentStatus::Failed
         && ended.task_groups.values().any(|group| group.auto_revert)
-        && ended.status_description.contains(" - rolling back to job version ")
+        && ended.status_description.contains(ROLLING_BACK)
 }
 
 /// Waits for the deployment that rolls the job back; `None` if it does not start in time.

@@ -1,6 +1,6 @@
 //! Follows the drain of a node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orch_api::Allocation;
 use orch_api::client::QueryOptions;
@@ -8,7 +8,11 @@ use orch_api::client::QueryOptions;
 use super::{WAIT, now};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
+use crate::views::reasons;
 use crate::{retry, terminal};
+
+/// Jobs on a node that are asked at a time why they stay.
+const MAX_EXPLAINED_JOBS: usize = 20;
 
 /// Prints what happens to the allocations of a node until its drain has ended and they have stopped.
 pub(crate) async fn drain(context: &Context, node: &str) -> CommandResult {
@@ -16,7 +20,8 @@ pub(crate) async fn drain(context: &Context, node: &str) -> CommandResult {
     let mut options = QueryOptions { wait: Some(WAIT), ..QueryOptions::default() };
     let mut node_options = options.clone();
     let mut seen: BTreeMap<String, Seen> = BTreeMap::new();
-    let mut was_draining = false;
+    let mut held = BTreeMap::new();
+    let (mut was_draining, mut index) = (false, 0);
     loop {
         let (found, node_meta) = retry::read(async || context.client.node(node, &node_options).await).await?;
         let (allocs, meta) = retry::read(async || context.client.node_allocations(node, &options).await).await?;
@@ -42,6 +47,32 @@ pub(crate) async fn drain(context: &Context, node: &str) -> CommandResult {
             was_draining = true;
         }
         report(&mut seen, &allocs, &say);
+        // Nothing has changed for a whole wait, so the drain is held up.
+        if std::mem::replace(&mut index, meta.index) == meta.index {
+            explain(context, &mut held, &allocs, &say).await;
+        }
+    }
+}
+
+/// Prints what keeps allocations on the node. `held` has the last such sentence of each group.
+async fn explain(
+    context: &Context,
+    held: &mut BTreeMap<(String, String, String), String>,
+    allocs: &[Allocation],
+    say: &impl Fn(String),
+) {
+    let staying = allocs.iter().filter(|alloc| !alloc.client_status.is_terminal() && !alloc.desired_status.is_stop());
+    let jobs: BTreeSet<_> = staying.map(|alloc| (&alloc.namespace, &alloc.job_id)).collect();
+    for (namespace, job) in jobs.into_iter().take(MAX_EXPLAINED_JOBS) {
+        // Servers of older releases do not explain, and the token may not read the job.
+        let Ok(why) = context.in_namespace(namespace).client.job_reasons(job).await else { continue };
+        for (group, reason) in why.groups.into_iter().filter_map(|group| Some((group.name, group.holds_drain?))) {
+            let before = held.insert((namespace.clone(), job.clone(), group.clone()), reason.text.clone());
+            if before.as_ref() != Some(&reason.text) {
+                say(format!("Job {job:?}, group {group:?}: {}", reasons::sentence(&reason)));
+                reasons::next_step(&reason.command).lines().for_each(|line| say(line.to_owned()));
+            }
+        }
     }
 }
 

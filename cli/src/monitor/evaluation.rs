@@ -9,7 +9,7 @@ use orch_model::allocation::ClientStatus;
 use orch_model::evaluation::EvalStatus;
 use tokio::time::Instant;
 
-use super::{WAIT, deployment, heading, step};
+use super::{Problem, WAIT, deployment, heading, step, steps};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, NOT_PLACED, SUCCESS};
 use crate::output::Verbose;
@@ -20,6 +20,8 @@ use crate::views::placement;
 /// Time to wait until the placed allocations run.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time between two requests for the problem of allocations that have not started.
+const EXPLAIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Follows the evaluation `id` and its follow-ups. The exit code is a failure unless all allocations were placed.
 pub(crate) async fn evaluation(context: &Context, id: &str, verbose: Verbose) -> CommandResult {
@@ -50,7 +52,7 @@ async fn follow(context: &Context, id: &str, until: Until, verbose: Verbose) -> 
         };
         match &next {
             Some(deployment) => step(&format!("Evaluation within deployment: \"{}\"", verbose.id(&deployment.id))),
-            None => monitor.wait_started(&id).await?,
+            None => monitor.wait_started(&eval).await?,
         }
         let code = monitor.print_result(&eval);
         if let Some(next) = next {
@@ -159,17 +161,31 @@ impl Monitor<'_> {
         step(&format!("Allocation \"{id}\" status changed: \"{before}\" -> \"{client_status}\"{why}"));
     }
 
-    /// Waits until the placed allocations run or have ended, at most [`START_TIMEOUT`].
-    async fn wait_started(&mut self, id: &str) -> anyhow::Result<()> {
-        let deadline = Instant::now() + START_TIMEOUT;
-        while !self.print_changes(id).await? {
-            if Instant::now() >= deadline {
+    /// Waits until the placed allocations run, have ended or have a problem, at most [`START_TIMEOUT`].
+    async fn wait_started(&mut self, eval: &Evaluation) -> anyhow::Result<()> {
+        let started = Instant::now();
+        let mut explain_at = started + EXPLAIN_INTERVAL;
+        loop {
+            let have_started = self.print_changes(&eval.id).await?;
+            let has_failed = self.printed.values().any(|status| *status == ClientStatus::Failed);
+            if has_failed || Instant::now() >= explain_at {
+                explain_at = Instant::now() + EXPLAIN_INTERVAL;
+                // Allocations without a node are reported with the evaluation.
+                let problem = Problem::of_job(self.context, &eval.job_id, None).await;
+                if let Some(problem) = problem.filter(|problem| problem.cause.is_some()) {
+                    steps(&problem.render(self.context.style));
+                    return Ok(());
+                }
+            }
+            if have_started {
+                return Ok(());
+            }
+            if started.elapsed() >= START_TIMEOUT {
                 step("Some allocations have not started yet; see `orch job status`");
-                break;
+                return Ok(());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Ok(())
     }
 
     /// Prints how the evaluation ended, and which groups could not be placed. Returns the exit code.

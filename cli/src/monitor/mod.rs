@@ -3,7 +3,8 @@
 mod deployment;
 mod drain;
 mod evaluation;
-mod screen;
+mod problem;
+mod progress;
 
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use crate::terminal;
 pub(crate) use deployment::deployment;
 pub(crate) use drain::drain;
 pub(crate) use evaluation::{evaluation, rollout};
+pub(crate) use problem::Problem;
 
 /// Longest time that the agent holds back the response to a blocking query.
 pub(crate) const WAIT: Duration = Duration::from_secs(2);
@@ -23,6 +25,11 @@ fn heading(text: &str) {
 
 fn step(text: &str) {
     terminal::line(format!("    {}: {text}", now()));
+}
+
+/// Prints each line of `text` as a step.
+fn steps(text: &str) {
+    terminal::out(progress::indented(&format!("    {}: ", now()), text));
 }
 
 fn now() -> String {

@@ -63,6 +63,9 @@ pub(crate) async fn run(context: &Context, args: DeploymentStatusArgs) -> Comman
         return Ok(SUCCESS);
     }
     terminal::out(deployments::detail(&deployment, args.verbose, context.style));
+    if let Some(problem) = monitor::Problem::of_deployment(&context, &deployment, None).await {
+        terminal::out(format!("\n{}", problem.render(context.style)));
+    }
     if args.verbose.on {
         let (allocs, _) = context.client.deployment_allocations(&found.id, &QueryOptions::default()).await?;
         if !allocs.is_empty() {

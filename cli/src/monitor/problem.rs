@@ -1,0 +1,125 @@
+//! The problem of a job or deployment that a command shows while it waits, with the last output of a crashed task.
+
+use std::time::Duration;
+
+use orch_api::Deployment;
+use orch_api::client::{LogOptions, QueryOptions};
+use orch_api::why::{Cause, Reason};
+use orch_model::allocation::ClientStatus;
+use orch_model::deployment::DeploymentStatus;
+
+use crate::context::Context;
+use crate::output::{Style, printable};
+use crate::views::reasons;
+
+const LOG_LINES: usize = 5;
+const LOG_BYTES: u64 = 2048;
+/// The node may be unreachable, which must not hold up the command.
+const LOG_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why allocations do not become healthy.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Problem {
+    pub(super) reason: Reason,
+    /// `None` if allocations have no node.
+    pub(super) cause: Option<Cause>,
+    /// The last lines that the task has written before it exited.
+    output: Vec<String>,
+}
+
+impl Problem {
+    /// The present problem of a job. `known` is the last one, whose log is not read again.
+    ///
+    /// Errors count as no problem: servers of older releases do not explain, and a token may lack `read-logs`.
+    pub(super) async fn of_job(context: &Context, job: &str, known: Option<&Self>) -> Option<Self> {
+        let reasons = context.client.job_reasons(job).await.ok()?;
+        if reasons.cause.is_none() && reasons.groups.iter().all(|group| group.unplaced == 0) {
+            return None;
+        }
+        let output =
+            match (known.filter(|known| known.cause == reasons.cause && !known.output.is_empty()), &reasons.cause) {
+                (Some(known), _) => known.output.clone(),
+                (None, Some(cause)) => last_output(context, cause).await,
+                (None, None) => Vec::new(),
+            };
+        Some(Self { reason: reasons.summary, cause: reasons.cause, output })
+    }
+
+    /// The problem that holds up a deployment, or that has made it fail.
+    pub(crate) async fn of_deployment(
+        context: &Context,
+        deployment: &Deployment,
+        known: Option<&Self>,
+    ) -> Option<Self> {
+        match deployment.status {
+            DeploymentStatus::Running | DeploymentStatus::Paused => {
+                Self::of_job(context, &deployment.job_id, known).await
+            }
+            // The job may be at another version by now.
+            DeploymentStatus::Failed => Self::of_newest_failure(context, &deployment.id, known).await,
+            DeploymentStatus::Successful | DeploymentStatus::Cancelled => None,
+        }
+    }
+
+    async fn of_newest_failure(context: &Context, deployment: &str, known: Option<&Self>) -> Option<Self> {
+        let (allocs, _) = context.client.deployment_allocations(deployment, &QueryOptions::default()).await.ok()?;
+        let failed = allocs.into_iter().filter(|alloc| {
+            alloc.client_status == ClientStatus::Failed
+                || alloc.deployment_status.as_ref().is_none_or(|status| status.healthy != Some(true))
+        });
+        let newest = failed.max_by_key(|alloc| (alloc.client_status == ClientStatus::Failed, alloc.create_index))?;
+        let stored = context.client.allocation_reasons(&newest.id).await.ok()?.cause;
+        // The result of a check is gone once its allocation has stopped.
+        let seen = known.and_then(|known| known.cause.clone());
+        let cause = if stored.as_ref().is_some_and(|cause| cause.has_exited) { stored } else { seen.or(stored) }?;
+        let reason = Reason { text: cause.text.clone(), command: cause.command.clone(), ..Reason::default() };
+        Some(Self { reason, output: last_output(context, &cause).await, cause: Some(cause) })
+    }
+
+    /// The reason, the task's output and the next command, a line each.
+    pub(crate) fn render(&self, style: Style) -> String {
+        self.render_after(None, style)
+    }
+
+    /// The same without the parts that were shown for `earlier`.
+    pub(super) fn render_after(&self, earlier: Option<&Self>, style: Style) -> String {
+        let Self { reason, output, cause: _ } = self;
+        let mut text = String::new();
+        if earlier.is_none_or(|earlier| !earlier.reason.text.starts_with(&reason.text)) {
+            text = format!("{}\n", style.red(&reasons::sentence(reason)));
+        }
+        // A task that crashes again appends the same lines.
+        if earlier.is_none_or(|earlier| earlier.output.last() != output.last()) {
+            text.extend(output.iter().map(|line| format!("  | {line}\n")));
+        }
+        if earlier.is_none_or(|earlier| earlier.reason.command != reason.command) {
+            text.push_str(&reasons::next_step(&reason.command));
+        }
+        text
+    }
+}
+
+/// The end of stderr, or else of stdout, of a task that has exited.
+async fn last_output(context: &Context, cause: &Cause) -> Vec<String> {
+    for kind in ["stderr", "stdout"].into_iter().filter(|_| cause.has_exited) {
+        let Ok(Ok(bytes)) = tokio::time::timeout(LOG_TIMEOUT, end_of_log(context, cause, kind)).await else { break };
+        let text = String::from_utf8_lossy(&bytes);
+        let lines: Vec<_> = text.lines().filter(|line| !line.trim().is_empty()).collect();
+        if !lines.is_empty() {
+            let last = &lines[lines.len().saturating_sub(LOG_LINES)..];
+            return last.iter().map(|line| printable(line.replace('\t', "    "))).collect();
+        }
+    }
+    Vec::new()
+}
+
+async fn end_of_log(context: &Context, cause: &Cause, kind: &str) -> anyhow::Result<Vec<u8>> {
+    let (task, kind) = (cause.task.clone(), kind.to_owned());
+    let options = LogOptions { task, kind, origin: "end".to_owned(), offset: LOG_BYTES, follow: false };
+    let mut frames = context.client.logs(&cause.allocation, &options).await?;
+    let mut bytes = Vec::new();
+    while let Some(frame) = frames.next().await? {
+        bytes.extend_from_slice(&frame.data.0);
+    }
+    Ok(bytes)
+}
