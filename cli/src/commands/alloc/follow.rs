@@ -15,7 +15,7 @@ const CONTENT_PAUSE: Duration = Duration::from_millis(250);
 
 /// How much of a file to print.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tail {
+pub(crate) enum Tail {
     /// The whole file.
     All,
     /// The last lines.
@@ -26,7 +26,7 @@ pub(super) enum Tail {
 
 impl Tail {
     /// From the flags `-tail`, `-n` and `-c`.
-    pub(super) fn of(tail: bool, lines: Option<u64>, bytes: Option<u64>) -> anyhow::Result<Self> {
+    pub(crate) fn of(tail: bool, lines: Option<u64>, bytes: Option<u64>) -> anyhow::Result<Self> {
         match (lines, bytes) {
             (Some(_), Some(_)) => anyhow::bail!("-n and -c cannot be used together"),
             (Some(lines), None) => Ok(Self::Lines(lines)),
@@ -37,7 +37,7 @@ impl Tail {
     }
 
     /// Where to start reading: the origin and the offset from it.
-    pub(super) fn position(self) -> (&'static str, u64) {
+    pub(crate) fn position(self) -> (&'static str, u64) {
         match self {
             Self::All => ("start", 0),
             Self::Bytes(bytes) => ("end", bytes),
@@ -48,7 +48,7 @@ impl Tail {
 
 /// Where to print.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Destination {
+pub(crate) enum Destination {
     Stdout,
     Stderr,
 }
@@ -64,7 +64,7 @@ impl Destination {
 
 /// Prints frames until the stream ends. [`Tail::Lines`] limits the present content of the file, not what is appended to
 /// it.
-pub(super) async fn copy(mut frames: Frames, tail: Tail, follow: bool, to: Destination) -> anyhow::Result<()> {
+pub(crate) async fn copy(mut frames: Frames, tail: Tail, follow: bool, to: Destination) -> anyhow::Result<()> {
     let Tail::Lines(lines) = tail else {
         while let Some(frame) = frames.next().await? {
             print(&frame, to);
@@ -127,7 +127,7 @@ fn last_lines(bytes: &[u8], lines: u64) -> &[u8] {
 }
 
 /// Runs `copying` until it ends or the user presses Ctrl-C, which is not an error.
-pub(super) async fn until_interrupted(copying: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+pub(crate) async fn until_interrupted(copying: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     tokio::select! {
         result = copying => result,
         _ = tokio::signal::ctrl_c() => Ok(()),

@@ -70,16 +70,16 @@ pub(crate) async fn run(context: &Context, args: AllocLogsArgs) -> CommandResult
 }
 
 /// The logs of one task, with the options for reading them.
-struct TaskLogs<'a> {
-    context: &'a Context,
-    alloc: &'a Allocation,
-    task: &'a str,
-    tail: Tail,
-    follow: bool,
+pub(crate) struct TaskLogs<'a> {
+    pub(crate) context: &'a Context,
+    pub(crate) alloc: &'a Allocation,
+    pub(crate) task: &'a str,
+    pub(crate) tail: Tail,
+    pub(crate) follow: bool,
 }
 
 impl TaskLogs<'_> {
-    async fn copy(&self, kind: &str, to: Destination) -> anyhow::Result<()> {
+    pub(crate) async fn copy(&self, kind: &str, to: Destination) -> anyhow::Result<()> {
         let (origin, offset) = self.tail.position();
         let options = LogOptions {
             task: self.task.to_owned(),

@@ -2,7 +2,7 @@
 
 mod checks;
 pub(crate) mod exec;
-mod follow;
+pub(crate) mod follow;
 pub(crate) mod fs;
 pub(crate) mod logs;
 mod pause;
@@ -11,7 +11,7 @@ mod restart;
 mod signal;
 pub(crate) mod status;
 mod stop;
-mod target;
+pub(crate) mod target;
 mod why;
 
 use clap::Subcommand;

@@ -10,7 +10,7 @@ use crate::resolve;
 
 /// The allocation with the ID `given`; with `by_job`, an allocation of the job `given`, preferably a running one, in
 /// `group` if set.
-pub(super) async fn allocation(
+pub(crate) async fn allocation(
     context: &Context,
     given: &str,
     by_job: bool,
@@ -42,7 +42,7 @@ async fn of_job(context: &Context, given: &str, group: Option<&str>) -> anyhow::
 }
 
 /// Checks the name of a task. Without a name, returns the only task.
-pub(super) fn task(alloc: &Allocation, named: Option<&str>) -> anyhow::Result<String> {
+pub(crate) fn task(alloc: &Allocation, named: Option<&str>) -> anyhow::Result<String> {
     let tasks = tasks(alloc);
     match (named, tasks.as_slice()) {
         (Some(name), tasks) if tasks.iter().any(|task| task == name) => Ok(name.to_owned()),
@@ -59,7 +59,7 @@ pub(super) fn task(alloc: &Allocation, named: Option<&str>) -> anyhow::Result<St
 }
 
 /// The names of all tasks, in the order of the job file.
-pub(super) fn tasks(alloc: &Allocation) -> Vec<String> {
+pub(crate) fn tasks(alloc: &Allocation) -> Vec<String> {
     let group = alloc.job.as_ref().and_then(|job| job.task_groups.iter().find(|group| group.name == alloc.task_group));
     match group {
         Some(group) => group.tasks.iter().map(|task| task.name.clone()).collect(),

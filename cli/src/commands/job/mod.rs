@@ -11,6 +11,7 @@ mod file;
 mod history;
 pub(crate) mod init;
 pub(crate) mod inspect;
+mod logs;
 mod periodic;
 pub(crate) mod plan;
 mod promote;
@@ -43,8 +44,10 @@ pub(crate) enum JobCommand {
     Plan(plan::JobPlanArgs),
     /// List jobs, or show the status of one
     Status(status::JobStatusArgs),
-    /// Explain the state of a job: what it waits for, and why allocations have no node
+    /// Explain the state of a job: why tasks fail, what it waits for, and why allocations have no node
     Why(why::JobWhyArgs),
+    /// Show stdout and stderr of one allocation of a job: one that has crashed, or else the newest
+    Logs(logs::JobLogsArgs),
     /// Stop jobs
     Stop(stop::JobStopArgs),
     /// Start stopped jobs again
@@ -95,6 +98,7 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> CommandResult
         JobCommand::Plan(args) => plan::run(context, args).await,
         JobCommand::Status(args) => status::run(context, args).await,
         JobCommand::Why(args) => why::run(context, args).await,
+        JobCommand::Logs(args) => logs::run(context, args).await,
         JobCommand::Stop(args) => stop::run(context, args).await,
         JobCommand::Start(args) => start::run(context, args).await,
         JobCommand::Restart(args) => restart::run(context, args).await,
