@@ -6,6 +6,7 @@
 
 mod access;
 mod browser;
+mod causes;
 mod certificates;
 mod chaos;
 mod churn;
