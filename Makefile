@@ -10,7 +10,7 @@ PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 # The profile of the test runner, as .config/nextest.toml describes it.
 PROFILE ?= $(if $(CI),ci,default)
 
-.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-kms test-upgrade compare dist test-dist weight bench chaos churn density demo demo-stop clean
+.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-kms test-upgrade compare fuzz dist test-dist weight bench chaos churn density demo demo-stop clean
 
 help:
 	@echo 'make demo       build, start a development agent and run examples/web.hcl on it'
@@ -20,7 +20,8 @@ help:
 	@echo 'make test-guest  tests of control groups in an emulated machine that has version 2 alone'
 	@echo 'make test-kms   keys of real key management services, and secrets of OpenBao'
 	@echo 'make test-upgrade  upgrades a cluster of each release agent by agent, under writes'
-	@echo 'make compare    puts the same cases to orch and to Traefik; `make test` uses its recorded answers'
+	@echo 'make compare    puts the same cases to orch, Traefik and Nomad; `make test` uses their recorded answers'
+	@echo 'make fuzz       damaged input for each parser; FOR=10m for each, TARGET=templates for one'
 	@echo 'make check      format, dependencies, lints, doctests, documentation: what CI runs before the tests'
 	@echo 'make dist       a tarball and a Debian package, for glibc 2.28 and later'
 	@echo 'make test-dist  installs, upgrades and removes those packages in a container with systemd'
@@ -63,6 +64,10 @@ compare: setup-tests
 	@.ci/setup peers $(CARGO_TARGET_DIR)/peers
 	cargo build --locked
 	ORCH_PEERS=$(CARGO_TARGET_DIR)/peers/bin ORCH_BIN=$(DEBUG_BIN) cargo nextest run --locked -p orch-tests --test e2e compare::
+
+FOR ?= 1m
+fuzz: setup
+	FUZZ_FOR=$(FOR) cargo test --locked -p orch-tests --test fuzz -- --nocapture $(TARGET)
 
 test-guest: setup-tests
 	@set -o pipefail; built=$$(cargo test --workspace --locked --test it --no-run --message-format=json-render-diagnostics \

@@ -46,6 +46,7 @@ use std::path::PathBuf;
 use orch_ingress_tags::{IpNet, Operator};
 use serde::{Deserialize, Serialize};
 
+pub use self::http1::replay::{Replayed, replay_response};
 pub use self::keeper::Keeper;
 pub use self::process::{CHILD, REPLACE, child_main};
 pub use self::transport::Transport;

@@ -8,6 +8,7 @@ mod body;
 mod decode;
 mod encode;
 mod pool;
+pub(crate) mod replay;
 
 use std::io;
 use std::sync::Arc;
