@@ -47,7 +47,12 @@ fn invalid(reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::E
 
 /// More bytes are needed, unless there are too many already.
 fn incomplete<T>(unread: &Bytes, limit: usize) -> io::Result<Option<T>> {
-    if unread.len() < limit { Ok(None) } else { Err(invalid("a head, trailer or chunk line is too long")) }
+    within(unread.len(), limit).map(|_| None)
+}
+
+/// Also for complete parts, so that the result does not depend on how the bytes arrive.
+fn within(length: usize, limit: usize) -> io::Result<usize> {
+    if length <= limit { Ok(length) } else { Err(invalid("a head, trailer or chunk line is too long")) }
 }
 
 /// The head of the response to a request with this method.
@@ -71,7 +76,7 @@ pub(super) fn head(unread: &mut Bytes, method: &Method) -> io::Result<Option<Hea
         response.extensions_mut().insert(ReasonPhrase::try_from(reason.as_bytes()).map_err(invalid)?);
     }
     let is_http11 = parsed.version == Some(1);
-    unread.advance(length);
+    unread.advance(within(length, MAX_HEAD_BYTES)?);
     let (decoder, is_reusable) = framing(&mut response, method)?;
     let says = |option: &[u8]| tokens(response.headers(), CONNECTION).any(|token| token.eq_ignore_ascii_case(option));
     let keeps_alive = is_reusable && !says(b"close") && (is_http11 || says(b"keep-alive"));
@@ -148,7 +153,7 @@ impl BodyDecoder {
                     let parsed = httparse::parse_chunk_size(unread).ok().filter(|_| unread[0].is_ascii_hexdigit());
                     let parsed = parsed.ok_or_else(|| invalid("a chunk has no valid size"))?;
                     let Status::Complete((length, size)) = parsed else { return incomplete(unread, MAX_CHUNK_LINE) };
-                    unread.advance(length);
+                    unread.advance(within(length, MAX_CHUNK_LINE)?);
                     *self = if size == 0 { Self::Trailers } else { Self::Chunk(size) };
                 }
                 Self::ChunkEnd if unread.starts_with(b"\r\n") => {
@@ -178,7 +183,7 @@ impl BodyDecoder {
             return incomplete(unread, MAX_HEAD_BYTES);
         };
         let trailers = (!fields.is_empty()).then(|| header_map(unread, fields)).transpose()?;
-        unread.advance(length);
+        unread.advance(within(length, MAX_HEAD_BYTES)?);
         *self = Self::Done;
         Ok(trailers.map(Frame::trailers))
     }
@@ -281,6 +286,7 @@ mod tests {
             &format!("{chunked}-2\r\n"),
             &format!("{chunked}10000000000000000\r\n"),
             &format!("{chunked}2;{}", "x".repeat(MAX_CHUNK_LINE)),
+            &format!("{chunked}2;{}\r\nab\r\n0\r\n\r\n", "x".repeat(MAX_CHUNK_LINE)),
             &format!("Long: {}", "x".repeat(MAX_HEAD_BYTES)),
             &("Many: x\r\n".repeat(MAX_HEADERS + 1) + "\r\n"),
         ] {
