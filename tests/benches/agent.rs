@@ -33,11 +33,13 @@ fn main() -> Result<()> {
     resident("idle RSS of a dev agent that has run a job", &dev, 35)?;
     drop(dev);
     let cluster = Cluster::builder().servers(3).clients(1).start();
+    cluster.api().register(&jobs::sleeper("first"))?;
+    cluster.api().wait_running("first", 1, IDLE);
     std::thread::sleep(IDLE);
     let leader = cluster.wait_leader();
     resident("idle RSS of a server, the leader of three", &cluster.servers[leader], 30)?;
     resident("idle RSS of a server, a follower of three", &cluster.servers[(leader + 1) % 3], 30)?;
-    resident("idle RSS of a client agent", &cluster.clients[0], 25)?;
+    resident("idle RSS of a client that has run a job", &cluster.clients[0], 25)?;
     Ok(())
 }
 
