@@ -22,7 +22,7 @@ const CHECKED_SERVICE: &str = r#"
         type     = "http"
         path     = "/helth"
         interval = "1s"
-        timeout  = "1s"
+        timeout  = "30s"
       }
     }
     restart {"#;

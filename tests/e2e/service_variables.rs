@@ -32,7 +32,7 @@ const TASK: &str = r#"
           type     = "http"
           path     = "/${secret.site.key}"
           interval = "1s"
-          timeout  = "1s"
+          timeout  = "30s"
         }
       }
       resources {
@@ -63,7 +63,8 @@ fn each_service_has_the_values_of_its_task_also_after_a_restart_of_the_agent() {
         json!({ "domain": "example.com", "key": "sesame" })
     );
     let tasks = ["shop", "admin"].map(|name| TASK.replace("NAME_OF_TASK", name)).concat();
-    let network = "network {\n port \"shop\" {}\n port \"admin\" {}\n}";
+    // Without a deployment, whose success would change the instances.
+    let network = "update {\n max_parallel = 0\n}\nnetwork {\n port \"shop\" {}\n port \"admin\" {}\n}";
     cluster.run_job(&format!("job \"pair\" {{\n group \"pair\" {{\n{network}\n{tasks}\n}}\n}}\n"));
     let alloc = api.wait_running("pair", 1, SOON).remove(0).id;
     let registered = || {
@@ -76,6 +77,8 @@ fn each_service_has_the_values_of_its_task_also_after_a_restart_of_the_agent() {
             })
         })
     };
+    // Both instances have the index of their allocation's last change, so they are read again once both pass.
+    registered();
     let before = registered();
 
     cluster.clients[0].kill();
