@@ -20,7 +20,7 @@ use crate::{AddressPolicy, Config};
 pub(crate) struct FollowedAuthServices(BTreeMap<String, Interest>);
 
 impl FollowedAuthServices {
-    /// Follows the services that tags or the operator's middlewares name now. Returns those that are known already.
+    /// Follows the services that tags or the operator's middlewares name now. Returns the known instances.
     pub(crate) fn update(&mut self, catalog: &Arc<Catalog>, config: &Config) -> BTreeMap<String, Instances> {
         let list = catalog.list().unwrap_or_default();
         let tags = list.iter().flat_map(|namespace| &namespace.services).flat_map(|service| &service.tags);

@@ -17,7 +17,7 @@ pub(crate) fn forget(address: IpAddr) -> io::Result<()> {
     delete(address, ConntrackMessage::Get(Vec::new()), |_, reply| has_address(reply, &IPTuple::SourceAddress(address)))
 }
 
-/// Forgets UDP flows to ports of the host that do not lead where the ports do now, such as those that began without a rule.
+/// Deletes stale conntrack entries of UDP flows to forwarded ports, such as flows that began before their rule existed.
 pub(crate) fn forget_stale(ports: &[PortForward]) -> io::Result<()> {
     let is_stale = |original: &[Tuple], reply: &[Tuple]| {
         let leads_elsewhere = |port: &PortForward| {

@@ -20,7 +20,7 @@ pub struct Replayed {
 ///
 /// # Errors
 ///
-/// Those that make the proxy answer 502, or break off the body.
+/// The response is malformed or exceeds a limit. The proxy would answer 502, or abort the body.
 pub fn replay_response(bytes: &[u8], piece: usize) -> io::Result<Replayed> {
     let (mut replayed, mut body_decoder, mut unread) = (Replayed::default(), None, Bytes::new());
     for piece in bytes.chunks(piece) {

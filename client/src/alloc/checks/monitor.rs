@@ -21,7 +21,7 @@ const FIRST_INTERVAL: Nanos = Nanos(250_000_000);
 const FIRST_SCRIPT_INTERVAL: Nanos = Nanos::from_secs(1);
 /// An instance that starts slowly is checked after each further tenth of the time since its start.
 const START_FRACTION: i64 = 10;
-/// Time for which a check of a new instance fails before the servers are told how. Most instances are ready by then.
+/// Grace period before the failing check of a new instance is reported. Most instances are ready by then.
 const FAILURE_DELAY: Nanos = Nanos::from_secs(2);
 /// Different failures that are reported until a check passes again. Each costs an entry in the log.
 const MAX_FAILURE_TEXTS: u8 = 3;

@@ -21,7 +21,7 @@ pub(super) fn swapped(s: &str) -> String {
     s.chars().map(|c| if c.is_uppercase() { lower_char(c) } else { upper_char(c) }).collect()
 }
 
-/// Changes the characters at the start and after those that `separates`.
+/// Applies `change` to the first character of each word. `separates` recognises the characters between words.
 fn change_initials(s: &str, separates: fn(char) -> bool, change: fn(char) -> char) -> String {
     let before = std::iter::once(' ').chain(s.chars());
     s.chars().zip(before).map(|(c, before)| if separates(before) { change(c) } else { c }).collect()
