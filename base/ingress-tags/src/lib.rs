@@ -137,6 +137,8 @@ pub struct Target {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StickyCookie {
     pub name: String,
+    pub path: String,
+    pub is_http_only: bool,
     /// Such as `; Secure`.
     pub attributes: String,
 }
@@ -145,7 +147,13 @@ impl StickyCookie {
     /// Named after the service, because several services of one host share its cookies.
     pub(crate) fn of(service: &str) -> Self {
         let service = service.replace(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-', "_");
-        Self { name: format!("orch_{service}"), attributes: String::new() }
+        Self { name: format!("orch_{service}"), path: "/".to_owned(), is_http_only: true, attributes: String::new() }
+    }
+
+    /// The value of `Set-Cookie` that names an instance.
+    pub fn header(&self, instance: &str) -> String {
+        let Self { name, path, is_http_only, attributes } = self;
+        format!("{name}={instance}; Path={path}{}{attributes}", if *is_http_only { "; HttpOnly" } else { "" })
     }
 }
 

@@ -335,7 +335,11 @@ fn set(target: &mut Target, service: &str, setting: &str, value: &str) -> Result
                 Some("name") => value.clone_into(&mut cookie.name),
                 Some("secure") if is_set()? => cookie.attributes.push_str("; Secure"),
                 Some("samesite") => cookie.attributes.push_str(&format!("; SameSite={value}")),
-                Some("maxage") => cookie.attributes.push_str(&format!("; Max-Age={value}")),
+                Some("path") if !value.is_empty() => value.clone_into(&mut cookie.path),
+                Some("domain") if !value.is_empty() => cookie.attributes.push_str(&format!("; Domain={value}")),
+                Some("httponly") => cookie.is_http_only = boolean(value) != Some(false),
+                // For Traefik, 0 means until the browser is closed. A browser would delete the cookie at once.
+                Some("maxage") if value != "0" => cookie.attributes.push_str(&format!("; Max-Age={value}")),
                 _ => {}
             }
         }
@@ -436,6 +440,24 @@ mod tests {
         let stream =
             ["traefik.tcp.routers.a.rule=HostSNI(`*`)", "traefik.tcp.services.a.loadbalancer.serverstransport=b"];
         assert!(read_all(&stream).routers[0].unsupported.is_some());
+    }
+
+    #[test]
+    fn each_option_of_a_sticky_cookie_is_applied() {
+        for (option, header) in [
+            ("name=st", "st=1; Path=/; HttpOnly"),
+            ("path=/app", "orch_shop=1; Path=/app; HttpOnly"),
+            ("domain=a.b", "orch_shop=1; Path=/; HttpOnly; Domain=a.b"),
+            ("httpOnly=false", "orch_shop=1; Path=/"),
+            ("secure=true", "orch_shop=1; Path=/; HttpOnly; Secure"),
+            ("sameSite=lax", "orch_shop=1; Path=/; HttpOnly; SameSite=lax"),
+            ("maxAge=60", "orch_shop=1; Path=/; HttpOnly; Max-Age=60"),
+            ("maxAge=0", "orch_shop=1; Path=/; HttpOnly"),
+        ] {
+            let tag = format!("traefik.http.services.a.loadbalancer.sticky.cookie.{option}");
+            let cookie = read_all(&["traefik.enable=true", &tag]).routers.remove(0).target.sticky.unwrap();
+            assert_eq!(cookie.header("1"), header);
+        }
     }
 
     #[test]

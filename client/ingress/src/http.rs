@@ -247,11 +247,10 @@ impl Proxy {
         }
         remove_hop_by_hop(response.headers_mut());
         outgoing.change_response(response.headers_mut());
-        if let Some(cookie) = &target.sticky {
-            let value = format!("{}={}; Path=/; HttpOnly{}", cookie.name, backend.cookie, cookie.attributes);
-            if let Ok(value) = HeaderValue::from_str(&value) {
-                response.headers_mut().append(SET_COOKIE, value);
-            }
+        if let Some(cookie) = &target.sticky
+            && let Ok(value) = HeaderValue::from_str(&cookie.header(&backend.cookie))
+        {
+            response.headers_mut().append(SET_COOKIE, value);
         }
         Attempt::Answered(response)
     }
