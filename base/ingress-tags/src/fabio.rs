@@ -36,7 +36,7 @@ pub(crate) fn read(text: &str, budget: &Budget) -> Result<Router, String> {
             ("allow", list) => {
                 let networks = list.split(',').map(|item| item.strip_prefix("ip:").ok_or(item).and_then(network));
                 match networks.collect::<Result<Vec<_>, _>>() {
-                    Ok(networks) => router.actions.push(Action::AllowClients(networks)),
+                    Ok(networks) => router.actions.push(Action::AllowClients(networks, crate::IpStrategy::Client)),
                     Err(wrong) => router.unsupported = Some(format!("{wrong:?} is not a network")),
                 }
             }

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 pub use ipnet::IpNet;
 
 use self::limits::Budget;
-pub use self::middleware::{Action, Cors, ForwardAuth, RateLimit};
+pub use self::middleware::{Action, Cors, ForwardAuth, IpStrategy, RateLimit};
 pub use self::pattern::Pattern;
 pub use self::rule::{Matcher, Rule, Subject};
 use self::traefik::Settings;

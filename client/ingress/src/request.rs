@@ -9,7 +9,7 @@ use ::http::uri::{PathAndQuery, Scheme};
 use ::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, Version};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
-use orch_ingress_tags::Subject;
+use orch_ingress_tags::{IpStrategy, Subject};
 
 use crate::backend::Backend;
 use crate::body::RequestBody;
@@ -170,6 +170,13 @@ impl Pending {
         let client = addresses.clone().find(|address| !config.trusts(*address)).or_else(|| addresses.last());
         self.client = client.map_or(sender, |client| client.to_canonical());
         (!claimed.is_empty()).then(|| address_value(format!("{}, {sender}", claimed.join(", "))))
+    }
+
+    /// The client according to a middleware's strategy.
+    pub(crate) fn client_by(&self, strategy: &IpStrategy) -> Option<IpAddr> {
+        let forwarded = self.headers.get(X_FORWARDED_FOR).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        // The last entry is the sender, which this proxy has added. Only a trusted sender has entries before it.
+        strategy.address(self.client, forwarded.rsplit_once(',').map_or("", |(received, _)| received))
     }
 
     pub(crate) fn route<'t>(&self, table: &'t Table, from: &Connection) -> Option<&'t Route> {

@@ -61,7 +61,8 @@ const MANY_CLIENTS: usize = 10_000;
 /// What is left of a limit, by route.
 type ByLimit<K, V> = Mutex<HashMap<(Arc<RouteName>, K), Arc<V>>>;
 
-type Limiter = RateLimiter<IpAddr, HashMapStateStore<IpAddr>, DefaultClock>;
+/// By client. Requests without the address that an `ipstrategy` asks for share one limit.
+type Limiter = RateLimiter<Option<IpAddr>, HashMapStateStore<Option<IpAddr>>, DefaultClock>;
 
 /// Applies the steps of routes.
 pub(crate) struct Steps {
@@ -137,12 +138,13 @@ impl Steps {
             Action::ForwardAuth(authority) => {
                 Box::pin(self.ask(&request.method, &route.name, authority, outgoing)).await?;
             }
-            Action::AllowClients(networks) => {
-                if !networks.iter().any(|network| network.contains(&request.client)) {
+            Action::AllowClients(networks, strategy) => {
+                let client = request.client_by(strategy);
+                if !client.is_some_and(|client| networks.iter().any(|network| network.contains(&client))) {
                     return Err(refusal(StatusCode::FORBIDDEN));
                 }
             }
-            Action::RateLimit(limit) => self.check_rate(request.client, &route.name, *limit)?,
+            Action::RateLimit(limit, strategy) => self.check_rate(request.client_by(strategy), &route.name, *limit)?,
             Action::MaxOpenRequests(most) => {
                 let mut all = self.places.lock();
                 let places = all.entry((Arc::clone(&route.name), *most));
@@ -284,7 +286,7 @@ impl Steps {
         self.authorities.request(question).await.map_err(|error| format!("{context}{}", ErrorChain(&error)))
     }
 
-    fn check_rate(&self, client: IpAddr, name: &Arc<RouteName>, limit: RateLimit) -> Result<(), Box<Reply>> {
+    fn check_rate(&self, client: Option<IpAddr>, name: &Arc<RouteName>, limit: RateLimit) -> Result<(), Box<Reply>> {
         let limiter = Arc::clone(self.limiters.lock().entry((Arc::clone(name), limit)).or_insert_with(|| {
             let quota = Quota::with_period(limit.period / limit.average.max(1));
             let quota = quota.unwrap_or_else(|| Quota::per_second(NonZeroU32::MAX));

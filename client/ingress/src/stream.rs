@@ -87,7 +87,9 @@ async fn server_name(stream: &TcpStream) -> String {
 fn allows(route: &Route, from: &Connection) -> bool {
     let client = from.client.ip().to_canonical();
     route.router.actions.iter().all(|action| match action {
-        Action::AllowClients(networks) => networks.iter().any(|network| network.contains(&client)),
+        Action::AllowClients(networks, strategy) => {
+            strategy.address(client, "").is_some_and(|client| networks.iter().any(|network| network.contains(&client)))
+        }
         _ => true,
     })
 }

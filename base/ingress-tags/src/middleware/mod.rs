@@ -1,6 +1,7 @@
 //! What happens to requests and responses on their way.
 
 mod headers;
+mod ip_strategy;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use ::http::{HeaderName, HeaderValue};
 use ipnet::IpNet;
 
+pub use self::ip_strategy::IpStrategy;
 use crate::Operator;
 use crate::limits::{Budget, MAX_MIDDLEWARES};
 use crate::pattern::Pattern;
@@ -66,8 +68,8 @@ pub enum Action {
     /// Another server decides about the request.
     ForwardAuth(ForwardAuth),
     /// Only these clients get an answer.
-    AllowClients(Vec<IpNet>),
-    RateLimit(RateLimit),
+    AllowClients(Vec<IpNet>, IpStrategy),
+    RateLimit(RateLimit, IpStrategy),
     /// Requests that a client may have open at the same time.
     MaxOpenRequests(u32),
     MaxBodyBytes(u64),
@@ -262,12 +264,8 @@ impl Options<'_> {
             "basicauth" => self.basic_auth()?,
             "forwardauth" => self.forward_auth()?,
             "ipallowlist" | "ipwhitelist" => {
-                self.only(&["sourcerange"])?;
-                let network = |text: String| {
-                    let address = || text.parse().map(|address: std::net::IpAddr| address.into());
-                    text.parse().or_else(|_| address()).map_err(|_| format!("has {text:?}, which is not a network"))
-                };
-                Action::AllowClients(self.list("sourcerange").into_iter().map(network).collect::<Result<_, _>>()?)
+                self.only(&["sourcerange", "ipstrategy.depth", "ipstrategy.excludedips"])?;
+                Action::AllowClients(self.networks("sourcerange")?, self.ip_strategy("ipstrategy.")?)
             }
             "ratelimit" => return self.rate_limit().map(Vec::from_iter),
             "inflightreq" => {
@@ -339,17 +337,19 @@ impl Options<'_> {
 
     /// `None` without an average, which is no limit.
     fn rate_limit(&self) -> Result<Option<Action>, String> {
-        self.only(&["average", "burst", "period"])?;
+        let source = ["sourcecriterion.ipstrategy.depth", "sourcecriterion.ipstrategy.excludedips"];
+        self.only(&[&source[..], &["average", "burst", "period"]].concat())?;
         let period = self.get("period").unwrap_or("1s");
         let seconds = || period.parse().ok().map(Duration::from_secs);
         let nanoseconds = orch_go_syntax::duration::parse(period).ok().and_then(|period| u64::try_from(period).ok());
         let period = nanoseconds.map(Duration::from_nanos).or_else(seconds).filter(|period| !period.is_zero());
         let Some(average) = self.number("average")?.filter(|average| *average > 0) else { return Ok(None) };
-        Ok(Some(Action::RateLimit(RateLimit {
+        let limit = RateLimit {
             average,
             period: period.ok_or("has an invalid period")?,
             burst: self.number("burst")?.unwrap_or(1).max(1),
-        })))
+        };
+        Ok(Some(Action::RateLimit(limit, self.ip_strategy("sourcecriterion.ipstrategy.")?)))
     }
 }
 

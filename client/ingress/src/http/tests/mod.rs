@@ -1,4 +1,5 @@
 mod connections;
+mod ip_strategies;
 mod transports;
 
 use std::net::SocketAddr;
