@@ -25,6 +25,7 @@ mod metrics;
 mod passwords;
 mod path;
 mod ports;
+mod postgres;
 mod process;
 mod proxy_protocol;
 mod redirect;

@@ -30,7 +30,7 @@ use crate::http::Proxy;
 use crate::request::{Connection, HttpConnection};
 use crate::socket::Socket;
 use crate::steps::Steps;
-use crate::stream::{self, Kind};
+use crate::stream::{self, Hello, Kind};
 use crate::table::Table;
 use crate::tls::{ACME_PROTOCOL, CertificateStore};
 use crate::traffic::Traffic;
@@ -262,7 +262,7 @@ impl Listener {
 }
 
 async fn serve_connection(
-    stream: TcpStream,
+    mut stream: TcpStream,
     from: Connection,
     tls: Option<Arc<ServerConfig>>,
     table: watch::Receiver<Arc<Table>>,
@@ -270,26 +270,25 @@ async fn serve_connection(
     stop: CancellationToken,
 ) {
     let current = Arc::clone(&table.borrow());
-    let (kind, host) = stream::kind_of(&current, &from, &stream).await;
+    let Some((kind, hello)) = stream::kind_of(&current, &from, &mut stream).await else { return };
     drop(current);
     if kind == (Kind::Stream { passthrough: true }) {
-        return stream::pass_on(table, &proxy.traffic, &from, &host, stream).await;
+        return stream::pass_on(table, &proxy.traffic, &from, &hello, stream).await;
     }
     match tls {
         Some(mut tls) => {
             if kind != Kind::Http {
-                // The instance may not speak it.
-                Arc::make_mut(&mut tls).alpn_protocols.retain(|protocol| protocol != b"h2");
+                Arc::make_mut(&mut tls).alpn_protocols = hello.stream_protocols();
             }
             let accepted = TlsAcceptor::from(tls).accept(stream);
             // Clients that do not agree on encryption are none.
             let Ok(Ok(stream)) = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, accepted).await else { return };
             // A certificate authority has seen what it wanted to see.
             if stream.get_ref().1.alpn_protocol() != Some(ACME_PROTOCOL) {
-                serve_stream(stream, kind, from, &host, table, proxy, stop).await;
+                serve_stream(stream, kind, from, &hello, table, proxy, stop).await;
             }
         }
-        None => serve_stream(stream, kind, from, &host, table, proxy, stop).await,
+        None => serve_stream(stream, kind, from, &hello, table, proxy, stop).await,
     }
 }
 
@@ -297,7 +296,7 @@ async fn serve_stream<S>(
     stream: S,
     kind: Kind,
     from: Connection,
-    host: &str,
+    hello: &Hello,
     table: watch::Receiver<Arc<Table>>,
     proxy: Arc<Proxy>,
     stop: CancellationToken,
@@ -305,7 +304,7 @@ async fn serve_stream<S>(
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     if kind != Kind::Http {
-        return stream::pass_on(table, &proxy.traffic, &from, host, stream).await;
+        return stream::pass_on(table, &proxy.traffic, &from, hello, stream).await;
     }
     let from = Arc::new(HttpConnection::new(from));
     let service = service_fn(move |request| Arc::clone(&proxy).serve(Arc::clone(&from), request));

@@ -14,9 +14,11 @@ use tokio_util::io::InspectReader;
 
 use crate::access_log::LoggedRequest;
 use crate::backend::choose;
+use crate::postgres;
 use crate::proxy_protocol::header;
 use crate::request::Connection;
 use crate::table::{Route, Table};
+use crate::tls::ACME_PROTOCOL;
 use crate::traffic::{Exchange, Traffic};
 
 /// Time for the first message of an encrypted connection.
@@ -36,18 +38,46 @@ pub(crate) enum Kind {
     },
 }
 
-/// Decides by the name that the client asks for.
-pub(crate) async fn kind_of(table: &Table, from: &Connection, stream: &TcpStream) -> (Kind, String) {
-    if !table.has_streams(from.entry_point) {
-        return (Kind::Http, String::new());
+/// What a client says before its connection is encrypted.
+#[derive(Debug, Default)]
+pub(crate) struct Hello {
+    /// In lower case; empty if the client names none.
+    host: String,
+    /// The protocols that it offers by ALPN.
+    protocols: Vec<Vec<u8>>,
+    /// Whether it has asked for TLS in PostgreSQL's way.
+    is_postgres: bool,
+}
+
+impl Hello {
+    /// The protocols to agree to for a TCP route. Without any, the handshake succeeds whatever the client offers.
+    pub(crate) fn stream_protocols(&self) -> Vec<Vec<u8>> {
+        // Not HTTP/2, which the instance may not speak.
+        let known = [&b"http/1.1"[..], ACME_PROTOCOL, postgres::PROTOCOL];
+        self.protocols.iter().filter(|offered| known.contains(&offered.as_slice())).cloned().collect()
     }
-    let host =
-        if from.is_tls { timeout(TIMEOUT, server_name(stream)).await.unwrap_or_default() } else { String::new() };
-    let kind = match find(table, from, &host).map(|route| route.router.kind) {
-        Some(RouterKind::Tcp { passthrough }) => Kind::Stream { passthrough },
-        _ => Kind::Http,
-    };
-    (kind, host)
+}
+
+/// Decides by the name that the client asks for. `None` if the connection is to be closed.
+pub(crate) async fn kind_of(table: &Table, from: &Connection, stream: &mut TcpStream) -> Option<(Kind, Hello)> {
+    if !table.has_streams(from.entry_point) {
+        return Some((Kind::Http, Hello::default()));
+    }
+    let mut hello = Hello::default();
+    if from.is_tls {
+        let greeting = async {
+            let is_postgres = postgres::accept(stream).await.ok()?;
+            Some(Hello { is_postgres, ..peek_hello(stream).await.unwrap_or_default() })
+        };
+        // A slow client can still use the routes for all names.
+        if let Ok(greeted) = timeout(TIMEOUT, greeting).await {
+            hello = greeted?;
+        }
+    }
+    match find(table, from, &hello.host).map(|route| route.router.kind) {
+        Some(RouterKind::Tcp { passthrough }) => Some((Kind::Stream { passthrough }, hello)),
+        _ => (!hello.is_postgres).then_some((Kind::Http, hello)),
+    }
 }
 
 fn find<'t>(table: &'t Table, from: &Connection, host: &str) -> Option<&'t Route> {
@@ -57,23 +87,22 @@ fn find<'t>(table: &'t Table, from: &Connection, host: &str) -> Option<&'t Route
     table.find_stream(from.entry_point, from.is_tls, &subject)
 }
 
-/// The name in the first message of an encrypted connection, which stays unread.
-async fn server_name(stream: &TcpStream) -> String {
+/// Parses the first message of an encrypted connection, which stays unread.
+async fn peek_hello(stream: &TcpStream) -> Option<Hello> {
     let mut buffer = vec![0; MAX_HELLO];
     let mut seen = 0;
     loop {
-        let Ok(length) = stream.peek(&mut buffer).await else { return String::new() };
+        let length = stream.peek(&mut buffer).await.ok()?;
         let mut acceptor = Acceptor::default();
         let mut hello = buffer.get(..length).unwrap_or_default();
         if length == 0 || length == MAX_HELLO || acceptor.read_tls(&mut hello).is_err() {
-            return String::new();
+            return None;
         }
-        match acceptor.accept() {
-            Ok(Some(accepted)) => {
-                return accepted.client_hello().server_name().unwrap_or_default().to_ascii_lowercase();
-            }
-            Ok(None) => {}
-            Err(_) => return String::new(),
+        if let Some(accepted) = acceptor.accept().ok()? {
+            let hello = accepted.client_hello();
+            let host = hello.server_name().unwrap_or_default().to_ascii_lowercase();
+            let protocols = hello.alpn().into_iter().flatten().map(<[u8]>::to_vec).collect();
+            return Some(Hello { host, protocols, is_postgres: false });
         }
         if length == seen {
             // The rest is on its way.
@@ -99,13 +128,13 @@ pub(crate) async fn pass_on<S>(
     table: watch::Receiver<Arc<Table>>,
     traffic: &Arc<Traffic>,
     from: &Connection,
-    host: &str,
+    hello: &Hello,
     client: S,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let mut exchange = traffic.begin(|| LoggedRequest::of_stream(from.client.ip().to_canonical(), "TCP", host));
-    exchange.status = connect(table, &mut exchange, from, host, client).await.as_u16();
+    let mut exchange = traffic.begin(|| LoggedRequest::of_stream(from.client.ip().to_canonical(), "TCP", &hello.host));
+    exchange.status = connect(table, &mut exchange, from, hello, client).await.as_u16();
 }
 
 /// Returns the status that a request with this outcome would have.
@@ -113,14 +142,14 @@ async fn connect(
     mut table: watch::Receiver<Arc<Table>>,
     exchange: &mut Exchange,
     from: &Connection,
-    host: &str,
+    hello: &Hello,
     mut client: impl AsyncRead + AsyncWrite + Unpin,
 ) -> StatusCode {
     let began = Instant::now();
     let mut tried = Vec::new();
     loop {
         let current = Arc::clone(&table.borrow_and_update());
-        let Some(route) = find(&current, from, host) else { return StatusCode::NOT_FOUND };
+        let Some(route) = find(&current, from, &hello.host) else { return StatusCode::NOT_FOUND };
         exchange.name = Some(Arc::clone(&route.name));
         if route.router.unsupported.is_some() {
             return StatusCode::SERVICE_UNAVAILABLE;
@@ -153,6 +182,10 @@ async fn connect(
         if announced.is_err() {
             return StatusCode::BAD_GATEWAY;
         }
+        let repeats_request = hello.is_postgres && route.router.kind == (RouterKind::Tcp { passthrough: true });
+        if repeats_request && !matches!(timeout(TIMEOUT, postgres::request_tls(&mut instance)).await, Ok(Ok(()))) {
+            return StatusCode::BAD_GATEWAY;
+        }
         // A connection can last for days, and must not keep old routes in memory.
         drop(current);
         let (reader, writer) = instance.split();
@@ -165,8 +198,12 @@ async fn connect(
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use orch_model::allocation::ServiceStatus;
     use orch_model::service::ServiceRegistration;
+    use rustls::crypto::aws_lc_rs;
+    use rustls::{ClientConfig, ClientConnection, RootCertStore};
     use tokio::io::AsyncReadExt as _;
     use tokio::net::TcpListener;
 
@@ -174,15 +211,11 @@ mod tests {
     use crate::builder::TableBuilder;
     use crate::{AddressPolicy, Config};
 
-    #[tokio::test]
-    async fn a_connection_is_passed_on_and_counted_for_its_route() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let own = listener.local_addr().unwrap();
-        tokio::spawn(async move { listener.accept().await.unwrap().0.write_all(b"hello").await });
+    fn table_with(tags: &[&str], own: SocketAddr) -> Arc<Table> {
         let addresses = AddressPolicy { serves_loopback: true, denied_ports: Vec::new() };
         let mut builder = TableBuilder::new(Arc::new(Config { addresses, ..Config::default() }));
         let instance = ServiceRegistration {
-            tags: vec!["traefik.tcp.routers.db.rule=HostSNI(`*`)".into()],
+            tags: tags.iter().map(|tag| format!("traefik.tcp.routers.db.{tag}")).collect(),
             address: own.ip().to_string(),
             port: own.port(),
             status: ServiceStatus::Passing,
@@ -190,10 +223,83 @@ mod tests {
             ..ServiceRegistration::default()
         };
         builder.update([("db".to_owned(), vec![instance])].into(), true);
-        let (_tables, table) = watch::channel(Arc::new(builder.build().0));
+        Arc::new(builder.build().0)
+    }
+
+    /// The first message of a TLS client.
+    fn client_hello(host: &'static str, protocols: &[&str]) -> Vec<u8> {
+        let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
+        let builder = builder.with_safe_default_protocol_versions().unwrap();
+        let mut config = builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
+        config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+        let mut bytes = Vec::new();
+        ClientConnection::new(Arc::new(config), host.try_into().unwrap()).unwrap().write_tls(&mut bytes).unwrap();
+        bytes
+    }
+
+    /// Both ends of a connection to an entry point with TLS, on which the client has sent `bytes`.
+    async fn connection(bytes: &[u8]) -> (TcpStream, TcpStream, Connection) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let own = listener.local_addr().unwrap();
+        let mut client = TcpStream::connect(own).await.unwrap();
+        client.write_all(bytes).await.unwrap();
+        client.shutdown().await.unwrap();
+        (client, listener.accept().await.unwrap().0, Connection { entry_point: 0, is_tls: true, client: own, own })
+    }
+
+    #[tokio::test]
+    async fn a_client_of_postgresql_is_routed_by_name_and_the_instance_is_asked_for_tls_too() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let table = table_with(&["rule=HostSNI(`db.test`)", "tls.passthrough=true"], listener.local_addr().unwrap());
+        let (tls, handshake) = (postgres::TLS_REQUEST.to_be_bytes(), client_hello("db.test", &[]));
+        let sent = [&postgres::KERBEROS_REQUEST.to_be_bytes()[..], &tls, &handshake].concat();
+        let (mut client, mut accepted, from) = connection(&sent).await;
+        let (kind, hello) = kind_of(&table, &from, &mut accepted).await.unwrap();
+        assert_eq!(kind, Kind::Stream { passthrough: true });
+        let instance = tokio::spawn(async move {
+            let (mut stream, mut received) = (listener.accept().await.unwrap().0, Vec::new());
+            stream.write_all(b"S, encrypted").await.unwrap();
+            stream.read_to_end(&mut received).await.unwrap();
+            received
+        });
+        let (_tables, table) = watch::channel(table);
+        pass_on(table, &Arc::new(Traffic::new(None)), &from, &hello, accepted).await;
+        assert_eq!(instance.await.unwrap(), [&tls[..], &handshake].concat());
+        let mut received = String::new();
+        client.read_to_string(&mut received).await.unwrap();
+        assert_eq!(received, "NS, encrypted");
+    }
+
+    #[tokio::test]
+    async fn a_client_of_postgresql_without_a_route_is_disconnected() {
+        let table = table_with(&["rule=HostSNI(`db.test`)", "tls=true"], "127.0.0.1:1".parse().unwrap());
+        let other_host = [&postgres::TLS_REQUEST.to_be_bytes()[..], &client_hello("other.test", &[])].concat();
+        let (_client, mut accepted, from) = connection(&other_host).await;
+        assert!(kind_of(&table, &from, &mut accepted).await.is_none());
+    }
+
+    #[tokio::test]
+    async fn a_tcp_route_agrees_only_to_protocols_that_the_client_offers() {
+        let table = table_with(&["rule=HostSNI(`db.test`)", "tls=true"], "127.0.0.1:1".parse().unwrap());
+        for (offered, agreed) in
+            [(&["h2", "http/1.1"][..], "http/1.1"), (&["postgresql"], "postgresql"), (&["mqtt"], "")]
+        {
+            let (_client, mut accepted, from) = connection(&client_hello("db.test", offered)).await;
+            let (_, hello) = kind_of(&table, &from, &mut accepted).await.unwrap();
+            assert_eq!(hello.stream_protocols().concat(), agreed.as_bytes());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_is_passed_on_and_counted_for_its_route() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let own = listener.local_addr().unwrap();
+        tokio::spawn(async move { listener.accept().await.unwrap().0.write_all(b"hello").await });
+        let (_tables, table) = watch::channel(table_with(&["rule=HostSNI(`*`)"], own));
         let (traffic, (mut client, accepted)) = (Arc::new(Traffic::new(None)), tokio::io::duplex(64));
         client.shutdown().await.unwrap();
-        pass_on(table, &traffic, &Connection { entry_point: 0, is_tls: false, client: own, own }, "", accepted).await;
+        let from = Connection { entry_point: 0, is_tls: false, client: own, own };
+        pass_on(table, &traffic, &from, &Hello::default(), accepted).await;
         let mut received = String::new();
         client.read_to_string(&mut received).await.unwrap();
         let [series] = &traffic.take()[..] else { panic!() };
