@@ -10,12 +10,15 @@ use orch_model::node::NodeDescription;
 use orch_model::{Allocation, Mhz, NodeId};
 use orch_network::namespace::INTERFACE;
 
-use super::interpolate::Variables;
+use super::interpolate::{Variables, sanitize};
 use crate::alloc::ports::{LabelledPort, ports_of};
 
 /// Variables that describe the agent's own user and session.
 const USER_VARIABLES: [&str; 9] =
     ["HOME", "USER", "LOGNAME", "MAIL", "SHELL", "PWD", "OLDPWD", "TMPDIR", "XDG_RUNTIME_DIR"];
+
+/// Pairs of task and port that get variables such as `NOMAD_ADDR_<task>_<label>`. The kernel limits an environment's size.
+const MAX_PORTS_OF_TASKS: usize = 1024;
 
 /// Inputs of a task's environment.
 #[derive(Debug, Clone, Copy)]
@@ -49,6 +52,7 @@ pub(super) fn build(inputs: &EnvInputs<'_>) -> Variables {
     identity(env, inputs);
     limits(env, inputs);
     ports(env, inputs);
+    ports_of_other_tasks(env, inputs);
     let meta: Vec<_> = meta(inputs).into_iter().map(|(key, value)| (key, variables.interpolate(&value))).collect();
     let env = &mut variables.env;
     env.extend(meta);
@@ -174,6 +178,22 @@ fn ports(env: &mut BTreeMap<String, String>, inputs: &EnvInputs<'_>) {
     }
 }
 
+/// The variables by which old job files reach a port in the `resources` of another task.
+///
+/// Admission has moved such ports to the group and left their `network` block, so each task with one gets all labels.
+fn ports_of_other_tasks(env: &mut BTreeMap<String, String>, inputs: &EnvInputs<'_>) {
+    let had_ports = |task: &&Task| task.resources.as_ref().is_some_and(|resources| !resources.networks.is_empty());
+    let others = inputs.group.tasks.iter().filter(had_ports).filter(|task| task.name != inputs.task.name);
+    let pairs = others.flat_map(|task| ports_of(inputs.alloc).map(move |port| (task, port)));
+    for (task, LabelledPort { label, host_ip, host_port, .. }) in pairs.take(MAX_PORTS_OF_TASKS) {
+        let name = sanitize(&format!("{}_{label}", task.name));
+        let address = SocketAddr::new(host_ip, host_port).to_string();
+        for (kind, value) in [("ADDR", address), ("IP", host_ip.to_string()), ("PORT", host_port.to_string())] {
+            env.entry(format!("NOMAD_{kind}_{name}")).or_insert(value);
+        }
+    }
+}
+
 fn upstreams(variables: &mut Variables, group: &TaskGroup) {
     for upstream in group.services.iter().flat_map(Service::upstreams) {
         let Some(address) = upstream.local_address() else { continue };
@@ -204,11 +224,6 @@ fn meta(inputs: &EnvInputs<'_>) -> BTreeMap<String, String> {
         variables.insert(format!("NOMAD_META_{name}"), value);
     }
     variables
-}
-
-/// Replaces characters that shells don't accept in variable names.
-fn sanitize(text: &str) -> String {
-    text.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '_' }).collect()
 }
 
 fn node_variables(inputs: &EnvInputs<'_>) -> BTreeMap<String, String> {
@@ -326,6 +341,18 @@ mod tests {
         for absent in ["NOMAD_TOKEN", "NOMAD_MEMORY_MAX_LIMIT", "NOMAD_JOB_PARENT_ID", "NOMAD_ALLOC_IP_db"] {
             assert_eq!(env.get(absent), None, "{absent}");
         }
+    }
+
+    #[test]
+    fn ports_in_the_resources_of_another_task_are_named_after_that_task() {
+        let (alloc, mut group) = example();
+        let resources = Resources { networks: vec![NetworkResource::default()], ..Resources::default() };
+        group.tasks.push(Task { name: "my-store".into(), resources: Some(resources), ..group.tasks[0].clone() });
+        group.tasks.push(Task { name: "plain".into(), ..group.tasks[0].clone() });
+        group.tasks[0].env.insert("STORE".into(), "${NOMAD_ADDR_my-store_db}".into());
+        let env = env_of(&alloc, &group, &[], FsIsolation::None);
+        assert_eq!((&*env["STORE"], &*env["NOMAD_IP_my_store_db"]), ("192.0.2.10:5432", "192.0.2.10"));
+        assert_eq!((&*env["NOMAD_PORT_my_store_http_api"], env.get("NOMAD_PORT_plain_db")), ("23456", None));
     }
 
     #[test]

@@ -20,7 +20,9 @@ impl Variables {
             let quoted = name.strip_prefix("env[\"").and_then(|rest| rest.strip_suffix("\"]"));
             self.env.get(quoted.or_else(|| name.strip_prefix("env."))?)
         });
-        found.map(String::as_str)
+        // `${NOMAD_PORT_a-b}` has the label as the job writes it, the environment as shells accept it.
+        let sanitized = || self.env.get(&format!("NOMAD_{}", sanitize(name.strip_prefix("NOMAD_")?)));
+        found.or_else(sanitized).map(String::as_str)
     }
 
     /// Replaces the known variables in `text`, and keeps unknown ones.
@@ -66,6 +68,11 @@ impl Variables {
     }
 }
 
+/// Replaces characters that shells don't accept in variable names.
+pub(super) fn sanitize(text: &str) -> String {
+    text.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '_' }).collect()
+}
+
 /// Unknown variables in a driver's configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("failed to parse config: unknown variable {names}; for a literal ${{ write $$${{ in a job file, $${{ in JSON")]
@@ -94,6 +101,17 @@ mod tests {
         ] {
             assert_eq!(variables().interpolate(text), expected);
         }
+    }
+
+    #[test]
+    fn labels_and_keys_can_be_written_as_in_the_job() {
+        let mut variables = variables();
+        let names = ["NOMAD_PORT_a_b", "NOMAD_META_x_y", "OWN_a_b"];
+        variables.env.extend(names.map(|name| (name.to_owned(), "1".to_owned())));
+        assert_eq!(variables.interpolate("${NOMAD_PORT_a-b} ${NOMAD_META_x.y}"), "1 1");
+        // The second is a default value for a shell.
+        let kept = "${OWN_a-b} ${NOMAD_PORT_http:-80}";
+        assert_eq!(variables.interpolate(kept), kept);
     }
 
     #[test]
