@@ -10,8 +10,10 @@ use crate::error::LineError;
 ///
 /// Empty lines, comments and `export ` before a key are ignored. A comment begins with `#` at the start of a line or
 /// after white space. Values in single quotes are literal. In double quotes, `\n`, `\r`, `\t`, `\b`, `\f`, `\"`, `\\`,
-/// `\/`, `\$` and `\uXXXX` are escape sequences, as in JSON. Quotes in the middle of an unquoted value are literal,
-/// too.
+/// `\/`, `\$` and `\uXXXX` are escape sequences, as in JSON. A value that begins with a quote can go on after it,
+/// as in a shell: `"a":'b'` is `a:b`. In other values, quotes are literal.
+///
+/// Errors quote nothing of the file, because they become events and the file may hold secrets.
 pub(crate) fn parse(content: &[u8]) -> Result<BTreeMap<String, String>, LineError> {
     let text = std::str::from_utf8(content).map_err(|error| {
         let line = content[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
@@ -36,16 +38,16 @@ fn parse_line(line: &str) -> Result<Option<(&str, String)>, String> {
     let line = line.strip_prefix("export").filter(|rest| rest.starts_with([' ', '\t'])).unwrap_or(line);
     let (key, value) = line.split_once('=').ok_or("missing \"=\" after the variable name")?;
     let key = key.trim();
-    let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
+    let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-' | '/');
     if key.is_empty() || key.starts_with(|c: char| c.is_ascii_digit()) || !key.chars().all(is_name) {
-        return Err(format!("{key:?} is not a valid variable name"));
+        return Err("the text before \"=\" is not a valid variable name".to_owned());
     }
     let value = match value.trim_start().chars().next() {
-        Some(quote @ ('\'' | '"')) => quoted(value.trim_start(), quote)?,
+        Some('\'' | '"') => quoted(value.trim())?,
         Some(_) | None => unquoted(value).to_owned(),
     };
     if value.contains('\0') {
-        return Err(format!("the value of {key} contains a NUL byte"));
+        return Err("the value contains a NUL byte".to_owned());
     }
     Ok(Some((key, value)))
 }
@@ -62,22 +64,31 @@ fn unquoted(value: &str) -> &str {
     value.trim()
 }
 
-fn quoted(value: &str, quote: char) -> Result<String, String> {
-    let mut out = String::new();
-    let mut chars = value[1..].chars().peekable();
+/// Joins the quoted and unquoted parts of a value, up to its comment.
+fn quoted(value: &str) -> Result<String, String> {
+    let (mut out, mut unquoted_part) = (String::new(), String::new());
+    let mut chars = value.chars().peekable();
+    while let Some(c) = chars.next() {
+        match c {
+            '#' if unquoted_part.chars().next_back().is_none_or(char::is_whitespace) => break,
+            '\'' | '"' => {
+                out.extend(unquoted_part.drain(..));
+                read_to_closing_quote(&mut chars, c, &mut out)?;
+            }
+            _ => unquoted_part.push(c),
+        }
+    }
+    Ok(out + unquoted_part.trim_end())
+}
+
+fn read_to_closing_quote(chars: &mut Peekable<Chars<'_>>, quote: char, out: &mut String) -> Result<(), String> {
     loop {
         match chars.next() {
             None => return Err(format!("unterminated quote {quote}")),
-            Some(c) if c == quote => break,
-            Some('\\') if quote == '"' => out.push(escape(&mut chars)?),
+            Some(c) if c == quote => return Ok(()),
+            Some('\\') if quote == '"' => out.push(escape(chars)?),
             Some(c) => out.push(c),
         }
-    }
-    let rest: String = chars.collect();
-    match rest.trim_start() {
-        "" => Ok(out),
-        comment if comment.starts_with('#') => Ok(out),
-        other => Err(format!("unexpected {other:?} after the closing quote")),
     }
 }
 
@@ -98,9 +109,9 @@ fn escape(chars: &mut Peekable<Chars<'_>>) -> Result<char, String> {
             } else {
                 high
             };
-            char::from_u32(point).ok_or_else(|| format!("\\u{high:04x} is not a character"))
+            char::from_u32(point).ok_or_else(|| "an escape sequence \\u is not a character".to_owned())
         }
-        Some(other) => Err(format!("invalid escape sequence \\{other}")),
+        Some(_) => Err("invalid escape sequence: write the value with toJSON".into()),
         None => Err("unterminated quote \"".into()),
     }
 }
@@ -110,7 +121,7 @@ fn hex_code(chars: &mut Peekable<Chars<'_>>) -> Result<u32, String> {
     u32::from_str_radix(&digits, 16)
         .ok()
         .filter(|_| digits.len() == 4)
-        .ok_or_else(|| format!("\\u{digits} needs four hexadecimal digits"))
+        .ok_or_else(|| "\\u needs four hexadecimal digits".to_owned())
 }
 
 #[cfg(test)]
@@ -134,6 +145,9 @@ mod tests {
             (r#"A="a\tb\n\"c\" \\ \/ \u00e9 \ud83d\ude00""#, "a\tb\n\"c\" \\ / \u{e9} \u{1f600}"),
             (r#"A={"a": "b"}"#, r#"{"a": "b"}"#),
             ("A=it's", "it's"),
+            (r#"A="ann":'p#w'@db/x # comment"#, "ann:p#w@db/x"),
+            (r#"A="-a" "-b " c"#, "-a -b  c"),
+            (r#"A='it'"'"'s'#comment"#, "it's"),
             (r"A=C:\new", r"C:\new"),
             ("A=x=y", "x=y"),
             ("A=1\r", "1"),
@@ -146,16 +160,23 @@ mod tests {
     }
 
     #[test]
+    fn an_error_quotes_nothing_of_a_secret() {
+        for text in ["A=\"xy\"ZZZZ\"", "A=first\nZZ+ZZ==", r#"A="\uZZZZ""#, r#"A="\Z""#] {
+            let cause = parse(text.as_bytes()).unwrap_err().cause;
+            assert!(!cause.contains('Z'), "{cause}");
+        }
+    }
+
+    #[test]
     fn an_error_names_the_line() {
         for (text, line, cause) in [
             ("A=1\nB", 2, "missing \"=\""),
-            ("\n=x", 2, "\"\" is not a valid"),
-            ("1A=x", 1, "\"1A\" is not a valid"),
-            ("A B=x", 1, "\"A B\" is not a valid"),
+            ("\n=x", 2, "not a valid"),
+            ("1A=x", 1, "not a valid"),
+            ("A B=x", 1, "not a valid"),
             ("A='x", 1, "unterminated"),
             ("A=1\nB=\"x\\", 2, "unterminated"),
-            ("A=\"x\" y", 1, "unexpected \"y\""),
-            (r#"A="\x""#, 1, "sequence \\x"),
+            (r#"A="\x""#, 1, "invalid escape sequence"),
             (r#"A="\u12""#, 1, "four hexadecimal digits"),
             (r#"A="\ud800""#, 1, "not a character"),
             (r#"A="\u0000""#, 1, "NUL byte"),
