@@ -222,6 +222,8 @@ impl ClientKind {
     fn prepare(self, builder: reqwest::ClientBuilder) -> reqwest::ClientBuilder {
         // A new connection each time: a kept one says nothing about whether the service accepts others.
         let builder = builder.pool_max_idle_per_host(0).no_proxy().redirect(redirect::Policy::custom(follow));
+        // Hardened servers refuse requests without one.
+        let builder = builder.user_agent("orch health check");
         if self.is_grpc { builder.http2_prior_knowledge() } else { builder }
     }
 }
@@ -359,6 +361,17 @@ mod tests {
         assert_eq!((failed.verdict, failed.status_code), (Verdict::Critical, 418));
         assert!(failed.output.ends_with("PUT shop.example 1 hello"), "{}", failed.output);
         assert!(http(1, "/", |_| {}).await.output.contains("refused"));
+    }
+
+    #[tokio::test]
+    async fn http_checks_have_a_user_agent_that_the_job_can_replace() {
+        let echo = |headers: HeaderMap| async move {
+            (StatusCode::IM_A_TEAPOT, format!("{:?}", Vec::from_iter(headers.get_all(header::USER_AGENT))))
+        };
+        let port = serve(Router::new().route("/", get(echo))).await;
+        assert!(http(port, "/", |_| {}).await.output.ends_with(r#"["orch health check"]"#));
+        let own = http(port, "/", |probe| probe.headers = vec![("User-Agent".into(), "mine".into())]).await;
+        assert!(own.output.ends_with(r#"["mine"]"#), "{}", own.output);
     }
 
     /// CVE-2022-29153.
