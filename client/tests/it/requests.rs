@@ -7,6 +7,7 @@ use axum::Router;
 use axum::routing::{get, put};
 use futures::StreamExt;
 use http::header;
+use orch_model::Nanos;
 use orch_model::allocation::ClientStatus;
 use orch_node_api::local::{LogKind, LogRequest, Origin, Position, RestartTarget};
 use orch_node_api::{Body, Kind, LocalNode};
@@ -52,6 +53,21 @@ async fn tasks_can_be_signalled_restarted_and_measured() {
     assert_eq!(handle.signal(alloc_id(1), None, "SIGNONE").await.unwrap_err().kind(), Kind::Invalid);
     assert_eq!(handle.list(alloc_id(9), "/").await.unwrap_err().kind(), Kind::NotFound);
     assert_eq!(handle.gc_alloc(alloc_id(1)).await.unwrap_err().kind(), Kind::Conflict);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_restart_ends_the_delay_of_a_failed_task() {
+    let (server, machine) = (Server::start().await, Machine::new());
+    let node = machine.start(&server).await;
+    let mut failing = job("web", &[json!({"run_for": "1ms", "exit_code": 1})]);
+    let policy = failing.task_groups[0].restart_policy.as_mut().unwrap();
+    (policy.delay, policy.interval) = (Some(Nanos::from_secs(3600)), Some(Nanos::from_secs(7200)));
+    server.put(alloc(1, &failing)).await;
+    server.wait("the delay", |state| state.last(alloc_id(1)).is_some_and(|update| update.tasks[0].restarts == 1)).await;
+    node.handle.restart(alloc_id(1), RestartTarget::Task("app".into())).await.unwrap();
+    // The second run has used up the attempts.
+    server.wait_status(alloc_id(1), ClientStatus::Failed).await;
     node.stop().await;
 }
 

@@ -6,6 +6,7 @@ use orch_failure::ErrorChain;
 use orch_model::allocation::{ScheduleOverride, SchedulePause};
 use tokio::sync::oneshot;
 
+use super::machine::task::TaskMachine;
 use super::machine::{AllocInput, KillReason, TaskInput};
 use super::{AllocCommand, AllocRunner, ExecTarget, IoResult, RunningTask, TaskRequestError, hooks};
 use crate::alloc::hooks::TaskReport;
@@ -61,7 +62,8 @@ impl AllocRunner {
             self.step(AllocInput::RestartAll { reason });
             return Ok(());
         }
-        for index in self.running_indexes(task)? {
+        // A task whose fault was mended need not wait for the end of its restart delay, which can be hours.
+        for index in self.indexes_where(task, |machine| machine.running().is_some() || machine.is_backing_off())? {
             self.step(AllocInput::Task(index, TaskInput::Restart { reason: reason.clone() }));
         }
         Ok(())
@@ -82,15 +84,23 @@ impl AllocRunner {
 
     /// Positions of the named task, or of all running ones. An error if none of them is running.
     fn running_indexes(&self, task: Option<&str>) -> Result<Vec<usize>, TaskRequestError> {
+        self.indexes_where(task, |machine| machine.running().is_some())
+    }
+
+    fn indexes_where(
+        &self,
+        task: Option<&str>,
+        fits: fn(&TaskMachine) -> bool,
+    ) -> Result<Vec<usize>, TaskRequestError> {
         let tasks = self.machine.tasks();
-        let is_running = |index: &usize| tasks.get(*index).is_some_and(|member| member.machine.running().is_some());
+        let is_wanted = |index: &usize| tasks.get(*index).is_some_and(|member| fits(&member.machine));
         let indexes: Vec<_> = match task {
             Some(name) => {
                 let index =
                     self.machine.position(name).ok_or_else(|| TaskRequestError::UnknownTask(name.to_owned()))?;
-                Some(index).filter(is_running).into_iter().collect()
+                Some(index).filter(is_wanted).into_iter().collect()
             }
-            None => (0..tasks.len()).filter(is_running).collect(),
+            None => (0..tasks.len()).filter(is_wanted).collect(),
         };
         if indexes.is_empty() { Err(TaskRequestError::NotRunning) } else { Ok(indexes) }
     }
