@@ -46,6 +46,23 @@ pub enum BlockingStream {
     Encrypted(Box<StreamOwned<ClientConnection, std::net::TcpStream>>),
 }
 
+impl BlockingStream {
+    /// Completes the TLS handshake, which the first read or write would do otherwise.
+    pub fn handshake(&mut self) -> io::Result<()> {
+        match self {
+            Self::Plain(_) => Ok(()),
+            Self::Encrypted(stream) => stream.conn.complete_io(&mut stream.sock).map(drop),
+        }
+    }
+
+    pub fn tcp(&self) -> &std::net::TcpStream {
+        match self {
+            Self::Plain(stream) => stream,
+            Self::Encrypted(stream) => &stream.sock,
+        }
+    }
+}
+
 impl io::Read for BlockingStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {

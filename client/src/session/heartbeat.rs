@@ -1,4 +1,7 @@
 //! Heartbeats on a thread and connection of their own, so that a busy agent does not delay them.
+//!
+//! A client that is near its server, and knows another, beats three times in each interval. If an answer is late and
+//! the other server responds, its own server hangs. If none responds, the client's link is down, and it stays.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
@@ -9,6 +12,8 @@ use std::time::{Duration, Instant};
 use orch_proto::heartbeat::{self, Preamble};
 use orch_tls::{AgentTls, BlockingStream};
 use parking_lot::Mutex;
+use rand::seq::SliceRandom as _;
+use tokio::sync::{Notify, watch};
 use tracing::{debug, warn};
 
 use super::contact::{SentAt, ServerContact};
@@ -18,6 +23,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Heartbeats stop if the session's task has not run for this long. A stuck agent must not keep its node alive.
 const STUCK: Duration = Duration::from_secs(60);
 
+/// A server that has answered this fast is in the same site, where traffic is free and delays are no property of the link.
+pub(super) const NEAR: Duration = Duration::from_millis(10);
+
+/// Shortest wait for an answer before the server is suspected, whatever the interval.
+const MIN_PATIENCE: Duration = Duration::from_secs(2);
+
 /// Stack size of the thread; DNS resolution needs most of it.
 const STACK: usize = 256 << 10;
 
@@ -26,6 +37,7 @@ const STACK: usize = 256 << 10;
 pub(super) struct Heartbeat {
     _stop: Sender<()>,
     status: Arc<Mutex<HeartbeatStatus>>,
+    hung: Arc<Notify>,
 }
 
 /// State shared between the session and the heartbeat thread.
@@ -39,24 +51,15 @@ struct HeartbeatStatus {
 
 impl Heartbeat {
     /// Starts sending heartbeats to the server; `None` if no thread can be created.
-    pub(super) fn start(
-        address: &str,
-        preamble: Preamble,
-        every: Duration,
-        contact: Arc<ServerContact>,
-        tls: Arc<AgentTls>,
-    ) -> Option<Self> {
+    pub(super) fn start(server: HeartbeatServer, every: Duration, contact: Arc<ServerContact>) -> Option<Self> {
         let status = HeartbeatStatus { unanswered: None, session_alive: Instant::now() };
-        let status = Arc::new(Mutex::new(status));
+        let (status, hung) = (Arc::new(Mutex::new(status)), Arc::new(Notify::new()));
         let (stop, stopped) = channel();
-        let (address, thread_status) = (address.to_owned(), Arc::clone(&status));
+        let (thread_status, thread_hung) = (Arc::clone(&status), Arc::clone(&hung));
         let thread = std::thread::Builder::new().name("heartbeat".into()).stack_size(STACK);
-        let spawned = thread.spawn(move || {
-            let server = HeartbeatServer { address, preamble, tls };
-            run(&server, every, &stopped, &thread_status, &contact);
-        });
+        let spawned = thread.spawn(move || run(&server, every, &stopped, &thread_status, &contact, &thread_hung));
         match spawned {
-            Ok(_) => Some(Self { _stop: stop, status }),
+            Ok(_) => Some(Self { _stop: stop, status, hung }),
             Err(error) => {
                 warn!(%error, "cannot start the heartbeat thread: heartbeats are sent by the session");
                 None
@@ -71,13 +74,78 @@ impl Heartbeat {
         status.session_alive = Instant::now();
         status.unanswered
     }
+
+    /// Returns when the server has left a heartbeat unanswered while another server responds.
+    pub(super) async fn server_hangs(&self) {
+        self.hung.notified().await;
+    }
 }
 
 /// The server that receives the heartbeats.
-struct HeartbeatServer {
-    address: String,
-    preamble: Preamble,
-    tls: Arc<AgentTls>,
+pub(super) struct HeartbeatServer {
+    pub(super) address: String,
+    pub(super) preamble: Preamble,
+    pub(super) tls: Arc<AgentTls>,
+    /// RPC addresses of all servers.
+    pub(super) servers: watch::Receiver<Vec<String>>,
+    /// The round trip below which the server counts as near.
+    pub(super) near: Duration,
+}
+
+impl HeartbeatServer {
+    fn alternatives(&self) -> Vec<String> {
+        self.servers.borrow().iter().filter(|address| **address != self.address).cloned().collect()
+    }
+
+    /// Whether another server completes a handshake, for which its process must run.
+    fn has_responsive_alternative(&self, timeout: Duration) -> bool {
+        let mut alternatives = self.alternatives();
+        alternatives.shuffle(&mut rand::rng());
+        // The first may be this server under another name. Trying more would delay the next heartbeat.
+        let responds =
+            |address: &String| self.open(address, timeout, timeout).and_then(|mut it| it.handshake()).is_ok();
+        alternatives.iter().take(2).any(responds)
+    }
+
+    fn open(&self, address: &str, connect_timeout: Duration, timeout: Duration) -> io::Result<BlockingStream> {
+        let stream = connect(address, connect_timeout)?;
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
+        self.tls.connect_blocking(stream, &heartbeat::ENCRYPTED)
+    }
+
+    /// Sends one heartbeat and waits for the response. Returns the round trip.
+    fn beat(&self, connection: &mut Option<BlockingStream>, timeout: Duration) -> io::Result<Duration> {
+        let stream = match connection {
+            Some(stream) => stream,
+            None => {
+                let mut stream = self.open(&self.address, CONNECT_TIMEOUT, timeout)?;
+                stream.write_all(&self.preamble.to_bytes())?;
+                connection.insert(stream)
+            }
+        };
+        stream.tcp().set_read_timeout(Some(timeout))?;
+        let sent = Instant::now();
+        stream.write_all(&[1])?;
+        stream.flush()?;
+        stream.read_exact(&mut [0]).map(|()| sent.elapsed())
+    }
+}
+
+/// Time between heartbeats, and to wait for an answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Pace {
+    pause: Duration,
+    patience: Duration,
+}
+
+impl Pace {
+    /// With `is_quick`, silence is noticed within one interval.
+    fn new(interval: Duration, is_quick: bool) -> Self {
+        let quick = Self { pause: interval / 3, patience: interval - interval / 3 };
+        if is_quick && quick.patience >= MIN_PATIENCE { quick } else { Self { pause: interval, patience: interval } }
+    }
 }
 
 fn run(
@@ -86,55 +154,46 @@ fn run(
     stopped: &Receiver<()>,
     status: &Mutex<HeartbeatStatus>,
     contact: &ServerContact,
+    hung: &Notify,
 ) {
-    let mut connection = None;
+    let (mut connection, mut is_near) = (None, false);
+    let mut pace = Pace::new(every, false);
     loop {
         let (began, sent) = (Instant::now(), SentAt::now());
         if status.lock().session_alive.elapsed() < STUCK {
             if let Some(unanswered) = &mut status.lock().unanswered {
                 *unanswered = unanswered.saturating_add(1);
             }
-            match beat(&mut connection, server, every) {
-                Ok(()) => {
+            match server.beat(&mut connection, pace.patience) {
+                Ok(round_trip) => {
+                    is_near |= round_trip < server.near;
+                    pace = Pace::new(every, is_near && !server.alternatives().is_empty());
                     contact.answered(sent);
                     status.lock().unanswered = Some(0);
                 }
                 Err(error) => {
                     debug!(server = server.address, %error, "heartbeat failed");
+                    let is_silent = matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut);
+                    if is_silent && pace.pause < every && server.has_responsive_alternative(pace.pause / 2) {
+                        return hung.notify_one();
+                    }
                     connection = None;
+                    // The session counts failures as intervals.
+                    pace = Pace::new(every, false);
                 }
             }
         }
-        match stopped.recv_timeout(every.saturating_sub(began.elapsed())) {
+        match stopped.recv_timeout(pace.pause.saturating_sub(began.elapsed())) {
             Err(RecvTimeoutError::Timeout) => {}
             Ok(()) | Err(RecvTimeoutError::Disconnected) => return,
         }
     }
 }
 
-/// Sends one heartbeat and waits for the response.
-fn beat(connection: &mut Option<BlockingStream>, server: &HeartbeatServer, timeout: Duration) -> io::Result<()> {
-    let stream = match connection {
-        Some(stream) => stream,
-        None => {
-            let stream = connect(&server.address)?;
-            stream.set_nodelay(true)?;
-            stream.set_read_timeout(Some(timeout))?;
-            stream.set_write_timeout(Some(timeout))?;
-            let mut stream = server.tls.connect_blocking(stream, &heartbeat::ENCRYPTED)?;
-            stream.write_all(&server.preamble.to_bytes())?;
-            connection.insert(stream)
-        }
-    };
-    stream.write_all(&[1])?;
-    stream.flush()?;
-    stream.read_exact(&mut [0])
-}
-
-fn connect(address: &str) -> io::Result<TcpStream> {
+fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for address in address.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
+        match TcpStream::connect_timeout(&address, timeout) {
             Ok(stream) => return Ok(stream),
             Err(error) => last = error,
         }
@@ -159,7 +218,8 @@ mod tests {
         let contact = Arc::new(ServerContact::new(Timestamp(1), Duration::ZERO));
         let tls = Arc::new(AgentTls::open(None, orch_tls::Role::Client, "global", None).unwrap());
         let interval = Duration::from_millis(5);
-        let heartbeat = Heartbeat::start(&address, preamble, interval, Arc::clone(&contact), tls).unwrap();
+        let target = HeartbeatServer { address, preamble, tls, servers: watch::channel(Vec::new()).1, near: NEAR };
+        let heartbeat = Heartbeat::start(target, interval, Arc::clone(&contact)).unwrap();
         let accept = || {
             let (mut stream, _) = server.accept().unwrap();
             let mut bytes = [0; PREAMBLE_BYTES];
@@ -180,5 +240,42 @@ mod tests {
         drop(heartbeat);
         stream.write_all(&[1]).unwrap();
         assert_eq!(stream.read(&mut [0]).unwrap(), 0, "heartbeats end with their session");
+    }
+
+    #[test]
+    fn a_short_interval_is_not_divided() {
+        let ms = Duration::from_millis;
+        assert_eq!(Pace::new(ms(3000), true), Pace { pause: ms(1000), patience: ms(2000) });
+        assert_eq!(Pace::new(ms(600), true), Pace { pause: ms(600), patience: ms(600) });
+    }
+
+    /// Heartbeats to a server that answers the first and then hangs. Returns also its listener and its connection.
+    fn to_hanging_server(alternative: String) -> (Heartbeat, TcpListener, TcpStream) {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = server.local_addr().unwrap().to_string();
+        let target = HeartbeatServer {
+            servers: watch::channel(vec![address.clone(), alternative]).1,
+            address,
+            preamble: Preamble { node_id: [1; 16], token: [2; 16] },
+            tls: Arc::new(AgentTls::open(None, orch_tls::Role::Client, "global", None).unwrap()),
+            near: Duration::MAX,
+        };
+        let contact = Arc::new(ServerContact::new(Timestamp(1), Duration::ZERO));
+        let heartbeat = Heartbeat::start(target, Duration::from_secs(3), contact).unwrap();
+        let (mut stream, _) = server.accept().unwrap();
+        stream.read_exact(&mut [0; PREAMBLE_BYTES + 1]).unwrap();
+        stream.write_all(&[1]).unwrap();
+        (heartbeat, server, stream)
+    }
+
+    #[tokio::test]
+    async fn a_silent_server_is_left_only_if_another_responds() {
+        let other = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (leaving, _server, _stream) = to_hanging_server(other.local_addr().unwrap().to_string());
+        let (staying, server, _stream) = to_hanging_server("127.0.0.1:0".to_owned());
+        tokio::time::timeout(Duration::from_secs(60), leaving.server_hangs()).await.unwrap();
+        // The next heartbeat comes over a new connection.
+        server.accept().unwrap();
+        assert!(futures::FutureExt::now_or_never(staying.server_hangs()).is_none());
     }
 }

@@ -42,7 +42,7 @@ pub(crate) use self::streams::{TunnelError, tunnel};
 pub(crate) use self::transport::Transport;
 
 use self::contact::SentAt;
-use self::heartbeat::Heartbeat;
+use self::heartbeat::{Heartbeat, HeartbeatServer};
 use self::services::Subscription;
 use self::transport::ConnectError;
 use crate::metrics;
@@ -353,11 +353,21 @@ impl Session {
         let mut beat_sent: Option<SentAt> = None;
         let transport = self.transport.clone();
         let mut renewed = std::pin::pin!(transport.renewed(address));
+        let mut server_hangs = std::pin::pin!(async {
+            match &heartbeat {
+                Some(heartbeat) => heartbeat.server_hangs().await,
+                None => std::future::pending().await,
+            }
+        });
         let mut services = Subscription::new(Arc::clone(&self.catalog));
         loop {
             let frame = tokio::select! {
                 () = &mut renewed => {
                     info!(server = address, "connecting again with a new certificate");
+                    return SessionEnd::Redirected;
+                }
+                () = &mut server_hangs => {
+                    warn!(server = address, "server does not answer heartbeats, but another responds");
                     return SessionEnd::Redirected;
                 }
                 () = shutdown.cancelled() => return self.close(connection).await,
@@ -423,7 +433,9 @@ impl Session {
     fn heartbeat(&self, address: &str, welcome: &v1::Welcome, every: Duration) -> Option<Heartbeat> {
         let token = welcome.heartbeat_token.as_slice().try_into().ok()?;
         let preamble = Preamble { node_id: *self.node_id.as_uuid().as_bytes(), token };
-        Heartbeat::start(address, preamble, every, Arc::clone(&self.contact), Arc::clone(self.transport.tls()))
+        let (tls, servers) = (Arc::clone(self.transport.tls()), self.servers.clone());
+        let server = HeartbeatServer { address: address.to_owned(), preamble, tls, servers, near: heartbeat::NEAR };
+        Heartbeat::start(server, every, Arc::clone(&self.contact))
     }
 
     /// Handles a frame. Returns the event for the agent, if there is one.
