@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tracing::{error, warn};
 
 /// Longest time between two checks of a certificate's dates.
-const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 /// Time before the certificate's end at which the operator is warned.
 const EARLY_WARNING: SignedDuration = SignedDuration::from_hours(30 * 24);
 /// Time before its end at which the operator is warned again.
@@ -40,8 +40,8 @@ enum Lifetime {
 }
 
 impl Expiry {
-    pub(super) const fn new(name: &'static str, certificate: &CertificateInfo) -> Self {
-        Self { name, logged: Mutex::new((certificate.not_after, Lifetime::Long)) }
+    pub(super) const fn new(name: &'static str) -> Self {
+        Self { name, logged: Mutex::new((Timestamp::MIN, Lifetime::Long)) }
     }
 
     /// Logs each stage before the certificate's end once.
@@ -97,7 +97,7 @@ mod tests {
         let path = dir.path().join("both.pem");
         std::fs::write(&path, format!("{}{}", created.certificate, created.key.as_str())).unwrap();
         let certificate = CertifiedIdentity::load(&path, &path).unwrap();
-        let expiry = Expiry::new("test", certificate.info());
+        let expiry = Expiry::new("test");
         let mut stages = Vec::new();
         for day in 0..102 {
             let now = Timestamp::now() + SignedDuration::from_hours(day * 24);

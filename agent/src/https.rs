@@ -1,15 +1,17 @@
 //! HTTPS: the handshake of new connections, and the certificate's reload and expiry.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use orch_config::HttpsConfig;
 use orch_failure::ErrorChain;
-use orch_tls::ReloadableCertificate;
+use orch_tls::{ApiCertificate, ReloadableCertificate};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use tracing::field::display;
 use tracing::{error, info};
 
 use super::expiry::{self, Expiry};
@@ -37,14 +39,21 @@ impl Https {
     /// Reads the certificate. One that has expired is served as well, because the agent also runs tasks.
     pub(super) fn load(config: &HttpsConfig) -> anyhow::Result<Self> {
         let certificate = ReloadableCertificate::load(&config.files)?;
-        let expiry = Expiry::new("HTTPS", &certificate.info());
-        Ok(Self { certificate, handshake_timeout: config.handshake_timeout, expiry })
+        Ok(Self { certificate, handshake_timeout: config.handshake_timeout, expiry: Expiry::new("HTTPS") })
+    }
+
+    /// The receiver of the built-in CA's certificates, if the configuration names no files.
+    pub(super) fn issued(&self) -> Option<Arc<ApiCertificate>> {
+        self.certificate.issued()
     }
 
     /// Reads the certificate again. After an error, the old one stays in use.
     pub(super) fn reload(&self, config: &HttpsConfig) {
         match self.certificate.reload(&config.files, Timestamp::now()) {
-            Ok(()) => info!(not_after = %self.certificate.info().not_after, "HTTPS certificate reloaded"),
+            Ok(()) => {
+                let not_after = self.certificate.info().map(|info| display(info.not_after));
+                info!(not_after, "HTTPS certificate reloaded");
+            }
             Err(error) => {
                 let error = ErrorChain(&error).to_string();
                 error!(error, "cannot reload the HTTPS certificate; keeping the old one");
@@ -53,17 +62,18 @@ impl Https {
         self.check_dates(Timestamp::now());
     }
 
-    /// Logs when the certificate's end comes near, until the task is dropped.
+    /// Logs when the end of a file's certificate comes near, until the task is dropped. The others are renewed.
     pub(super) async fn watch_dates(&self) {
         loop {
             let now = Timestamp::now();
             self.check_dates(now);
-            tokio::time::sleep(expiry::until_next_check(self.certificate.info().not_after, now)).await;
+            let pause = self.certificate.info().map(|info| expiry::until_next_check(info.not_after, now));
+            tokio::time::sleep(pause.unwrap_or(expiry::CHECK_INTERVAL)).await;
         }
     }
 
     fn check_dates(&self, now: Timestamp) {
-        let info = self.certificate.info();
+        let Some(info) = self.certificate.info() else { return };
         metrics::https_certificate_end(info.not_after);
         self.expiry.check(&info, self.certificate.check_validity(now), now);
     }
@@ -114,8 +124,8 @@ pub(super) async fn begins_with_tls(stream: &TcpStream) -> io::Result<bool> {
 mod tests {
     use std::time::SystemTime;
 
-    use orch_tls::HttpsFiles;
     use orch_tls::create::{AuthorityRequest, Subject, authority};
+    use orch_tls::{CertificateSource, HttpsFiles};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
@@ -131,7 +141,7 @@ mod tests {
         let (certificate, key) = (dir.join("cert.pem"), dir.join("key.pem"));
         std::fs::write(&certificate, &created.certificate).unwrap();
         std::fs::write(&key, created.key.as_str()).unwrap();
-        let files = HttpsFiles { certificate, key, ..HttpsFiles::default() };
+        let files = HttpsFiles { source: CertificateSource::Files { certificate, key }, ..HttpsFiles::default() };
         Https::load(&HttpsConfig { files, handshake_timeout }).unwrap()
     }
 

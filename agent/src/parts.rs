@@ -16,7 +16,7 @@ use orch_http::{Admission, AgentInfo, AllowedHosts, AuditTrail, LocalNode};
 use orch_jobspec::{ParseOptions, Source, Variables};
 use orch_model::NodeId;
 use orch_server::{Server, StopMode};
-use orch_tls::OperatorCertificate;
+use orch_tls::{ApiCertificate, OperatorCertificate};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -71,13 +71,14 @@ impl AgentParts {
         let rpc_certificate =
             rpc_certificate.context("cannot use the certificate of `tls { rpc = true }`")?.map(Arc::new);
         let operator_certificate = rpc_certificate.as_ref().map(|rpc| Arc::clone(&rpc.certificate));
+        let api_certificate = https.as_deref().and_then(Https::issued);
         // First, because a port in use is the most likely error, and the other parts advertise the address.
         let listeners = config.http.listen.iter().map(|addr| ports::bind(*addr)).collect::<anyhow::Result<Vec<_>>>()?;
         let http_addrs = http::addresses(&listeners).context("cannot read the address of an HTTP listener")?;
         let advertised = advertised(&config.http.advertise, &http_addrs);
         let metrics = install_metrics(config)?;
         let (server, drivers) = tokio::try_join!(
-            start_server(config, &advertised, operator_certificate.clone()),
+            start_server(config, &advertised, operator_certificate.clone(), api_certificate.clone()),
             Box::pin(Drivers::start(config, limits))
         )?;
         let rpc = server.as_ref().map(Server::rpc_addr);
@@ -85,7 +86,9 @@ impl AgentParts {
         let client = match &config.client {
             Some(client) => {
                 let consul = consul.as_ref().map(ConsulLink::for_workloads);
-                let client = orch_client::Config { operator_certificate, consul, ..client.clone() };
+                // A server's certificate is valid for more hosts.
+                let api_certificate = api_certificate.filter(|_| server.is_none());
+                let client = orch_client::Config { operator_certificate, api_certificate, consul, ..client.clone() };
                 Some(start_client(client, &advertised, rpc, drivers).await?)
             }
             None => None,
@@ -259,10 +262,15 @@ async fn start_server(
     config: &orch_config::Agent,
     http_advertise: &str,
     operator_certificate: Option<Arc<OperatorCertificate>>,
+    api_certificate: Option<Arc<ApiCertificate>>,
 ) -> anyhow::Result<Option<Server>> {
     let Some(server) = &config.server else { return Ok(None) };
-    let server =
-        orch_server::Config { http_advertise: http_advertise.to_owned(), operator_certificate, ..server.clone() };
+    let server = orch_server::Config {
+        http_advertise: http_advertise.to_owned(),
+        operator_certificate,
+        api_certificate,
+        ..server.clone()
+    };
     let rpc = server.rpc_bind;
     let started = Box::pin(Server::start(server)).await;
     let server = started.map_err(|error| {

@@ -22,7 +22,7 @@ impl RpcCertificate {
     /// Reads the certificate. One that has expired is used as well, because the agent also runs tasks.
     pub(super) fn load(files: &RpcFiles, config: &orch_config::Agent) -> anyhow::Result<Self> {
         let certificate = OperatorCertificate::load(files)?;
-        let expiry = Expiry::new("RPC", &certificate.info());
+        let expiry = Expiry::new("RPC");
         let role = if config.server.is_some() { Role::Server } else { Role::Client };
         let name = AgentName { role, region: config.region.clone(), id: None };
         let loaded = Self { certificate: Arc::new(certificate), expiry, name };

@@ -10,7 +10,7 @@ use orch_consul::ConsulClient;
 use orch_model::job::CONTACT_TIMEOUT;
 use orch_model::node::{DrainDeadline, HostNetwork, NodeReserved, PortRange};
 use orch_model::{MebiBytes, Mhz};
-use orch_tls::{JoinToken, OperatorCertificate};
+use orch_tls::{ApiCertificate, JoinToken, OperatorCertificate};
 
 pub use orch_vault::{TlsSettings as VaultTlsSettings, VaultSettings};
 
@@ -48,6 +48,8 @@ pub struct Config {
     pub join_token: Option<JoinToken>,
     /// Takes the place of the certificate that the cluster issues.
     pub operator_certificate: Option<Arc<OperatorCertificate>>,
+    /// Set if the certificate that the cluster issues also serves the API.
+    pub api_certificate: Option<Arc<ApiCertificate>>,
     /// Advertised address (`ip:port`) of the agent's HTTP API.
     pub http_addr: String,
     /// Whether that address uses TLS.
@@ -342,6 +344,7 @@ impl Config {
             servers: Vec::new(),
             join_token: None,
             operator_certificate: None,
+            api_certificate: None,
             http_addr: String::new(),
             http_tls: false,
             version: env!("CARGO_PKG_VERSION").to_owned(),

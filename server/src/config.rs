@@ -8,7 +8,7 @@ use std::time::Duration;
 use orch_kms::KmsSettings;
 use orch_model::ids::Secret;
 use orch_thread_safe::ThreadSafe;
-use orch_tls::{JoinToken, OperatorCertificate};
+use orch_tls::{ApiCertificate, JoinToken, OperatorCertificate};
 
 #[derive(Debug, Clone, ThreadSafe)]
 pub struct Config {
@@ -38,6 +38,8 @@ pub struct Config {
     pub join_token: Option<JoinToken>,
     /// Takes the place of the certificate that the cluster issues.
     pub operator_certificate: Option<Arc<OperatorCertificate>>,
+    /// Set if the certificate that the cluster issues also serves the API.
+    pub api_certificate: Option<Arc<ApiCertificate>>,
     pub raft: RaftOptions,
     /// Evaluations that are scheduled in parallel.
     pub num_schedulers: usize,

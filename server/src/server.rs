@@ -437,10 +437,12 @@ fn own_member(config: &Config) -> Member {
 /// Reads this server's key and certificate.
 async fn open_tls(config: &Config) -> Result<Arc<AgentTls>, StartError> {
     let (dir, region, secret) = (config.data_dir.join("tls"), config.region.clone(), config.secret.clone());
-    let operator = config.operator_certificate.clone();
+    let (operator, api) = (config.operator_certificate.clone(), config.api_certificate.clone());
     let opened = tokio::task::spawn_blocking(move || {
         let secret = secret.as_ref().map(|secret| secret.reveal().as_slice());
-        Ok(AgentTls::open(Some(&dir), Role::Server, &region, secret)?.with_operator_certificate(operator))
+        AgentTls::open(Some(&dir), Role::Server, &region, secret)?
+            .with_operator_certificate(operator)
+            .with_api_certificate(api)
     });
     opened.await.map_err(|_| StartError::Interrupted)?.map(Arc::new).map_err(StartError::Certificate)
 }

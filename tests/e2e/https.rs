@@ -103,6 +103,35 @@ fn reload(agent: &Agent) {
 }
 
 #[test]
+fn the_built_in_ca_issues_the_certificates_of_a_running_server_and_a_new_client() {
+    let mut cluster = Cluster::builder().servers(1).start();
+    let authority = cluster.dir().join("ca.pem");
+    fs::write(&authority, cluster.cli().ok(["tls", "ca", "show"])).unwrap();
+    let (mut client, server) = (cluster.next_client(""), &mut cluster.servers[0]);
+    server.terminate();
+    for agent in [&mut *server, &mut client] {
+        agent.configure("tls { http = true }\n");
+        agent.start();
+    }
+    // Returns the issuer of the certificate, once curl accepts it.
+    let issuer = |agent: &Agent| {
+        wait_for("HTTPS works", SOON, || {
+            let answer = curl(agent, &format!("--verbose --cacert {}", authority.display()), "/v1/nodes");
+            ensure!(answer.stdout.contains("\"ready\"") && answer.stdout.ends_with(" 200 2"), "{answer:?}");
+            Ok(answer.stderr.lines().find(|line| line.contains("issuer:")).map(str::to_owned))
+        })
+    };
+    let before = issuer(server);
+    assert!(before.as_ref().is_some_and(|line| line.contains("orch cluster")), "{before:?}");
+    assert_eq!(issuer(&client), before);
+    server.cli().ok(["tls", "ca", "rotate"]);
+    wait_for("the client serves a certificate of the next CA", SOON, || {
+        ensure!(issuer(&client) != before);
+        Ok(())
+    });
+}
+
+#[test]
 fn commands_and_other_clients_use_the_api_over_https() {
     let cluster = Cluster::empty();
     let agent = agent(&cluster);

@@ -154,6 +154,7 @@ impl Node {
             node_pool: self.description.node_pool.clone(),
             node_secret: self.description.secret_id.reveal().clone(),
             join_token: String::new(),
+            hosts: Vec::new(),
         };
         match self.tls.enrol(server, Trust::SecretOrFirst, &request).await? {
             EnrolmentReply::Enrolled(enrolled) => Ok(self.tls.install(enrolled.membership)?),

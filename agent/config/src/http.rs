@@ -1,6 +1,6 @@
 //! Builds the configuration of the HTTP API.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use orch_http::AclSettings;
@@ -87,21 +87,37 @@ fn authority(given: &str) -> String {
     authority.trim_end_matches('/').to_owned()
 }
 
+/// The host of `host`, `host:port` or `[address]:port`.
+fn without_port(authority: &str) -> &str {
+    match authority.strip_prefix('[') {
+        Some(bracketed) => bracketed.split_once(']').map_or(bracketed, |(address, _)| address),
+        None => authority.split_once(':').map_or(authority, |(host, _)| host),
+    }
+}
+
 pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) -> HttpConfig {
     let CommonSettings { name, addresses, host, dev, .. } = common;
     let max_priority: i64 = merged.int("server.job_max_priority", 100, 32_766).unwrap_or(100);
     let default_priority = merged.int("server.job_default_priority", 50, max_priority).unwrap_or(50);
+    let own_names: Vec<String> = [name, &host.hostname, &addresses.http_advertise.0].map(String::clone).into();
+    let allowed_hosts: Vec<String> = merged.list("http_allowed_hosts").iter().map(|given| authority(given)).collect();
+    let is_server = merged.bool("server.enabled").unwrap_or(*dev);
+    let names = own_names.iter().map(String::as_str).chain(allowed_hosts.iter().map(|given| without_port(given)));
+    // The built-in CA gives no DNS names to clients.
+    let names =
+        names.filter(|name| is_server || name.parse::<IpAddr>().is_ok()).chain(["localhost", "127.0.0.1", "::1"]);
+    let hosts = names.map(str::to_owned).chain(addresses.http.iter().map(|addr| addr.ip().to_string())).collect();
     HttpConfig {
         listen: addresses.http.clone(),
         advertise: addresses.http_advertise.clone(),
-        https: https::build(merged),
+        https: https::build(merged, hosts),
         introduction_ttl: (
             merged.duration("server.client_introduction.default_identity_ttl").unwrap_or(Duration::from_secs(300)),
             merged.duration("server.client_introduction.max_identity_ttl").unwrap_or(Duration::from_secs(1800)),
         ),
         connections: connections(merged),
-        own_names: [name, &host.hostname, &addresses.http_advertise.0].map(String::clone).into(),
-        allowed_hosts: merged.list("http_allowed_hosts").iter().map(|given| authority(given)).collect(),
+        own_names,
+        allowed_hosts,
         response_headers: merged.map("http_api_response_headers").into_iter().collect(),
         acl: acl(merged),
         oidc_issuer: oidc_issuer(merged),

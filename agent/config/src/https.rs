@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use orch_tls::suites::{CipherSuites, MinVersion};
-use orch_tls::{HttpsFiles, RpcFiles};
+use orch_tls::{CertificateSource, HttpsFiles, RpcFiles};
 
 use crate::merged::MergedSettings;
 
@@ -19,8 +19,8 @@ pub struct HttpsConfig {
     pub handshake_timeout: Option<Duration>,
 }
 
-/// `None` if the API is served as plain HTTP.
-pub(crate) fn build(merged: &mut MergedSettings) -> Option<HttpsConfig> {
+/// `None` if the API is served as plain HTTP. Without files, the built-in CA issues a certificate for `hosts`.
+pub(crate) fn build(merged: &mut MergedSettings, hosts: Vec<String>) -> Option<HttpsConfig> {
     let verify = merged.bool("tls.verify_https_client").unwrap_or(false);
     if !merged.bool("tls.http").unwrap_or(false) {
         if verify {
@@ -33,15 +33,17 @@ pub(crate) fn build(merged: &mut MergedSettings) -> Option<HttpsConfig> {
         return None;
     }
     let path = |merged: &MergedSettings, key| merged.text(key).map(PathBuf::from);
-    let certificate = path(merged, "tls.cert_file");
-    let key = path(merged, "tls.key_file");
-    if certificate.is_none() || key.is_none() {
-        merged.reject(
-            "tls.http",
-            "needs a certificate: set `cert_file` and `key_file` in the same block, to files such as those that \
-             `orch tls ca create` and `orch tls cert create -server` make",
-        );
-    }
+    let source = match (path(merged, "tls.cert_file"), path(merged, "tls.key_file")) {
+        (Some(certificate), Some(key)) => Some(CertificateSource::Files { certificate, key }),
+        (None, None) => Some(CertificateSource::BuiltIn { hosts }),
+        (Some(_), None) | (None, Some(_)) => {
+            merged.reject(
+                "tls.http",
+                "needs both `cert_file` and `key_file` in the same block, or neither: then the cluster issues the certificate",
+            );
+            None
+        }
+    };
     let authorities = path(merged, "tls.ca_file");
     if verify && authorities.is_none() {
         merged
@@ -52,8 +54,7 @@ pub(crate) fn build(merged: &mut MergedSettings) -> Option<HttpsConfig> {
     let handshake_timeout = merged.duration("limits.https_handshake_timeout").unwrap_or(DEFAULT_HANDSHAKE_TIMEOUT);
     Some(HttpsConfig {
         files: HttpsFiles {
-            certificate: certificate?,
-            key: key?,
+            source: source?,
             client_authorities: authorities.filter(|_| verify),
             min_version,
             cipher_suites,

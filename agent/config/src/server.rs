@@ -71,6 +71,7 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
         secret: secret(merged),
         join_token: join_token(merged, host, &["ORCH_JOIN_TOKEN"]),
         operator_certificate: None,
+        api_certificate: None,
         raft,
         num_schedulers: merged.int("server.num_schedulers", 0, 1024).filter(|n| *n > 0).unwrap_or(host.cores.max(1)),
         gc: gc(merged),

@@ -269,7 +269,7 @@ fn keys_whose_absence_would_weaken_security_are_rejected() {
     for (text, part) in [
         ("tls { rpc = true }", "`tls.rpc` needs `ca_file`, `cert_file` and `key_file`"),
         ("tls { verify_https_client = true }", "`tls.verify_https_client` needs `http = true`"),
-        ("tls { http = true }", "a.hcl:1:14: `tls.http` needs a certificate: set `cert_file` and `key_file`"),
+        ("tls {\n http = true\n cert_file = \"c\"\n}", "a.hcl:2:9: `tls.http` needs both `cert_file` and `key_file`"),
         (
             "tls {\n http = true\n cert_file = \"c\"\n key_file = \"k\"\n verify_https_client = true\n}",
             "`tls.verify_https_client` needs `ca_file`",
@@ -357,6 +357,17 @@ fn https_needs_client_certificates_only_on_request() {
     let (closed, ports) = load("verify_https_client = true\n");
     assert_eq!(closed.files.client_authorities, Some("ca".into()));
     assert_eq!(ports, ["0.0.0.0:4647"]);
+}
+
+#[test]
+fn https_without_files_asks_the_built_in_ca_for_the_hosts_of_the_api() {
+    let tls = "tls { http = true }\nhttp_allowed_hosts = [\"https://orch.example.org:8443\", \"[fd00::1]:1\"]\n";
+    let text = format!("{}{tls}", SERVER.replace("127.0.0.1", "0.0.0.0"));
+    let source = ConfigFiles::new().with("a.hcl", &text).load().unwrap().http.https.unwrap().files.source;
+    let orch_tls::CertificateSource::BuiltIn { hosts } = source else { panic!("{source:?}") };
+    for host in ["10.0.0.7", "box", "orch.example.org", "fd00::1", "localhost"] {
+        assert!(hosts.iter().any(|it| it == host), "{host} is missing in {hosts:?}");
+    }
 }
 
 #[test]

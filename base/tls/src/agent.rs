@@ -14,10 +14,12 @@ use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData as _};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use serde::{Deserialize, Serialize};
 
+use crate::api_certificate::ApiCertificate;
 use crate::authority::{Authority, AuthorityError, BACKDATED, leaf_params};
 use crate::credentials::Credentials;
 use crate::der::{certificates, issuer, key_hash, own_subject, validity};
@@ -92,6 +94,8 @@ pub struct AgentTls {
     formation: Option<Credentials>,
     /// Takes the place of the certificate that the cluster issues.
     operator: Option<Arc<OperatorCertificate>>,
+    /// Gets each certificate, if the HTTPS port uses them.
+    api: Option<Arc<ApiCertificate>>,
 }
 
 /// The private key of an agent. It is made once, and its hash identifies the agent to the cluster.
@@ -136,6 +140,7 @@ impl AgentTls {
             generation: AtomicU64::new(0),
             formation,
             operator: None,
+            api: None,
         };
         if let Some(dir) = dir
             && let (Some(chain), Some(roots)) = (read(&dir.join(CERTIFICATE))?, read(&dir.join(ROOTS))?)
@@ -155,6 +160,37 @@ impl AgentTls {
     #[must_use]
     pub fn with_operator_certificate(self, operator: Option<Arc<OperatorCertificate>>) -> Self {
         Self { operator, ..self }
+    }
+
+    /// Gives the present certificate and all later ones to the HTTPS port, if that uses them.
+    pub fn with_api_certificate(self, api: Option<Arc<ApiCertificate>>) -> Result<Self, TlsError> {
+        let agent = Self { api, ..self };
+        if let Some(membership) = agent.membership() {
+            agent.serve_api_with(&membership)?;
+        }
+        Ok(agent)
+    }
+
+    fn serve_api_with(&self, membership: &Membership) -> Result<(), TlsError> {
+        if let Some(api) = &self.api {
+            let chain = certificates(&membership.chain)?;
+            api.replace(CertifiedKey::from_der(chain, self.key.private_key().into(), &crate::provider())?);
+        }
+        Ok(())
+    }
+
+    pub fn api_certificate(&self) -> Option<&ApiCertificate> {
+        self.api.as_deref()
+    }
+
+    /// The hosts to ask for in an enrolment.
+    pub fn api_hosts(&self) -> Vec<String> {
+        self.api.as_ref().map(|api| api.hosts().to_vec()).unwrap_or_default()
+    }
+
+    /// Whether the HTTPS port needs a certificate for other hosts.
+    pub fn needs_api_hosts(&self) -> bool {
+        self.api.as_ref().is_some_and(|api| api.is_outdated())
     }
 
     pub(crate) const fn operator(&self) -> Option<&Arc<OperatorCertificate>> {
@@ -192,7 +228,9 @@ impl AgentTls {
             write_private(&dir.join(ROOTS), membership.roots.as_bytes())?;
             write_private(&dir.join(CERTIFICATE), membership.chain.as_bytes())?;
         }
-        self.apply(membership)
+        self.apply(membership)?;
+        self.api.iter().for_each(|api| api.mark_requested());
+        Ok(())
     }
 
     fn apply(&self, membership: Membership) -> Result<(), TlsError> {
@@ -200,6 +238,7 @@ impl AgentTls {
         let retired = chain.iter().skip(1).filter(|other| !roots.contains(other)).filter_map(own_subject).collect();
         // Sessions and tickets belong to a configuration, so a revoked certificate cannot resume an old session.
         let credentials = Credentials { retired, ..credentials(chain, self.key.private_key(), roots, &[MEMBERS])? };
+        self.serve_api_with(&membership)?;
         self.membership.store(Some(Arc::new(membership)));
         self.members.store(Some(Arc::new(credentials)));
         self.generation.fetch_add(1, Ordering::Relaxed);

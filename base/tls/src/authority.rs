@@ -101,8 +101,19 @@ impl Authority {
 
     /// Issues a certificate, in PEM, for the agent that holds the private key of `public_key` (SubjectPublicKeyInfo).
     pub fn issue(&self, name: &AgentName, public_key: &[u8]) -> Result<String, AuthorityError> {
+        self.issue_for_hosts(name, &[], public_key)
+    }
+
+    /// As [`Self::issue`], for a certificate that is also valid for `hosts`: addresses and DNS names.
+    pub fn issue_for_hosts(
+        &self,
+        name: &AgentName,
+        hosts: &[String],
+        public_key: &[u8],
+    ) -> Result<String, AuthorityError> {
         let public_key = SubjectPublicKeyInfo::from_der(public_key)?;
-        let params = leaf_params(name, SystemTime::now())?;
+        let mut params = leaf_params(name, SystemTime::now())?;
+        params.subject_alt_names.extend(CertificateParams::new(hosts)?.subject_alt_names);
         Ok(params.signed_by(&public_key, &self.issuer)?.pem())
     }
 }
@@ -118,7 +129,7 @@ fn authority_params(common_name: &str) -> Result<CertificateParams, AuthorityErr
     Ok(params)
 }
 
-/// What the certificate of an agent says. Nothing of it comes from the agent's request but the key.
+/// What the certificate of an agent says to other agents. Nothing of it comes from the agent's request.
 pub(crate) fn leaf_params(name: &AgentName, now: SystemTime) -> Result<CertificateParams, AuthorityError> {
     let mut params = CertificateParams::new(vec![name.host()])?;
     let uri = name.uri().try_into().map_err(|_| AuthorityError::Name(name.uri()))?;

@@ -50,6 +50,9 @@ pub struct EnrolmentRequest {
     /// A token that permits to join.
     #[serde(default)]
     pub join_token: String,
+    /// Addresses and DNS names of the agent's API, if the certificate also serves HTTPS. See [`crate::granted_hosts`].
+    #[serde(default)]
+    pub hosts: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -46,6 +46,10 @@ pub enum FileError {
     Expired { path: PathBuf, not_after: Timestamp },
     #[error("the certificate in {} is not valid before {}: wait, or check the clock of this machine", path.display(), shown(*not_before))]
     NotYetValid { path: PathBuf, not_before: Timestamp },
+    #[error("`cert_file` and `key_file` were removed: restart the agent to use the built-in CA instead")]
+    Removed,
+    #[error("`tls_cipher_suites` and `tls_min_version` do not go together")]
+    Settings(#[source] rustls::Error),
 }
 
 /// A certificate with its intermediates and private key.

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use jiff::Timestamp;
 use rustls::ServerConfig;
-use rustls::server::{NoServerSessionStorage, ServerSessionMemoryCache, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ResolvesServerCert, ServerSessionMemoryCache, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 
+use crate::api_certificate::ApiCertificate;
 use crate::files::{self, CertifiedIdentity, FileError};
 use crate::inspect::CertificateInfo;
 use crate::suites::{CipherSuites, MinVersion};
@@ -19,22 +20,40 @@ const RESUMABLE_SESSIONS: usize = 1024;
 /// The files and settings of an HTTPS port.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct HttpsFiles {
-    /// The certificate, followed by its intermediates.
-    pub certificate: PathBuf,
-    pub key: PathBuf,
+    pub source: CertificateSource,
     /// CAs that sign client certificates. If set, every client must present a certificate.
     pub client_authorities: Option<PathBuf>,
     pub min_version: MinVersion,
     pub cipher_suites: CipherSuites,
 }
 
+/// Where the certificate of an HTTPS port comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CertificateSource {
+    /// The certificate, followed by its intermediates, and its key.
+    Files { certificate: PathBuf, key: PathBuf },
+    /// The built-in CA issues it for these addresses and DNS names.
+    BuiltIn { hosts: Vec<String> },
+}
+
+impl Default for CertificateSource {
+    fn default() -> Self {
+        Self::BuiltIn { hosts: Vec::new() }
+    }
+}
+
 /// A certificate that can be replaced while the port is in use. Open connections keep the old one.
 #[derive(Debug)]
-pub struct ReloadableCertificate(ArcSwap<Loaded>);
+pub struct ReloadableCertificate {
+    loaded: ArcSwap<Loaded>,
+    /// Exists if the port was opened without files.
+    issued: Option<Arc<ApiCertificate>>,
+}
 
 #[derive(Debug)]
 struct Loaded {
-    identity: CertifiedIdentity,
+    /// `None` if the built-in CA issues the certificate.
+    identity: Option<CertifiedIdentity>,
     config: Arc<ServerConfig>,
     needs_client_certificate: bool,
 }
@@ -42,58 +61,77 @@ struct Loaded {
 impl ReloadableCertificate {
     /// Reads the files. An expired certificate is accepted: see [`Self::check_validity`].
     pub fn load(files: &HttpsFiles) -> Result<Self, FileError> {
-        Ok(Self(ArcSwap::from_pointee(Loaded::read(files)?)))
+        let issued = match &files.source {
+            CertificateSource::Files { .. } => None,
+            CertificateSource::BuiltIn { hosts } => Some(Arc::new(ApiCertificate::new(hosts))),
+        };
+        Ok(Self { loaded: ArcSwap::from_pointee(Loaded::read(files, issued.as_ref())?), issued })
     }
 
     /// Reads the files again. After an error, the old certificate stays in use.
     ///
     /// So it does if the new one is not valid now, unless that holds for the old one as well.
     pub fn reload(&self, files: &HttpsFiles, now: Timestamp) -> Result<(), FileError> {
-        let next = Loaded::read(files)?;
+        let next = Loaded::read(files, self.issued.as_ref())?;
         if self.check_validity(now).is_ok() {
-            next.identity.check_validity(now)?;
+            next.check_validity(now)?;
         }
-        self.0.store(Arc::new(next));
+        self.loaded.store(Arc::new(next));
         Ok(())
+    }
+
+    /// The receiver of the built-in CA's certificates, for [`crate::AgentTls::with_api_certificate`].
+    pub fn issued(&self) -> Option<Arc<ApiCertificate>> {
+        self.issued.clone()
     }
 
     /// The configuration for a new connection.
     pub fn config(&self) -> Arc<ServerConfig> {
-        self.0.load().config.clone()
+        self.loaded.load().config.clone()
     }
 
     /// Whether clients must present a certificate.
     pub fn needs_client_certificate(&self) -> bool {
-        self.0.load().needs_client_certificate
+        self.loaded.load().needs_client_certificate
     }
 
-    /// The properties of the certificate in use.
-    pub fn info(&self) -> CertificateInfo {
-        self.0.load().identity.info().clone()
+    /// The properties of the certificate in use, if it is from a file.
+    pub fn info(&self) -> Option<CertificateInfo> {
+        self.loaded.load().identity.as_ref().map(|identity| identity.info().clone())
     }
 
-    /// Fails if the certificate has expired or is not valid yet.
+    /// Fails if the certificate of a file has expired or is not valid yet.
     pub fn check_validity(&self, now: Timestamp) -> Result<(), FileError> {
-        self.0.load().identity.check_validity(now)
+        self.loaded.load().check_validity(now)
     }
 }
 
 impl Loaded {
-    fn read(files: &HttpsFiles) -> Result<Self, FileError> {
-        let identity = CertifiedIdentity::load(&files.certificate, &files.key)?;
-        let config = server_config(files, &identity)?;
+    fn read(files: &HttpsFiles, issued: Option<&Arc<ApiCertificate>>) -> Result<Self, FileError> {
+        let (resolver, identity): (Arc<dyn ResolvesServerCert>, _) = match &files.source {
+            CertificateSource::Files { certificate, key } => {
+                let identity = CertifiedIdentity::load(certificate, key)?;
+                (Arc::new(SingleCertAndKey::from(identity.key.clone())), Some(identity))
+            }
+            CertificateSource::BuiltIn { .. } => (issued.ok_or(FileError::Removed)?.clone(), None),
+        };
+        let config = server_config(files, resolver)?;
         Ok(Self { identity, config: Arc::new(config), needs_client_certificate: files.client_authorities.is_some() })
+    }
+
+    fn check_validity(&self, now: Timestamp) -> Result<(), FileError> {
+        self.identity.as_ref().map_or(Ok(()), |identity| identity.check_validity(now))
     }
 }
 
-fn server_config(files: &HttpsFiles, identity: &CertifiedIdentity) -> Result<ServerConfig, FileError> {
+fn server_config(files: &HttpsFiles, resolver: Arc<dyn ResolvesServerCert>) -> Result<ServerConfig, FileError> {
     let mut provider = (*crate::provider()).clone();
     provider.cipher_suites = files.cipher_suites.to_vec();
     let provider = Arc::new(provider);
     let malformed = |path: &PathBuf, reason: String| FileError::Malformed { path: path.clone(), reason };
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(files.min_version.versions())
-        .map_err(|error| malformed(&files.certificate, error.to_string()))?;
+        .map_err(FileError::Settings)?;
     let builder = match &files.client_authorities {
         None => builder.with_no_client_auth(),
         Some(path) => {
@@ -102,7 +140,7 @@ fn server_config(files: &HttpsFiles, identity: &CertifiedIdentity) -> Result<Ser
             builder.with_client_cert_verifier(verifier.map_err(|error| malformed(path, error.to_string()))?)
         }
     };
-    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.key.clone())));
+    let mut config = builder.with_cert_resolver(resolver);
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     if files.client_authorities.is_some() {
         // A resumed session would skip the check of the client's certificate, which may have expired since.

@@ -6,6 +6,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
 mod agent;
+mod api_certificate;
 mod authority;
 mod connection;
 mod connector;
@@ -26,6 +27,7 @@ mod trusted;
 mod verifier;
 
 pub use agent::{AgentTls, Membership, TlsError};
+pub use api_certificate::{ApiCertificate, granted_hosts};
 pub use authority::{Authority, AuthorityError, LEAF_LIFETIME};
 pub use connection::{
     Accepted, AgentStream, BlockingStream, Member, Peer, TLS_FIRST_BYTE, is_unknown_issuer, is_unreachable,
@@ -34,7 +36,7 @@ pub use connector::AgentConnector;
 pub use der::{key_hash, public_key, validity};
 pub use enrolment::{Enrolled, Enrolment, EnrolmentReply, EnrolmentRequest, Trust};
 pub use files::{CertifiedIdentity, FileError};
-pub use https::{HttpsFiles, ReloadableCertificate};
+pub use https::{CertificateSource, HttpsFiles, ReloadableCertificate};
 pub use inspect::CertificateInfo;
 pub use join_token::{InvalidJoinToken, JoinToken, fingerprint, root_hash, secret_hash};
 pub use name::{AgentName, Role};

@@ -108,6 +108,7 @@ async fn an_agent_enrols_with_the_cluster_that_its_token_names() {
         node_pool: "default".into(),
         node_secret: String::new(),
         join_token: String::new(),
+        hosts: Vec::new(),
     };
     let client = agent(Role::Client, None);
     let refused = client.enrol(&address, Trust::Root([1; 32]), &request).await.unwrap_err();

@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 use orch_failure::ErrorChain;
 use orch_proto::v1;
 use orch_tls::{
-    AgentConnector, AgentTls, EnrolmentReply, EnrolmentRequest, JoinToken, KnownAuthorities, Membership, Role,
-    TlsError, Trust, is_unknown_issuer, is_unreachable,
+    AgentConnector, AgentTls, ApiCertificate, EnrolmentReply, EnrolmentRequest, JoinToken, KnownAuthorities,
+    Membership, Role, TlsError, Trust, is_unknown_issuer, is_unreachable,
 };
 use parking_lot::Mutex;
 use rand::RngExt as _;
@@ -93,6 +93,8 @@ impl Transport {
             }
             opened => opened,
         };
+        let tls = tls.and_then(|tls| tls.with_api_certificate(config.api_certificate.clone()));
+        let tls = tls.map_err(Error::Certificate)?.with_operator_certificate(config.operator_certificate.clone());
         let request = EnrolmentRequest {
             role: Role::Client,
             region: config.region.clone(),
@@ -101,11 +103,10 @@ impl Transport {
             node_pool: config.node_pool.clone(),
             node_secret: identity.secret.reveal().clone(),
             join_token: config.join_token.as_ref().map(|token| token.secret().to_owned()).unwrap_or_default(),
+            hosts: tls.api_hosts(),
         };
         Ok(Self {
-            tls: Arc::new(
-                tls.map_err(Error::Certificate)?.with_operator_certificate(config.operator_certificate.clone()),
-            ),
+            tls: Arc::new(tls),
             request: Arc::new(request),
             join_token: config.join_token.clone(),
             spread: rand::rng().random_range(0.0..1.0),
@@ -164,7 +165,7 @@ impl Transport {
         let is_other = certified.is_some_and(|id| id != self.request.id);
         let needs_certificate = (has_ended || is_other) && !self.tls.has_operator_certificate();
         let may_be_refused = self.may_be_refused.swap(false, Ordering::Relaxed);
-        if self.tls.uses_built_in_ca() && (has_ended || is_other || may_be_refused) {
+        if self.tls.uses_built_in_ca() && (has_ended || is_other || may_be_refused || self.tls.needs_api_hosts()) {
             let is_final = |error: &ConnectError| {
                 matches!(error, ConnectError::Refused(_)) && !self.tls.has_operator_certificate()
             };
@@ -197,6 +198,14 @@ impl Transport {
                     .and_then(|it| it.map_err(io::Error::other))
                     .map_err(ConnectError::Enrolment)?;
                 info!(server = address, trust = trust_name, "certificate issued");
+                let missing = self.tls.api_certificate().map(ApiCertificate::missing_hosts).unwrap_or_default();
+                if !missing.is_empty() {
+                    warn!(
+                        addresses = missing.join(" "),
+                        "the HTTPS certificate lacks addresses from which this client does not reach the servers: call \
+                         the API there with -tls-server-name=client.REGION.nomad, or set `cert_file` and `key_file`"
+                    );
+                }
                 Ok(())
             }
             Ok(EnrolmentReply::Refused { reason }) => Err(ConnectError::Refused(reason)),

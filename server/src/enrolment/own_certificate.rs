@@ -149,7 +149,7 @@ impl OwnCertificate {
         }
     }
 
-    /// Whether the certificate is missing, names another raft id, is due for renewal, or predates a change of the CAs.
+    /// Whether the certificate is missing, names another raft id or other hosts, is due for renewal, or predates a change of the CAs.
     fn is_due(&self) -> bool {
         let Some(membership) = self.tls.membership() else { return true };
         let id = self.identity.raft_id().to_string();
@@ -157,14 +157,17 @@ impl OwnCertificate {
         let spread = f64::from(u16::try_from(self.identity.raft_id().0 & 0xffff).unwrap_or_default()) / 65536.0;
         let is_old = membership.renewal(spread).is_none_or(|(due, _)| due <= SystemTime::now());
         let is_outdated = || authorities::is_outdated(&membership, &self.node.store().snapshot());
-        is_old || is_outdated() || membership.name().and_then(|name| name.id).is_none_or(|named| named != id)
+        is_old
+            || is_outdated()
+            || self.tls.needs_api_hosts()
+            || membership.name().and_then(|name| name.id).is_none_or(|named| named != id)
     }
 
     /// Signs the certificate itself if this server can, and asks the others if not.
     async fn enrol(&self, last_refusal: &mut String) -> Option<Enrolled> {
         let request = self.request();
         if let EnrolmentReply::Enrolled(enrolled) =
-            self.service.answer(&request, &self.tls.public_key(), Proof::Own).await
+            self.service.answer(&request, &self.tls.public_key(), Proof::Own, None).await
         {
             return Some(*enrolled);
         }
@@ -184,6 +187,7 @@ impl OwnCertificate {
             node_pool: String::new(),
             node_secret: String::new(),
             join_token: self.config.join_token.as_ref().map(|token| token.secret().to_owned()).unwrap_or_default(),
+            hosts: self.tls.api_hosts(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Issues certificates to agents.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use orch_model::{NodeId, RaftId, StateIndex, Timestamp};
 use orch_state::commands::EnrolAgent;
 use orch_state::{Command, RULES_WITH_CERTIFICATES, State};
 use orch_tls::{
-    AgentName, AgentTls, Authority, Enrolled, Enrolment, EnrolmentReply, EnrolmentRequest, Membership, Role, key_hash,
-    secret_hash,
+    AgentName, AgentTls, Authority, Enrolled, Enrolment, EnrolmentReply, EnrolmentRequest, Membership, Role,
+    granted_hosts, key_hash, secret_hash,
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -79,7 +79,7 @@ impl EnrolmentService {
             if request.role == Role::Client {
                 self.wait_for_own_certificate().await;
             }
-            let reply = self.answer(&request, &enrolment.public_key, proof).await;
+            let reply = self.answer(&request, &enrolment.public_key, proof, Some(address.ip())).await;
             match &reply {
                 EnrolmentReply::Refused { reason } if self.refusals.is_news(address.ip(), reason) => {
                     warn!(peer = %address, role = %request.role, id = request.id, reason, "enrolment refused");
@@ -108,16 +108,28 @@ impl EnrolmentService {
         self.consensus.members().iter().any(|status| status.member.supported_rules() < RULES_WITH_CERTIFICATES)
     }
 
-    /// Answers a request of the agent that holds the private key of `public_key`.
-    pub async fn answer(&self, request: &EnrolmentRequest, public_key: &[u8], proof: Proof) -> EnrolmentReply {
-        match self.enrol(request, public_key, proof).await {
+    /// Answers a request of the agent that holds the private key of `public_key`. `source` is its address.
+    pub async fn answer(
+        &self,
+        request: &EnrolmentRequest,
+        public_key: &[u8],
+        proof: Proof,
+        source: Option<IpAddr>,
+    ) -> EnrolmentReply {
+        match self.enrol(request, public_key, proof, source).await {
             Ok(enrolled) => EnrolmentReply::Enrolled(Box::new(enrolled)),
             Err(Refusal::ForGood(reason)) => EnrolmentReply::Refused { reason },
             Err(Refusal::NotReady(reason)) => EnrolmentReply::NotReady { plain_text: self.has_legacy_member(), reason },
         }
     }
 
-    async fn enrol(&self, request: &EnrolmentRequest, public_key: &[u8], proof: Proof) -> Result<Enrolled, Refusal> {
+    async fn enrol(
+        &self,
+        request: &EnrolmentRequest,
+        public_key: &[u8],
+        proof: Proof,
+        source: Option<IpAddr>,
+    ) -> Result<Enrolled, Refusal> {
         if request.region != self.config.region {
             return Err(Refusal::ForGood(format!(
                 "this cluster belongs to region {:?}, the agent to {:?}",
@@ -148,8 +160,8 @@ impl EnrolmentService {
             None => self.admit(request, id, key, proof, &state, stored.create_index).await?,
         }
         let name = AgentName { role: request.role, region: request.region.clone(), id: Some(request.id.clone()) };
-        let chain = authority.issue(&name, public_key).map_err(|error| Refusal::ForGood(error.to_string()))?;
-        let chain = chain + &authorities::intermediates(&stored);
+        let chain = authority.issue_for_hosts(&name, &granted_hosts(request.role, &request.hosts, source), public_key);
+        let chain = chain.map_err(|error| Refusal::ForGood(error.to_string()))? + &authorities::intermediates(&stored);
         let roots = authorities::roots(&self.store.snapshot());
         let key_encryption_keys = match request.role {
             Role::Server => self.keyring.key_encryption_keys().iter().map(|key| key.to_text().to_string()).collect(),

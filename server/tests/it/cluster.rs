@@ -47,6 +47,7 @@ pub(crate) fn config(name: &str, addr: SocketAddr, dir: &Path, expect: u32, join
         secret: None,
         join_token: None,
         operator_certificate: None,
+        api_certificate: None,
         rpc_limits: RpcLimits::default(),
         requires_tokens: false,
         requires_introduction: false,

@@ -54,6 +54,7 @@ pub(crate) async fn channel(number: u32, addr: &str) -> Channel {
         node_pool: String::new(),
         node_secret: description.secret_id.reveal().clone(),
         join_token: String::new(),
+        hosts: Vec::new(),
     };
     let tls = Arc::new(AgentTls::open(None, Role::Client, "global", None).unwrap());
     wait_for("the node has a certificate", || async {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use jiff::Timestamp;
-use orch_tls::{ClientFiles, HttpsFiles, ReloadableCertificate};
+use orch_tls::{CertificateSource, ClientFiles, HttpsFiles, ReloadableCertificate};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, ServerConnection};
 
@@ -45,7 +45,7 @@ fn trusting(authority: &Path) -> ClientFiles {
 }
 
 fn port((certificate, key): (PathBuf, PathBuf)) -> HttpsFiles {
-    HttpsFiles { certificate, key, ..HttpsFiles::default() }
+    HttpsFiles { source: CertificateSource::Files { certificate, key }, ..HttpsFiles::default() }
 }
 
 #[test]
