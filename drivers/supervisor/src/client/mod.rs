@@ -2,6 +2,7 @@
 
 mod init;
 mod launch;
+mod pipes;
 mod service;
 
 use std::ffi::OsString;
@@ -120,7 +121,7 @@ impl Handle {
 
     /// Takes over a task from its stored entry, after agent and supervisor have both died.
     ///
-    /// The pipes of such a task are broken, and its exit code will be unknown. Returns false if the process has ended;
+    /// Its output goes to its log again, but its exit code will be unknown. Returns false if the process has ended;
     /// the supervisor then knows the task as ended. Tasks that it knows already do not change. May be repeated.
     pub async fn adopt(&self, entry: TaskEntry) -> Result<bool, Error> {
         let running = entry.process.is_running();

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::launch::{establish, request_upgrade};
-use super::{Options, ServiceCommand};
+use super::{Options, ServiceCommand, pipes};
 use crate::error::Error;
 use crate::frame;
 use crate::frame_stream::FrameStream;
@@ -87,7 +87,10 @@ impl Service {
                     Some(ServiceCommand::Upgrade { reply_to }) => {
                         drop(reply_to.send(request_upgrade(&self.options).await));
                     }
-                    Some(ServiceCommand::Call { request, reply_to }) => self.send(request, Vec::new(), Some(reply_to)),
+                    Some(ServiceCommand::Call { request, reply_to }) => {
+                        let pipes = self.recover_pipes(&request);
+                        self.send(request, pipes, Some(reply_to));
+                    }
                     Some(ServiceCommand::Wait { key, reply_to }) => self.wait(key, reply_to),
                     Some(ServiceCommand::Find { key, reply_to }) => drop(reply_to.send(self.find(&key))),
                     None => return,
@@ -98,6 +101,18 @@ impl Service {
                 },
             }
         }
+    }
+
+    /// The pipes that go with the adoption of an unknown task. Keeps copies of them, as for all tasks.
+    fn recover_pipes(&mut self, request: &Request) -> Vec<OwnedFd> {
+        let Request::Adopt(entry) = request else { return Vec::new() };
+        if self.tasks.contains_key(&entry.key) {
+            return Vec::new();
+        }
+        let pipes = pipes::reopen(entry);
+        let copies: io::Result<Vec<OwnedFd>> = pipes.iter().map(OwnedFd::try_clone).collect();
+        self.attach((**entry).clone(), copies.unwrap_or_default());
+        pipes
     }
 
     fn wait(&mut self, key: TaskKey, reply_to: oneshot::Sender<Result<ProcessExit, Error>>) {

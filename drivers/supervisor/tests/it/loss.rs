@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use orch_host::logs::Stream;
 use orch_supervisor::{Lifetime, ProcessExit, TaskKey};
 
 use crate::harness::{Fixture, until};
@@ -117,6 +118,27 @@ async fn a_task_is_adopted_from_its_stored_entry_if_agent_and_supervisor_died() 
     assert!(fixture.handle.wait(&gone.key).await.unwrap().unknown);
     fixture.handle.kill(&entry.key).await.unwrap();
     assert!(fixture.handle.wait(&entry.key).await.unwrap().unknown);
+    fixture.end().await;
+}
+
+#[tokio::test]
+async fn output_goes_on_after_agent_and_supervisor_died() {
+    let mut fixture = Fixture::with(|_| {}).await;
+    let resumed = fixture.path().join("resumed");
+    let wait = format!("until [ -e {} ]; do sleep 0.02; done", resumed.display());
+    let script = format!("echo before; {wait}; echo out; echo err >&2; exec sleep 1000");
+    let entry = fixture.handle.start(fixture.shell("plain", &script)).await.unwrap().entry;
+    until("the first line", || fixture.stdout("plain") == "before\n").await;
+    fixture.stop_agent().await;
+    let pid = fixture.supervisor_pid().unwrap();
+    // SAFETY: kill takes two integers.
+    unsafe { libc::kill(pid, libc::SIGKILL) };
+    until("the end of the supervisor", || fixture.supervisor_pid().is_none()).await;
+    fixture.restart_agent().await;
+    assert!(fixture.handle.adopt(entry).await.unwrap());
+    std::fs::write(&resumed, "").unwrap();
+    until("the later output", || fixture.stdout("plain") == "before\nout\n").await;
+    until("the later errors", || fixture.log("plain", Stream::Stderr) == b"err\n").await;
     fixture.end().await;
 }
 
