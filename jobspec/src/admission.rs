@@ -60,3 +60,19 @@ pub fn admission_diagnostics(parsed: &Parsed, report: &Report) -> Diagnostics {
     }
     diagnostics
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_misspelt_option_is_located_at_its_name() {
+        let text = "job \"a\" {\n task \"t\" {\n  driver = \"exec\"\n  config {\n   comand = \"x\"\n  }\n }\n}\n";
+        let context =
+            AdmissionContext { driver_options: &[("exec", &["command"])], ..AdmissionContext::new(&["exec"]) };
+        let errors = check(Source::new("a.hcl", text), &ParseOptions::default(), &context).diagnostics.into_vec();
+        let [error] = errors.as_slice() else { panic!("{errors:?}") };
+        assert_eq!((error.line, error.column, error.length), (5, 4, 6));
+        assert!(error.message.contains("> config: the driver exec has no option `comand`"), "{error}");
+    }
+}

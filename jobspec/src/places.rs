@@ -68,7 +68,8 @@ impl Places {
             let rest = warning.strip_prefix(&shown)?;
             [": ", " (and ", " > ", "."].iter().any(|end| rest.starts_with(end)).then_some(shown.len())
         };
-        let candidates = self.spans.iter().filter_map(|(path, span)| Some((begins_with(path)?, *span)));
+        let shown = self.spans.iter().filter(|(path, _)| !matches!(path.0.last(), Some(Step::Key(_))));
+        let candidates = shown.filter_map(|(path, span)| Some((begins_with(path)?, *span)));
         candidates.max_by_key(|(length, _)| *length).map(|(_, span)| span)
     }
 
@@ -81,7 +82,7 @@ impl Places {
                 let is_absent = !self.spans.contains_key(&path);
                 self.failed.contains(&path) || (is_absent && self.misspelt.contains(&FieldPath(parent.to_vec())))
             }
-            Some((Step::Block(..) | Step::Nth(..), _)) | None => {
+            Some((Step::Block(..) | Step::Nth(..) | Step::Key(_), _)) | None => {
                 below(&path, self.failed.range(&path..)).any(|failed| failed.0.len() == path.0.len() + 1)
             }
         }
@@ -122,7 +123,7 @@ fn below<'p>(block: &FieldPath, paths: impl Iterator<Item = &'p FieldPath>) -> i
 fn normalized(path: &FieldPath) -> FieldPath {
     let steps = path.0.iter().map(|step| match step {
         Step::Block(name, label) if label.is_empty() => Step::Nth(name, 0),
-        Step::Block(..) | Step::Nth(..) | Step::Attr(_) => step.clone(),
+        Step::Block(..) | Step::Nth(..) | Step::Attr(_) | Step::Key(_) => step.clone(),
     });
     FieldPath(steps.collect())
 }

@@ -179,6 +179,17 @@ impl<'d> BodyReader<'d> {
         }
     }
 
+    /// The names of the attributes and blocks in the first block of the type `kind`, with their locations. Empty in JSON.
+    pub fn places_in(&self, kind: &str) -> Vec<(String, Span)> {
+        let BodyRef::Native(body) = &self.body else { return Vec::new() };
+        let inner = body.get_blocks(kind).next().into_iter().flat_map(|block| block.body.iter());
+        let names = inner.map(|structure| match structure {
+            Structure::Attribute(attribute) => &attribute.key,
+            Structure::Block(block) => &block.ident,
+        });
+        names.map(|name| (name.as_str().to_owned(), span_of(name))).collect()
+    }
+
     /// Location of the value of the attribute `key`, or of the first block of that type. If there is neither, the
     /// location of this body's own type and labels.
     pub fn place_of(&self, key: &str) -> Span {

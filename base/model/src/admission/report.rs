@@ -15,6 +15,8 @@ pub enum Step {
     Nth(&'static str, usize),
     /// An attribute.
     Attr(&'static str),
+    /// A key in a block without a schema, such as `config`. It locates an error, and is not shown: the message names it.
+    Key(String),
 }
 
 /// Path from the job to a field, shown as `group "web" > task "app" > resources.cpu`. The empty path is the job.
@@ -28,7 +30,7 @@ impl fmt::Display for FieldPath {
         }
         let mut previous_is_plain = false;
         for (i, step) in self.0.iter().enumerate() {
-            if i > 0 {
+            if i > 0 && !matches!(step, Step::Key(_)) {
                 f.write_str(if previous_is_plain { "." } else { " > " })?;
             }
             match step {
@@ -36,6 +38,7 @@ impl fmt::Display for FieldPath {
                 Step::Block(name, label) => write!(f, "{name} {label:?}")?,
                 Step::Nth(name, index) => write!(f, "{name}[{index}]")?,
                 Step::Attr(name) => f.write_str(name)?,
+                Step::Key(_) => {}
             }
             previous_is_plain = !matches!(step, Step::Block(_, label) if !label.is_empty());
         }

@@ -42,6 +42,8 @@ pub(crate) struct ReadJob {
     pub(crate) path: PathBuf,
     /// Warnings of admission, with their lines. They are not printed, because an agent answers with its own.
     pub(crate) advice: Vec<Diagnostic>,
+    /// Drivers and options that this version does not know, with their lines. A newer agent may accept them.
+    pub(crate) doubts: Vec<Diagnostic>,
 }
 
 impl JobFileArgs {
@@ -49,6 +51,13 @@ impl JobFileArgs {
     ///
     /// Mistakes in the file are returned as [`Diagnostics`](orch_jobspec::Diagnostics).
     pub(crate) fn read(&self) -> anyhow::Result<ReadJob> {
+        let read = self.read_keeping_doubts()?;
+        read.doubts.iter().for_each(|doubt| terminal::err(doubt.to_string()));
+        Ok(read)
+    }
+
+    /// As [`Self::read`], but leaves the doubts to the caller.
+    pub(crate) fn read_keeping_doubts(&self) -> anyhow::Result<ReadJob> {
         let source = spec_file::read(&self.path)?;
         if self.json {
             return self.read_json(&source);
@@ -60,6 +69,7 @@ impl JobFileArgs {
         let context = AdmissionContext {
             max_priority: i64::MAX,
             max_count: 0,
+            memory_oversubscription: true,
             driver_options: DRIVER_OPTIONS,
             servers_decide: true,
             ..AdmissionContext::new(DRIVERS)
@@ -70,7 +80,7 @@ impl JobFileArgs {
             Some(parsed) if !checked.diagnostics.has_errors() => {
                 let of_parser = parsed.warnings.to_vec();
                 advice.retain(|warning| !of_parser.contains(warning));
-                for warning in of_parser.into_iter().chain(checked.doubts.to_vec()) {
+                for warning in of_parser {
                     terminal::err(warning.to_string());
                 }
                 parsed.job
@@ -85,7 +95,7 @@ impl JobFileArgs {
             variables: files.iter().map(Source::text).collect::<Vec<_>>().join("\n"),
             ..JobSubmission::default()
         };
-        Ok(ReadJob { job, submission, path: self.path.clone(), advice })
+        Ok(ReadJob { job, submission, path: self.path.clone(), advice, doubts: checked.doubts.into_vec() })
     }
 
     fn read_json(&self, source: &Source) -> anyhow::Result<ReadJob> {
@@ -95,7 +105,7 @@ impl JobFileArgs {
         let job = orch_jobspec::parse_api_json(source)?;
         let submission =
             JobSubmission { source: source.text().to_owned(), format: "json".to_owned(), ..JobSubmission::default() };
-        Ok(ReadJob { job, submission, path: self.path.clone(), advice: Vec::new() })
+        Ok(ReadJob { job, submission, path: self.path.clone(), advice: Vec::new(), doubts: Vec::new() })
     }
 
     fn variables(&self) -> anyhow::Result<Variables> {

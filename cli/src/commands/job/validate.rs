@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use orch_api::client::Error;
-use orch_jobspec::Diagnostics;
+use orch_jobspec::{Diagnostic, Diagnostics, Severity};
 
 use super::file::JobFileArgs;
 use super::print_warnings;
@@ -19,7 +19,7 @@ pub(crate) struct JobValidateArgs {
 }
 
 pub(crate) async fn run(context: &Context, args: JobValidateArgs) -> CommandResult {
-    let read = match args.file.read() {
+    let read = match args.file.read_keeping_doubts() {
         Ok(read) => read,
         Err(error) if error.is::<Diagnostics>() => {
             terminal::err(format!("{}\n\n{error}", context.style.red("Job validation errors:")));
@@ -31,7 +31,7 @@ pub(crate) async fn run(context: &Context, args: JobValidateArgs) -> CommandResu
     let response = match context.client.validate_job(Arc::new(read.job)).await {
         Ok(response) => response,
         Err(Error::Unreachable { address, .. }) => {
-            read.advice.iter().for_each(|warning| terminal::err(warning.to_string()));
+            read.doubts.iter().chain(&read.advice).for_each(|warning| terminal::err(warning.to_string()));
             terminal::err(format!(
                 "No agent responds at {address}: the job was checked without it, but not the configuration of its drivers"
             ));
@@ -43,7 +43,10 @@ pub(crate) async fn run(context: &Context, args: JobValidateArgs) -> CommandResu
     if !response.validation_errors.is_empty() || !response.error.is_empty() {
         terminal::err(context.style.red("Job validation errors:"));
         for error in &response.validation_errors {
-            terminal::err(format!("* {error}"));
+            match read.doubts.iter().find(|doubt| doubt.message == *error) {
+                Some(doubt) => terminal::err(Diagnostic { severity: Severity::Error, ..doubt.clone() }.to_string()),
+                None => terminal::err(format!("* {error}")),
+            }
         }
         if response.validation_errors.is_empty() {
             terminal::err(response.error);

@@ -65,7 +65,10 @@ fn examples_are_accepted_unless_their_block_is_refused() {
 fn every_block_has_an_example() {
     for (section, example) in blocks_with_examples() {
         let is_shown = supported_keys(Source::new("example.hcl", job_file(&example))).iter().any(|key| {
-            let names = key.block.0.iter().map(|(Step::Block(name, _) | Step::Nth(name, _) | Step::Attr(name))| *name);
+            let names = key.block.0.iter().map(|step| match step {
+                Step::Block(name, _) | Step::Nth(name, _) | Step::Attr(name) => *name,
+                Step::Key(name) => name.as_str(),
+            });
             section.matched_length(&["job"].into_iter().chain(names).collect::<Vec<_>>()).is_some()
         });
         assert!(is_shown, "{} has no example", section.heading);

@@ -86,7 +86,17 @@ impl Checks<'_> {
 
     /// Reports a value unknown to this build: only a doubt if a server, which may be newer, checks the job again.
     fn refuse_unknown(&mut self, attribute: &'static str, message: impl Into<String>) {
-        let error = self.about(attribute, message);
+        self.report_unknown(self.about(attribute, message));
+    }
+
+    /// As [`Self::refuse_unknown`], for a key in the block `block`.
+    fn refuse_unknown_key(&mut self, block: &'static str, key: &str, message: String) {
+        let mut error = self.about(block, message);
+        error.path.0.push(Step::Key(key.to_owned()));
+        self.report_unknown(error);
+    }
+
+    fn report_unknown(&mut self, error: FieldError) {
         if self.ctx.servers_decide { self.report.doubt(error) } else { self.report.refuse(error) }
     }
 

@@ -84,7 +84,7 @@ fn options(checks: &mut Checks<'_>, task: &Task, known: &[&str]) {
             }
             Some(_) | None => format!("its options are {}", known.join(", ")),
         };
-        checks.refuse_unknown("config", format!("the driver {driver} has no option `{key}`: {advice}"));
+        checks.refuse_unknown_key("config", key, format!("the driver {driver} has no option `{key}`: {advice}"));
     }
     if let Some(option) = missing {
         checks.refuse("config", format!("the driver {driver} needs the option `{option}`"));
