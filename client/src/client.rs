@@ -65,10 +65,11 @@ impl Client {
         metrics::describe(hooks::names());
         let clock = Clock::start();
         create_dir(&config.state_dir, 0o700)?;
+        // First, because a log shipper needs it as a host volume.
+        create_dir(&config.alloc_dir, 0o711)?;
         if let Some((name, volume)) = config.host_volumes.iter().find(|(_, volume)| !volume.path.exists()) {
             return Err(Error::MissingVolume { name: name.clone(), path: volume.path.clone() });
         }
-        create_dir(&config.alloc_dir, 0o711)?;
         warn_if_inaccessible(&config.alloc_dir);
         let identity = Identity::load(&config.state_dir)?;
         if config.join_token.is_none() {
