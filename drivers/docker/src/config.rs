@@ -193,8 +193,11 @@ impl Config {
         let mut reader = ConfigReader::new(config, &KEYS);
         let read = read(&mut reader, Self::default());
         for (key, why) in [
-            ("infra_image", "is not supported: the driver creates no networks for groups"),
-            ("infra_image_pull_timeout", "is not supported: the driver creates no networks for groups"),
+            ("infra_image", "is not supported: the agent creates the networks of groups, without a container"),
+            (
+                "infra_image_pull_timeout",
+                "is not supported: the agent creates the networks of groups, without a container",
+            ),
             ("windows_allow_insecure_container_admin", "is only for Windows"),
         ] {
             if reader.has(key) {
