@@ -56,7 +56,10 @@ impl IncomingConnections {
             }
             _ => {
                 let reason = "it has no certificate: either it is waiting for one, or it needs a newer orch";
-                if self.enrolment.refusals.is_news(socket.address.ip(), reason) {
+                let (refusals, address) = (&self.enrolment.refusals, socket.address.ip());
+                if refusals.insists_on_plain_text(address, std::time::Instant::now())
+                    && refusals.is_news(address, reason)
+                {
                     warn!(peer = %socket.address, reason, "connection in plain text refused");
                 }
             }

@@ -11,14 +11,21 @@ const REMINDER: Duration = Duration::from_secs(600);
 /// The most addresses to remember.
 const MAX_ADDRESSES: usize = 1024;
 
-/// The last refusal of each address.
+/// Time in which a joining server gets its certificate. Until then, it calls in plain text.
+const JOINING: Duration = Duration::from_secs(10);
+
+/// Refusals by address.
 #[derive(Debug, Default)]
-pub struct Refusals(Mutex<BTreeMap<IpAddr, (String, Instant)>>);
+pub struct Refusals {
+    last: Mutex<BTreeMap<IpAddr, (String, Instant)>>,
+    /// When each address first called in plain text.
+    plain_since: Mutex<BTreeMap<IpAddr, Instant>>,
+}
 
 impl Refusals {
     /// Records a refusal. Returns whether it should be logged.
     pub fn is_news(&self, address: IpAddr, reason: &str) -> bool {
-        let mut known = self.0.lock();
+        let mut known = self.last.lock();
         if known.get(&address).is_some_and(|(last, at)| last == reason && at.elapsed() < REMINDER) {
             return false;
         }
@@ -27,6 +34,16 @@ impl Refusals {
         }
         known.insert(address, (reason.to_owned(), Instant::now()));
         true
+    }
+
+    /// Records a connection in plain text. Returns whether the address has made them for longer than a joining agent does.
+    pub fn insists_on_plain_text(&self, address: IpAddr, now: Instant) -> bool {
+        let mut known = self.plain_since.lock();
+        known.retain(|_, since| now.duration_since(*since) < REMINDER);
+        if known.len() < MAX_ADDRESSES {
+            known.entry(address).or_insert(now);
+        }
+        known.get(&address).is_some_and(|since| now.duration_since(*since) >= JOINING)
     }
 }
 
@@ -41,5 +58,13 @@ mod tests {
         assert!(refusals.is_news(one, "revoked") && refusals.is_news(other, "revoked"));
         assert!(!refusals.is_news(one, "revoked"));
         assert!(refusals.is_news(one, "expired") && refusals.is_news(one, "revoked"));
+    }
+
+    #[test]
+    fn plain_text_is_tolerated_while_an_agent_may_be_joining() {
+        let (refusals, start) = (Refusals::default(), Instant::now());
+        let insists =
+            |seconds| refusals.insists_on_plain_text([10, 0, 0, 1].into(), start + Duration::from_secs(seconds));
+        assert_eq!([0, 9, 10, 86_400].map(insists), [false, false, true, false]);
     }
 }
