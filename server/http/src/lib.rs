@@ -20,6 +20,7 @@ mod audit;
 mod body;
 mod call;
 mod cross_site;
+mod denied_variables;
 mod exec;
 mod filter;
 mod gzip;

@@ -35,7 +35,7 @@ pub(super) fn called_functions(template: &Template) -> impl Iterator<Item = &str
 }
 
 /// The variables that a template reads; `None` if they cannot be known from its text.
-pub(super) fn read_variables(template: &Template) -> Option<BTreeSet<&str>> {
+pub fn read_variables(template: &Template) -> Option<BTreeSet<&str>> {
     let reading = calls(template).filter(|(function, _)| function.starts_with("nomadVar"));
     let path = |(function, after)| ["nomadVar", "nomadVarExists"].contains(&function).then(|| literal(after))?;
     reading.map(path).collect()

@@ -250,8 +250,9 @@ async fn admit_for_registration(call: &Call, job: &mut Job) -> Result<Report, Er
 }
 
 fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
-    let context = call.agent.info.admission_context();
+    let mut context = call.agent.info.admission_context();
     admission::canonicalize(job, &context);
+    context.memory_oversubscription = view.oversubscribes_memory(&job.node_pool);
     let mut report = admission::validate(job, view.job(&job.key()).map(Arc::as_ref), &context);
     report.errors.extend(partition_errors(view, job));
     if let Some(namespace) = view.namespace(&job.namespace) {
@@ -260,6 +261,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
     if report.is_accepted() {
         report.warnings.extend(crate::route_claims::warnings(view, job, &call.acl()));
         report.warnings.extend(crate::kill_timeouts::warnings(view, job));
+        report.warnings.extend(crate::denied_variables::warnings(call, view, job));
     }
     if job.is_periodic() && job.next_launch(now()).is_none() {
         report.warnings.push("the schedule of the job has no launch ahead".to_owned());

@@ -28,6 +28,7 @@ mod servers;
 mod variables;
 mod versions;
 mod volumes;
+mod warnings;
 mod why;
 mod writes;
 

@@ -52,7 +52,10 @@ fn memory(checks: &mut Checks<'_>, resources: &Resources) {
         "must not be less than memory; -1 is unlimited",
     );
     if memory_max_mb != 0 && !checks.ctx.memory_oversubscription {
-        checks.warn("memory_max has no effect: the cluster does not allow memory oversubscription");
+        checks.warn(
+            "memory_max has no effect: the cluster does not allow memory oversubscription; `orch operator scheduler \
+             set-config -memory-oversubscription` allows it",
+        );
     }
     checks.refuse_if(!(0..=memory_mb.max(0)).contains(&secrets_mb), "secrets", "must be between 0 and memory");
 }
