@@ -12,6 +12,7 @@ use orch_model::job::{JobType, TaskGroup, TaskWindows};
 use orch_model::{Allocation, Deployment, Job, Timestamp};
 use orch_state::State;
 
+use super::attributes::unknown_attribute;
 use super::cause::ProblemKind;
 use super::command::{command, short_id};
 use super::failures::Failure;
@@ -192,7 +193,10 @@ impl Group<'_> {
             }
             None => text.push_str(&format!(": there are no nodes in node pool {:?}", self.job.node_pool)),
         }
-        if let Some(near_miss) = unplaced.near_misses.first() {
+        let nodes = self.state.nodes().map(|node| &*node.described);
+        if let Some(unknown) = self.excluded.first().and_then(|most| unknown_attribute(nodes, &most.reason)) {
+            text.push_str(&format!("; {unknown}"));
+        } else if let Some(near_miss) = unplaced.near_misses.first() {
             text.push_str(&format!(
                 "; it would fit on {} {}",
                 count(near_miss.nodes as usize, "node"),

@@ -8,6 +8,7 @@ use orch_model::{AllocId, Timestamp};
 use orch_state::State;
 
 mod alloc;
+mod attributes;
 mod cause;
 mod command;
 mod drain;
