@@ -34,7 +34,7 @@ use crate::plan::{self, NODE_ID_LABEL, NodeContext, task_label};
 use crate::table::TaskTable;
 use crate::task::{Task, TaskContainer};
 use crate::task_config::TaskConfig;
-use crate::{NodeIdentity, exec, fingerprint, network, prepare, stats, time};
+use crate::{NodeIdentity, exec, fingerprint, network, pin, prepare, stats, time};
 
 const NAME: &str = "docker";
 /// Stop signal if neither the request nor the image specifies one.
@@ -201,7 +201,7 @@ impl DriverCore {
             prepare::check_confined(&plan.confined_sources, &spec.dirs).map_err(refused)?;
             Ok::<_, Error>((spec, task, plan))
         });
-        let (spec, task, plan) =
+        let (spec, task, mut plan) =
             prepared.await.unwrap_or_else(|error| Err(Error::failed("preparing the task failed", error)))?;
         let docker = self.engine.client();
         let docker =
@@ -213,12 +213,20 @@ impl DriverCore {
             network::check_joined(&docker, &spec, &task.network).await?;
         }
         let image = self.images.ensure(&spec, &task).await?;
-        // Again, because the other tasks of the group have run while the image was pulled.
-        let (sources, dirs) = (plan.confined_sources.clone(), spec.dirs.clone());
-        let checked = spawn_blocking(move || prepare::check_confined(&sources, &dirs).map_err(Error::permanent)).await;
-        checked.unwrap_or_else(|error| Err(Error::failed("checking the task's mounts failed", error)))?;
+        // Checked again, because the other tasks of the group have run while the image was pulled.
+        let dirs = spec.dirs.clone();
+        let pinned = spawn_blocking(move || {
+            let container = plan.body.host_config.get_or_insert_default();
+            pin::pin_sources(container, &plan.confined_sources, &dirs).map(|pinned| (plan, pinned))
+        });
+        let pinned = pinned.await.map_err(|error| Error::failed("checking the task's mounts failed", error))?;
+        let (plan, pinned) = pinned.map_err(Error::permanent)?;
         let attempts = task.container_exists_attempts.unwrap_or(self.config.container_exists_attempts);
         let launched = launch(&docker, &spec.id, &self.identity.node_id, plan, attempts).await?;
+        if let Some(pinned) = pinned {
+            // It logs its own failure.
+            drop(spawn_blocking(move || pinned.release()).await);
+        }
         let container = TaskContainer::of(&launched.container, &self.identity.node_id);
         let container = container.ok_or_else(|| Error::Failed {
             message: format!("the engine reports no label or start time for the container of task {}", spec.id),

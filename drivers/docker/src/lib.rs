@@ -19,6 +19,7 @@ mod images;
 mod launch;
 mod logs;
 mod network;
+mod pin;
 mod plan;
 mod platform;
 mod prepare;

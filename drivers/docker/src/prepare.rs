@@ -23,7 +23,7 @@ pub(crate) fn inline_seccomp_profiles(task: &mut TaskConfig, spec: &TaskSpec, no
         let Some(path) = path.filter(|path| !["unconfined", "builtin"].contains(path)) else { continue };
         let failed = |error: io::Error| format!("security_opt: the seccomp profile {path:?} cannot be read: {error}");
         let file = spec.dirs.task.join(path);
-        if !node.volumes_enabled && !is_inside(&file, &spec.dirs).map_err(failed)? {
+        if !node.volumes_enabled && locate(&file, &spec.dirs).map_err(failed)?.is_none() {
             return Err(format!("security_opt: the seccomp profile {path:?} is outside the allocation's directories"));
         }
         if std::fs::metadata(&file).map_err(failed)?.len() > MAX_PROFILE_BYTES {
@@ -62,30 +62,35 @@ fn has_block_device(path: &Path) -> bool {
 /// Checks that no mount source leads out of the allocation's directories through a symbolic link, which the engine
 /// would follow.
 pub(crate) fn check_confined(sources: &[PathBuf], dirs: &TaskDirs) -> Result<(), String> {
-    for source in sources {
-        match is_inside(source, dirs) {
-            Ok(true) => {}
-            Ok(false) => {
-                return Err(format!(
-                    "{} leads out of the allocation's directories: {ENABLE_VOLUMES}",
-                    source.display()
-                ));
-            }
-            Err(error) => return Err(format!("cannot resolve {}: {error}", source.display())),
-        }
-    }
-    Ok(())
+    sources.iter().try_for_each(|source| confine(source, dirs).map(drop))
 }
 
-/// Whether `path` is in the task's or the shared directory after links are resolved, and not among the agent's files.
-fn is_inside(path: &Path, dirs: &TaskDirs) -> io::Result<bool> {
-    let Some(resolved) = resolve(path)? else { return Ok(false) };
-    let [task, shared] = [&dirs.task, &dirs.shared].map(|directory| resolve(directory));
-    Ok(match task?.and_then(|task| resolved.strip_prefix(task).ok()) {
+/// Where a path inside the allocation leads.
+#[derive(Debug)]
+pub(crate) enum Confined {
+    /// To this path without links in the task's own directory, which other tasks cannot write to.
+    Own(PathBuf),
+    /// To this path below the shared directory.
+    Shared(PathBuf),
+}
+
+/// Resolves a mount source. An error if it leads out of the allocation's directories.
+pub(crate) fn confine(source: &Path, dirs: &TaskDirs) -> Result<Confined, String> {
+    let located = locate(source, dirs).map_err(|error| format!("cannot resolve {}: {error}", source.display()))?;
+    located.ok_or_else(|| format!("{} leads out of the allocation's directories: {ENABLE_VOLUMES}", source.display()))
+}
+
+/// `None` unless `path` is in the task's or the shared directory after links are resolved, and not among the agent's files.
+fn locate(path: &Path, dirs: &TaskDirs) -> io::Result<Option<Confined>> {
+    let Some(resolved) = resolve(path)? else { return Ok(None) };
+    // Joining an empty rest leaves a slash at the end, which a file must not have.
+    let below =
+        |directory: PathBuf| resolved.strip_prefix(directory).ok().map(|below| below.components().collect::<PathBuf>());
+    Ok(match resolve(&dirs.task)?.and_then(below) {
         // Only where the whole directory is named is `private` covered in the container.
-        Some(below) if below.as_os_str().is_empty() => path == dirs.task,
-        Some(below) => !below.starts_with("private"),
-        None => shared?.is_some_and(|shared| resolved.starts_with(shared)),
+        Some(below) if below.as_os_str().is_empty() => (path == dirs.task).then(|| Confined::Own(dirs.task.clone())),
+        Some(below) => (!below.starts_with("private")).then(|| Confined::Own(dirs.task.join(below))),
+        None => resolve(&dirs.shared)?.and_then(below).map(Confined::Shared),
     })
 }
 

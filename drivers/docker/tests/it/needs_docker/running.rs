@@ -128,6 +128,26 @@ async fn no_line_is_repeated_when_the_engine_rotates_its_log() {
     assert_eq!((repeated, numbers.last()), (None, Some(&39_999)));
 }
 
+/// The engine of the tests has a mount namespace of its own.
+#[tokio::test]
+async fn sources_in_the_shared_directory_reach_an_engine_that_does_not_see_the_mounts_of_the_agent() {
+    let node = Node::new(shared());
+    let mut config = shell("cat /file /own > /new/copy");
+    config["volumes"] = json!(["../alloc/new/deep:/new", "local/link:/file", "local/own:/own"]);
+    let spec = node.spec(config);
+    let (dirs, name) = (spec.dirs.clone(), format!("web-{}", spec.id.alloc_id));
+    std::fs::write(dirs.shared.join("file"), "shared ").unwrap();
+    std::fs::write(dirs.local.join("own"), "own").unwrap();
+    std::os::unix::fs::symlink(dirs.shared.join("file"), dirs.local.join("link")).unwrap();
+    let driver = node.driver();
+    let handle = driver.start(spec).await.unwrap();
+    let binds = node.engine.docker(&["inspect", "--format", "{{.HostConfig.Binds}}", &name]);
+    assert!(binds.contains("/private/mounts/0:/new") && binds.contains("/private/mounts/1:/file"), "{binds}");
+    assert!(driver.wait(&handle.id).await.unwrap().success());
+    assert_eq!(std::fs::read_to_string(dirs.shared.join("new/deep/copy")).unwrap(), "shared own");
+    assert_eq!(orch_host::mounts::unmount_below(&dirs.task.join("private")).unwrap(), 0);
+}
+
 /// CVE-2026-14896: a symbolic link got around `volumes.enabled = false`.
 #[tokio::test]
 async fn volumes_and_links_out_of_the_allocation_have_to_be_enabled() {

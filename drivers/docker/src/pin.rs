@@ -1,0 +1,178 @@
+//! Keeps the other tasks of a group from redirecting a container's mounts. Blocking.
+//!
+//! The engine resolves the source of a mount when the container starts, and follows symbolic links. Below `alloc/`, a
+//! running task could put a link to any file of the node there after the check. So the source is opened without following
+//! links and mounted in the task's `private/`, and the engine gets that path.
+//!
+//! Beneath these mounts lie links to the sources, for an engine that does not see the agent's mounts, and for `docker cp`.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use bollard::models::HostConfig;
+use orch_driver::TaskDirs;
+use orch_host::mounts::unmount_below;
+use rustix::fs::{FileType, Mode, OFlags, fstat, mkdirat, open, openat};
+use rustix::io::Errno;
+use rustix::mount::{MountFlags, mount, mount_bind_recursive};
+use tracing::warn;
+
+use crate::prepare::{self, Confined};
+
+/// Mounts in a task's `private/`. Unless they are released, the next start or the removal of the allocation ends them.
+#[derive(Debug)]
+pub(crate) struct PinnedSources(PathBuf);
+
+impl PinnedSources {
+    /// Unmounts the sources, once the container has its own mounts.
+    pub(crate) fn release(self) {
+        if let Err(error) = unmount_below(&self.0) {
+            warn!(path = %self.0.display(), %error, "cannot unmount the sources of a container's mounts");
+        }
+    }
+}
+
+/// Replaces `sources` in the mounts of `container` by paths that no running task can change.
+pub(crate) fn pin_sources(
+    container: &mut HostConfig,
+    sources: &[PathBuf],
+    dirs: &TaskDirs,
+) -> Result<Option<PinnedSources>, String> {
+    let dir = dirs.task.join("private/mounts");
+    let mut pins = Vec::new();
+    for source in sources {
+        let text = source.display().to_string();
+        let is_source = |bind: &String| bind.split(':').next() == Some(&text);
+        let stable = match prepare::confine(source, dirs)? {
+            Confined::Own(path) => path,
+            Confined::Shared(below) if below.as_os_str().is_empty() => dirs.shared.clone(),
+            Confined::Shared(below) => {
+                // The engine creates missing sources of `volumes`, but not those of `mount` blocks.
+                let creates = container.binds.iter().flatten().any(is_source);
+                let opened = match open_below(&dirs.shared, &below, creates) {
+                    Ok(opened) => opened,
+                    // An agent that is not root.
+                    Err(error) if error.raw_os_error() == Some(Errno::ACCESS.raw_os_error()) => continue,
+                    Err(error) => return Err(format!("cannot mount {text}: {error}")),
+                };
+                let target = dir.join(pins.len().to_string());
+                pins.push(Pin { opened, source: dirs.shared.join(below), target: target.clone() });
+                target
+            }
+        };
+        let stable = stable.display().to_string();
+        // A link's target could add fields to `source:target:mode`.
+        if stable.matches(':').count() > text.matches(':').count() {
+            return Err(format!("cannot mount {text}: it leads to a path with a colon"));
+        }
+        for bind in container.binds.iter_mut().flatten().filter(|bind| is_source(bind)) {
+            bind.replace_range(..text.len(), &stable);
+        }
+        for mount in container.mounts.iter_mut().flatten().filter(|mount| mount.source.as_ref() == Some(&text)) {
+            mount.source = Some(stable.clone());
+        }
+    }
+    if pins.is_empty() {
+        return Ok(None);
+    }
+    mount_all(&dir, &pins).map_err(|error| format!("cannot prepare the mounts in {}: {error}", dir.display()))?;
+    Ok(Some(PinnedSources(dir)))
+}
+
+/// A source below the shared directory.
+struct Pin {
+    opened: OwnedFd,
+    source: PathBuf,
+    /// The path that the engine gets.
+    target: PathBuf,
+}
+
+fn mount_all(dir: &Path, pins: &[Pin]) -> io::Result<()> {
+    if dir.exists() {
+        unmount_below(dir)?;
+        fs::remove_dir_all(dir)?;
+    }
+    fs::create_dir_all(dir)?;
+    pins.iter().try_for_each(|pin| symlink(&pin.source, &pin.target))?;
+    match mount("orch-mounts", dir, "tmpfs", MountFlags::empty(), c"mode=700") {
+        // The agent may not mount.
+        Err(Errno::PERM | Errno::ACCESS) => return Ok(()),
+        mounted => mounted?,
+    }
+    for Pin { opened, target, source: _ } in pins {
+        match file_type(opened)? {
+            FileType::Directory => fs::create_dir(target)?,
+            _ => drop(File::create(target)?),
+        }
+        mount_bind_recursive(format!("/proc/self/fd/{}", opened.as_raw_fd()), target)?;
+    }
+    Ok(())
+}
+
+/// Opens `path` below `root` without following links. `creates` makes missing parts as directories.
+fn open_below(root: &Path, path: &Path, creates: bool) -> io::Result<OwnedFd> {
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    let mut opened = open(root, flags, Mode::empty())?;
+    for part in path {
+        if creates {
+            match mkdirat(&opened, part, Mode::from_raw_mode(0o755)) {
+                Ok(()) | Err(Errno::EXIST) => {}
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+        opened = openat(&opened, part, flags | OFlags::NOFOLLOW, Mode::empty())?;
+        if file_type(&opened)? == FileType::Symlink {
+            return Err(io::Error::other("it was replaced by a symbolic link"));
+        }
+    }
+    Ok(opened)
+}
+
+fn file_type(file: &OwnedFd) -> io::Result<FileType> {
+    Ok(FileType::from_raw_mode(fstat(file)?.st_mode))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_that_appears_after_the_check_is_not_followed() {
+        let root = tempfile::tempdir().unwrap();
+        symlink("/etc", root.path().join("swapped")).unwrap();
+        for path in ["swapped", "swapped/passwd"] {
+            let error = open_below(root.path(), Path::new(path), true).unwrap_err();
+            assert!(error.to_string().contains("symbolic link"), "{error}");
+        }
+        assert!(open_below(root.path(), Path::new("new/deep"), false).is_err());
+        open_below(root.path(), Path::new("new/deep"), true).unwrap();
+        assert!(root.path().join("new/deep").is_dir());
+    }
+
+    mod needs_root {
+        use super::*;
+
+        #[test]
+        fn a_pinned_source_stays_when_its_path_becomes_a_link() {
+            let root = tempfile::tempdir().unwrap();
+            let dirs =
+                TaskDirs { task: root.path().join("web"), shared: root.path().join("alloc"), ..TaskDirs::default() };
+            let source = dirs.shared.join("data");
+            [&dirs.task, &source].into_iter().try_for_each(fs::create_dir_all).unwrap();
+            fs::write(source.join("passwd"), "own").unwrap();
+            let mut container =
+                HostConfig { binds: Some(vec![format!("{}:/data:ro", source.display())]), ..HostConfig::default() };
+            let pinned = pin_sources(&mut container, std::slice::from_ref(&source), &dirs).unwrap().unwrap();
+            fs::rename(&source, dirs.shared.join("moved")).unwrap();
+            symlink("/etc", &source).unwrap();
+            let given = container.binds.unwrap().remove(0);
+            let read = fs::read_to_string(Path::new(given.strip_suffix(":/data:ro").unwrap()).join("passwd"));
+            pinned.release();
+            assert_eq!(read.unwrap(), "own");
+            assert_eq!(unmount_below(root.path()).unwrap(), 0);
+        }
+    }
+}
