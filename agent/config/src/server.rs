@@ -24,9 +24,9 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
     let retry_join = retry_join(merged);
     let is_alone = retry_join.is_empty() && !crate::consul::is_on(merged, "server_auto_join");
     if expect > 1 && is_alone {
-        merged.problems.push(format!(
-            "this server expects a cluster of {expect} servers but has no addresses of the others: set `retry_join` in \
-             `server_join`, or use -retry-join"
+        merged.warnings.push(format!(
+            "this server expects a cluster of {expect} servers but has no addresses of the others: it waits until they name \
+             it in `retry_join`"
         ));
     }
     if expect == 0 && is_alone {

@@ -380,11 +380,17 @@ fn ports_beyond_loopback_are_open_without_access_control() {
 }
 
 #[test]
+fn a_server_may_wait_for_others_to_name_it() {
+    let text = "data_dir = \"/d\"\nserver {\n enabled = true\n bootstrap_expect = 3\n}";
+    let warnings = ConfigFiles::new().with("a.hcl", text).load().unwrap().warnings;
+    assert!(warnings.iter().any(|warning| warning.contains("has no addresses of the others")), "{warnings:?}");
+}
+
+#[test]
 fn an_incomplete_configuration_is_rejected() {
     for (text, part) in [
         ("data_dir = \"/d\"", "the agent is neither server nor client"),
         ("server { enabled = true }", "`data_dir` is missing"),
-        ("data_dir = \"/d\"\nserver {\n enabled = true\n bootstrap_expect = 3\n}", "has no addresses of the others"),
         ("data_dir = \"/d\"\nclient {\n min_dynamic_port = 30000\n max_dynamic_port = 20000\n}", "the range is empty"),
     ] {
         let files = ConfigFiles::new().with("a.hcl", text);

@@ -1,6 +1,6 @@
 //! Servers that are known before there is a cluster, and the membership problem that `server members` shows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use orch_proto::v1::peers_client::PeersClient;
@@ -14,6 +14,9 @@ use crate::transport::channels::{Channels, Purpose};
 
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Most addresses of callers that are kept, and of further servers that are asked.
+pub(super) const MAX_CALLERS: usize = 16;
+
 #[derive(Debug)]
 pub struct Discovery {
     own: Member,
@@ -25,6 +28,8 @@ pub struct Discovery {
     added_addrs: Mutex<BTreeSet<String>>,
     /// Addresses that a registry such as Consul lists now.
     discovered_addrs: watch::Sender<Vec<String>>,
+    /// Servers without a cluster that have contacted this one, the latest last.
+    callers: Mutex<VecDeque<String>>,
     problem: Mutex<Option<String>>,
 }
 
@@ -38,6 +43,7 @@ impl Discovery {
             blank,
             added_addrs: Mutex::default(),
             discovered_addrs: watch::Sender::default(),
+            callers: Mutex::default(),
             problem: Mutex::default(),
         }
     }
@@ -45,6 +51,20 @@ impl Discovery {
     /// Adds the address of a server to contact.
     pub fn add_addr(&self, addr: String) {
         self.added_addrs.lock().insert(addr);
+    }
+
+    /// Records the address of a server that wants to form a cluster with this one.
+    pub fn add_caller(&self, addr: String) {
+        let mut callers = self.callers.lock();
+        callers.retain(|known| *known != addr);
+        if callers.len() == MAX_CALLERS {
+            callers.pop_front();
+        }
+        callers.push_back(addr);
+    }
+
+    pub(super) fn callers(&self) -> Vec<String> {
+        self.callers.lock().iter().cloned().collect()
     }
 
     pub fn discovered_addrs(&self) -> watch::Sender<Vec<String>> {
@@ -99,8 +119,16 @@ impl Discovery {
 
 /// Requests the status of the server at `addr`. The error is the reason why it did not respond.
 pub async fn request_status(channels: &Channels, addr: &str) -> Result<StatusReply, String> {
+    send_status_request(channels, addr, StatusRequest::default()).await
+}
+
+pub(super) async fn send_status_request(
+    channels: &Channels,
+    addr: &str,
+    request: StatusRequest,
+) -> Result<StatusReply, String> {
     let channel = channels.to(addr, Purpose::General).map_err(|error| error.to_string())?;
-    let response = tokio::time::timeout(STATUS_TIMEOUT, PeersClient::new(channel).status(StatusRequest {})).await;
+    let response = tokio::time::timeout(STATUS_TIMEOUT, PeersClient::new(channel).status(request)).await;
     let reply = response.map_err(|_| "it did not respond in time".to_owned())?;
     reply.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
 }

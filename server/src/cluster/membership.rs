@@ -4,14 +4,14 @@
 //! with the lowest Raft id requests a promise from each, and initialises the cluster once all have promised. Two
 //! overlapping sets can never both get all promises. A server that finds an existing cluster asks its leader to join.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use orch_model::document;
 use orch_model::ids::ClusterId;
 use orch_proto::v1::peers_client::PeersClient;
-use orch_proto::v1::{BlankPeer, JoinRequest, PromiseRequest, StatusReply};
+use orch_proto::v1::{BlankPeer, JoinRequest, PromiseRequest, StatusReply, StatusRequest};
 use orch_state::commands::FormCluster;
 use orch_state::{Command, OLDEST_RULES};
 use parking_lot::Mutex;
@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 use tracing::{debug, info, warn};
 use uuid::Uuid;
 
-use super::discovery::{Discovery, STATUS_TIMEOUT, request_status};
+use super::discovery::{Discovery, MAX_CALLERS, STATUS_TIMEOUT, send_status_request};
 use super::formation::{different_expectations, should_form, unexpected_number};
 use crate::config::Config;
 use crate::consensus::{Consensus, Member, RaftNode};
@@ -302,11 +302,19 @@ impl ClusterMembership {
         addrs.extend(self.config.retry_join.iter().cloned());
         addrs.extend(self.node.addresses().all());
         addrs.remove(&self.discovery.own().rpc_addr);
-        let requests = addrs.iter().map(|addr| self.request_status(addr));
-        let responses = futures::future::join_all(requests).await;
+        let mut responses = self.request_statuses(&addrs).await;
+        let others = addrs.len() - responses.iter().filter(|reply| reply.raft_id == own_id).count();
+        // Where enough servers are named, only they form the cluster, and further ones join it later.
+        if self.is_forming() && others + 1 < self.config.bootstrap_expect as usize {
+            let of_others = responses.iter().flat_map(|reply| &reply.blank_peers).map(|peer| peer.rpc_addr.clone());
+            let further = of_others.take(MAX_CALLERS).chain(self.discovery.callers());
+            let further =
+                further.filter(|addr| !addrs.contains(addr) && *addr != self.discovery.own().rpc_addr).collect();
+            responses.extend(self.request_statuses(&further).await);
+        }
         let own_cluster = self.identity.cluster_id_text();
         let mut replies: BTreeMap<u64, StatusReply> = BTreeMap::new();
-        for reply in responses.into_iter().flatten().filter(|reply| reply.raft_id != own_id) {
+        for reply in responses.into_iter().filter(|reply| reply.raft_id != own_id) {
             if reply.cluster_id == own_cluster {
                 // Vote requests need the new address before there is a leader that can update the membership.
                 self.node.addresses().observe(reply.raft_id, &reply.rpc_addr);
@@ -316,8 +324,19 @@ impl ClusterMembership {
         replies.into_values().collect()
     }
 
+    async fn request_statuses(&self, addrs: &BTreeSet<String>) -> Vec<StatusReply> {
+        let requests = addrs.iter().map(|addr| self.request_status(addr));
+        futures::future::join_all(requests).await.into_iter().flatten().collect()
+    }
+
+    /// Whether this server waits for others to form a cluster with.
+    fn is_forming(&self) -> bool {
+        self.config.bootstrap_expect > 1 && self.identity.cluster_id().is_none() && !self.is_rejoining
+    }
+
     async fn request_status(&self, addr: &str) -> Option<StatusReply> {
-        let status = request_status(&self.channels, addr).await;
+        let forming_addr = if self.is_forming() { self.discovery.own().rpc_addr.clone() } else { String::new() };
+        let status = send_status_request(&self.channels, addr, StatusRequest { forming_addr }).await;
         let failed = |reason: &String| {
             debug!(addr, reason, "server does not respond");
             *self.failure.lock() = Some(format!("{addr}: {reason}"));

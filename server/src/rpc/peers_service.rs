@@ -75,7 +75,11 @@ fn check_certificate<T>(request: &Request<T>) -> Result<(), Status> {
 impl Peers for PeersService {
     type TunnelStream = ByteStream;
 
-    async fn status(&self, _request: Request<StatusRequest>) -> Result<Response<StatusReply>, Status> {
+    async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusReply>, Status> {
+        let StatusRequest { forming_addr } = request.into_inner();
+        if !forming_addr.is_empty() && self.identity.cluster_id().is_none() {
+            self.discovery.add_caller(forming_addr);
+        }
         let leadership = self.node.leadership().borrow().clone();
         let member = self.discovery.own();
         let members = if leadership.is_self { self.node.members() } else { Vec::new() };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use orch_http::Consistency;
 use tempfile::TempDir;
 
-use crate::cluster::{Member, config, own_address, register, servers, wait_for, wait_for_leader};
+use crate::cluster::{Member, config, own_address, register, servers, servers_with, wait_for, wait_for_leader};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_server_forms_a_cluster() {
@@ -29,6 +29,15 @@ async fn three_servers_form_a_cluster_and_replicate_writes() {
         assert_eq!(view.jobs().count(), 1, "a linearizable read on any server returns the write");
         assert_eq!(member.plane().peers().await.unwrap().len(), 3);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn servers_that_all_name_the_first_one_form_a_cluster() {
+    let members = servers_with(3, |config| config.retry_join.truncate(usize::from(config.name != "s0"))).await;
+    for member in &members {
+        wait_for_leader(&member.plane()).await;
+    }
+    assert_eq!(members[0].plane().peers().await.unwrap().len(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

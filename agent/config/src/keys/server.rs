@@ -146,7 +146,7 @@ pub(super) const SECTIONS: &[Section] = &[
             supported(
                 "retry_join",
                 Kind::List,
-                "Servers to join, `host` or `host:port`; required if `bootstrap_expect` is above 1",
+                "Servers to join, `host` or `host:port`; new servers find each other if all name the same one",
             ),
             supported("retry_interval", Kind::Duration, "Time between attempts to join; default `1s`"),
             ignored("retry_max", Kind::Int, KEEPS_TRYING),
