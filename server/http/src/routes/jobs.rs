@@ -249,9 +249,23 @@ async fn admit_for_registration(call: &Call, job: &mut Job) -> Result<Report, Er
     admit(call, job).await
 }
 
+/// Replaces the parent that a submission names by that of the stored job. Tasks have the variables, policies and identity
+/// of their job's parent, so only a dispatch or a launch may set it.
+fn keep_stored_parent(job: &mut Job, view: &View) {
+    // Earlier versions stored any parent that was sent.
+    let is_child = |stored: &&Arc<Job>| {
+        let own = stored.id.as_str().strip_prefix(&stored.parent_id).filter(|_| !stored.parent_id.is_empty());
+        own.is_some_and(|own| own.starts_with("/dispatch-") || own.starts_with("/periodic-"))
+    };
+    let stored = view.job(&job.key());
+    job.parent_id = stored.filter(is_child).map(|child| child.parent_id.clone()).unwrap_or_default();
+    job.dispatched = stored.is_some_and(|stored| stored.dispatched);
+}
+
 fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
     let mut context = call.agent.info.admission_context();
     admission::canonicalize(job, &context);
+    keep_stored_parent(job, view);
     context.memory_oversubscription = view.oversubscribes_memory(&job.node_pool);
     let mut report = admission::validate(job, view.job(&job.key()).map(Arc::as_ref), &context);
     report.errors.extend(partition_errors(view, job));

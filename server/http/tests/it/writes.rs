@@ -1,8 +1,8 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use http::Method;
-use orch_model::JobKey;
 use orch_model::job::ParameterizedJobConfig;
+use orch_model::{Job, JobKey};
 use serde_json::{Value, json};
 
 use super::{get, job, put, router, send, small_cluster, uuid};
@@ -193,4 +193,26 @@ async fn a_raw_payload_is_dispatched_as_it_is() {
         put(&router, "/v1/job/web/dispatch/payload", "x").await.body,
         "Specified job \"web\" is not a parameterized job"
     );
+}
+
+#[tokio::test]
+async fn a_submission_cannot_choose_the_parent_of_its_job() {
+    let servers = small_cluster();
+    servers.register(Job { parent_id: "web".into(), ..job("web/periodic-1") }, 77);
+    servers.register(Job { parent_id: "web".into(), dispatched: true, ..job("web/dispatch-1") }, 78);
+    servers.register(Job { parent_id: "web".into(), ..job("forged") }, 79);
+    let router = router(Some(servers.clone()), None);
+    for (id, sent, expected) in [
+        ("new", "web", ("new", false)),
+        ("web/dispatch-2", "web", ("web/dispatch-2", false)),
+        ("forged", "web", ("forged", false)),
+        ("web/periodic-1", "other", ("web", false)),
+        ("web/dispatch-1", "other", ("web", true)),
+    ] {
+        let body = json!({ "Job": Job { parent_id: sent.into(), dispatched: true, ..job(id) } });
+        let answer = put(&router, "/v1/jobs", &body.to_string()).await;
+        assert_eq!(answer.status, 200, "{id}: {}", answer.body);
+        let stored = servers.state().job(&job(id).key()).unwrap().clone();
+        assert_eq!((stored.submitted_id(), stored.dispatched), expected);
+    }
 }
