@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use hyper::body::Body as _;
 use orch_go_json::Layout;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -11,6 +12,20 @@ use crate::Body;
 use crate::error::Error;
 use crate::lenient;
 use crate::limits;
+
+/// Refuses a large body if its length is announced. Otherwise, reading it fails at the limit.
+pub(crate) fn limit_without_token(body: &mut Body) -> Result<(), Error> {
+    const MAX_BYTES: usize = limits::OPEN_BODY_BYTES;
+    let reason = || format!("longer than {MAX_BYTES} bytes, the limit without a token");
+    if body.size_hint().lower() > MAX_BYTES as u64 {
+        return Err(Error::invalid(format!("the request's body is {}", reason())));
+    }
+    let limited = Limited::new(std::mem::take(body), MAX_BYTES);
+    *body = Body::new(limited.map_err(move |error| -> axum::BoxError {
+        if error.is::<LengthLimitError>() { format!("it is {}", reason()).into() } else { error }
+    }));
+    Ok(())
+}
 
 /// Reads a body of at most `max_bytes` to its end.
 pub(crate) async fn read(body: Body, max_bytes: usize) -> Result<Bytes, Error> {

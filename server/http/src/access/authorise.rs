@@ -17,7 +17,7 @@ use crate::control::Consistency;
 use crate::error::Error;
 use crate::params::Params;
 use crate::route::Route;
-use crate::{Request, ids};
+use crate::{Request, body, ids};
 
 /// What becomes of a request that is not refused.
 pub(crate) enum Verdict {
@@ -33,7 +33,7 @@ pub(crate) async fn authorise(
     door: Door,
     route: &'static Route,
     params: Params,
-    request: Request,
+    mut request: Request,
     name: &str,
 ) -> Result<Verdict, Error> {
     let (agent, access) = (&shared.agent, route.access);
@@ -54,6 +54,10 @@ pub(crate) async fn authorise(
     if !access.permits(&found.0, &target) {
         debug!(route = ?route, accessor = ?found.0.accessor(), "permission denied");
         return Err(denied());
+    }
+    // Here, so that it also holds for bodies that are streamed or passed on to another agent.
+    if found.0.is_anonymous() {
+        body::limit_without_token(request.body_mut())?;
     }
     let lease = Lease::new(Arc::clone(shared), access, target, found, token_of(request.headers()));
     Ok(Verdict::Answer(Call::new(Arc::clone(shared), route, params, request, lease)))

@@ -94,6 +94,11 @@ impl Caller {
         matches!(self.identity, Identity::Token(_) | Identity::Task(_) | Identity::Unchecked | Identity::Agent)
     }
 
+    /// Whether the caller has sent no token to a cluster that checks them.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.identity == Identity::Anonymous
+    }
+
     pub(crate) fn is_agent(&self) -> bool {
         self.identity == Identity::Agent
     }

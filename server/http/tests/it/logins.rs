@@ -146,3 +146,22 @@ async fn a_route_without_a_token_takes_only_a_small_body() {
     let answer = ask(&router(&small_cluster()), "PUT", "/v1/acl/token/onetime/exchange", "", body).await;
     assert_eq!(answer.body, "the request's body is longer than 131072 bytes");
 }
+
+#[tokio::test]
+async fn an_anonymous_caller_sends_only_small_bodies_whatever_its_policy_allows() {
+    let servers = small_cluster();
+    let rules = r#"namespace "default" { policy = "write" }"#;
+    super::access::put_policy(&servers, "anonymous", rules);
+    let (router, token) = (router(&servers), super::access::token_for(&servers, rules));
+    let body = |padding| format!("{}{}", " ".repeat(padding), json!({ "Job": super::job("new") }));
+    for uri in ["/v1/validate/job", "/v1/jobs", "/v1/jobs/parse", "/v1/job/web/dispatch/payload"] {
+        let of_unknown_length = futures::stream::iter([Ok::<_, std::io::Error>(body(128 << 10))]);
+        for large in [body(128 << 10).into(), orch_http::Body::from_stream(of_unknown_length)] {
+            let answer = ask(&router, "PUT", uri, "", large).await;
+            assert!(answer.body.ends_with("131072 bytes, the limit without a token"), "{uri}: {}", answer.body);
+        }
+    }
+    for (token, padding) in [("", 100 << 10), (&token, 1 << 20)] {
+        assert_eq!(ask(&router, "PUT", "/v1/jobs", token, body(padding)).await.status, 200);
+    }
+}
