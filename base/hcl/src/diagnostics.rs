@@ -164,6 +164,12 @@ impl Diagnostics {
         }
     }
 
+    /// Whether further errors are dropped.
+    pub(crate) fn is_full(&self) -> bool {
+        let is_at_limit = self.lock().len() >= MAX_DIAGNOSTICS;
+        is_at_limit && self.has_errors()
+    }
+
     /// Adds an error located at `span`.
     pub fn error(&self, source: &Source, span: Span, message: impl Into<String>) {
         self.push(Diagnostic::error(source, span, message));

@@ -8,9 +8,9 @@ use hcl_edit::parser;
 use crate::diagnostics::Diagnostic;
 use crate::eval::{EvalResult, Evaluator, Fault};
 use crate::references::References;
-use crate::scope::{OVER_BUDGET, Scope};
+use crate::scope::{MAP_COST, OVER_BUDGET, Scope, VALUE_COST};
 use crate::source::{Source, Span};
-use crate::tree::{Node, NodeKind, Property};
+use crate::tree::{Label, MAX_DEPTH, Node, NodeKind, Property};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -110,7 +110,7 @@ pub(crate) fn diagnostic(source: &Source, fault: Fault) -> Box<Diagnostic> {
 
 /// Evaluates a JSON value. In HCL, each of its strings is a template.
 fn json_value(node: &Node, scope: &Scope) -> EvalResult<Value> {
-    if !scope.charge(1) {
+    if !scope.charge(if matches!(node.kind, NodeKind::Object(_)) { MAP_COST } else { VALUE_COST }) {
         return Err(Fault::new(node.span, OVER_BUDGET));
     }
     Ok(match &node.kind {
@@ -153,12 +153,24 @@ pub(crate) fn insert(
     Ok(())
 }
 
-/// Evaluates a property. A block becomes a list with one map; each label wraps it in another map and list, the first
-/// label outermost.
+/// Evaluates a property, which may be a block.
 fn property_value(property: &Property, scope: &Scope) -> EvalResult<Value> {
     let value = json_value(&property.value, scope)?;
     let Some(labels) = &property.labels else { return Ok(value) };
-    Ok(labels.iter().rev().fold(Value::List(vec![value]), |value, label| {
+    block_value(value, labels, property.name_span, scope)
+}
+
+/// A block as a value: a list with the map of its body. Each label wraps it in another map and list, the first label
+/// outermost.
+pub(crate) fn block_value(body: Value, labels: &[Label], span: Span, scope: &Scope) -> EvalResult<Value> {
+    // Parsers do not count labels as nesting, but everything that reads the value recurses for them.
+    if !labels.is_empty() && labels.len() + body.depth() / 2 > MAX_DEPTH {
+        return Err(Fault::new(span, format!("with its labels, this block is nested deeper than {MAX_DEPTH} levels")));
+    }
+    if !scope.charge(labels.len() * MAP_COST) {
+        return Err(Fault::new(span, OVER_BUDGET));
+    }
+    Ok(labels.iter().rev().fold(Value::List(vec![body]), |value, label| {
         Value::List(vec![Value::Map(BTreeMap::from([(label.text.clone(), value)]))])
     }))
 }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use crate::number::Number;
+use crate::scope::{MAP_COST, VALUE_COST};
 
 /// A value of the expression language.
 ///
@@ -111,13 +112,13 @@ impl Value {
 
     /// Approximate size in bytes: the cost of a copy in the evaluation budget.
     pub(crate) fn weight(&self) -> usize {
-        const BASE: usize = 32;
+        const BASE: usize = VALUE_COST;
         match self {
             Self::Null | Self::Bool(_) | Self::Number(_) => BASE,
             Self::String(text) => BASE + text.len(),
             Self::List(elements) | Self::Set(elements) => BASE + elements.iter().map(Self::weight).sum::<usize>(),
             Self::Map(entries) => {
-                BASE + entries.iter().map(|(key, value)| BASE + key.len() + value.weight()).sum::<usize>()
+                MAP_COST / 2 + entries.iter().map(|(key, value)| BASE + key.len() + value.weight()).sum::<usize>()
             }
         }
     }

@@ -162,14 +162,9 @@ fn free_form_body(context: &Context<'_>, body: &Body) -> EvalResult<BTreeMap<Str
             },
             Structure::Block(block) => {
                 for expanded in dynamic::expand_block(context, block) {
-                    let inner = expanded.to_free_form();
-                    let key_span = expanded.span;
-                    let mut value = Value::Map(inner);
-                    for label in expanded.labels.iter().rev() {
-                        value =
-                            Value::List(vec![Value::Map(BTreeMap::from([(label.text.clone(), value_list(value))]))]);
-                    }
-                    append(&mut entries, &expanded.kind, value, key_span)?;
+                    let inner = Value::Map(expanded.to_free_form());
+                    let value = expr::block_value(inner, &expanded.labels, expanded.span, &context.scope)?;
+                    append(&mut entries, &expanded.kind, value, expanded.span)?;
                 }
             }
         }
@@ -177,15 +172,8 @@ fn free_form_body(context: &Context<'_>, body: &Body) -> EvalResult<BTreeMap<Str
     Ok(entries)
 }
 
-fn value_list(value: Value) -> Value {
-    match value {
-        list @ Value::List(_) => list,
-        other => Value::List(vec![other]),
-    }
-}
-
 fn append(entries: &mut BTreeMap<String, Value>, key: &str, value: Value, span: Span) -> EvalResult<()> {
-    let Value::List(mut addition) = value_list(value) else { return Ok(()) };
+    let Value::List(mut addition) = value else { return Ok(()) };
     match entries.entry(key.to_owned()).or_insert_with(|| Value::List(Vec::new())) {
         Value::List(existing) => existing.append(&mut addition),
         _ => return Err(Fault::new(span, format!("`{key}` is both an attribute and a block"))),

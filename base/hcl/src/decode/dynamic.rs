@@ -1,6 +1,6 @@
 //! Expansion of `dynamic "port" { for_each = .. content {} }` into one `port` block per element.
 
-use hcl_edit::structure::Block as NativeBlock;
+use hcl_edit::structure::{Block as NativeBlock, Body, Structure};
 
 use super::body::{BodyRef, Context, span_of};
 use super::{Block, BodyReader};
@@ -8,11 +8,13 @@ use crate::eval::{EvalResult, Fault, Step, steps};
 use crate::expr::{self, Expr};
 use crate::scope::OVER_BUDGET;
 use crate::source::Span;
-use crate::tree::Label;
+use crate::tree::{Label, Node, NodeKind};
 use crate::value::Value;
 
-/// Cost of a generated block in the evaluation budget.
+/// Cost in the evaluation budget of a generated block, and of each block inside it.
 const BLOCK_COST: usize = 1000;
+/// Cost of each attribute inside a generated block, apart from its name and value.
+const ATTRIBUTE_COST: usize = 64;
 
 /// The type of the resulting blocks: the label of a `dynamic` block, the block's own type otherwise.
 pub(crate) fn resulting_type(block: &NativeBlock, dynamic: bool) -> &str {
@@ -96,7 +98,15 @@ impl<'c, 'd> DynamicBlock<'c, 'd> {
         let steps = steps(collection).ok_or_else(|| {
             Fault::new(self.for_each.span(), format!("`for_each` needs a list, set or map, not {kind}"))
         })?;
-        if !self.context.scope.charge(steps.len().saturating_mul(BLOCK_COST)) {
+        if steps.is_empty() {
+            return Ok(Vec::new());
+        }
+        let content = match &self.content {
+            BodyRef::Native(body) => native_cost(body),
+            BodyRef::Json(nodes) => nodes.iter().copied().map(json_cost).sum(),
+        };
+        let cost = content + self.kind.len() + self.iterator.len();
+        if !self.context.scope.charge(steps.len().saturating_mul(cost)) {
             return Err(Fault::new(self.for_each.span(), OVER_BUDGET));
         }
         steps.into_iter().map(|step| self.block(step)).collect()
@@ -121,5 +131,29 @@ impl<'c, 'd> DynamicBlock<'c, 'd> {
             Ok(Label { text, span })
         });
         labels.collect()
+    }
+}
+
+/// Cost of a copy of a block with this body. The parser limits the nesting, and so this recursion.
+fn native_cost(body: &Body) -> usize {
+    let costs = body.iter().map(|structure| match structure {
+        Structure::Attribute(attribute) => ATTRIBUTE_COST + attribute.key.len(),
+        Structure::Block(block) => {
+            let labels: usize = block.labels.iter().map(|label| ATTRIBUTE_COST + label.as_str().len()).sum();
+            block.ident.len() + labels + native_cost(&block.body)
+        }
+    });
+    BLOCK_COST + costs.sum::<usize>()
+}
+
+/// The same in JSON, where any object may be a block.
+fn json_cost(node: &Node) -> usize {
+    match &node.kind {
+        NodeKind::Object(properties) => {
+            let costs = properties.iter().map(|it| ATTRIBUTE_COST + it.name.len() + json_cost(&it.value));
+            BLOCK_COST + costs.sum::<usize>()
+        }
+        NodeKind::Array(elements) => elements.iter().map(json_cost).sum(),
+        NodeKind::Null | NodeKind::Bool(_) | NodeKind::Number(_) | NodeKind::String(_) => 0,
     }
 }

@@ -494,6 +494,10 @@ impl<'d> BodyReader<'d> {
     }
 
     fn check(&self, name: &str, span: Span, found: EntryForm) {
+        // Looking for a similar name is slow.
+        if self.context.diagnostics.is_full() {
+            return;
+        }
         let title = &self.title;
         let (message, help) = match (self.known.get(name), found) {
             (Some(EntryForm::Attribute), EntryForm::Block) => {

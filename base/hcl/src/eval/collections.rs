@@ -7,7 +7,7 @@ use hcl_edit::Span as _;
 use hcl_edit::expr::{Array, Expression, ForExpr, Object, ObjectKey};
 
 use super::{EvalResult, Evaluator, Fault};
-use crate::scope::Scope;
+use crate::scope::{MAP_COST, Scope, VALUE_COST};
 use crate::source::Span;
 use crate::value::Value;
 
@@ -37,10 +37,12 @@ pub(crate) fn steps(value: Value) -> Option<Vec<Step>> {
 
 impl Evaluator<'_> {
     pub(super) fn array(&self, array: &Array, scope: &Scope) -> EvalResult<Value> {
+        self.charge(scope, array.len() * VALUE_COST, self.locate(array.span()))?;
         array.iter().map(|element| self.eval(element, scope)).collect::<EvalResult<_>>().map(Value::List)
     }
 
     pub(super) fn object(&self, object: &Object, scope: &Scope) -> EvalResult<Value> {
+        self.charge(scope, MAP_COST + object.len() * 2 * VALUE_COST, self.locate(object.span()))?;
         let mut entries = BTreeMap::new();
         for (key, value) in object.iter() {
             let name = match key {
@@ -64,6 +66,9 @@ impl Evaluator<'_> {
     pub(super) fn for_expr(&self, for_expr: &ForExpr, scope: &Scope) -> EvalResult<Value> {
         let intro = &for_expr.intro;
         let key_name = intro.key_var.as_ref().map(|name| name.as_str());
+        if for_expr.key_expr.is_some() {
+            self.charge(scope, MAP_COST, self.locate(for_expr.span()))?;
+        }
         let mut list = Vec::new();
         let mut entries: BTreeMap<String, Value> = BTreeMap::new();
         for inner in self.iterate(&intro.collection_expr, key_name, intro.value_var.as_str(), scope)? {
@@ -112,7 +117,8 @@ impl Evaluator<'_> {
         let kind = value.kind();
         let steps =
             steps(value).ok_or_else(|| Fault::new(span, format!("`for` needs a list, set or map, not {kind}")))?;
-        self.charge(scope, steps.len().saturating_mul(64), span)?;
+        let step_cost = 2 * VALUE_COST + key_name.map_or(0, str::len) + value_name.len();
+        self.charge(scope, steps.len().saturating_mul(step_cost), span)?;
         let bind = |step: Step| {
             let scope = match key_name {
                 Some(name) => scope.with(name, step.key),

@@ -103,6 +103,34 @@ fn values_that_grow_exponentially_are_refused() {
     assert!(exercise(blocks).unwrap_err().contains("too much"));
 }
 
+#[test]
+fn each_round_of_a_loop_pays_for_all_that_it_creates() {
+    for element in ["1,", "{a = 1},", "{for k in [] : k => k},"] {
+        let text = format!("x = [for a in range(300) : [for b in range(10) : [{}]]]\n", element.repeat(1000));
+        assert!(exercise(&text).unwrap_err().contains("too much"), "{element}");
+    }
+    let attributes: String = (0..2000).map(|number| format!("a{number} = 1\n")).collect();
+    for content in ["b {}\n".repeat(100), attributes] {
+        let text = format!("config {{\ndynamic \"a\" {{\nfor_each = range(1000)\ncontent {{\n{content}}}\n}}\n}}\n");
+        assert!(exercise(&text).unwrap_err().contains("too much"));
+    }
+    let content = vec!["{}"; 100].join(",");
+    let dynamic = format!(r#"{{"a": {{"for_each": "${{range(1000)}}", "content": {{"b": [{content}]}}}}}}"#);
+    let document = parse(Source::new("t.json", format!(r#"{{"dynamic": {dynamic}}}"#))).unwrap();
+    let (scope, diagnostics) = (Scope::new(UnknownRoots::Error, FileAccess::Disabled), Diagnostics::new());
+    assert!(document.reader(&scope, &diagnostics).with_dynamic_blocks().blocks("a").is_empty());
+    assert!(diagnostics.to_string().contains("too much"), "{diagnostics}");
+}
+
+#[test]
+fn labels_of_blocks_count_as_nesting() {
+    let labelled = |count| exercise(&format!("config {{\n  a {}{{}}\n}}\n", "b ".repeat(count)));
+    assert_eq!(labelled(64), Ok(()));
+    for count in [65, 20_000] {
+        assert!(labelled(count).unwrap_err().contains("nested deeper than 64"));
+    }
+}
+
 /// CVE-2019-11253: the API server of Kubernetes expanded YAML without a limit.
 #[test]
 fn exponentially_nested_yaml_aliases_are_refused() {
