@@ -43,6 +43,8 @@ pub(crate) struct Shared {
     pub(crate) agent: Arc<Agent>,
     /// Limits the number of blocking queries.
     pub(crate) waiting: Arc<Semaphore>,
+    /// Limits the number of jobs that are parsed at a time.
+    pub(crate) parsers: Arc<Semaphore>,
     /// Finds out who sends a request.
     pub(crate) callers: Resolver,
     /// Sign the tokens of tasks.

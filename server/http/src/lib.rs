@@ -24,6 +24,7 @@ mod denied_variables;
 mod exec;
 mod filter;
 mod gzip;
+mod hcl;
 mod hop;
 mod ids;
 mod kill_timeouts;

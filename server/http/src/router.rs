@@ -54,6 +54,7 @@ pub fn routers(agent: Agent) -> Routers {
         providers: Providers::default(),
         agent: Arc::new(agent),
         waiting: Arc::new(Semaphore::new(limits::WAITING_READS)),
+        parsers: Arc::new(Semaphore::new(limits::HCL_PARSERS)),
         upgrades: Arc::new(Upgrades::new()),
         started: Instant::now(),
     });

@@ -333,12 +333,12 @@ async fn parse(mut call: Call) -> Result<Response, Error> {
     if request.job_hcl.is_empty() {
         return Err(Error::invalid("Job spec is empty"));
     }
-    let refused = |message: String| Error::invalid(format!("Failed to parse job: {message}"));
-    let mut job = (call.agent.parse_job)(&request).map_err(refused)?;
+    let canonicalize = request.canonicalize;
+    let mut job = crate::hcl::parse_job(&call, request).await?;
     if job.namespace.is_empty() && call.params.find("namespace").is_some() {
         job.namespace = call.params.namespace();
     }
-    if request.canonicalize {
+    if canonicalize {
         admission::canonicalize(&mut job, &call.agent.info.admission_context());
     }
     call.answer(&job)
