@@ -5,6 +5,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+mod brackets;
 mod estimate;
 
 use serde::Deserialize as _;
@@ -54,6 +55,9 @@ fn check_json(text: &[u8], max_bytes: usize) -> Result<(), Error> {
 /// # Errors
 /// The rest of a sentence that begins with the document.
 pub fn yaml(text: &str, max_bytes: usize) -> Result<serde_yaml_ng::Value, Error> {
+    if brackets::are_too_deep(text) {
+        return Err(Error::Yaml(serde::de::Error::custom("recursion limit exceeded")));
+    }
     // The parser keeps all events of the document before the first pass sees one.
     let events = text.bytes().filter(|byte| b",:-\n[{".contains(byte)).count();
     if events.saturating_mul(estimate::YAML_EVENT) > max_bytes
