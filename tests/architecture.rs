@@ -37,7 +37,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("base2histogram", &[]),
     ("orch-jobspec", &["orch-model", "orch-hcl"]),
     ("orch-proto", &[]),
-    ("orch-state", &["orch-model"]),
+    // Jobs are indexed by the routes in their tags.
+    ("orch-state", &["orch-ingress-tags", "orch-model"]),
     ("orch-scheduler", &["orch-go-syntax", "orch-model", "orch-state"]),
     // Policies are text that users write; what they permit does not depend on the state.
     ("orch-acl", &["orch-hcl"]),
