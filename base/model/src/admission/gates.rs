@@ -7,7 +7,7 @@ use super::report::{FieldPath, Report, Step};
 use super::template_calls::{self, CONSUL_FUNCTIONS};
 use super::{AdmissionContext, FieldError};
 use crate::Nanos;
-use crate::job::{Consul, ConsulUpstream, Job, Service, Task, TaskGroup};
+use crate::job::{Consul, ConsulUpstream, Job, Service, ServiceProvider, Task, TaskGroup};
 
 /// What happens to a job that uses an unimplemented feature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,7 +130,79 @@ const GATES: &[Gate] = &[
         found.extend(in_tasks(job, |task, out| if chooses(&task.consul) { out.push(vec![block("consul")]) }));
         found
     }),
+    warned("cluster", "of a service has no effect: the node's Consul agent is used", |job| {
+        in_services(job, |service, out| attributes(out, &[], &[("cluster", !is_default(&service.cluster))]))
+    }),
+    warned("connect", "has options for Envoy, which have no effect: no sidecar proxy is started", |job| {
+        in_services(job, envoy_options)
+    }),
+    warned("kind", "has no effect: it marks the proxies and gateways of Consul's mesh", |job| {
+        let mut found = in_tasks(job, |task, out| attributes(out, &[], &[("kind", !task.kind.is_empty())]));
+        found.extend(in_services(job, |service, out| attributes(out, &[], &[("kind", !service.kind.is_empty())])));
+        found
+    }),
+    warned("identity", "of a service is only used to log in to Consul: its token is not given to tasks", |job| {
+        in_services(job, |service, out| {
+            let Some(identity) = &service.identity else { return };
+            let reacts = !["", "noop"].contains(&identity.change_mode.as_str());
+            let is_unused = service.provider() == Some(ServiceProvider::Nomad);
+            out.extend(is_unused.then(|| vec![block("identity")]));
+            let has_file = identity.file || !identity.filepath.is_empty();
+            attributes(out, &[block("identity")], &[("env", identity.env), ("file", has_file), ("change_mode", reacts)]);
+        })
+    }),
+    warned("service_name", "has no effect: write an `identity` block in the service", |job| in_tasks(job, |task, out| {
+        for identity in task.identity.iter().chain(&task.identities) {
+            let path = [Step::Block("identity", identity.name.clone())];
+            attributes(out, &path, &[("service_name", !identity.service_name.is_empty())]);
+        }
+    })),
+    warned("network", "cannot choose an address with `device`, `cidr` or `ip`: set `host_network` in a port", |job| {
+        in_groups(job, |group, out| {
+            for network in &group.networks {
+                let keys = [("device", &network.device), ("cidr", &network.cidr), ("ip", &network.ip)];
+                attributes(out, &[block("network")], &keys.map(|(key, value)| (key, !value.is_empty())));
+            }
+        })
+    }),
+    warned("selinux_label", "has no effect: label the directory of the volume on the node", |job| in_tasks(job, |task, out| {
+        for (i, mount) in task.volume_mounts.iter().enumerate() {
+            let path = [nth_or_only("volume_mount", i, task.volume_mounts.len())];
+            attributes(out, &path, &[("selinux_label", !mount.selinux_label.is_empty())]);
+        }
+    })),
 ];
+
+/// Pushes the path of each of the `keys` of the block at `path` that is set.
+fn attributes(out: &mut Vec<Vec<Step>>, path: &[Step], keys: &[(&'static str, bool)]) {
+    out.extend(keys.iter().filter(|(_, is_set)| *is_set).map(|(key, _)| below(path, vec![Step::Attr(key)]).0));
+}
+
+/// Pushes the path of each option of a service that only a sidecar proxy would read.
+fn envoy_options(service: &Service, out: &mut Vec<Vec<Step>>) {
+    let Some(connect) = &service.connect else { return };
+    out.extend(connect.sidecar_task.iter().map(|_| vec![block("connect"), block("sidecar_task")]));
+    let Some(sidecar) = &connect.sidecar_service else { return };
+    let mut path = vec![block("connect"), block("sidecar_service")];
+    let keys = [
+        ("port", !sidecar.port.is_empty()),
+        ("tags", !sidecar.tags.is_empty()),
+        ("meta", !sidecar.meta.is_empty()),
+        ("disable_default_tcp_check", sidecar.disable_default_tcp_check),
+    ];
+    attributes(out, &path, &keys);
+    let Some(proxy) = &sidecar.proxy else { return };
+    path.push(block("proxy"));
+    attributes(out, &path, &[("config", !proxy.config.is_empty())]);
+    for (i, upstream) in proxy.upstreams.iter().enumerate() {
+        let keys = [
+            ("config", !upstream.config.is_empty()),
+            ("local_bind_socket_mode", !upstream.local_bind_socket_mode.is_empty()),
+            ("mesh_gateway", !upstream.mesh_gateway.mode.is_empty()),
+        ];
+        attributes(out, &below(&path, vec![nth_or_only("upstreams", i, proxy.upstreams.len())]).0, &keys);
+    }
+}
 
 fn is_default(name: &str) -> bool {
     ["", "default"].contains(&name)

@@ -39,3 +39,17 @@ fn labels_and_directories_of_the_allocation_get_no_warning() {
         assert!(report.is_accepted() && report.warnings.is_empty(), "{report:?}");
     }
 }
+
+#[test]
+fn options_that_the_network_of_the_group_overrides_are_warned_of() {
+    let warnings = |mode: &str, config: Value| {
+        let settings = [("g/Networks", json!([{"Mode": mode}])), ("t/Driver", json!("docker")), ("t/Config", config)];
+        rules(&canonical(with("service", &settings)), None, &ctx()).warnings
+    };
+    for option in ["hostname", "mac_address"] {
+        let found = warnings("bridge", json!({option: "a"}));
+        assert!(found.len() == 1 && found[0].contains(&format!("`{option}` has no effect")), "{found:?}");
+        assert_eq!(warnings("host", json!({option: "a"})), [""; 0]);
+        assert_eq!(warnings("bridge", json!({option: "a", "network_mode": "shop"})), [""; 0]);
+    }
+}

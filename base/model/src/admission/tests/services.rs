@@ -55,3 +55,35 @@ fn settings_that_would_be_ignored_or_misread_are_named() {
         assert_eq!(validate(&canonical(split(share)), None, &ctx()), Report::default());
     }
 }
+
+#[test]
+fn an_identity_of_a_service_is_warned_of_unless_it_only_logs_in_to_consul() {
+    for (provider, key, value, is_warned) in [
+        ("consul", "TTL", json!("1h"), false),
+        ("nomad", "TTL", json!("1h"), true),
+        ("consul", "Env", json!(true), true),
+        ("consul", "File", json!(true), true),
+        ("consul", "ChangeMode", json!("restart"), true),
+    ] {
+        let services = json!([{"Name": "s", "Provider": provider, "Identity": {"Audience": ["a"], key: value}}]);
+        let warnings = validate(&canonical(with("service", &[("g/Services", services)])), None, &ctx()).warnings;
+        assert_eq!(warnings.len(), usize::from(is_warned), "{provider} {key}: {warnings:?}");
+    }
+}
+
+#[test]
+fn a_consul_or_identity_block_gives_an_identity_for_consul() {
+    let identity =
+        |audience: &str| crate::job::WorkloadIdentity { audience: vec![audience.into()], ..Default::default() };
+    let defaults =
+        crate::identity::ConsulIdentities { service: Some(identity("services")), task: Some(identity("tasks")) };
+    let audience = |found: Option<crate::job::WorkloadIdentity>| found.map(|identity| identity.audience.concat());
+    for (block, expected) in [("g/Meta", None), ("g/Consul", Some("tasks")), ("t/Consul", Some("tasks"))] {
+        let group = canonical(with("service", &[(block, json!({}))])).task_groups.remove(0);
+        assert_eq!(audience(defaults.of_task(&group, &group.tasks[0])).as_deref(), expected, "{block}");
+    }
+    for (identity, expected) in [(None, "services"), (Some(identity("own")), "own")] {
+        let service = crate::job::Service { identity, ..Default::default() };
+        assert_eq!(audience(defaults.of_service(None, &service)).as_deref(), Some(expected));
+    }
+}

@@ -1,9 +1,9 @@
-//! Options of a container that look like those of Docker Compose, and mean something else.
+//! Options of a container that do not do what users of Docker Compose expect.
 
 use serde_json::Value;
 
 use super::Checks;
-use crate::job::{Task, TaskGroup};
+use crate::job::{NetworkMode, NetworkResource, Task, TaskGroup};
 
 /// Directories that every task has. A source below them is meant to be part of the allocation.
 const TASK_DIRS: [&str; 6] = ["local", "secrets", "alloc", "tmp", "..", "."];
@@ -19,6 +19,21 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
     }
     if task.config.get("volume_driver").is_none_or(|driver| driver == "") {
         list("volumes").for_each(|mount| volume(checks, task, mount));
+    }
+    joined_network(checks, group, task);
+}
+
+/// Warns of options that the engine does not take for a container that joins the network of its group.
+fn joined_network(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
+    let is_set = |option: &str| task.config.get(option).is_some_and(|value| !value.is_null() && value != "");
+    let mode = group.networks.first().and_then(NetworkResource::mode);
+    if mode.is_none_or(|mode| mode == NetworkMode::Host) || is_set("network_mode") {
+        return;
+    }
+    for (option, advice) in [("hostname", "set it in the `network` block"), ("mac_address", "remove it")] {
+        if is_set(option) {
+            checks.warn_of("config", &format!("`{option}` has no effect in the network of the group: {advice}"));
+        }
     }
 }
 

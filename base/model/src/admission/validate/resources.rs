@@ -14,7 +14,7 @@ pub(super) fn check(checks: &mut Checks<'_>, resources: &Resources) {
         checks.warn("`iops` is deprecated and ignored");
     }
     if !resources.networks.is_empty() {
-        checks.warn("`network` in `resources` is deprecated: its ports were moved to the group");
+        checks.warn("`network` in `resources` is deprecated: its ports were moved to the group, and nothing else in it has an effect");
     }
     checks.each("network", &resources.networks, |checks, network| {
         for port in network.ports() {
