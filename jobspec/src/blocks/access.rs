@@ -1,6 +1,7 @@
 //! Access of a task to secrets and services: identities, Vault, secrets, Consul.
 
 use orch_model::admission::{FieldPath, Step};
+use orch_model::identity::API_AUDIENCE;
 use orch_model::job::{Consul, Secret, Task, Vault, WorkloadIdentity};
 
 use super::Body;
@@ -90,9 +91,14 @@ pub(super) fn consul(mut body: Body<'_, '_>) -> Consul {
 pub(super) fn identities(body: &mut Body<'_, '_>) -> (Option<WorkloadIdentity>, Vec<WorkloadIdentity>) {
     let mut default = None;
     let mut others = Vec::new();
-    for (i, block) in body.blocks("identity").into_iter().enumerate() {
-        let identity = identity(block);
+    for (i, mut block) in body.blocks("identity").into_iter().enumerate() {
+        let identity = identity_keys(&mut block);
         let name = if identity.name.is_empty() { "default" } else { &identity.name };
+        // Admission replaces that audience before it validates, so it cannot warn of it.
+        if name == "default" && identity.audience.iter().any(|audience| audience != API_AUDIENCE) {
+            block.warn("aud", "`aud` has no effect in the default identity: give the identity a `name`");
+        }
+        block.finish();
         let (from, to) = (Step::Nth("identity", i), Step::Block("identity", name.to_owned()));
         body.inherit(&body.path_of(from), &body.path_of(to));
         if name == "default" && default.is_none() {
@@ -105,7 +111,13 @@ pub(super) fn identities(body: &mut Body<'_, '_>) -> (Option<WorkloadIdentity>, 
 }
 
 pub(super) fn identity(mut body: Body<'_, '_>) -> WorkloadIdentity {
-    let identity = WorkloadIdentity {
+    let identity = identity_keys(&mut body);
+    body.finish();
+    identity
+}
+
+fn identity_keys(body: &mut Body<'_, '_>) -> WorkloadIdentity {
+    WorkloadIdentity {
         name: body.text("name"),
         audience: body.texts("aud"),
         change_mode: body.text("change_mode"),
@@ -116,7 +128,5 @@ pub(super) fn identity(mut body: Body<'_, '_>) -> WorkloadIdentity {
         service_name: body.text("service_name"),
         ttl: body.nanos("ttl"),
         extra_claims: body.texts("extra_claims"),
-    };
-    body.finish();
-    identity
+    }
 }

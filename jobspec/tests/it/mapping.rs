@@ -215,3 +215,59 @@ fn a_file_must_have_one_job() {
     assert!(errors("job \"a\" {}\njob \"b\" {}\n").contains("2:1: error: Duplicate job block"));
     assert!(errors("job {}\n").contains("`job` needs a label"));
 }
+
+#[test]
+fn each_shorthand_sets_operator_and_value() {
+    let operators = ["regexp", "version", "semver", "set_contains", "set_contains_all", "set_contains_any"];
+    for (block, list, operators) in
+        [("constraint", "Constraints", &operators[..4]), ("affinity", "Affinities", &operators)]
+    {
+        for operator in operators {
+            let found = at(&format!("job \"j\" {{\n{block} {{ {operator} = \"1\" }}\n}}\n"), &format!("/{list}/0"));
+            assert_eq!((&found["Operand"], &found["RTarget"]), (&json!(operator), &json!("1")), "{block}");
+        }
+    }
+}
+
+#[test]
+fn tasks_get_the_vault_and_secret_blocks_of_their_job_and_group() {
+    let blocks = "vault { role = \"web\" }\nsecret \"db\" { path = \"a/b\" }";
+    let task = "task \"t\" {}";
+    for body in [format!("{blocks}\n{task}"), format!("group \"g\" {{\n{blocks}\n{task}\n}}")] {
+        let task = at(&format!("job \"j\" {{\n{body}\n}}\n"), "/TaskGroups/0/Tasks/0");
+        assert_eq!((&task["Vault"]["Role"], &task["Secrets"][0]["Path"]), (&json!("web"), &json!("a/b")), "{body}");
+    }
+}
+
+#[test]
+fn reserved_ports_is_another_name_for_port() {
+    let network = |block| {
+        let text = format!("job \"j\" {{\ngroup \"g\" {{\nnetwork {{\n{block} \"a\" {{ static = 80 }}\n}}\n}}\n}}\n");
+        at(&text, "/TaskGroups/0/Networks/0/ReservedPorts/0")
+    };
+    assert_eq!(network("reserved_ports"), network("port"));
+}
+
+#[test]
+fn an_audience_of_the_default_identity_is_warned_of() {
+    for (keys, warnings) in
+        [("aud = [\"a\"]", 1), ("aud = [\"nomadproject.io\"]", 0), ("aud = [\"a\"]\nname = \"a\"", 0)]
+    {
+        let text = format!("job \"j\" {{\ntask \"t\" {{\nidentity {{\n{keys}\n}}\n}}\n}}\n");
+        let parsed = orch_jobspec::parse(orch_jobspec::Source::new("job.hcl", text), &Default::default()).unwrap();
+        assert_eq!(parsed.warnings.len(), warnings, "{keys}");
+    }
+}
+
+#[test]
+fn a_csi_volume_is_refused() {
+    for (kind, errors) in [("host", 0), ("csi", 1)] {
+        let modes = "access_mode = \"single-node-writer\"\nattachment_mode = \"file-system\"";
+        let volume = format!("volume \"v\" {{\ntype = {kind:?}\nsource = \"v\"\n{modes}\n}}");
+        let text =
+            format!("job \"j\" {{\ngroup \"g\" {{\n{volume}\ntask \"t\" {{ driver = \"mock_driver\" }}\n}}\n}}\n");
+        let checked =
+            orch_jobspec::check(orch_jobspec::Source::new("job.hcl", text), &Default::default(), &super::context());
+        assert_eq!(checked.diagnostics.len(), errors, "{}", checked.diagnostics);
+    }
+}
