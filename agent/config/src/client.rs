@@ -262,7 +262,15 @@ fn network(merged: &mut MergedSettings, addresses: &Addresses, host: &Host, conf
         let known = known.join(", ");
         merged.reject("client.network_interface", format_args!("is {name:?}, but this machine has only {known}"));
     }
-    config.prefers_ipv6 = merged.text("client.preferred_address_family") == Some("ipv6");
+    match merged.text("client.preferred_address_family") {
+        None | Some("ipv4") => {}
+        Some("ipv6") => config.prefers_ipv6 = true,
+        Some(other) => {
+            let warning =
+                format!("`client.preferred_address_family` has no effect: {other:?} is neither ipv4 nor ipv6");
+            merged.warnings.push(warning);
+        }
+    }
     config.network_speed_mbits = merged.int("client.network_speed", 0, u32::MAX.into()).filter(|speed| *speed > 0);
     // Without a default route, nothing else tells which interface others use.
     let is_only_known = !addresses.bind.is_unspecified() && host.address.is_none_or(|address| address.is_loopback());

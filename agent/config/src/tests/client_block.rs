@@ -90,3 +90,32 @@ fn a_client_drains_its_node_only_if_it_leaves_the_cluster() {
     let zero = load(&client("drain_on_shutdown {\n deadline = \"0s\"\n }")).unwrap_err();
     assert!(zero.to_string().contains("must be positive"), "{zero}");
 }
+
+#[test]
+fn a_misspelt_address_family_is_warned_of() {
+    for (family, prefers_ipv6, warnings) in [("ipv4", false, 0), ("ipv6", true, 0), ("IPv6", false, 1)] {
+        let text = format!(
+            "{CLIENT}client {{\n enabled = true\n servers = [\"a\"]\n preferred_address_family = {family:?}\n}}"
+        );
+        let agent = ConfigFiles::new().with("a.hcl", &text).load().unwrap();
+        assert_eq!((agent.client.unwrap().prefers_ipv6, agent.warnings.len()), (prefers_ipv6, warnings), "{family}");
+    }
+}
+
+#[test]
+fn all_lists_of_servers_are_joined() {
+    let lists = "server_join {\n retry_join = [\"b\"]\n start_join = [\"c\"]\n}\n";
+    assert_eq!(client(lists).unwrap().servers, ["a:4647", "b:4647", "c:4647"]);
+    let server = format!("server {{\n retry_join = [\"d\"]\n start_join = [\"e\"]\n{lists}}}\n");
+    let agent = ConfigFiles::new().with("a.hcl", SERVER).with("b.hcl", &server).load().unwrap();
+    assert_eq!(agent.server.unwrap().retry_join, ["b:4647", "c:4647", "d:4647", "e:4647"]);
+}
+
+#[test]
+fn a_disabled_wait_block_sets_no_wait() {
+    for enabled in [true, false] {
+        let block = format!("{{\n enabled = {enabled}\n min = \"1s\"\n}}\n");
+        let templates = client(&format!("template {{\n wait {block} wait_bounds {block}}}")).unwrap().templates;
+        assert_eq!([templates.wait.is_some(), templates.wait_bounds.is_some()], [enabled; 2]);
+    }
+}
