@@ -30,7 +30,7 @@ impl CommandConfig {
             };
             ended.send_replace(Some(code));
         }));
-        let control = CommandControl { end, _fake: fake };
+        let control = CommandControl { end, failure: self.exit.message.clone(), _fake: fake };
         ExecSession {
             stdin: Box::new(tokio::io::sink()),
             stdout: Box::new(stdout),
@@ -69,6 +69,8 @@ async fn write(output: &OutputConfig, mut to: impl AsyncWrite + Unpin) {
 
 struct CommandControl {
     end: watch::Receiver<Option<i32>>,
+    /// The error with which the command ends, unless it is empty.
+    failure: String,
     _fake: AbortOnDropHandle<()>,
 }
 
@@ -80,7 +82,8 @@ impl ExecControl for CommandControl {
 
     async fn wait(&mut self) -> Result<i32, Error> {
         match self.end.wait_for(Option::is_some).await.map(|code| *code) {
-            Ok(Some(code)) => Ok(code),
+            Ok(Some(code)) if self.failure.is_empty() => Ok(code),
+            Ok(Some(_)) => Err(Error::Failed { message: self.failure.clone(), source: None }),
             Ok(None) | Err(_) => Err(Error::Failed { message: "the command was cut short".to_owned(), source: None }),
         }
     }

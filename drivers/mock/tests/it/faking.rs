@@ -132,3 +132,35 @@ async fn a_command_behaves_as_configured_and_ends_with_its_task() {
     assert_eq!(killed.control.wait().await.unwrap(), 137);
     assert!(matches!(driver.exec(&task, spec).await, Err(Error::UnknownTask(_))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn both_streams_of_task_and_command_repeat_at_their_own_pace() {
+    let (logs, driver) = (tempfile::tempdir().unwrap(), MockDriver::new());
+    let config = json!({
+        "run_for": "1m", "stdout_string": "o", "stdout_repeat": 9, "stdout_repeat_duration": "25s",
+        "stderr_string": "e", "stderr_repeat": 1,
+    });
+    let task = driver.start(spec(config, logs.path())).await.unwrap().id;
+    driver.wait(&task).await.unwrap();
+    driver.stop(&task, None, Duration::ZERO).await.unwrap();
+    let read = |stream| std::fs::read_to_string(logs.path().join(format!("fake.{stream}.0"))).unwrap();
+    assert_eq!(["stdout", "stderr"].map(read), ["ooo", "ee"]);
+    for (command, seconds, end) in [
+        (
+            json!({"stdout_string": "o", "stdout_repeat": 2, "stdout_repeat_duration": "3s", "exit_signal": 15}),
+            6,
+            Ok(143),
+        ),
+        (
+            json!({"stderr_string": "e", "stderr_repeat": 2, "stderr_repeat_duration": "4s", "exit_err_msg": "no"}),
+            8,
+            Err("no".into()),
+        ),
+    ] {
+        let (task, began) = (started(&driver, json!({"exec_command": command})).await, Instant::now());
+        let spec = ExecSpec { command: vec!["any".into()], terminal: None, env: Vec::new() };
+        let mut session = driver.exec(&task, spec).await.unwrap();
+        assert_eq!(session.control.wait().await.map_err(|error| error.to_string()), end);
+        assert_eq!(began.elapsed().as_secs(), seconds);
+    }
+}
