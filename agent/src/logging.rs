@@ -91,3 +91,40 @@ where
         LogFormat::Json => layer.json().flatten_event(true).boxed(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    struct Output(Arc<Mutex<Vec<u8>>>);
+
+    impl io::Write for Output {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.lock().write(bytes)
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn level_format_and_location_decide_what_is_logged() {
+        for (level, format, with_location, expected) in [
+            (LogLevel::Warn, LogFormat::Text, true, [false; 3]),
+            (LogLevel::Info, LogFormat::Text, false, [true, false, false]),
+            (LogLevel::Info, LogFormat::Json, false, [true, true, false]),
+            (LogLevel::Info, LogFormat::Text, true, [true, false, true]),
+        ] {
+            let (config, written) = (LoggingConfig { level, format, with_location, file: None }, Arc::default());
+            let output = Arc::clone(&written);
+            let subscriber =
+                Registry::default().with(filter(level)).with(layer(&config, move || Output(Arc::clone(&output))));
+            tracing::subscriber::with_default(subscriber, || tracing::info!("hello"));
+            let text = String::from_utf8_lossy(&written.lock()).into_owned();
+            assert_eq!(["hello", "\"message\":", "logging.rs"].map(|part| text.contains(part)), expected, "{text}");
+        }
+    }
+}

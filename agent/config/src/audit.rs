@@ -157,6 +157,8 @@ mod tests {
     fn settings_that_would_record_less_than_expected_are_refused() {
         for (block, part) in [
             ("sink \"a\" {\n type = \"syslog\"\n }", "has the type \"syslog\": only `file` is supported"),
+            ("sink \"a\" {\n format = \"csv\"\n }", "\"csv\""),
+            ("filter \"f\" {\n endpoints = [\"*\"]\n type = \"RPCEvent\"\n }", "\"RPCEvent\""),
             ("sink \"a\" {\n delivery_guarantee = \"maybe\"\n }", "use enforced or best-effort"),
             ("sink \"a\" {\n mode = \"rw\"\n }", "write it like \"0600\""),
             ("sink \"a\" {\n path = \"a.log\"\n }", "needs an absolute `path`"),

@@ -122,4 +122,14 @@ mod tests {
             (None, vec!["consul.io".into()])
         );
     }
+
+    #[test]
+    fn each_key_for_tls_sets_its_own_field() {
+        let block =
+            "consul {\n ssl = true\n verify_ssl = false\n ca_file = \"a\"\n cert_file = \"b\"\n key_file = \"c\"\n}\n";
+        let settings = load(block).consul.unwrap().settings;
+        let [ca_file, cert_file, key_file] = ["a", "b", "c"].map(|path| Some(path.into()));
+        let expected = super::TlsSettings { ca_file, cert_file, key_file, skip_verify: true, ..Default::default() };
+        assert_eq!((settings.address.as_str(), settings.tls), ("https://127.0.0.1:8500", expected));
+    }
 }

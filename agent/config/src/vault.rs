@@ -138,4 +138,18 @@ mod tests {
         assert_eq!(admitted[1].extra_claims["id"], "${job.id}");
         assert!(admitted[1].identity.file && !admitted[0].identity.file);
     }
+
+    #[test]
+    fn each_key_for_tls_and_the_identity_sets_its_own_field() {
+        let VaultConfig { clusters, admitted } = load(concat!(
+            "vault {\n enabled = true\n ca_file = \"a\"\n ca_path = \"b\"\n cert_file = \"c\"\n key_file = \"d\"\n",
+            " tls_server_name = \"e\"\n tls_skip_verify = true\n default_identity { env = true }\n}\n",
+        ))
+        .unwrap();
+        let [ca_file, ca_path, cert_file, key_file] = ["a", "b", "c", "d"].map(|path| Some(path.into()));
+        let server_name = Some("e".into());
+        let expected = VaultTlsSettings { ca_file, ca_path, cert_file, key_file, server_name, skip_verify: true };
+        assert_eq!(clusters["default"].tls, expected);
+        assert!(admitted[0].identity.env && !admitted[0].identity.file);
+    }
 }

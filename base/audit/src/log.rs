@@ -263,4 +263,26 @@ mod tests {
         write(&log, 3).await.unwrap();
         assert_eq!(verify(&config.path).unwrap().records, 2);
     }
+
+    #[tokio::test]
+    async fn a_file_is_rotated_by_its_age() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = AuditFile { rotate_after: Duration::from_nanos(1), ..config(&dir) };
+        let log = AuditLog::open(config.clone()).unwrap();
+        for number in 0..2 {
+            write(&log, number).await.unwrap();
+        }
+        assert_eq!(verify(&config.path).unwrap().files, 2);
+    }
+
+    #[tokio::test]
+    async fn with_best_effort_a_record_that_cannot_be_written_is_no_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = AuditFile { guarantee: Guarantee::BestEffort, ..config(&dir) };
+        let log = AuditLog::open(config.clone()).unwrap();
+        let parent = config.path.parent().unwrap();
+        fs::rename(parent, dir.path().join("aside")).unwrap();
+        fs::write(parent, "a file in place of the directory").unwrap();
+        write(&log, 1).await.unwrap();
+    }
 }

@@ -350,4 +350,14 @@ mod tests {
         }
         assert!("single-node".parse::<AccessMode>().is_err());
     }
+
+    #[test]
+    fn a_volume_of_another_attachment_mode_is_not_used() {
+        let volume = crate::testing::host_volume(1, "data");
+        let allows = |mode: &str| {
+            let request = VolumeRequest { attachment_mode: mode.into(), ..request(false, "single-node-writer") };
+            volume.allows(&VolumeAsk::of(&request, &volume.namespace, 0).unwrap())
+        };
+        assert_eq!(["file-system", "block-device"].map(allows), [true, false]);
+    }
 }

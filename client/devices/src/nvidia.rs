@@ -317,4 +317,11 @@ mod tests {
         let plugin = NvidiaGpus { library: missing, ..NvidiaGpus::new(NvidiaConfig::default()) };
         assert_eq!(plugin.fingerprint(), []);
     }
+
+    #[test]
+    fn a_disabled_plugin_finds_no_gpus() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = NvidiaConfig::read(&[("enabled".to_owned(), false.into())].into()).unwrap();
+        assert_eq!(gpus(dir.path(), config).fingerprint(), []);
+    }
 }

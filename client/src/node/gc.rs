@@ -156,4 +156,15 @@ mod tests {
         assert_eq!(select(all.clone(), 5, inodes, &config, LATER)[0], (id(1), GcReason::Inodes));
         assert_eq!(select(all, 5, DiskFill { space: 80.0, inodes: 70.0 }, &config, LATER), []);
     }
+
+    #[test]
+    fn thresholds_and_the_number_at_a_time_are_configurable() {
+        let collected = |config: GcConfig| {
+            let all = (1..=5).map(|number| ended(number, 10)).collect::<Vec<_>>();
+            select(all, 5, DiskFill { space: 50.0, inodes: 50.0 }, &config, LATER).len()
+        };
+        assert_eq!(collected(GcConfig::default()), 0);
+        assert_eq!(collected(GcConfig { disk_usage_threshold: 40.0, ..GcConfig::default() }), 2);
+        assert_eq!(collected(GcConfig { inode_usage_threshold: 40.0, parallel_destroys: 3, ..GcConfig::default() }), 3);
+    }
 }

@@ -12,3 +12,4 @@ mod recovery;
 mod requests;
 mod tasks;
 mod templates;
+mod tokens;

@@ -269,11 +269,11 @@ async fn an_allocation_fails_if_another_program_has_its_port() {
 }
 
 #[tokio::test]
-async fn an_allocation_that_exceeds_its_disk_limit_gets_an_event() {
+async fn an_allocation_that_exceeds_its_disk_limit_gets_an_event_and_fails_if_the_limit_is_enforced() {
     let (server, machine) = (Server::start().await, Machine::new());
     let mut config = machine.config(&[server.address.to_string()]);
     config.disk_watch_interval = Duration::from_millis(20);
-    let node = machine.start_with(config).await;
+    let node = machine.start_with(config.clone()).await;
     let mut alloc = alloc(1, &job("web", &[json!({})]));
     alloc.usage.disk = MebiBytes(1);
     server.put(alloc).await;
@@ -281,5 +281,8 @@ async fn an_allocation_that_exceeds_its_disk_limit_gets_an_event() {
     std::fs::write(machine.alloc_dir(alloc_id(1)).join("app/local/big"), vec![1; 2 << 20]).unwrap();
     server.wait("an event", |state| has_event(state, "Disk Resources Exceeded", "ephemeral_disk has 1 MiB")).await;
     assert_eq!(machine.tasks().await.len(), 1, "it keeps running");
+    node.stop().await;
+    let node = machine.start_with(Config { enforce_disk_limit: true, ..config }).await;
+    server.wait_status(alloc_id(1), ClientStatus::Failed).await;
     node.stop().await;
 }

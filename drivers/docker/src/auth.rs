@@ -276,4 +276,18 @@ mod tests {
         let shown = format!("{:?}", Credentials::new("r.io", "alice".to_owned(), "s3cret".to_owned()));
         assert!(!shown.contains("s3cret"), "{shown}");
     }
+
+    #[test]
+    fn the_auth_block_can_name_another_server_and_an_email_address() {
+        let sent = |task: TaskAuth| {
+            let sent = from_task("r.io", &task).to_docker();
+            (sent.serveraddress.unwrap(), sent.email)
+        };
+        assert_eq!(sent(TaskAuth::default()), ("r.io".into(), None));
+        let (server_address, email) = (Some("login.r.io".into()), Some("a@r.io".to_owned()));
+        assert_eq!(
+            sent(TaskAuth { server_address, email: email.clone(), ..TaskAuth::default() }),
+            ("login.r.io".into(), email)
+        );
+    }
 }

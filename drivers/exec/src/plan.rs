@@ -208,4 +208,52 @@ mod tests {
         assert_eq!(programs("tool", &env), paths(&["/local/tool", "/tool", "/usr/bin/tool"]));
         assert!(programs("tool", &BTreeMap::new()).contains(&PathBuf::from("/usr/sbin/tool")));
     }
+
+    mod needs_root {
+        use serde_json::{Value, from_value, json};
+
+        use super::*;
+
+        /// The process of a task with these further options, on a node with these options of the plugin.
+        fn planned(plugin: Value, mut config: Value) -> Result<SpawnSpec, Error> {
+            let root = tempfile::tempdir().unwrap();
+            let [task, local, secrets, shared, logs] =
+                ["web", "web/local", "web/secrets", "alloc", "alloc/logs"].map(|path| {
+                    std::fs::create_dir_all(root.path().join(path)).unwrap();
+                    root.path().join(path)
+                });
+            config["command"] = json!("/bin/true");
+            let mut spec =
+                TaskSpec { config: from_value(config).unwrap(), user: Some("1234:1235".into()), ..TaskSpec::default() };
+            (spec.dirs, spec.logs.dir) = (TaskDirs { task, local, secrets, shared }, logs);
+            make(spec, &Config::read(&from_value(plugin).unwrap(), &BTreeMap::new())?).map(|task| task.spawn)
+        }
+
+        #[test]
+        fn namespaces_of_the_host_are_chosen_by_the_task_or_else_the_node() {
+            for (plugin, config, own_pid_and_ipc) in [
+                (json!({}), json!({}), (true, true)),
+                (json!({"default_pid_mode": "host"}), json!({}), (false, true)),
+                (json!({"default_ipc_mode": "host"}), json!({}), (true, false)),
+                (
+                    json!({"default_pid_mode": "host"}),
+                    json!({"pid_mode": "private", "ipc_mode": "host"}),
+                    (true, false),
+                ),
+            ] {
+                let namespaces = planned(plugin.clone(), config.clone()).unwrap().sandbox.unwrap().namespaces;
+                assert_eq!((namespaces.pid, namespaces.ipc), own_pid_and_ipc, "{plugin} {config}");
+            }
+        }
+
+        #[test]
+        fn a_process_gets_its_directory_and_score_unless_its_user_is_denied() {
+            let spawn = planned(json!({}), json!({"work_dir": "/local", "oom_score_adj": 7})).unwrap();
+            assert_eq!((spawn.work_dir, spawn.oom_score_adj), ("/local".into(), Some(7)));
+            for (key, id) in [("denied_host_uids", "1234"), ("denied_host_gids", "1235")] {
+                let error = planned(json!({key: id}), json!({})).unwrap_err().to_string();
+                assert!(error.contains(id), "{key}: {error}");
+            }
+        }
+    }
 }

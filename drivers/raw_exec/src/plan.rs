@@ -107,4 +107,32 @@ mod tests {
         assert!(missing.contains("does not exist"), "{missing}");
         assert!(existing("version 2", None, "mine/task").unwrap_err().to_string().contains("no control groups"));
     }
+
+    fn planned(config: serde_json::Value, node: &Config) -> Result<SpawnSpec, Error> {
+        let mut spec = TaskSpec { config: serde_json::from_value(config).unwrap(), ..TaskSpec::default() };
+        spec.dirs.task = "/".into();
+        make(spec, node)
+    }
+
+    #[test]
+    fn a_task_that_names_a_missing_control_group_does_not_start() {
+        let plain = serde_json::json!({"command": "/bin/sh"});
+        assert!(matches!(planned(plain.clone(), &Config::default()).unwrap().cgroup, Some(CgroupSpec::Own(_))));
+        for (key, value) in
+            [("cgroup_v2_override", "missing".into()), ("cgroup_v1_override", serde_json::json!({"cpu": "missing"}))]
+        {
+            let mut config = plain.clone();
+            config[key] = value;
+            // A host without that version of control groups names the path too.
+            let error = planned(config, &Config::default()).unwrap_err().to_string();
+            assert!(error.contains("control group") && error.contains("missing"), "{key}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_denied_group_cannot_run_tasks() {
+        let node = Config { denied_host_gids: "0-4294967294".parse().unwrap(), ..Config::default() };
+        let error = planned(serde_json::json!({"command": "/bin/sh"}), &node).unwrap_err().to_string();
+        assert!(error.contains("group id"), "{error}");
+    }
 }

@@ -48,4 +48,10 @@ mod tests {
         assert_eq!((limits.cpu_shares, limits.cpuset.as_deref()), (Some(500), Some("1,3")));
         assert_eq!(cgroup(&TaskLimits::default(), true), Limits { swap: false, ..Limits::default() });
     }
+
+    #[test]
+    fn only_a_hard_limit_sets_a_quota_of_cpu_time() {
+        let limits = TaskLimits { cpu: Mhz(500), node_cpu: Mhz(4000), ..TaskLimits::default() };
+        assert_eq!([false, true].map(|is_hard| cgroup(&limits, is_hard).cpu_quota.is_some()), [false, true]);
+    }
 }

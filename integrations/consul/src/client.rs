@@ -190,4 +190,19 @@ mod tests {
         client.log_out(&token).await.unwrap();
         assert_eq!(at_minute(10).await, Ok(Some(Duration::ZERO)));
     }
+
+    #[tokio::test]
+    async fn the_configured_token_is_sent() {
+        let consul = ConsulDouble::start();
+        for token in [None, Some(Secret::new("unknown".to_owned()))] {
+            let is_accepted = token.is_none();
+            let settings = ConsulSettings {
+                address: consul.address(),
+                token,
+                timeout: Duration::from_secs(30),
+                ..Default::default()
+            };
+            assert_eq!(ConsulClient::open(settings).unwrap().agent().await.is_ok(), is_accepted);
+        }
+    }
 }

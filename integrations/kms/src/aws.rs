@@ -114,4 +114,12 @@ mod tests {
             assert!(error.starts_with(&format!("needs `{missing}`, or the environment variable AWS_")), "{error}");
         }
     }
+
+    #[tokio::test]
+    async fn a_session_token_is_sent() {
+        let fake = Fake::start([json!({ "CiphertextBlob": "AQID" })]).await;
+        let key = open(Provider::AwsKms, &[&KEYS[..], &[("endpoint", &fake.url), ("session_token", "t0ken")]].concat());
+        key.encrypt(b"secret").await.unwrap();
+        assert_eq!(fake.requests()[0].header("x-amz-security-token"), "t0ken");
+    }
 }

@@ -179,4 +179,15 @@ mod tests {
         let error = key(&fake).encrypt(b"secret").await.unwrap_err().to_string();
         assert!(error.contains("status 403") && !error.contains("s3cret"), "{error}");
     }
+
+    #[test]
+    fn environment_and_resource_choose_the_hosts() {
+        for (key, expected) in [
+            (("environment", "AzureChinaCloud"), ("https://login.chinacloudapi.cn", "https://ops.vault.azure.cn")),
+            (("resource", "hsm.example"), ("https://login.microsoftonline.com", "https://ops.hsm.example")),
+        ] {
+            let azure = KeyVault::open(&settings(Provider::AzureKeyVault, &[&KEYS[..], &[key]].concat())).unwrap();
+            assert_eq!((azure.login.as_str(), azure.url()), expected);
+        }
+    }
 }

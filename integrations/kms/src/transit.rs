@@ -179,4 +179,27 @@ mod tests {
         let error = KmsKey::open(&settings(Provider::Transit, &keys)).unwrap_err().to_string();
         assert!(error.contains("invalid `key_name`"), "{error}");
     }
+
+    #[tokio::test]
+    async fn mount_path_prefix_and_disabled_renewal_apply() {
+        let fake = Fake::start([json!({ "data": { "ciphertext": "vault:v1:AAAA" } })]).await;
+        let usual = [("address", fake.url.as_str()), ("token", "t0ken"), ("key_name", "orch")];
+        let rare = [("mount_path", "keys/"), ("key_id_prefix", "eu-"), ("disable_renewal", "true")];
+        let key = open(Provider::Transit, &[usual, rare].concat());
+        assert!(key.id().contains("eu-"), "{}", key.id());
+        key.encrypt(b"secret").await.unwrap();
+        assert_eq!(key.renew_token().await.unwrap(), None);
+        let paths: Vec<_> = fake.requests().into_iter().map(|request| request.path).collect();
+        assert_eq!(paths, ["/v1/keys/encrypt/orch"]);
+    }
+
+    #[test]
+    fn each_key_for_the_tls_of_transit_sets_its_own_field() {
+        let usual = [("address", "https://a"), ("token", "t"), ("key_name", "k"), ("tls_skip_verify", "true")];
+        let tls = [("tls_ca_cert", "a"), ("tls_client_cert", "b"), ("tls_client_key", "c"), ("tls_server_name", "d")];
+        let [ca_file, cert_file, key_file] = ["a", "b", "c"].map(|path| Some(path.into()));
+        let server_name = Some("d".into());
+        let expected = TlsSettings { ca_file, ca_path: None, cert_file, key_file, server_name, skip_verify: true };
+        assert_eq!(tls_settings(&settings(Provider::Transit, &[usual, tls].concat())), expected);
+    }
 }

@@ -281,7 +281,7 @@ impl<'a> GcStep<'a> {
 mod tests {
     use super::*;
     use orch_model::node::Eligibility;
-    use orch_state::commands::{DeregisterJob, PutEvals, RegisterJob};
+    use orch_state::commands::{DeregisterJob, NodeTransition, NodeTransitions, PutEvals, RegisterJob, RegisterNode};
     use orch_state::{Command, Entry, RULES, apply};
 
     /// A state that applies one log entry per second.
@@ -381,7 +381,7 @@ mod tests {
         assert!(is_empty(&reap), "{reap:?}: its evaluation has not ended");
         let node = orch_model::testing::node(1);
         let node_id = node.clone().build().id;
-        world.apply(Command::RegisterNode(orch_state::commands::RegisterNode {
+        world.apply(Command::RegisterNode(RegisterNode {
             node_id,
             description: std::sync::Arc::new(node.description()),
             server: orch_model::RaftId(1),
@@ -391,5 +391,42 @@ mod tests {
         world.apply(Command::SetEligibility(orch_state::commands::SetEligibility { node_id, eligibility }));
         let (reap, _) = world.pass(ROWS, &GcConfig::default(), true);
         assert!(reap.nodes.is_empty(), "an active node was collected");
+    }
+
+    #[test]
+    fn each_kind_of_object_has_its_own_threshold() {
+        let mut world = World::default();
+        let batch = orch_model::Job { r#type: "batch".into(), ..orch_model::testing::job("batch", 1) };
+        let eval_id = EvalId::from_uuid(Uuid::from_u128(1000));
+        world.apply(Command::RegisterJob(Box::new(RegisterJob::new(batch, eval_id))));
+        world.register("service");
+        world.stop("service");
+        let node = orch_model::testing::node(1);
+        let (node_id, description) = (node.clone().build().id, std::sync::Arc::new(node.description()));
+        world.apply(Command::RegisterNode(RegisterNode {
+            node_id,
+            description,
+            server: orch_model::RaftId(1),
+            seed: 1,
+        }));
+        let down =
+            NodeTransition { node_id, epoch: 1, status: NodeStatus::Down, description: "silent".into(), left: false };
+        world.apply(Command::NodeTransitions(NodeTransitions { transitions: vec![down], seed: 2 }));
+        world.complete_all();
+        let collected = |config: GcConfig| {
+            let (reap, _) = world.pass(ROWS, &config, false);
+            (
+                reap.evals.contains(&eval_id),
+                reap.evals.iter().any(|id| *id != eval_id),
+                !reap.jobs.is_empty(),
+                reap.nodes.len(),
+            )
+        };
+        let (usual, zero) = (GcConfig::default, Duration::ZERO);
+        assert_eq!(collected(usual()), (false, false, false, 0));
+        assert_eq!(collected(GcConfig { batch_evals: zero, ..usual() }), (true, false, false, 0));
+        assert_eq!(collected(GcConfig { evals: zero, ..usual() }), (false, true, false, 0));
+        assert_eq!(collected(GcConfig { nodes: zero, ..usual() }), (false, false, false, 1));
+        assert!(collected(GcConfig { jobs: zero, ..usual() }).2);
     }
 }

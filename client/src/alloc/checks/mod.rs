@@ -7,6 +7,8 @@ pub(crate) mod consul;
 pub(crate) mod monitor;
 pub(crate) mod plan;
 pub(crate) mod reporter;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use self::monitor::{CheckRun, ServiceMonitor, TaskRun};
 pub(crate) use self::plan::{ServicePlan, plan_services};

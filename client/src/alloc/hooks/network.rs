@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orch_driver::{Driver, TaskNetwork, resolver};
+use orch_model::Allocation;
 use orch_model::job::{ConsulUpstream, DnsConfig, NetworkMode, NetworkResource, Service, TaskGroup, check_hostname};
 use orch_relay::Destination;
 
@@ -87,9 +88,9 @@ impl TaskHook for NetworkHook {
                 .filter_map(|service| local_service(service, &ports, &variables))
                 .collect(),
             upstreams: upstreams
-                .filter_map(|it| Some((it.local_address()?, destination(setup, it, &variables))))
+                .filter_map(|it| Some((it.local_address()?, destination(&setup.alloc, it, &variables))))
                 .collect(),
-            cni_args: cni_args(setup, network, &variables),
+            cni_args: cni_args(&setup.alloc, &context.config.region, network, &variables),
             drivers,
         };
         // Tasks of the group may be prepared at the same time.
@@ -114,21 +115,26 @@ fn local_service(service: &Service, ports: &[LabelledPort], variables: &Variable
     Some((port, (address, local.unwrap_or(port)).into()))
 }
 
-fn destination(setup: &TaskSetup, upstream: &ConsulUpstream, variables: &Variables) -> Destination {
+fn destination(alloc: &Allocation, upstream: &ConsulUpstream, variables: &Variables) -> Destination {
     let named = Some(variables.interpolate(&upstream.destination_namespace)).filter(|name| !name.is_empty());
     Destination {
         service: variables.interpolate(&upstream.destination_name).to_ascii_lowercase(),
         is_exact: named.is_some(),
-        namespace: named.unwrap_or_else(|| setup.alloc.job.namespace.to_string()),
+        namespace: named.unwrap_or_else(|| alloc.job.namespace.to_string()),
         datacenter: variables.interpolate(&upstream.datacenter),
     }
 }
 
-fn cni_args(setup: &TaskSetup, network: &NetworkResource, variables: &Variables) -> BTreeMap<String, String> {
-    let (given, alloc) = (network.cni.iter().flat_map(|cni| &cni.args), &setup.alloc);
+fn cni_args(
+    alloc: &Allocation,
+    region: &str,
+    network: &NetworkResource,
+    variables: &Variables,
+) -> BTreeMap<String, String> {
+    let given = network.cni.iter().flat_map(|cni| &cni.args);
     // Last, and not from the task's environment: plugins may apply policies by them.
     let own = [
-        ("NOMAD_REGION", setup.context.config.region.clone()),
+        ("NOMAD_REGION", region.to_owned()),
         ("NOMAD_NAMESPACE", alloc.job.namespace.to_string()),
         ("NOMAD_JOB_ID", alloc.job.id.to_string()),
         ("NOMAD_GROUP_NAME", alloc.group_name().to_owned()),
@@ -136,4 +142,54 @@ fn cni_args(setup: &TaskSetup, network: &NetworkResource, variables: &Variables)
     ];
     let given = given.map(|(name, value)| (name.clone(), variables.interpolate(value)));
     given.chain(own.map(|(name, value)| (name.to_owned(), value))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_model::testing;
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    fn alloc() -> Allocation {
+        testing::alloc(1, &Arc::new(testing::job("web", 1)))
+    }
+
+    #[test]
+    fn an_upstream_leads_from_its_local_address_to_its_destination() {
+        let route = |keys| {
+            let upstream: ConsulUpstream = from_value(keys).unwrap();
+            let Destination { service, namespace, datacenter, .. } =
+                destination(&alloc(), &upstream, &Variables::default());
+            format!("{} {service} {namespace} {datacenter}", upstream.local_address().unwrap())
+        };
+        assert_eq!(route(json!({"DestinationName": "db", "LocalBindPort": 5432})), "127.0.0.1:5432 db default ");
+        let all = json!({
+            "DestinationName": "stock", "DestinationNamespace": "shop", "Datacenter": "west",
+            "LocalBindAddress": "127.0.0.2", "LocalBindPort": 80,
+        });
+        assert_eq!(route(all), "127.0.0.2:80 stock shop west");
+    }
+
+    #[test]
+    fn the_proxy_block_says_where_the_task_of_a_service_listens() {
+        let ports = [LabelledPort { label: "http".into(), host_ip: [10, 0, 0, 7].into(), host_port: 1, task_port: 80 }];
+        let sidecar = |proxy| json!({"SidecarService": {"Proxy": proxy}});
+        for (connect, expected) in [
+            (json!(null), None),
+            (sidecar(json!({})), Some("127.0.0.1:80")),
+            (sidecar(json!({"LocalServiceAddress": "127.0.0.2", "LocalServicePort": 81})), Some("127.0.0.2:81")),
+        ] {
+            let service = from_value(json!({"PortLabel": "http", "Connect": connect})).unwrap();
+            let found = local_service(&service, &ports, &Variables::default());
+            assert_eq!(found, expected.map(|address| (80, address.parse().unwrap())), "{connect}");
+        }
+    }
+
+    #[test]
+    fn cni_plugins_get_the_arguments_of_the_job_but_no_forged_ones() {
+        let network = from_value(json!({"CNI": {"Args": {"VLAN": "7", "NOMAD_NAMESPACE": "other"}}})).unwrap();
+        let args = cni_args(&alloc(), "eu", &network, &Variables::default());
+        assert_eq!(["VLAN", "NOMAD_NAMESPACE", "NOMAD_REGION"].map(|name| args[name].as_str()), ["7", "default", "eu"]);
+    }
 }

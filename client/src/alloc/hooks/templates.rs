@@ -181,4 +181,25 @@ mod tests {
         let wrong = Template { perms: "9".into(), ..template };
         assert!(matches!(convert(&wrong, &variables, &TemplateConfig::default()), Err(PrepareError::Invalid(_))));
     }
+
+    #[test]
+    fn each_setting_of_a_template_reaches_the_renderer() {
+        let template = serde_json::json!({
+            "SourcePath": "local/in", "LeftDelim": "[[", "RightDelim": "]]", "Uid": 5, "Once": true,
+            "ErrMissingKey": true, "Wait": {"Min": "2s", "Max": "30s"}, "Splay": "9s",
+            "ChangeMode": "signal", "ChangeSignal": "SIGUSR1",
+        });
+        let template: Template = serde_json::from_value(template).unwrap();
+        let converted = convert(&template, &Variables::default(), &TemplateConfig::default()).unwrap();
+        assert_eq!(converted.source, Source::File("local/in".into()));
+        assert_eq!((converted.left_delim.as_str(), converted.right_delim.as_str()), ("[[", "]]"));
+        assert_eq!((converted.uid, converted.once, converted.error_on_missing_key), (Some(5), true, true));
+        let secs = std::time::Duration::from_secs;
+        assert_eq!(converted.wait, Some(Wait { min: secs(2), max: secs(30) }));
+        let bounds = Some(Wait { min: secs(5), max: secs(10) });
+        let config = TemplateConfig { wait_bounds: bounds, ..TemplateConfig::default() };
+        assert_eq!(convert(&template, &Variables::default(), &config).unwrap().wait, bounds);
+        let rules = change_rules(&Task { templates: vec![template], ..Task::default() }).unwrap();
+        assert_eq!(rules, [ChangeRule { action: ChangeAction::Signal("SIGUSR1".into()), splay: secs(9) }]);
+    }
 }

@@ -29,6 +29,8 @@ use crate::node::volumes::HostVolumes;
 use crate::probe::Probes;
 use crate::state::LocalState;
 
+mod options;
+
 /// Timeout of waiting for an update, in paused time.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
@@ -54,10 +56,28 @@ impl Machine {
         Self { dir: tempfile::tempdir().unwrap(), driver: MockDriver::new(), clock: Clock::start() }
     }
 
+    fn config(&self) -> Config {
+        Config { dev: true, ..Config::new(self.dir.path().join("state"), self.dir.path().join("alloc")) }
+    }
+
     /// Runs `alloc`, recovering its tasks from the local state.
     fn run(&self, alloc: &Allocation) -> TestRunner {
-        let mut config = Config::new(self.dir.path().join("state"), self.dir.path().join("alloc"));
-        config.dev = true;
+        self.run_with(self.config(), alloc)
+    }
+
+    fn run_with(&self, config: Config, alloc: &Allocation) -> TestRunner {
+        let (runner, handle, updates, description) = self.runner(config, alloc);
+        let context = Arc::clone(&runner.context);
+        let task = tokio::spawn(runner.run(CancellationToken::new()));
+        TestRunner { handle, updates, task, last: None, context, _description: description }
+    }
+
+    /// A runner that has not started, with the other ends of its channels.
+    fn runner(
+        &self,
+        config: Config,
+        alloc: &Allocation,
+    ) -> (AllocRunner, RunnerHandle, mpsc::Receiver<AllocUpdate>, watch::Sender<Arc<NodeDescription>>) {
         std::fs::create_dir_all(&config.state_dir).unwrap();
         std::fs::create_dir_all(&config.alloc_dir).unwrap();
         let (state, mut stored) = LocalState::open(&config).unwrap();
@@ -89,10 +109,8 @@ impl Machine {
         let tasks = names.map(|name| stored.tasks.remove(&(alloc.id, name))).collect();
         let (sender_of_updates, updates) = mpsc::channel(64);
         let initial = InitialTasks { tasks, rebooted: false, previous: None };
-        let (runner, handle) =
-            AllocRunner::new(Arc::clone(&context), Arc::new(alloc.clone()), initial, sender_of_updates);
-        let task = tokio::spawn(runner.run(CancellationToken::new()));
-        TestRunner { handle, updates, task, last: None, context, _description: sender }
+        let (runner, handle) = AllocRunner::new(context, Arc::new(alloc.clone()), initial, sender_of_updates);
+        (runner, handle, updates, sender)
     }
 }
 

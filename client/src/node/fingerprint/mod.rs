@@ -210,6 +210,9 @@ fn update_driver(node: &mut NodeDescription, name: &str, fingerprint: &Fingerpri
 
 #[cfg(test)]
 mod tests {
+    use orch_model::node::{HostNetwork, NodeReserved, PortRange};
+    use orch_model::units::{MebiBytes, Mhz, Usage};
+
     use super::*;
 
     #[test]
@@ -264,5 +267,76 @@ mod tests {
             update_driver(&mut node, name, &Fingerprint { health, ..Fingerprint::default() }, Timestamp(1));
         }
         assert_eq!(unhealthy(&drivers, &node).into_keys().collect::<Vec<_>>(), ["failed", "new"]);
+    }
+
+    #[test]
+    fn the_description_follows_the_configuration() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config {
+            name: "n1".into(),
+            datacenter: "west".into(),
+            node_class: "big".into(),
+            node_pool: "gpu".into(),
+            meta: [("rack".into(), "r1".into())].into(),
+            cpu_total_compute: Some(Mhz(1234)),
+            memory_total: Some(MebiBytes(2345)),
+            disk_total: Some(MebiBytes(1)),
+            disk_free: Some(MebiBytes(3456)),
+            dynamic_ports: PortRange { first: 100, last: 200 },
+            reserved: NodeReserved {
+                cpu: Mhz(34),
+                memory: MebiBytes(45),
+                disk: MebiBytes(56),
+                ports: "22".parse().unwrap(),
+            },
+            max_allocs: 7,
+            default_ineligible: true,
+            ..Config::new(dir.path().to_owned(), dir.path().to_owned())
+        };
+        let node = describe(&config, &Identity::load(dir.path()).unwrap());
+        assert_eq!([&node.name, &node.datacenter, &node.node_class, &node.node_pool], ["n1", "west", "big", "gpu"]);
+        assert_eq!((node.meta["rack"].as_str(), node.max_allocs, node.default_ineligible), ("r1", 7, true));
+        assert_eq!(node.attributes["unique.storage.bytestotal"], "1048576");
+        assert_eq!(
+            (node.resources.dynamic_ports, &node.reserved.ports),
+            (config.dynamic_ports, &config.reserved.ports)
+        );
+        let Usage { cpu, memory, disk } = orch_model::testing::node(1).described(node).build().capacity();
+        assert_eq!((cpu.0, memory.0, disk.0), (1200, 2300, 3400));
+    }
+
+    #[test]
+    fn only_configured_cores_can_be_reserved() {
+        let dir = tempfile::tempdir().unwrap();
+        let cores = |reservable: Option<&[u16]>, reserved: &[u16]| {
+            let mut config = Config::new(dir.path().to_owned(), dir.path().to_owned());
+            config.reservable_cores = reservable.map(|cores| cores.iter().copied().collect());
+            config.reserved_cores = reserved.iter().copied().collect();
+            describe(&config, &Identity::load(dir.path()).unwrap()).resources.reservable_cores
+        };
+        let all = cores(None, &[]);
+        assert_eq!(cores(Some(&all[1..]), &[]), all[1..]);
+        assert_eq!(cores(None, &all[..1]), all[1..]);
+    }
+
+    #[test]
+    fn host_networks_have_the_addresses_of_their_interface_and_range() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = Config::new(dir.path().to_owned(), dir.path().to_owned());
+        (config.network_interface, config.network_speed_mbits) = (Some("lo".into()), Some(77));
+        for (name, interface, cidr) in [
+            ("both", "lo", "127.0.0.1/32"),
+            ("no-interface", "absent", "127.0.0.1/32"),
+            ("no-range", "lo", "0.0.0.0/32"),
+        ] {
+            let (name, reserved_ports) = (name.to_owned(), "53".parse().unwrap());
+            let network =
+                HostNetwork { name: name.clone(), interface: interface.into(), cidr: cidr.into(), reserved_ports };
+            config.host_networks.insert(name, network);
+        }
+        let network = describe(&config, &Identity::load(dir.path()).unwrap()).resources.networks.remove(0);
+        let shown = network.addresses.iter().map(|it| format!("{} {} {}", it.alias, it.address, it.reserved_ports));
+        assert_eq!(shown.collect::<Vec<_>>(), ["default 127.0.0.1 ", "both 127.0.0.1 53"]);
+        assert_eq!((network.device.as_str(), network.speed_mbits), ("lo", 77));
     }
 }

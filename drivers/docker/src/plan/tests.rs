@@ -329,3 +329,92 @@ fn the_log_driver_of_the_task_overrides_that_of_the_node() {
     let options = log(json!({"image": "i", "logging": {"config": {"max-size": "9m"}}}));
     assert_eq!((options.typ.as_deref(), options.config.unwrap()["max-size"].as_str()), (Some("json-file"), "9m"));
 }
+
+/// Asserts that `pointer` in the request to the engine has the value `expected` after a change, and not before.
+#[track_caller]
+fn assert_changes(before: &ContainerPlan, after: &ContainerPlan, pointer: &str, expected: &Value) {
+    assert_ne!(json!(before.body).pointer(pointer), Some(expected), "{pointer}");
+    assert_eq!(json!(after.body).pointer(pointer), Some(expected), "{pointer}");
+}
+
+#[test]
+fn rare_options_of_a_task_reach_the_engine() {
+    let node = Config { allow_privileged: true, ..open_node() };
+    let planned = |keys: &Value| {
+        let mut config = json!({"image": "i", "cpu_hard_limit": true, "network_mode": "shop"});
+        config.as_object_mut().unwrap().extend(keys.as_object().unwrap().clone());
+        plan_on(&node, &spec(), config).unwrap()
+    };
+    let device = json!({"host_path": "/dev/a", "container_path": "/dev/b", "cgroup_permissions": "r"});
+    let address = "/NetworkingConfig/EndpointsConfig/shop/IPAMConfig/IPv6Address";
+    for (keys, pointer, expected) in [
+        (json!({"cgroupns": "host"}), "/HostConfig/CgroupnsMode", json!("host")),
+        (json!({"ipc_mode": "host"}), "/HostConfig/IpcMode", json!("host")),
+        (json!({"userns_mode": "host"}), "/HostConfig/UsernsMode", json!("host")),
+        (json!({"uts_mode": "host"}), "/HostConfig/UTSMode", json!("host")),
+        (json!({"cpu_cfs_period": 5000}), "/HostConfig/CpuPeriod", json!(5000)),
+        (json!({"storage_opt": {"size": "1G"}}), "/HostConfig/StorageOpt/size", json!("1G")),
+        (json!({"logging": {"type": "syslog"}}), "/HostConfig/LogConfig/Type", json!("syslog")),
+        (json!({"ipv6_address": "fd00::9"}), address, json!("fd00::9")),
+        (
+            json!({"devices": [device]}),
+            "/HostConfig/Devices/0",
+            json!({"PathOnHost": "/dev/a", "PathInContainer": "/dev/b", "CgroupPermissions": "r"}),
+        ),
+    ] {
+        assert_changes(&planned(&json!({})), &planned(&keys), pointer, &expected);
+    }
+    assert_eq!(planned(&json!({"platform": "linux/arm64"})).platform, "linux/arm64");
+}
+
+#[test]
+fn each_key_of_a_mount_reaches_the_engine() {
+    let driver = json!({"name": "nfs", "options": {"o": "x"}});
+    for (mount, expected) in [
+        (
+            json!({"target": "/v", "source": "data", "volume_options": {"no_copy": true, "labels": {"a": "b"}, "driver_config": driver}}),
+            json!({"Type": "volume", "Target": "/v", "Source": "data",
+                "VolumeOptions": {"NoCopy": true, "Labels": {"a": "b"}, "DriverConfig": {"Name": "nfs", "Options": {"o": "x"}}}}),
+        ),
+        (
+            json!({"type": "bind", "target": "/b", "source": "/srv", "readonly": true, "bind_options": {"propagation": "rslave"}}),
+            json!({"Type": "bind", "Source": "/srv", "ReadOnly": true, "BindOptions": {"Propagation": "rslave"}}),
+        ),
+        (
+            json!({"type": "tmpfs", "target": "/t", "tmpfs_options": {"size": 4096, "mode": 448}}),
+            json!({"Type": "tmpfs", "TmpfsOptions": {"SizeBytes": 4096, "Mode": 448}}),
+        ),
+    ] {
+        for option in ["mount", "mounts"] {
+            let node = Config { allow_privileged: true, ..open_node() };
+            let body = json!(plan_on(&node, &spec(), json!({"image": "i", option: [mount]})).unwrap().body);
+            for (field, value) in expected.as_object().unwrap() {
+                assert_eq!(body["HostConfig"]["Mounts"][0][field], *value, "{option} {mount}");
+            }
+        }
+    }
+}
+
+#[test]
+fn rare_options_of_the_plugin_decide_what_containers_get() {
+    let mut spec = spec();
+    spec.env.insert("NVIDIA_VISIBLE_DEVICES".to_owned(), "0".to_owned());
+    let planned = |plugin: &Value, config: Value| {
+        plan_on(&Config::read(&serde_json::from_value(plugin.clone()).unwrap()).unwrap(), &spec, config)
+    };
+    let plain = |plugin: &Value| planned(plugin, json!({"image": "i"})).unwrap();
+    for (plugin, pointer, expected) in [
+        (json!({"nvidia_runtime": "gpu"}), "/HostConfig/Runtime", "gpu"),
+        (json!({"logging": {"type": "journald"}}), "/HostConfig/LogConfig/Type", "journald"),
+        (json!({"logging": {"config": {"max-file": "7"}}}), "/HostConfig/LogConfig/Config/max-file", "7"),
+    ] {
+        assert_changes(&plain(&json!({})), &plain(&plugin), pointer, &json!(expected));
+    }
+    let uncollected = plain(&json!({"disable_log_collection": true})).body.labels;
+    assert!(task_label(uncollected.as_ref(), "node-1").unwrap().logs.disabled);
+    let kinds = ["pid", "ipc", "userns", "uts"];
+    for (allowed, asked) in kinds.iter().flat_map(|allowed| kinds.map(|asked| (*allowed, asked))) {
+        let (plugin, option) = (json!({"allowed_modes": {allowed: ["host"]}}), format!("{asked}_mode"));
+        assert_eq!(planned(&plugin, json!({"image": "i", option: "host"})).is_ok(), allowed == asked, "{plugin}");
+    }
+}

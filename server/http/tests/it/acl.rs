@@ -196,3 +196,21 @@ async fn no_answer_shows_the_secret_of_a_node() {
         assert!(!answer.body.contains(&secret), "{}", route.name());
     }
 }
+
+#[tokio::test]
+async fn the_agent_decides_who_gets_the_first_token_and_how_long_tokens_may_last() {
+    let secs = std::time::Duration::from_secs;
+    let mut agent = super::agent(Some(small_cluster()), None, None);
+    agent.info.introduction_ttl = (secs(9), secs(8));
+    let acl = &mut agent.info.acl;
+    (acl.enabled, acl.remote_bootstrap, acl.min_expiration, acl.max_expiration) = (true, true, secs(5), secs(10));
+    let router = orch_http::router(agent);
+    let first = ask(&router, "PUT", "/v1/acl/bootstrap", "", "").await.json();
+    let manager = first["SecretID"].as_str().unwrap();
+    for (ttl, status) in [("4s", 400), ("7s", 200), ("2m", 400)] {
+        let body = format!(r#"{{"Type":"management","ExpirationTTL":"{ttl}"}}"#);
+        assert_eq!(ask(&router, "PUT", "/v1/acl/token", manager, body).await.status, status, "{ttl}");
+    }
+    let refused = ask(&router, "PUT", "/v1/acl/identity/client-introduction-token", manager, "").await.body;
+    assert!(refused.contains("TTL is 9s: `client_introduction` permits at most 8s"), "{refused}");
+}

@@ -196,6 +196,41 @@ async fn a_raw_payload_is_dispatched_as_it_is() {
 }
 
 #[tokio::test]
+async fn a_dispatch_has_all_required_and_only_known_keys_of_metadata() {
+    let servers = small_cluster();
+    let keys = json!({"MetaRequired": ["name"], "MetaOptional": ["size"]});
+    let template =
+        Job { r#type: "batch".into(), parameterized_job: serde_json::from_value(keys).unwrap(), ..job("convert") };
+    servers.register(template, 2000);
+    let router = router(Some(servers), None);
+    for (meta, expected) in [
+        (json!({"name": "a", "size": "1"}), "DispatchedJobID"),
+        (json!({"size": "1"}), "required meta keys: name"),
+        (json!({"name": "a", "colour": "red"}), "unpermitted metadata keys: colour"),
+    ] {
+        let answer = put(&router, "/v1/job/convert/dispatch", &json!({"Meta": meta}).to_string()).await;
+        assert!(answer.body.contains(expected), "{meta}: {}", answer.body);
+    }
+}
+
+#[tokio::test]
+async fn the_agent_decides_region_default_priority_and_limits_of_jobs() {
+    let mut agent = super::agent(Some(small_cluster()), None, None);
+    agent.info.region = "eu".into();
+    let admission = &mut agent.info.admission;
+    (admission.default_priority, admission.max_priority, admission.max_count) = (70, 200, 3);
+    let router = orch_http::router(agent);
+    for (priority, count, is_accepted) in [(200, 3, true), (201, 3, false), (200, 4, false), (0, 1, true)] {
+        let mut body = request("new");
+        (body["Job"]["Priority"], body["Job"]["TaskGroups"][0]["Count"]) = (json!(priority), json!(count));
+        let answer = put(&router, "/v1/jobs", &body.to_string()).await;
+        assert_eq!(answer.status == 200, is_accepted, "{priority} {count}: {}", answer.body);
+    }
+    let stored = get(&router, "/v1/job/new").await.json();
+    assert_eq!((&stored["Priority"], &stored["Region"]), (&json!(70), &json!("eu")));
+}
+
+#[tokio::test]
 async fn a_submission_cannot_choose_the_parent_of_its_job() {
     let servers = small_cluster();
     servers.register(Job { parent_id: "web".into(), ..job("web/periodic-1") }, 77);

@@ -14,7 +14,7 @@ use orch_model::seed::Seed;
 use orch_model::testing::{job, node};
 use orch_model::time::Nanos;
 use orch_model::{EvalId, Job, JobKey, NodeId, Timestamp};
-use orch_state::commands::{ApplyPlans, RegisterJob, RegisterNode, UpdateAllocs};
+use orch_state::commands::{ApplyPlans, PutNodePool, RegisterJob, RegisterNode, UpdateAllocs};
 use orch_state::{Command, Entry, RULES, Reply, State, apply, invariants};
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -409,4 +409,85 @@ fn pruned_nodes_are_considered_if_the_best_ones_have_no_free_ports() {
     let eval = world.register(one.clone());
     world.process(&eval);
     assert_eq!(world.racks(&one.key()), ["r3"], "the fullest have no ports, the emptiest are worse");
+}
+
+#[test]
+fn constraints_affinities_and_spreads_apply_wherever_they_are_written() {
+    fn constraint(rack: &str) -> Constraint {
+        Constraint::new("${meta.rack}", Operator::Equal, rack)
+    }
+    fn affinity(rack: &str) -> Affinity {
+        let r_target = format!("^{rack}$");
+        Affinity { l_target: "${meta.rack}".into(), r_target, operand: "regexp".into(), weight: 100 }
+    }
+    fn spread(rack: &str) -> Spread {
+        let spread_target = vec![SpreadTarget { value: rack.into(), percent: 100 }];
+        Spread { attribute: "${meta.rack}".into(), weight: 100, spread_target }
+    }
+    let rules: [fn(&mut Job, &str); 8] = [
+        |job, rack| job.constraints.push(constraint(rack)),
+        |job, rack| job.task_groups[0].constraints.push(constraint(rack)),
+        |job, rack| job.task_groups[0].tasks[0].constraints.push(constraint(rack)),
+        |job, rack| job.affinities.push(affinity(rack)),
+        |job, rack| job.task_groups[0].affinities.push(affinity(rack)),
+        |job, rack| job.task_groups[0].tasks[0].affinities.push(affinity(rack)),
+        |job, rack| job.spreads.push(spread(rack)),
+        |job, rack| job.task_groups[0].spreads.push(spread(rack)),
+    ];
+    for (number, add) in rules.into_iter().enumerate() {
+        for rack in ["r1", "r2"] {
+            let (mut world, mut job) = (World::new(&machines(&[1, 2])), job("web", 1));
+            add(&mut job, rack);
+            let eval = world.register(job.clone());
+            world.process(&eval);
+            assert_eq!(world.racks(&job.key()), [rack], "rule {number}");
+        }
+    }
+}
+
+#[test]
+fn pool_host_network_and_disk_size_restrict_the_nodes() {
+    fn port(job: &mut Job, host_network: &str) {
+        let port = Port { label: "http".into(), host_network: host_network.into(), ..Port::default() };
+        job.task_groups[0].networks = vec![NetworkResource { dynamic_ports: vec![port], ..NetworkResource::default() }];
+    }
+    fn disk(job: &mut Job, size_mb: i64) {
+        job.task_groups[0].ephemeral_disk = Some(EphemeralDisk { size_mb, ..EphemeralDisk::default() });
+    }
+    let cases: [(fn(&mut Job), _); 6] = [
+        (|job| job.node_pool = "gpu".into(), 0),
+        (|job| job.node_pool = "all".into(), 1),
+        (|job| port(job, "public"), 0),
+        (|job| port(job, "default"), 1),
+        (|job| disk(job, 100_000_000), 0),
+        (|job| disk(job, 100), 1),
+    ];
+    for (number, (change, placed)) in cases.into_iter().enumerate() {
+        let (mut world, mut job) = (World::new(&machines(&[1])), job("web", 1));
+        world.apply(Command::PutNodePool(PutNodePool { pool: orch_model::node_pool::NodePool::named("gpu") }));
+        change(&mut job);
+        let eval = world.register(job);
+        assert_eq!(world.process(&eval).plan.placements.len(), placed, "case {number}");
+    }
+}
+
+#[test]
+fn a_deployment_has_the_settings_of_the_update_block() {
+    for (auto_revert, auto_promote, progress_deadline) in
+        [(true, false, Nanos::from_secs(420)), (false, true, Nanos::ZERO)]
+    {
+        let (mut world, mut job) = (World::new(&machines(&[1])), job("web", 1));
+        job.task_groups[0].update = Some(orch_model::job::UpdateStrategy {
+            max_parallel: Some(1),
+            canary: Some(1),
+            auto_revert: Some(auto_revert),
+            auto_promote: Some(auto_promote),
+            progress_deadline: Some(progress_deadline),
+            ..Default::default()
+        });
+        let eval = world.register(job);
+        let group = &world.process(&eval).plan.deployment.unwrap().groups["web"];
+        assert_eq!((group.auto_revert, group.auto_promote), (auto_revert, auto_promote));
+        assert_eq!(group.progress_deadline, progress_deadline);
+    }
 }

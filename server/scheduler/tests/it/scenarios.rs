@@ -225,6 +225,7 @@ fn set(mut job: Job, setting: &str) -> Job {
         }
         "migrate" => group.migrate.get_or_insert_default().max_parallel = Some(value.parse().unwrap()),
         "migrate_by" => group.migrate.get_or_insert_default().health_check = value.into(),
+        "migrate_after" => group.migrate.get_or_insert_default().min_healthy_time = Some(value.parse().unwrap()),
         "migrate_deadline" => group.migrate.get_or_insert_default().healthy_deadline = Some(value.parse().unwrap()),
         "service" => group.services = vec![orch_model::job::Service { name: value.into(), ..Default::default() }],
         "count" => group.count = value.parse().unwrap(),

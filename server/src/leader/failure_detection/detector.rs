@@ -450,4 +450,15 @@ mod tests {
         let verdicts = detector.judge(&nodes, start);
         assert_eq!(statuses(&verdicts, NodeStatus::Disconnected), 10, "the brake holds new nodes");
     }
+
+    #[test]
+    fn a_configured_grace_delays_the_verdict() {
+        let (start, nodes) = (Instant::now(), [node(1, NodeStatus::Ready)]);
+        let config = DetectionConfig { silence: Duration::from_secs(20), ..DetectionConfig::default() };
+        let (mut detector, now) = (Detector::new(config, start), start + Duration::from_secs(60));
+        for (seconds, verdicts) in [(19, 0), (20, 1)] {
+            detector.digest(RaftId(1), vec![silence(&nodes[0], seconds)], now);
+            assert_eq!(detector.judge(&nodes, now).len(), verdicts);
+        }
+    }
 }

@@ -42,3 +42,9 @@ fn jobs_that_older_clients_would_run_without_limits_are_kept_off_them() {
         assert!(rules(&job, None, &ctx()).is_accepted(), "{setting}");
     }
 }
+
+#[test]
+fn groups_migrate_as_their_job_says() {
+    let job = canonical(with("service", &[("Migrate", json!({"MaxParallel": 3}))]));
+    assert_eq!(job.task_groups[0].migrate.as_ref().unwrap().max_parallel, Some(3));
+}

@@ -52,3 +52,21 @@ fn a_launch_is_skipped_while_an_earlier_one_runs_if_they_must_not_overlap() {
     launch(&mut log, 300, false, 4);
     assert_eq!(children(&log).len(), 2);
 }
+
+#[test]
+fn a_disabled_schedule_launches_nothing() {
+    let (mut log, mut job) = (Log::default(), periodic(false));
+    job.periodic.as_mut().unwrap().enabled = false;
+    log.register(job, 1);
+    assert_eq!(log.state.periodic_jobs().count(), 0);
+}
+
+#[test]
+fn the_deprecated_cron_is_one_more_expression() {
+    let next = |spec: &str| {
+        let mut job = periodic(false);
+        job.periodic.as_mut().unwrap().spec = spec.into();
+        job.next_launch(Timestamp(SECOND))
+    };
+    assert_eq!((next(""), next("5 * * * *")), (Some(Timestamp(3600 * SECOND)), Some(Timestamp(300 * SECOND))));
+}

@@ -237,3 +237,12 @@ fn nothing_is_left_of_a_purged_node_once_its_allocations_are_removed() {
     log.register_node(1);
     assert!(before < log.state.scope_index(&scope), "the index never goes back");
 }
+
+#[test]
+fn a_new_node_can_ask_to_be_ineligible() {
+    for (default_ineligible, expected) in [(false, Eligibility::Eligible), (true, Eligibility::Ineligible)] {
+        let mut log = Log::default();
+        log.apply(register_node(1, NodeDescription { default_ineligible, ..testing::node(1).description() }));
+        assert_eq!(log.state.node(&node_id(1)).unwrap().eligibility, expected);
+    }
+}
