@@ -37,26 +37,48 @@ pub(crate) fn inline_seccomp_profiles(task: &mut TaskConfig, spec: &TaskSpec, no
     Ok(())
 }
 
+/// Maximum number of files that are searched for disks in the `devices` of a task.
+const MAX_DEVICE_FILES: usize = 10_000;
+
 /// Refuses disks among the `devices` of a task, unless the node allows privileged tasks: they hold the data of all tasks.
 pub(crate) fn check_devices(task: &TaskConfig, node: &Config) -> Result<(), String> {
     let paths = task.privileges.devices.iter().filter_map(|device| device.path_on_host.as_deref());
     // Elsewhere, a task could replace the path by a link after this check.
     let is_in_dev =
         |path: &Path| path.starts_with("/dev") && !path.components().any(|part| part == Component::ParentDir);
-    let is_refused = |path: &&str| !is_in_dev(Path::new(path)) || has_block_device(Path::new(path));
-    match paths.filter(|_| !node.allow_privileged).find(is_refused) {
-        Some(path) => Err(format!(
-            "devices: {path} is outside /dev, or is or contains a disk: set allow_privileged in plugin \"docker\""
-        )),
-        None => Ok(()),
+    let mut budget = MAX_DEVICE_FILES;
+    for path in paths.filter(|_| !node.allow_privileged) {
+        let leads_out = Path::new(path).canonicalize().is_ok_and(|resolved| !is_in_dev(&resolved));
+        let problem = if !is_in_dev(Path::new(path)) || leads_out {
+            "is outside /dev".to_owned()
+        } else {
+            match has_block_device(Path::new(path), &mut budget) {
+                Some(false) => continue,
+                Some(true) => "is or contains a disk".to_owned(),
+                None => format!("brings the task's devices to more than {MAX_DEVICE_FILES} files"),
+            }
+        };
+        return Err(format!("devices: {path} {problem}: set allow_privileged in plugin \"docker\""));
     }
+    Ok(())
 }
 
 /// For a directory, the engine adds all devices below it, without following further links.
-fn has_block_device(path: &Path) -> bool {
-    let is_disk = path.metadata().is_ok_and(|found| found.file_type().is_block_device());
-    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
-    is_disk || entries.filter(|entry| !entry.path().is_symlink()).any(|entry| has_block_device(&entry.path()))
+///
+/// Each file takes one from `budget`, and `None` means that it was not enough: any user can fill `/dev/shm`.
+fn has_block_device(path: &Path, budget: &mut usize) -> Option<bool> {
+    *budget = budget.checked_sub(1)?;
+    let mut unseen = vec![path.to_owned()];
+    while let Some(path) = unseen.pop() {
+        if path.metadata().is_ok_and(|found| found.file_type().is_block_device()) {
+            return Some(true);
+        }
+        for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
+            *budget = budget.checked_sub(1)?;
+            unseen.extend(Some(entry.path()).filter(|path| !path.is_symlink()));
+        }
+    }
+    Some(false)
 }
 
 /// Checks that no mount source leads out of the allocation's directories through a symbolic link, which the engine
@@ -152,6 +174,24 @@ mod tests {
             let checked = check_confined(&[dirs.local.join(path)], &dirs);
             assert_eq!(checked.is_ok(), is_allowed, "{path}: {checked:?}");
         }
+    }
+
+    #[test]
+    fn the_search_for_disks_ends_with_its_budget() {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(root.path().join("a/b/c")).unwrap();
+        symlink(root.path(), root.path().join("a/loop")).unwrap();
+        assert_eq!([5, 4].map(|mut budget| has_block_device(root.path(), &mut budget)), [Some(false), None]);
+    }
+
+    #[test]
+    fn a_device_that_is_a_link_out_of_dev_is_refused() {
+        let check = |path: &str| {
+            let config = json!({"image": "i", "devices": [{"host_path": path}]});
+            check_devices(&TaskConfig::read(&serde_json::from_value(config).unwrap()).unwrap(), &Config::default())
+        };
+        assert_eq!(check("/dev/null"), Ok(()));
+        assert!(check("/dev/fd").unwrap_err().contains("is outside /dev"));
     }
 
     #[test]
