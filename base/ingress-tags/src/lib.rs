@@ -4,6 +4,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+mod claim;
 mod fabio;
 mod limits;
 mod middleware;
@@ -15,6 +16,7 @@ use std::collections::BTreeMap;
 
 pub use ipnet::IpNet;
 
+pub use self::claim::{Claim, HostPattern, claims};
 use self::limits::Budget;
 pub use self::middleware::{Action, Cors, ForwardAuth, IpStrategy, RateLimit};
 pub use self::pattern::Pattern;
@@ -72,21 +74,6 @@ impl Router {
         let has_same_rule =
             (&self.rule_text, self.is_tls, &self.entry_points) == (&other.rule_text, other.is_tls, &other.entry_points);
         self.kind == other.kind && (self.name == other.name || has_same_rule)
-    }
-
-    /// Whether both claim the same requests, so that only one gets them.
-    pub fn collides_with(&self, other: &Self) -> bool {
-        let (own, others) = (&self.entry_points, &other.entry_points);
-        let share_entry_point = own.is_empty() || others.is_empty() || own.iter().any(|name| others.contains(name));
-        let has_same_rule = match (self.kind, other.kind) {
-            (RouterKind::Udp, RouterKind::Udp) => true,
-            (RouterKind::Http, RouterKind::Http) | (RouterKind::Tcp { .. }, RouterKind::Tcp { .. }) => {
-                // Without a text, the rule is the default of each proxy.
-                !self.rule_text.is_empty() && !other.rule_text.is_empty() && self.rule == other.rule
-            }
-            (_, _) => false,
-        };
-        has_same_rule && self.priority == other.priority && share_entry_point
     }
 
     /// A route without settings.
@@ -322,15 +309,6 @@ mod tests {
             let found = check("shop", &tags.iter().map(ToString::to_string).collect::<Vec<_>>()).warnings.join("\n");
             assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{tags:?}: {found}");
         }
-    }
-
-    #[test]
-    fn routes_for_datagrams_collide_on_one_entry_point() {
-        let on = |name: &str| {
-            let tags = ["traefik.enable=true".to_owned(), format!("traefik.udp.routers.a.entrypoints={name}")];
-            declared("dns", &tags).remove(0)
-        };
-        assert!(on("dns").collides_with(&on("dns")) && !on("dns").collides_with(&on("other")));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Regular expressions of rules and middlewares.
 
+use std::hash::{Hash, Hasher};
 use std::sync::OnceLock;
 
 use orch_go_syntax::regexp::Checked;
@@ -8,16 +9,22 @@ use regex::{Regex, RegexBuilder};
 /// Memory that each thread may use to match one pattern faster, in bytes.
 const CACHE_BYTES: usize = 256 << 10;
 
-/// A regular expression that is compiled at its first use. Servers only read tags, and so never compile it.
+/// A regular expression that is compiled at its first use. Servers compile only small ones for host names.
 #[derive(Debug, Clone)]
 pub struct Pattern {
     source: String,
+    size: usize,
     compiled: OnceLock<Regex>,
 }
 
 impl Pattern {
     pub(crate) fn new(checked: Checked) -> Self {
-        Self { source: checked.translated, compiled: OnceLock::new() }
+        Self { source: checked.translated, size: checked.size, compiled: OnceLock::new() }
+    }
+
+    /// Roughly the states of its automaton.
+    pub(crate) fn size(&self) -> usize {
+        self.size
     }
 
     pub fn regex(&self) -> &Regex {
@@ -31,5 +38,11 @@ impl Pattern {
 impl PartialEq for Pattern {
     fn eq(&self, other: &Self) -> bool {
         self.source == other.source
+    }
+}
+
+impl Hash for Pattern {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.source.hash(state);
     }
 }

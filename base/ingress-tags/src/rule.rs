@@ -1,6 +1,8 @@
 //! Rules in Traefik's language, such as ``Host(`a.b`) && PathPrefix(`/api`)``.
 
 use std::borrow::Cow;
+use std::hash::{Hash, Hasher};
+use std::mem::discriminant;
 use std::net::IpAddr;
 
 use ::http::HeaderMap;
@@ -10,7 +12,7 @@ use crate::limits::{Budget, MAX_RULE_DEPTH, beginning};
 use crate::pattern::Pattern;
 
 /// Decides which requests a route takes.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Hash)]
 pub enum Rule {
     All(Vec<Self>),
     Any(Vec<Self>),
@@ -117,6 +119,21 @@ impl PartialEq for Matcher {
     }
 }
 
+impl Hash for Matcher {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        discriminant(self).hash(state);
+        match self {
+            Self::Host(texts) | Self::Path(texts) | Self::PathPrefix(texts) | Self::Method(texts) => texts.hash(state),
+            Self::HostRegexp(patterns) | Self::PathRegexp(patterns) => patterns.hash(state),
+            Self::Header(name, value) => (name.to_ascii_lowercase(), value).hash(state),
+            Self::HeaderRegexp(name, pattern) => (name.to_ascii_lowercase(), pattern).hash(state),
+            Self::Query(name, value) => (name, value).hash(state),
+            Self::QueryRegexp(name, pattern) => (name, pattern).hash(state),
+            Self::ClientIp(networks) => networks.hash(state),
+        }
+    }
+}
+
 impl Matcher {
     fn matches(&self, subject: &Subject<'_>) -> bool {
         match self {
@@ -142,7 +159,7 @@ fn values<'a>(subject: &Subject<'a>, name: &str) -> impl Iterator<Item = &'a str
 }
 
 /// `*` is any name, and `*.` one label.
-fn is_host(written: &str, host: &str) -> bool {
+pub(crate) fn is_host(written: &str, host: &str) -> bool {
     match written.strip_prefix("*.") {
         Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest == domain),
         None => written == "*" || written == host,

@@ -1,74 +1,131 @@
-//! Finds the routes in a job's tags that another job claims, too.
+//! Warnings of routes and host names in a job's tags that another job claims, too.
+
+use std::collections::BTreeSet;
 
 use orch_acl::{Acl, NamespaceCapability};
-use orch_ingress_tags::{Router, RouterKind, declared};
-use orch_model::Job;
-use orch_model::job::{Service, TaskGroup};
+use orch_ingress_tags::{Claim, HostPattern};
+use orch_model::{Job, StateIndex};
+use orch_state::State;
+use orch_state::route_index::{Claimant, RouteIndex, ServiceClaim, claims_of};
 
-use crate::control::View;
+/// Maximum number of warnings.
+const MAX_WARNINGS: usize = 100;
+/// No index tells which names a pattern matches. So a submission is compared only with so many patterns of other namespaces ..
+const MAX_PATTERNS: usize = 256;
+/// .. and looks at so many pairs of a name and a pattern.
+const MAX_COMPARISONS: usize = 20_000;
 
-/// One warning for each such route. Jobs that `acl` does not let the caller see are not named.
-pub(crate) fn warnings(view: &View, job: &Job, acl: &Acl) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for service in services(job) {
-        // Variables may make equal texts differ.
-        for router in declared(&service.name, &service.tags).iter().filter(|it| !it.rule_text.contains("${")) {
-            let others = view
-                .jobs()
-                .map(|row| &row.job)
-                .filter(|it| !it.stop && (&it.namespace, &it.id) != (&job.namespace, &job.id));
-            let rivals = others.filter(|other| competes(router, service, job, other));
-            let Some(rival) = rivals.min_by_key(|other| other.create_index) else { continue };
-            let name = if acl.allows(rival.namespace.as_str(), &[NamespaceCapability::ReadJob]) {
-                format!("job {:?} in namespace {:?}", rival.id.as_str(), rival.namespace.as_str())
-            } else {
-                "another job".to_owned()
-            };
-            let outcome = if rival.namespace != job.namespace {
-                "a host name belongs to the namespace that used it first"
-            } else if view.job(&job.key()).is_some_and(|stored| stored.create_index < rival.create_index) {
-                "this job is older and gets the requests"
-            } else {
-                "that job is older and keeps the requests"
-            };
-            warnings.push(format!("service {:?}: {name} claims {}, too: {outcome}", service.name, claim(router)));
+/// The warnings for `job`. Jobs that `acl` does not let the caller see are not named, nor are their host names.
+pub(crate) fn warnings(state: &State, job: &Job, acl: &Acl) -> Vec<String> {
+    let create_index = state.job(&job.key()).map_or(StateIndex(u64::MAX), |stored| stored.create_index);
+    let mut rivals = Rivals { routes: state.routes(), job, create_index, acl, comparisons: MAX_COMPARISONS };
+    let (mut warnings, mut seen) = (Vec::new(), BTreeSet::new());
+    for ServiceClaim { service, claim } in job.task_groups.iter().flat_map(claims_of) {
+        let found = claim.hosts.iter().find_map(|host| rivals.of_host(host));
+        let found = found.or_else(|| rivals.of_rule(&service, &claim)).or_else(|| rivals.by_patterns(&claim));
+        let warning = found.map(|found| format!("service {service:?}: {found}"));
+        warnings.extend(warning.filter(|warning| seen.insert(warning.clone())));
+        if warnings.len() == MAX_WARNINGS {
+            break;
         }
     }
-    warnings.dedup();
     warnings
 }
 
-fn claim(router: &Router) -> String {
-    match router.kind {
-        RouterKind::Udp => format!("the UDP entry point {}", router.entry_points.join(", ")).trim_end().to_owned(),
-        RouterKind::Http | RouterKind::Tcp { .. } if router.rule_text.is_empty() => router.rule.hosts().join(", "),
-        RouterKind::Http | RouterKind::Tcp { .. } => router.rule_text.clone(),
-    }
+/// Finds the jobs that compete with a submitted one.
+struct Rivals<'a> {
+    routes: &'a RouteIndex,
+    job: &'a Job,
+    /// Later than all others if the job is new.
+    create_index: StateIndex,
+    acl: &'a Acl,
+    /// The rest of [`MAX_COMPARISONS`].
+    comparisons: usize,
 }
 
-fn services(job: &Job) -> impl Iterator<Item = &Service> {
-    job.task_groups.iter().flat_map(TaskGroup::all_services).map(|(_, service)| service)
-}
-
-fn competes(router: &Router, service: &Service, job: &Job, other: &Job) -> bool {
-    let is_foreign = job.namespace != other.namespace;
-    let hosts: Vec<_> = router.rule.hosts().into_iter().filter(|host| *host != "*").collect();
-    // Reading routes compiles regular expressions, so most services are ruled out by their text.
-    let may_compete = |tag: &String| {
-        let mentions = |text: &str| {
-            !text.is_empty()
-                && tag.as_bytes().windows(text.len()).any(|part| part.eq_ignore_ascii_case(text.as_bytes()))
-        };
-        match router.kind {
-            RouterKind::Udp => mentions("traefik.udp."),
-            RouterKind::Http | RouterKind::Tcp { .. } => {
-                mentions(&router.rule_text) || hosts.iter().copied().any(mentions)
+impl Rivals<'_> {
+    /// Another namespace spells out the same host name.
+    ///
+    /// A running proxy leaves a name with the namespace that has it. One that starts gives it to that of the oldest job.
+    fn of_host(&self, host: &str) -> Option<String> {
+        let (foreign, own): (Vec<_>, Vec<_>) = self.routes.claimants_of_host(host).partition(|it| self.is_foreign(it));
+        let rival = foreign.into_iter().min()?;
+        let oldest = own.first().map_or(self.create_index, |own| own.create_index.min(self.create_index));
+        let outcome = match (oldest < rival.create_index, own.is_empty()) {
+            (false, true) => "the name belongs to that namespace, so this route is not served",
+            (false, false) => "that job is older, so this route is not served, except by proxies that served it first",
+            (true, true) => {
+                "running proxies do not serve this route, but one that starts takes the name away from that job, which is newer"
             }
+            (true, false) => {
+                "this namespace has the older job and keeps the name, except on proxies that served the other first"
+            }
+        };
+        Some(format!("{} uses the host name {host:?}: {outcome}", self.name(rival)))
+    }
+
+    /// Another job has the same rule.
+    fn of_rule(&self, service: &str, claim: &Claim) -> Option<String> {
+        // Jobs of one namespace can provide one service together.
+        let (rival, _) = self.routes.collisions(claim).find(|(claimant, other)| {
+            self.is_foreign(claimant) || claimant.job.job_id != self.job.id && other.service != service
+        })?;
+        let outcome = if self.create_index < rival.create_index {
+            "this job is older and gets the requests"
+        } else {
+            "that job is older and keeps the requests"
+        };
+        Some(format!("{} claims {}, too: {outcome}", self.name(rival), claim.description))
+    }
+
+    /// A pattern of one namespace matches a name that another spells out.
+    fn by_patterns(&mut self, claim: &Claim) -> Option<String> {
+        let taken = claim.hosts.iter().find_map(|host| self.taken_from_pattern(host));
+        taken.or_else(|| claim.host_patterns.iter().find_map(|pattern| self.lost_by_pattern(pattern, claim)))
+    }
+
+    fn taken_from_pattern(&mut self, host: &str) -> Option<String> {
+        // A name that the namespace has already is not taken from anyone.
+        if host.starts_with('*') || self.routes.claimants_of_host(host).next().is_some() {
+            return None;
         }
-    };
-    // Jobs of one namespace can provide one service together.
-    let candidates =
-        services(other).filter(|it| (is_foreign || it.name != service.name) && it.tags.iter().any(may_compete));
-    let mut routers = candidates.flat_map(|service| declared(&service.name, &service.tags));
-    routers.any(|it| it.collides_with(router) || is_foreign && it.rule.hosts().iter().any(|host| hosts.contains(host)))
+        let (routes, namespace) = (self.routes, &self.job.namespace);
+        let patterns = routes.host_patterns().take_while(|_| self.may_compare());
+        let mut foreign = patterns.filter(|(_, claimant)| claimant.job.namespace != *namespace).take(MAX_PATTERNS);
+        let (_, rival) = foreign.find(|(pattern, _)| pattern.matches(host))?;
+        drop(foreign);
+        Some(format!("this job takes the host name {host:?} away from {}, whose pattern matches it", self.name(rival)))
+    }
+
+    fn lost_by_pattern(&mut self, pattern: &HostPattern, claim: &Claim) -> Option<String> {
+        let (routes, namespace) = (self.routes, &self.job.namespace);
+        let (host, rival) = routes.hosts().take_while(|_| self.may_compare()).find(|(host, claimant)| {
+            claimant.job.namespace != *namespace && !host.starts_with('*') && pattern.matches(host)
+        })?;
+        let host = if self.is_visible(rival) { format!("the host name {host:?}") } else { "a host name".to_owned() };
+        Some(format!("{} gets no requests for {host} that {} uses", claim.description, self.name(rival)))
+    }
+
+    fn may_compare(&mut self) -> bool {
+        self.comparisons = self.comparisons.saturating_sub(1);
+        self.comparisons > 0
+    }
+
+    fn is_foreign(&self, claimant: &Claimant) -> bool {
+        claimant.job.namespace != self.job.namespace
+    }
+
+    fn is_visible(&self, claimant: &Claimant) -> bool {
+        self.acl.allows(claimant.job.namespace.as_str(), &[NamespaceCapability::ReadJob])
+    }
+
+    fn name(&self, claimant: &Claimant) -> String {
+        match (self.is_visible(claimant), self.is_foreign(claimant)) {
+            (true, _) => {
+                format!("job {:?} in namespace {:?}", claimant.job.job_id.as_str(), claimant.job.namespace.as_str())
+            }
+            (false, true) => "a job of another namespace".to_owned(),
+            (false, false) => "another job".to_owned(),
+        }
+    }
 }

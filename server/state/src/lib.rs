@@ -5,7 +5,7 @@
 //! cannot honour gets the reply [`Reply::Rejected`]. Side effects are returned as data, in [`Changes`].
 //!
 //! Modules in the order of their dependence, which is also a good order to read them: [`rules`], `table_list`, [`scope`], [`row`],
-//! `restore`, [`usage`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`differences`], [`snapshot`],
+//! `restore`, [`usage`], [`route_index`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`differences`], [`snapshot`],
 //! [`commands`], [`entry`], [`forwarded`], [`apply`](mod@apply), [`invariants`].
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
@@ -22,6 +22,7 @@ pub mod entry;
 pub mod fits;
 pub mod forwarded;
 pub mod invariants;
+pub mod route_index;
 pub mod row;
 pub mod rules;
 pub mod scope;

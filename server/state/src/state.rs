@@ -23,6 +23,7 @@ use orch_thread_safe::ThreadSafe;
 use serde::{Deserialize, Serialize};
 
 use crate::restore::{PendingRestore, Restored};
+use crate::route_index::RouteIndex;
 use crate::row::{JobRow, ServiceRow, Submission};
 use crate::rules::{OLDEST_RULES, RULES};
 use crate::scope::{Scope, Table};
@@ -40,6 +41,7 @@ pub struct State {
     pub(crate) system_jobs: OrdSet<JobKey>,
     /// The periodic jobs that are neither stopped nor disabled.
     pub(crate) periodic_jobs: OrdSet<JobKey>,
+    pub(crate) routes: RouteIndex,
     pub(crate) versions: OrdMap<JobVersionKey, Arc<Job>>,
     pub(crate) submissions: OrdMap<JobVersionKey, Arc<Submission>>,
     pub(crate) evals: OrdMap<EvalId, Arc<Evaluation>>,

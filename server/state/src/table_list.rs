@@ -17,7 +17,7 @@ tables! {
             RunVersion = 11 => load_run_version,
         ],
         save: 1,
-        check: [check_rows],
+        check: [check_rows, check_routes],
     }
     evals {
         tables: [Evals = 2],

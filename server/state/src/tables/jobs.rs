@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::SnapshotLoader;
 use crate::digest::{Digest, DigestTag};
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
+use crate::route_index::RouteIndex;
 use crate::row::{GroupSummary, JobRow, Submission};
 use crate::scope::{Scope, Table};
 use crate::state::State;
@@ -43,6 +44,11 @@ impl State {
     /// The periodic jobs that are neither stopped nor disabled.
     pub fn periodic_jobs(&self) -> impl Iterator<Item = &Arc<JobRow>> {
         self.periodic_jobs.iter().filter_map(|key| self.jobs.get(key))
+    }
+
+    /// Jobs by the routes in their tags.
+    pub fn routes(&self) -> &RouteIndex {
+        &self.routes
     }
 
     /// The jobs that were created from a periodic or parameterized job, in the order of their IDs.
@@ -91,6 +97,7 @@ impl Tx<'_> {
         job.status = JobStatus::Pending;
         self.digest.job(DigestTag::Job, &key, &[job.create_index.0, job.version, u64::from(job.stop)]);
         index_by_kind(self.state, &key, &job);
+        self.state.routes.put(&key, &job);
         let job = Arc::new(job);
         let mut row = match old {
             Some(row) => JobRow {
@@ -198,6 +205,7 @@ impl Tx<'_> {
         self.digest.job(DigestTag::Gone, key, &[]);
         self.state.system_jobs.remove(key);
         self.state.periodic_jobs.remove(key);
+        self.state.routes.remove(key);
         self.remove_claims(|claim| claim.job == *key);
         let versions: Vec<_> = self.versions_of(key).collect();
         for version in versions {
@@ -351,6 +359,15 @@ pub(crate) fn check_rows(state: &State, breaches: &mut Vec<String>) {
     }
 }
 
+/// The index of routes equals one that is computed from the jobs.
+pub(crate) fn check_routes(state: &State, breaches: &mut Vec<String>) {
+    let mut rebuilt = RouteIndex::default();
+    state.jobs.iter().for_each(|(key, row)| rebuilt.put(key, &row.job));
+    if rebuilt != state.routes {
+        breaches.push(format!("the index of routes is {:?}, but should be {rebuilt:?}", state.routes));
+    }
+}
+
 /// Saves versions first, because rows and allocations refer to them.
 pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     save_versions(state, writer)?;
@@ -491,5 +508,6 @@ pub(crate) fn load(loader: &mut SnapshotLoader, record: JobRecord) {
         last_launch: record.last_launch,
     };
     index_by_kind(&mut loader.state, &key, &row.job);
+    loader.state.routes.put(&key, &row.job);
     loader.state.jobs.insert(key, Arc::new(row));
 }
