@@ -35,11 +35,19 @@ impl Entry {
     }
 
     /// Applies a change of the servers. `own` has the newer status of this node's instances.
-    pub(crate) fn apply(&mut self, change: ServiceChange, own: &BTreeMap<String, ServiceStatus>) {
+    ///
+    /// Returns whether an instance has ended or fails now.
+    pub(crate) fn apply(&mut self, change: ServiceChange, own: &BTreeMap<String, ServiceStatus>) -> bool {
         let ServiceChange { version, replaced_allocs, mut instances, is_withdrawn } = change;
         for instance in &mut instances {
             instance.status = own.get(&instance.id).copied().unwrap_or(instance.status);
         }
+        let statuses: BTreeMap<_, _> = instances.iter().map(|it| (&it.id, it.status)).collect();
+        let is_replaced =
+            |it: &&ServiceRegistration| replaced_allocs.as_ref().is_none_or(|ids| ids.contains(&it.alloc_id));
+        let mut replaced = self.instances.iter().flat_map(|known| known.iter()).filter(is_replaced);
+        let has_loss =
+            replaced.any(|old| statuses.get(&old.id).is_none_or(|new| *new != old.status && !new.is_ready()));
         let known = match (replaced_allocs, &mut self.instances) {
             (None, known) => {
                 self.ended.clear();
@@ -54,10 +62,11 @@ impl Entry {
                 known
             }
             // It was under way when the service was forgotten. All instances follow.
-            (Some(_), None) => return,
+            (Some(_), None) => return false,
         };
         sort(known);
         (self.version, self.is_withdrawn) = (version, is_withdrawn);
+        has_loss
     }
 
     /// Sets the status of an instance on this node; `None` if it has ended. Returns whether that was a change.

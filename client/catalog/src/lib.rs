@@ -43,6 +43,7 @@ pub struct Catalog {
     known: Mutex<Known>,
     wants_more: Notify,
     changes: watch::Sender<u64>,
+    losses: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
@@ -116,6 +117,11 @@ impl Catalog {
         self.changes.subscribe()
     }
 
+    /// Signals the changes in which an instance ends or begins to fail.
+    pub fn losses(&self) -> watch::Receiver<()> {
+        self.losses.subscribe()
+    }
+
     /// Waits until a service is looked up that was not followed before.
     pub async fn wants_more(&self) {
         self.wants_more.notified().await;
@@ -136,10 +142,11 @@ impl Catalog {
         let list = list.filter(|list| known.list.as_deref() != Some(list));
         let is_changed = list.is_some() || !services.is_empty();
         let Known { names, own, .. } = &mut *known;
+        let mut has_loss = false;
         for (name, change) in services {
             // It may be forgotten by now.
             if let Some(entry) = names.get_mut(&name) {
-                entry.apply(change, own);
+                has_loss |= entry.apply(change, own);
             }
         }
         if let Some(list) = list {
@@ -148,6 +155,9 @@ impl Catalog {
         drop(known);
         if is_changed {
             self.changes.send_modify(|count| *count += 1);
+        }
+        if has_loss {
+            self.losses.send_replace(());
         }
     }
 
@@ -160,6 +170,9 @@ impl Catalog {
         };
         if known.names.get_mut(&*lower_case(service)).is_some_and(|entry| entry.set_own(id, status)) {
             self.changes.send_modify(|count| *count += 1);
+            if !status.is_some_and(|status| status.is_ready()) {
+                self.losses.send_replace(());
+            }
         }
     }
 
@@ -259,6 +272,29 @@ mod tests {
         catalog.apply(difference("bc", "ca"));
         assert_eq!(ids(&catalog).unwrap(), "acd");
         assert_eq!(*read, instances("bcd"));
+    }
+
+    #[test]
+    fn only_an_instance_that_ends_or_fails_is_a_loss() {
+        let catalog = Arc::new(Catalog::default());
+        let (_interest, mut losses) = (catalog.follow("db"), catalog.losses());
+        let mut is_loss = |change: &dyn Fn()| {
+            change();
+            losses.borrow_and_update().has_changed()
+        };
+        let with_status = |status| {
+            let mut changed = difference("b", "b");
+            changed.services.get_mut("db").unwrap().instances[0].status = status;
+            changed
+        };
+        assert!(!is_loss(&|| catalog.apply(answer("db", 1))));
+        assert!(!is_loss(&|| catalog.apply(with_status(ServiceStatus::Starting))));
+        assert!(!is_loss(&|| catalog.apply(with_status(ServiceStatus::Passing))));
+        assert!(is_loss(&|| catalog.apply(with_status(ServiceStatus::Critical))));
+        assert!(is_loss(&|| catalog.apply(difference("b", "c"))));
+        assert!(is_loss(&|| catalog.apply(answer("db", 2))));
+        assert!(is_loss(&|| catalog.set_own("db", "a", None)));
+        assert!(!is_loss(&|| catalog.set_own("db", "a", Some(ServiceStatus::Passing))));
     }
 
     #[test]

@@ -31,6 +31,12 @@ const FAILURE_DELAY: Duration = Duration::from_secs(2);
 /// Time for which a replaced proxy runs on without new connections, so that its last ones can send their requests.
 const HANDOVER: Duration = Duration::from_secs(1);
 
+/// Pause after an update of the proxy, as a multiple of the time for collecting its services. Agent and proxy work on all
+/// services in every update, so without a pause, starting many services would cost the square of their number.
+const PAUSE_FACTOR: u32 = 40;
+/// Bounds of that pause for each service. The measured time includes that of other threads on the same core.
+const PAUSE_PER_SERVICE: (Duration, Duration) = (Duration::from_micros(50), Duration::from_micros(500));
+
 /// A service that asks for ingress.
 struct Followed {
     _interest: Interest,
@@ -64,6 +70,8 @@ struct Proxy {
     certificates: Option<Certificates>,
     /// When the proxies that it replaces are stopped; `None` once they are.
     handover_ends: Option<Instant>,
+    /// When the last update was sent.
+    updated: Instant,
 }
 
 impl Proxy {
@@ -80,7 +88,8 @@ impl Proxy {
         let reader = AbortOnDropHandle::new(tokio::spawn(read_all));
         let handover_ends = Some(Instant::now() + HANDOVER);
         let (services, auth_services) = (BTreeMap::new(), BTreeMap::new());
-        Self { writer, reports, _reader: reader, services, auth_services, certificates: None, handover_ends }
+        let updated = Instant::now();
+        Self { writer, reports, _reader: reader, services, auth_services, certificates: None, handover_ends, updated }
     }
 
     /// Sends what the proxy does not know yet.
@@ -114,6 +123,7 @@ impl Proxy {
         let update = Update { services, is_complete, withdrawn, certificates: certificates.cloned(), auth_services };
         control::send(&mut self.writer, &update).await.map_err(|error| format!("cannot write to it: {error}"))?;
         self.services.clone_from(current);
+        self.updated = Instant::now();
         self.auth_services.clone_from(auth);
         self.certificates = update.certificates.or(self.certificates.take());
         Ok(())
@@ -130,7 +140,7 @@ impl Keeper {
         metrics::describe();
         let mut followed = BTreeMap::new();
         let mut reported = BTreeSet::new();
-        let mut changes = self.catalog.changes();
+        let (mut changes, mut losses) = (self.catalog.changes(), self.catalog.losses());
         let mut certificates = self.certificates().await;
         let mut next_reading = Instant::now() + CERTIFICATE_INTERVAL;
         let mut proxy: Option<Proxy> = None;
@@ -139,8 +149,13 @@ impl Keeper {
         let mut auth_services = FollowedAuthServices::default();
         let mut is_failing = false;
         loop {
+            changes.mark_unchanged();
+            losses.mark_unchanged();
+            let began = Instant::now();
             let auth = auth_services.update(&self.catalog, &self.config);
-            if let Some(services) = self.services(&mut followed, proxy.is_none()) {
+            let services = self.services(&mut followed, proxy.is_none());
+            let pause = pause(began.elapsed(), followed.len());
+            if let Some(services) = services {
                 match self.send(&mut proxy, &mut sockets, &services, &auth, &certificates).await {
                     Ok(()) if is_failing => {
                         info!("the proxy works again");
@@ -162,8 +177,9 @@ impl Keeper {
                 }
             }
             let handover_ends = proxy.as_ref().and_then(|proxy| proxy.handover_ends);
+            let paused_until = proxy.as_ref().map(|proxy| proxy.updated + pause);
             tokio::select! {
-                _ = changes.changed() => {}
+                () = next_change(&mut changes, &mut losses, paused_until) => {}
                 () = tokio::time::sleep_until(handover_ends.unwrap_or(next_reading)), if handover_ends.is_some() => {
                     proxy = self.end_handover(proxy).await;
                 }
@@ -272,6 +288,24 @@ impl Keeper {
     }
 }
 
+fn pause(work: Duration, services: usize) -> Duration {
+    let ((shortest, longest), services) = (PAUSE_PER_SERVICE, u32::try_from(services).unwrap_or(u32::MAX));
+    (work * PAUSE_FACTOR).clamp(shortest * services, longest * services)
+}
+
+/// Waits for a change of services and for the end of the pause. A lost instance ends the pause: it must get no more requests.
+async fn next_change(
+    changes: &mut watch::Receiver<u64>,
+    losses: &mut watch::Receiver<()>,
+    paused_until: Option<Instant>,
+) {
+    // Both fail only without a catalogue.
+    drop(changes.changed().await);
+    if let Some(end) = paused_until.filter(|end| *end > Instant::now()) {
+        drop(tokio::time::timeout_at(end, losses.changed()).await);
+    }
+}
+
 /// Records requests, and logs once what is wrong with the tags of services.
 fn take(report: Report, reported: &mut BTreeSet<String>) {
     report.traffic.iter().for_each(metrics::record);
@@ -286,5 +320,24 @@ async fn next_report(proxy: Option<&mut Proxy>) -> Option<Report> {
     match proxy {
         Some(proxy) => proxy.reports.recv().await,
         None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_catalog::ChangedServices;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_instance_waits_for_the_end_of_the_pause_and_a_lost_one_does_not() {
+        let catalog = Arc::new(Catalog::default());
+        let (_interest, mut changes, mut losses) = (catalog.follow("shop"), catalog.changes(), catalog.losses());
+        for (instances, waits) in [(vec![ServiceRegistration::default()], true), (Vec::new(), false)] {
+            let end = Instant::now() + Duration::from_secs(1);
+            catalog.apply(ChangedServices::of("shop", 1, instances));
+            next_change(&mut changes, &mut losses, Some(end)).await;
+            assert_eq!(Instant::now() >= end, waits);
+        }
     }
 }

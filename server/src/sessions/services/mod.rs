@@ -48,7 +48,7 @@ impl ServiceFeed {
             // Before the state is read: a client that comes from another server must not get older instances than it has.
             let requests = std::mem::take(&mut *self.requests.lock());
             let (state, began) = (store.snapshot(), Instant::now());
-            let has_changes = topics.refresh(&state);
+            let has_changes = topics.refresh(&state, began);
             requests.into_iter().for_each(|request| topics.apply(request, &state));
             let index = state.scope_index(&scope);
             drop(state);
@@ -56,8 +56,9 @@ impl ServiceFeed {
                 // Large services that change all the time get half of a core at most.
                 tokio::time::sleep(BATCH_INTERVAL.max(began.elapsed())).await;
             }
+            let deadline = topics.deadline().unwrap_or_else(|| Instant::now() + IDLE_WAIT);
             tokio::select! {
-                () = store.wait(std::slice::from_ref(&scope), index, Instant::now() + IDLE_WAIT), if !topics.is_empty() => {}
+                () = store.wait(std::slice::from_ref(&scope), index, deadline), if !topics.is_empty() => {}
                 () = self.requested.notified() => {}
             }
         }

@@ -21,11 +21,15 @@ struct World {
     state: State,
     job: Arc<Job>,
     topics: Topics,
+    now: Instant,
+    /// Time from one step to the next.
+    tick: Duration,
 }
 
 impl World {
     fn new(tag: &str) -> Self {
-        let mut world = Self { state: State::default(), job: Arc::default(), topics: Topics::default() };
+        let (now, tick) = (Instant::now(), BATCH_INTERVAL);
+        let mut world = Self { state: State::default(), job: Arc::default(), topics: Topics::default(), now, tick };
         world.write(Command::RaiseVersion(RaiseVersion { version: RULES }));
         let (node_id, description) = (testing::node(1).build().id, Arc::new(testing::node(1).description()));
         world.write(Command::RegisterNode(RegisterNode { node_id, description, server: RaftId(1), seed: 1 }));
@@ -90,7 +94,8 @@ impl World {
     }
 
     fn step(&mut self, feed: &ServiceFeed) {
-        self.topics.refresh(&self.state);
+        self.now += self.tick;
+        self.topics.refresh(&self.state, self.now);
         let requests = std::mem::take(&mut *feed.requests.lock());
         requests.into_iter().for_each(|request| self.topics.apply(request, &self.state));
     }
@@ -182,6 +187,31 @@ fn a_service_without_instances_is_withdrawn_unless_a_job_has_it() {
         let frames = world.frames(&feed, &following(&feed, name, 0));
         assert_eq!((frames[0].services[0].complete, frames[0].services[0].withdrawn), (true, expected), "{name}");
     }
+}
+
+#[test]
+fn a_change_of_the_list_waits_for_the_pause_after_the_last_unless_a_client_is_new() {
+    let (mut world, feed) = (World::new("a"), ServiceFeed::default());
+    let (first, second) = (Subscription::new(&feed), Subscription::new(&feed));
+    let follow = || FollowServices { list: true, ..FollowServices::default() };
+    let namespaces = |world: &mut World, subscription| {
+        Some(document::decode::<Vec<NamespaceServices>>(&world.frames(&feed, subscription).pop()?.list?).unwrap().len())
+    };
+    world.tick = Duration::ZERO;
+    first.follow(follow());
+    assert_eq!(namespaces(&mut world, &first), Some(0));
+    world.report(1, Some(ServiceStatus::Passing));
+    assert_eq!((namespaces(&mut world, &first), world.topics.deadline()), (Some(1), None));
+    world.report(1, None);
+    assert_eq!(namespaces(&mut world, &first), None);
+    world.now = world.topics.deadline().unwrap();
+    assert_eq!(namespaces(&mut world, &first), Some(0));
+
+    world.report(2, Some(ServiceStatus::Passing));
+    assert_eq!(namespaces(&mut world, &first), Some(1));
+    world.report(2, None);
+    second.follow(follow());
+    assert_eq!(namespaces(&mut world, &second), Some(0));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use orch_model::Namespace;
@@ -11,6 +12,12 @@ use orch_state::{State, by_namespace};
 
 use super::revision::{Revision, shared_document};
 use super::subscription::Mailbox;
+
+/// Pause after the list was sent, as a multiple of the time for encoding it. The list travels whole, and clients work on
+/// each entry, too. With a fixed pause, starting many services would cost the square of their number.
+const LIST_PAUSE_FACTOR: u32 = 150;
+/// Bounds of that pause for each service. The measured time includes that of other threads on the same core.
+const LIST_PAUSE_PER_SERVICE: (Duration, Duration) = (Duration::from_micros(100), Duration::from_millis(1));
 
 /// A change of what one client follows.
 #[derive(Debug)]
@@ -43,6 +50,10 @@ struct Topic {
 struct ListTopic {
     stubs: BTreeMap<(Namespace, String), Vec<ServiceStub>>,
     document: Bytes,
+    /// Whether `stubs` has changed since `document` was made.
+    is_outdated: bool,
+    /// End of the pause after the last change that was sent.
+    paused_until: Option<Instant>,
     subscriptions: Subscriptions,
 }
 
@@ -51,27 +62,37 @@ impl Topics {
         self.services.is_empty() && self.list.is_none()
     }
 
+    /// When a refresh is due for a change of the list that is held back.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.list.as_ref().filter(|list| list.is_outdated)?.paused_until
+    }
+
     /// Brings all topics up to `state`. Returns whether a subscription has got something.
-    pub(super) fn refresh(&mut self, state: &State) -> bool {
+    pub(super) fn refresh(&mut self, state: &State, now: Instant) -> bool {
         let old = std::mem::replace(&mut self.table, state.service_table());
         if self.is_empty() {
             return false;
         }
         let mut has_changes = false;
-        let mut is_list_changed = false;
         for key @ (_, name) in self.table.changed_since(&old) {
             if let Some(topic) = self.services.get_mut(name) {
                 topic.revision = topic.revision.updated(state, name);
                 topic.subscriptions.values().for_each(|mailbox| mailbox.put(name, &topic.revision));
                 has_changes = true;
             }
-            is_list_changed |= self.list.as_mut().is_some_and(|list| list.update(state, key));
+            if let Some(list) = &mut self.list {
+                list.is_outdated |= list.update(state, key);
+            }
         }
-        if let Some(list) = self.list.as_mut().filter(|_| is_list_changed) {
-            list.encode();
-            list.subscriptions.values().for_each(|mailbox| mailbox.put_list(&list.document));
+        if let Some(list) =
+            self.list.as_mut().filter(|it| it.is_outdated && it.paused_until.is_none_or(|end| end <= now))
+        {
+            let began = Instant::now();
+            list.publish();
+            list.paused_until = Some(now + list_pause(began.elapsed(), list.stubs.len()));
+            has_changes = true;
         }
-        has_changes || is_list_changed
+        has_changes
     }
 
     /// Applies a request. `state` must be that of the last refresh.
@@ -94,7 +115,12 @@ impl Topics {
         if follows_list {
             let list = self.list.get_or_insert_with(|| ListTopic::new(state));
             if list.subscriptions.insert(id, Arc::clone(&mailbox)).is_none() {
-                mailbox.put_list(&list.document);
+                // The client may have a newer list from another server.
+                if list.is_outdated {
+                    list.publish();
+                } else {
+                    mailbox.put_list(&list.document);
+                }
             }
         } else {
             self.list.take_if(|list| list.subscriptions.remove(&id).is_some() && list.subscriptions.is_empty());
@@ -102,14 +128,18 @@ impl Topics {
     }
 }
 
+fn list_pause(work: Duration, services: usize) -> Duration {
+    let ((shortest, longest), services) = (LIST_PAUSE_PER_SERVICE, u32::try_from(services).unwrap_or(u32::MAX));
+    (work * LIST_PAUSE_FACTOR).clamp(shortest * services, longest * services)
+}
+
 impl ListTopic {
     fn new(state: &State) -> Self {
         let stubs = state
             .services()
             .map(|(namespace, name)| ((namespace.clone(), name.to_owned()), state.service_stubs(namespace, name)));
-        let mut list = Self { stubs: stubs.collect(), document: Bytes::new(), subscriptions: Subscriptions::new() };
-        list.encode();
-        list
+        let (document, subscriptions) = (Bytes::new(), Subscriptions::new());
+        Self { stubs: stubs.collect(), document, is_outdated: true, paused_until: None, subscriptions }
     }
 
     /// Returns whether the entry of a service has changed. Most changes of instances leave names and tags as they are.
@@ -121,8 +151,11 @@ impl ListTopic {
         self.stubs.insert(key.clone(), stubs.clone()) != Some(stubs)
     }
 
-    fn encode(&mut self) {
+    /// Hands the present list to all subscriptions.
+    fn publish(&mut self) {
         let services = self.stubs.iter().map(|((namespace, _), stubs)| (namespace, stubs.clone()));
         self.document = shared_document(&by_namespace(services)).unwrap_or_default();
+        self.is_outdated = false;
+        self.subscriptions.values().for_each(|mailbox| mailbox.put_list(&self.document));
     }
 }
