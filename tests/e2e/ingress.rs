@@ -214,3 +214,8 @@ fn a_canary_gets_its_share_of_requests_until_it_is_promoted() {
         Ok(())
     });
 }
+
+#[test]
+fn each_job_of_a_burst_gets_its_route() {
+    orch_tests::routes::serve(20).unwrap();
+}

@@ -31,6 +31,7 @@ pub mod fleet;
 pub mod jobs;
 
 pub mod load;
+pub mod routes;
 pub mod steady_load;
 pub mod stop;
 pub mod writer;

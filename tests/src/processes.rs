@@ -122,6 +122,14 @@ pub fn is_alive(pid: i32) -> bool {
     state.is_some_and(|state| !matches!(state, 'Z' | 'X'))
 }
 
+/// CPU time of all threads of `pid`, also those that have ended, in steps of 10 ms.
+pub fn cpu_time(pid: i32) -> Option<Duration> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    // The rest begins with field 3. Fields 14 and 15 are utime and stime.
+    let ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2).map(|field| field.parse::<u64>().ok());
+    Some(Duration::from_millis(10 * ticks.sum::<Option<u64>>()?))
+}
+
 /// Resident memory of `pid` in KiB.
 pub fn resident_kib(pid: i32) -> Option<u64> {
     status_kib(pid, "VmRSS:")

@@ -1,0 +1,88 @@
+//! Many jobs with a route each, from their submission until the proxy serves them.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{SocketAddr, TcpListener};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+
+use crate::http::Connection;
+use crate::wait::try_wait_for;
+use crate::{Cluster, Role, address, jobs, processes};
+
+const SOON: Duration = Duration::from_secs(120);
+
+/// CPU time of the processes.
+#[derive(Debug, Clone, Copy)]
+pub struct Cost {
+    /// It is server and client.
+    pub agent: Duration,
+    pub proxy: Duration,
+}
+
+/// Submits `count` jobs to a new agent, one after the other, and waits until the proxy serves each host name.
+pub fn serve(count: usize) -> Result<Cost> {
+    let mut cluster = Cluster::empty();
+    let client = format!("{}  node_max_allocs = {count}\n", jobs::LARGE_CLIENT);
+    let mut agent = cluster.agent("agent", address::claim(), Role::Both, &client);
+    let edge = SocketAddr::from((agent.ip, 8081));
+    agent.configure(&format!("ingress {{\n  entrypoint \"web\" {{ address = \"{edge}\" }}\n}}\n"));
+    agent.start();
+    let (api, pid, dir) = (agent.api(), agent.pid(), agent.dir.clone());
+    // So that a failure prints its log.
+    cluster.servers.push(agent);
+    api.wait_nodes(1, SOON);
+    let proxy = try_wait_for(SOON, || {
+        let mut own = processes::of_directory(&dir).into_iter();
+        own.find(|process| process.command.contains("__ingress")).context("the proxy does not run")
+    })?;
+    let cpu_time = |pid| processes::cpu_time(pid).context("a process has ended");
+    let (port, before) = (instance()?, Cost { agent: cpu_time(pid)?, proxy: cpu_time(proxy.pid)? });
+
+    let mut connection = api.connect()?;
+    for number in 0..count {
+        connection.send("PUT", "/v1/jobs", json!({ "Job": job(number, port) }).to_string().as_bytes())?.json()?;
+    }
+    for number in 0..count {
+        try_wait_for(SOON, || {
+            let response = Connection::open(edge, SOON)?.with_host(&host(number)).send("GET", "/", b"")?;
+            ensure!(response.status == 200, "{}: {}", host(number), response.status);
+            Ok(())
+        })?;
+    }
+    Ok(Cost {
+        agent: cpu_time(pid)?.saturating_sub(before.agent),
+        proxy: cpu_time(proxy.pid)?.saturating_sub(before.proxy),
+    })
+}
+
+fn host(number: usize) -> String {
+    format!("shop{number}.example.com")
+}
+
+/// A task of the mock driver, whose service points to `port` of this machine.
+fn job(number: usize, port: u16) -> Value {
+    let name = format!("shop{number}");
+    let tag = format!("traefik.http.routers.shop.rule=Host(`{}`)", host(number));
+    let mut job = jobs::sleepers(&name, 1);
+    let group = &mut job["TaskGroups"][0];
+    group["Services"] = json!([{ "Name": name, "Tags": [tag], "Address": "127.0.0.1", "PortLabel": port.to_string() }]);
+    (group["Tasks"][0]["Driver"], group["Tasks"][0]["Config"]) = (json!("mock_driver"), json!({}));
+    job
+}
+
+/// Answers one request on each connection, until this process ends. Returns the port.
+fn instance() -> Result<u16> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let port = listener.local_addr()?.port();
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            // The caller asks again.
+            drop(stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"));
+        }
+    });
+    Ok(port)
+}
