@@ -5,12 +5,15 @@
 //!   the clock then shows instead: `30 2 * * *` runs at 3:00, `30 * * * *` only at 3:30.
 //! - A time that comes twice in autumn counts once, unless the hour is `*` or `*/n`.
 
+mod fields;
+
 use croner::Cron;
 use croner::parser::CronParser;
 use jiff::civil::DateTime;
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 use jiff::{SignedDuration, Timestamp as Instant};
 
+use self::fields::CronFields;
 use super::PeriodicConfig;
 use crate::time::Timestamp;
 
@@ -36,6 +39,11 @@ impl Schedule {
         let texts = config.specs.iter().chain([&config.spec]).filter(|text| !text.is_empty());
         let crons = texts.map(|text| CronSchedule::parse(text)).collect::<Result<_, _>>()?;
         Ok(Self { crons, zone: parse_zone(&config.time_zone)? })
+    }
+
+    /// Whether an expression has syntax that releases before rules 9 refuse, such as `Monday`.
+    pub fn has_extended_syntax(&self) -> bool {
+        self.crons.iter().any(|cron| cron.has_extended_syntax)
     }
 
     /// The first launch after `after`, on a full second; `None` if there is no further one.
@@ -73,6 +81,7 @@ struct CronSchedule {
     cron: Cron,
     /// Whether the hour is `*` or `*/n`, so that the job follows elapsed time.
     repeats: bool,
+    has_extended_syntax: bool,
 }
 
 /// A period in which the zone has one offset from UTC.
@@ -103,14 +112,15 @@ impl Period {
 impl CronSchedule {
     fn parse(text: &str) -> Result<Self, ScheduleError> {
         let invalid = |reason: String| ScheduleError::Cron { text: text.to_owned(), reason };
-        let fields = fields(text).map_err(|reason| invalid(reason.to_owned()))?;
+        let CronFields { text: fields, has_extended_syntax } =
+            CronFields::parse(text).map_err(|reason| invalid(reason.to_owned()))?;
         let parser = CronParser::builder().sloppy_ranges(true).build();
         let cron = parser.parse(&fields).map_err(|error| match wrong_field(&parser, &fields) {
             Some((name, field)) => invalid(format!("{field:?} is not a valid {name}")),
             None => invalid(error.to_string()),
         })?;
         let repeats = cron.pattern.hours.from_wildcard;
-        let cron = Self { cron, repeats };
+        let cron = Self { cron, repeats, has_extended_syntax };
         if cron.next_match(DateTime::constant(1970, 1, 1, 0, 0, 0, 0)).is_none() {
             return Err(invalid("there is no such date".to_owned()));
         }
@@ -162,42 +172,6 @@ impl CronSchedule {
     fn next_match(&self, from: DateTime) -> Option<DateTime> {
         self.cron.find_next_occurrence(&from, true).ok()
     }
-}
-
-/// The expression with seven fields, from second to year. Nomad's have five (from minute to weekday), six (and a year)
-/// or seven (and a second in front).
-fn fields(text: &str) -> Result<String, &'static str> {
-    let text = text.trim();
-    let text = match text.to_ascii_lowercase().as_str() {
-        "@yearly" | "@annually" => "0 0 1 1 *",
-        "@monthly" => "0 0 1 * *",
-        "@weekly" => "0 0 * * 0",
-        "@daily" | "@midnight" => "0 0 * * *",
-        "@hourly" => "0 * * * *",
-        other if other.starts_with('@') => return Err("use @yearly, @monthly, @weekly, @daily or @hourly"),
-        _ => text,
-    };
-    let mut fields: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
-    match fields.len() {
-        5 => {
-            fields.insert(0, "0".to_owned());
-            fields.push("*".to_owned());
-        }
-        6 => fields.insert(0, "0".to_owned()),
-        7 => {}
-        _ => return Err("it needs 5 to 7 fields"),
-    }
-    if fields.iter().any(|field| field.split(',').any(str::is_empty)) {
-        return Err("a list has an empty entry");
-    }
-    if let [.., weekday, year] = fields.as_mut_slice() {
-        if weekday.starts_with('+') || weekday.eq_ignore_ascii_case("l") {
-            return Err("the day of the week is invalid");
-        }
-        // Steps of years count from 1970.
-        *year = year.replace("*/", "1970-2099/");
-    }
-    Ok(fields.join(" "))
 }
 
 #[cfg(test)]

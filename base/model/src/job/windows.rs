@@ -18,8 +18,15 @@ impl TaskWindows {
     pub fn parse(cron: &TaskScheduleCron) -> Result<Self, ScheduleError> {
         let TaskScheduleCron { start, end, timezone } = cron;
         let time_zone = if timezone.is_empty() { "Local" } else { timezone };
-        let schedule = |spec: String| {
-            Schedule::parse(&PeriodicConfig { spec, time_zone: time_zone.to_owned(), ..PeriodicConfig::default() })
+        let schedule = |spec: String| -> Result<Schedule, ScheduleError> {
+            let config = PeriodicConfig { spec, time_zone: time_zone.to_owned(), ..PeriodicConfig::default() };
+            let schedule = Schedule::parse(&config)?;
+            // Clients of earlier releases would fail to parse it, and run the task at all times.
+            if schedule.has_extended_syntax() {
+                let reason = "a task's schedule needs `*` for any value, names like `MON`, and ascending ranges".into();
+                return Err(ScheduleError::Cron { text: config.spec, reason });
+            }
+            Ok(schedule)
         };
         Ok(Self { starts: schedule(start.clone())?, ends: schedule(format!("{end} * * *"))? })
     }
@@ -74,6 +81,12 @@ mod tests {
             assert_eq!(windows.is_open(at(now)), open, "{now}");
             assert_eq!(windows.next_change(at(now)), Some(at(next)), "{now}");
         }
+    }
+
+    #[test]
+    fn syntax_that_released_clients_cannot_read_is_refused() {
+        let cron = TaskScheduleCron { start: "0 8 * * Monday *".into(), end: "0 16".into(), timezone: "UTC".into() };
+        assert!(TaskWindows::parse(&cron).unwrap_err().to_string().contains("names like `MON`"));
     }
 
     #[test]

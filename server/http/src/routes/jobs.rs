@@ -9,12 +9,12 @@ use orch_api::job::{
 };
 use orch_api::{JobSubmission, JobSummary};
 use orch_model::admission::{self, FieldError, FieldPath, Report, Step};
-use orch_model::job::{JobStatus, JobType};
+use orch_model::job::{JobStatus, JobType, Schedule};
 use orch_model::{Job, JobKey, Namespace, StateIndex};
 use orch_state::{
     Command, GroupSummary, JobRow, RULES_WITH_CANARIES, RULES_WITH_CLIENT_LIMITS, RULES_WITH_DEVICES,
-    RULES_WITH_DISPATCH, RULES_WITH_JOB_CHECKS, RULES_WITH_KEYRING, RULES_WITH_PARTITIONS, RULES_WITH_PERIODIC_JOBS,
-    RULES_WITH_SYSTEM_JOBS, Submission, commands,
+    RULES_WITH_DISPATCH, RULES_WITH_EXTENDED_CRON, RULES_WITH_JOB_CHECKS, RULES_WITH_KEYRING, RULES_WITH_PARTITIONS,
+    RULES_WITH_PERIODIC_JOBS, RULES_WITH_SYSTEM_JOBS, Submission, commands,
 };
 
 use crate::Response;
@@ -286,6 +286,8 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
     let has_run_limit = job.task_groups.iter().any(|group| group.max_run_duration.is_some());
     let has_offline_limit = job.task_groups.iter().any(|group| group.offline_limit().is_some());
     let has_schedule = job.task_groups.iter().flat_map(|group| &group.tasks).any(|task| task.schedule.is_some());
+    let schedule = job.periodic.as_ref().and_then(|periodic| Schedule::parse(periodic).ok());
+    let has_extended_cron = schedule.is_some_and(|schedule| schedule.has_extended_syntax());
     let new_features = [
         ("type", runs_per_node && view.rules() < RULES_WITH_SYSTEM_JOBS),
         ("max_run_duration", has_run_limit && view.rules() < RULES_WITH_CLIENT_LIMITS),
@@ -295,6 +297,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
         ("change_mode", job.pinned_variables().next().is_some() && view.rules() < RULES_WITH_KEYRING),
         ("device", requests_devices(job) && view.rules() < RULES_WITH_DEVICES),
         ("periodic", job.is_periodic() && view.rules() < RULES_WITH_PERIODIC_JOBS),
+        ("periodic.crons", has_extended_cron && view.rules() < RULES_WITH_EXTENDED_CRON),
         ("parameterized", job.is_parameterized() && view.rules() < RULES_WITH_DISPATCH),
     ];
     for (field, _) in new_features.into_iter().filter(|(_, is_too_new)| *is_too_new) {

@@ -19,6 +19,7 @@ mod interactive;
 mod logins;
 mod malformed;
 mod namespaces_and_pools;
+mod older_servers;
 mod operator;
 mod reads;
 mod route_claims;

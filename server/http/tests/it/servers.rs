@@ -63,6 +63,11 @@ pub struct Servers {
 impl Servers {
     /// Servers that have formed their cluster, with node 1.
     pub fn new() -> Arc<Self> {
+        Self::with_rules(RULES)
+    }
+
+    /// The same, while the oldest server knows only these rules.
+    pub fn with_rules(version: u16) -> Arc<Self> {
         let servers = Self {
             state: Arc::new(watch::Sender::new(Arc::default())),
             leader: None,
@@ -72,7 +77,7 @@ impl Servers {
             bootstrap_files: Mutex::default(),
         };
         let cluster_id = ClusterId::from_uuid(Uuid::from_u128(99));
-        servers.write(Command::FormCluster(FormCluster { cluster_id, version: RULES }));
+        servers.write(Command::FormCluster(FormCluster { cluster_id, version }));
         let node = testing::node(1);
         let node_id = node.clone().build().id;
         let secret_id = Secret::new(NODE_SECRET.to_owned());

@@ -56,7 +56,7 @@ fn invalid_schedules_are_refused_with_the_reason() {
     for (cron, reason) in [
         ("* * * *", "5 to 7 fields"),
         ("0 0 30 2 *", "no such date"),
-        (", * * * *", "empty entry"),
+        (", * * * *", "empty entries"),
         ("61 * * * *", "not a cron expression"),
         ("@every 5m", "use @yearly"),
         ("@reboot", "use @yearly"),
@@ -69,6 +69,20 @@ fn invalid_schedules_are_refused_with_the_reason() {
     }
     let config = PeriodicConfig { time_zone: "Mars/Base".to_owned(), ..Default::default() };
     assert!(Schedule::parse(&config).unwrap_err().to_string().contains("\"Mars/Base\" is not a time zone"));
+}
+
+#[test]
+fn only_syntax_that_earlier_releases_refuse_counts_as_extended() {
+    for cron in
+        ["0 0 * * Monday", "0 0 1 june *", "? 0 * * *", "5, 0 * * *", "0 *,5 * * *", "0 0 * * 5-0", "0 0 * * 7-2"]
+    {
+        assert!(schedule(cron, "UTC").has_extended_syntax(), "{cron}");
+    }
+    for cron in
+        ["@daily", "0 0 ? may ?", "0 0 * * fri-sun", "0 0 * * SUN-2", "0 0 * * 0-0", "0 0 * * 1/2", "0 0 * * 7-7"]
+    {
+        assert!(!schedule(cron, "UTC").has_extended_syntax(), "{cron}");
+    }
 }
 
 #[test]
