@@ -26,7 +26,7 @@ use crate::steps::Steps;
 use crate::table::{Route, Table};
 use crate::tls::CertificateStore;
 use crate::traffic::{Exchange, Traffic};
-use crate::transport::{Clients, is_untrusted};
+use crate::transport::{Clients, is_tls_failure};
 use crate::{Config, FastMap, Transport};
 
 /// Requests that wait for an instance at the same time; others are answered at once.
@@ -160,11 +160,11 @@ impl Proxy {
             };
             match self.attempt(request, &mut outgoing, route, &backend, exchange).await {
                 Attempt::Answered(reply) => return Ok(reply),
-                // Waiting does not mend a certificate.
-                Attempt::Untrusted if tried.len() + 1 >= service.backends.len() => {
+                // Waiting does not mend a certificate, or a wrong scheme.
+                Attempt::TlsFailed if tried.len() + 1 >= service.backends.len() => {
                     return Err(refusal_after(&outgoing, StatusCode::BAD_GATEWAY));
                 }
-                Attempt::Refused | Attempt::Untrusted => {
+                Attempt::Refused | Attempt::TlsFailed => {
                     backend.pause();
                     tried.push(backend.id.clone());
                 }
@@ -235,7 +235,7 @@ impl Proxy {
                     backend.log_failure(&route.name.service, &failure);
                 }
                 return match failure {
-                    Failure::Refused(error) if is_untrusted(&error) => Attempt::Untrusted,
+                    Failure::Refused(error) if is_tls_failure(&error) => Attempt::TlsFailed,
                     Failure::Refused(_) => Attempt::Refused,
                     Failure::Broken(_) => Attempt::Broken,
                 };
@@ -267,8 +267,8 @@ enum Attempt {
     Answered(Reply),
     /// No connection was made, so nothing was sent.
     Refused,
-    /// The same, because the instance's certificate was rejected.
-    Untrusted,
+    /// The same, because the instance's certificate was rejected, or it does not speak TLS.
+    TlsFailed,
     /// The connection ended before the response.
     Broken,
 }

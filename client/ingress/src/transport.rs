@@ -86,8 +86,7 @@ impl Encryption {
     }
 }
 
-/// Whether a connection has failed because the instance's certificate was rejected.
-pub(crate) fn is_untrusted(error: &io::Error) -> bool {
-    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
-    matches!(cause, Some(rustls::Error::InvalidCertificate(_)))
+/// Whether a connection has failed in its handshake: the certificate was rejected, or the instance does not speak TLS.
+pub(crate) fn is_tls_failure(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>())
 }
