@@ -12,6 +12,7 @@ use orch_model::{Allocation, Nanos};
 use sha2::{Digest as _, Sha256};
 
 use crate::alloc::hooks::interpolate::Variables;
+use crate::alloc::hooks::restore_group_meta;
 use crate::alloc::ports::{LabelledPort, ports_of};
 use crate::probe::{HttpProbe, Probe, Verdict};
 
@@ -131,14 +132,21 @@ pub(crate) fn plan_services(inputs: &PlanInputs<'_>) -> Option<ServicePlan> {
     let group = inputs.alloc.task_group().filter(|group| group.has_services() || !inputs.own_addresses.is_empty())?;
     let ports: Vec<_> = ports_of(inputs.alloc).collect();
     let mut plan = ServicePlan { addresses: inputs.own_addresses.clone(), ..ServicePlan::default() };
+    let mut unknown_by_service = Vec::new();
     for (task, service) in group.all_services() {
         let tasks = providers(group, task, service);
         let key = ServiceKey::of(task.map(|task| task.name.as_str()), service);
         let mut variables = (inputs.variables)(tasks.first().copied().unwrap_or(0));
+        if task.is_none() && service.task_name.is_empty() {
+            for variables in [&mut variables.public].into_iter().chain(&mut variables.with_secrets) {
+                restore_group_meta(variables, &inputs.alloc.job, group);
+            }
+        }
         if let Some(reported) = inputs.reported.filter(|_| variables.is_incomplete) {
             variables.complete_from(reported, key);
         }
-        let mut own = used_variables(service, &variables.public);
+        let (mut own, unknown) = used_variables(service, &variables.public);
+        unknown_by_service.push(unknown);
         own.retain(|name, value| plan.variables.entry(name.clone()).or_insert_with(|| value.clone()) != value);
         let planner = Planner { inputs, group, ports: &ports, variables: &variables, tasks: &tasks };
         let asks_driver = [&service.address_mode].into_iter().chain(service.checks.iter().map(|it| &it.address_mode));
@@ -146,6 +154,11 @@ pub(crate) fn plan_services(inputs: &PlanInputs<'_>) -> Option<ServicePlan> {
             plan.asks_driver.extend(tasks.first());
         }
         plan.services.push(PlannedService { variables: own, ..planner.service(task, service) });
+    }
+    // A variable that its own task lacks stays as it is written. Servers would otherwise fill in that of another task.
+    for (service, unknown) in plan.services.iter_mut().zip(unknown_by_service) {
+        let of_others = unknown.into_iter().filter(|name| plan.variables.contains_key(name));
+        service.variables.extend(of_others.map(|name| (name.clone(), format!("${{{name}}}"))));
     }
     Some(plan)
 }
@@ -161,19 +174,21 @@ fn providers(group: &TaskGroup, task: Option<&Task>, service: &Service) -> Vec<u
     tasks.filter(|(_, task)| provides(task)).map(|(index, _)| index).collect()
 }
 
-/// The variables that others need to read the service's name, tags and metadata.
-fn used_variables(service: &Service, variables: &Variables) -> BTreeMap<String, String> {
-    let mut found = BTreeMap::new();
+/// The variables that others need to read the service's name, tags and metadata, and the names of those without a value.
+fn used_variables(service: &Service, variables: &Variables) -> (BTreeMap<String, String>, Vec<String>) {
+    let (mut found, mut unknown) = (BTreeMap::new(), Vec::new());
     let Service { name, tags, canary_tags, meta, canary_meta, .. } = service;
     let meta = meta.iter().chain(canary_meta).flat_map(|(key, value)| [key, value]);
     for text in [name].into_iter().chain(tags).chain(canary_tags).chain(meta) {
         replace_variables(text, |name| {
-            let value = variables.get(name)?;
-            found.insert(name.to_owned(), value.to_owned());
-            Some(value)
+            match variables.get(name) {
+                Some(value) => drop(found.insert(name.to_owned(), value.to_owned())),
+                None => unknown.push(name.to_owned()),
+            }
+            None
         });
     }
-    found
+    (found, unknown)
 }
 
 struct Planner<'a> {
@@ -539,6 +554,18 @@ mod tests {
         let reported = AllocServices { services, variables: planned.variables.clone(), addresses: Vec::new() };
         let unknown = |_| ServiceVariables { is_incomplete: true, ..ServiceVariables::default() };
         assert_eq!(plan_twins(&service, &unknown, Some(&reported)), planned);
+    }
+
+    #[test]
+    fn a_variable_of_one_task_is_not_filled_into_the_service_of_another() {
+        let service = Service { tags: vec!["${SITE}".into()], ..Service::default() };
+        for owner in [0, 1] {
+            let public = |task| if task == owner { site("shop") } else { Variables::default() };
+            let planned =
+                plan_twins(&service, &|task| ServiceVariables { public: public(task), ..Default::default() }, None);
+            assert_eq!(planned.variables, site("shop").env);
+            assert_eq!(planned.services[1 - owner].variables, site("${SITE}").env);
+        }
     }
 
     #[test]

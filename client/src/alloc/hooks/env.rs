@@ -7,7 +7,7 @@ use std::path::Path;
 use orch_driver::{FsIsolation, TaskDirs};
 use orch_model::job::{Service, Task, TaskGroup};
 use orch_model::node::NodeDescription;
-use orch_model::{Allocation, Mhz, NodeId};
+use orch_model::{Allocation, Job, Mhz, NodeId};
 use orch_network::namespace::INTERFACE;
 
 use super::interpolate::{Variables, sanitize};
@@ -217,6 +217,17 @@ fn meta(inputs: &EnvInputs<'_>) -> BTreeMap<String, String> {
             meta.entry(key.clone()).or_default();
         }
     }
+    meta_variables(meta)
+}
+
+/// Undoes what a task's `meta` overrides of that of its group and job.
+pub(crate) fn restore_group_meta(variables: &mut Variables, job: &Job, group: &TaskGroup) {
+    let meta = meta_variables(job.meta.clone().into_iter().chain(group.meta.clone()).collect());
+    let meta: Vec<_> = meta.into_iter().map(|(name, value)| (name, variables.interpolate(&value))).collect();
+    variables.env.extend(meta);
+}
+
+fn meta_variables(meta: BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut variables = BTreeMap::new();
     for (key, value) in meta {
         let name = sanitize(&key);

@@ -36,6 +36,7 @@ mod vault;
 mod volumes;
 
 pub(crate) use self::effects::{Changed, Effects};
+pub(crate) use self::env::restore_group_meta;
 pub(crate) use self::error::PrepareError;
 pub(crate) use self::identity::TaskIdentity;
 pub(crate) use self::report::{TaskReport, TaskReporter};
