@@ -17,6 +17,7 @@ pub(crate) fn write_action(value: &Value, out: &mut Vec<u8>) {
         | Value::Int(_)
         | Value::Float(_)
         | Value::Text(_)
+        | Value::Numeral(_)
         | Value::List(_)
         | Value::Map(_)
         | Value::Time(_)
@@ -39,7 +40,7 @@ fn write_value(value: &Value, out: &mut String) {
         Value::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
         Value::Int(number) => write!(out, "{number}").unwrap_or_default(),
         Value::Float(number) => out.push_str(&float_text(*number)),
-        Value::Text(text) => out.push_str(text),
+        Value::Text(text) | Value::Numeral(text) => out.push_str(text),
         Value::Item(item) => out.push_str(&item.value),
         Value::Bytes(bytes) => out.push_str(&String::from_utf8_lossy(bytes)),
         Value::Time(at) => out.push_str(&time_layout::default_text(at)),

@@ -128,12 +128,12 @@ impl<'a> Executor<'a, '_, '_> {
                     }
                 }
             }
-            Value::Int(count) => {
+            Value::Int(_) | Value::Numeral(_) if let Some(count) = value.as_int() => {
                 if branch.pipe.decl.len() > 1 {
                     let cause = "{{ range }} over a number takes one variable";
                     return Err(LineError::at(branch.pos.line, cause));
                 }
-                for number in 0..(*count).max(0) {
+                for number in 0..count.max(0) {
                     iterations += 1;
                     if self.iteration(branch, Value::Int(number), &Value::Int(number))? == Flow::Break {
                         break;
@@ -142,8 +142,10 @@ impl<'a> Executor<'a, '_, '_> {
             }
             Value::Nil => {}
             Value::Bool(_)
+            | Value::Int(_)
             | Value::Float(_)
             | Value::Text(_)
+            | Value::Numeral(_)
             | Value::Item(_)
             | Value::Bytes(_)
             | Value::Time(_)

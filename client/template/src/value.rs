@@ -37,6 +37,8 @@ pub(crate) enum Value {
     Int(i64),
     Float(f64),
     Text(Arc<str>),
+    /// A number in a response of Vault. In Nomad it is a string that is encoded without quotes; here it is an integer, too.
+    Numeral(Arc<str>),
     /// Data that is not UTF-8, such as a decoded secret. It can only be printed and encoded.
     Bytes(Arc<[u8]>),
     List(Arc<List>),
@@ -195,7 +197,9 @@ impl Value {
             Self::Nil | Self::Bool(_) | Self::Int(_) | Self::Float(_) | Self::Time(_) | Self::Scratch => {
                 ValueSize { weight: 32, depth: 0 }
             }
-            Self::Text(text) => ValueSize { weight: byte_count(text.len()).saturating_add(32), depth: 0 },
+            Self::Text(text) | Self::Numeral(text) => {
+                ValueSize { weight: byte_count(text.len()).saturating_add(32), depth: 0 }
+            }
             Self::Item(item) => ValueSize { weight: byte_count(item.value.len()).saturating_add(32), depth: 0 },
             Self::Bytes(bytes) => ValueSize { weight: byte_count(bytes.len()).saturating_add(32), depth: 0 },
             Self::List(list) => list.size,
@@ -218,6 +222,7 @@ impl Value {
             | Self::Int(_)
             | Self::Float(_)
             | Self::Text(_)
+            | Self::Numeral(_)
             | Self::Bytes(_)
             | Self::Time(_)
             | Self::Item(_)
@@ -233,6 +238,7 @@ impl Value {
             Self::Int(number) => *number != 0,
             Self::Float(number) => *number != 0.0,
             Self::Text(text) => !text.is_empty(),
+            Self::Numeral(_) => self.as_int() != Some(0),
             Self::Bytes(bytes) => !bytes.is_empty(),
             Self::List(list) => !list.items.is_empty(),
             Self::Map(map) | Self::Variable(map, _) => !map.entries.is_empty(),
@@ -248,6 +254,7 @@ impl Value {
             Self::Bool(_) => "bool",
             Self::Int(_) => "int",
             Self::Float(_) => "float64",
+            Self::Numeral(_) => "number",
             Self::Text(_) | Self::Item(_) => "string",
             Self::Bytes(_) => "bytes that are not UTF-8 text",
             Self::List(_) => "list",
@@ -257,10 +264,10 @@ impl Value {
         }
     }
 
-    /// The string, for strings and items of variables.
+    /// The string, for strings, numerals and items of variables.
     pub(crate) fn as_text(&self) -> Option<&Arc<str>> {
         match self {
-            Self::Text(text) => Some(text),
+            Self::Text(text) | Self::Numeral(text) => Some(text),
             Self::Item(item) => Some(&item.value),
             Self::Nil
             | Self::Bool(_)
@@ -284,6 +291,7 @@ impl Value {
             | Self::Int(_)
             | Self::Float(_)
             | Self::Text(_)
+            | Self::Numeral(_)
             | Self::Item(_)
             | Self::Bytes(_)
             | Self::List(_)
@@ -296,6 +304,7 @@ impl Value {
     pub(crate) fn as_int(&self) -> Option<i64> {
         match self {
             Self::Int(number) => Some(*number),
+            Self::Numeral(text) => text.parse().ok(),
             Self::Map(map) => map.record.as_ref()?.number,
             Self::Nil
             | Self::Bool(_)
@@ -323,6 +332,7 @@ impl PartialEq for Value {
             (Self::Nil, Self::Nil) | (Self::Scratch, Self::Scratch) => true,
             (Self::Bool(a), Self::Bool(b)) => a == b,
             (Self::Int(a), Self::Int(b)) => a == b,
+            (Self::Int(a), b @ Self::Numeral(_)) | (b @ Self::Numeral(_), Self::Int(a)) => b.as_int() == Some(*a),
             (Self::Float(a), Self::Float(b)) => a == b,
             (Self::Bytes(a), Self::Bytes(b)) => a == b,
             (Self::List(a), Self::List(b)) => a.items == b.items,

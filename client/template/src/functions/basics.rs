@@ -60,7 +60,7 @@ pub(super) fn weight(values: &[Value]) -> usize {
 /// The length of a string in bytes, or the number of entries of a list or map.
 pub(super) fn length(value: &Value) -> Option<usize> {
     match value {
-        Value::Text(text) => Some(text.len()),
+        Value::Text(text) | Value::Numeral(text) => Some(text.len()),
         Value::Item(item) => Some(item.value.len()),
         Value::Bytes(bytes) => Some(bytes.len()),
         Value::List(list) => Some(list.items.len()),

@@ -115,6 +115,9 @@ fn to_toml(value: &Value) -> Option<toml::Value> {
         Value::Bool(value) => toml::Value::Boolean(*value),
         Value::Int(number) => toml::Value::Integer(*number),
         Value::Float(number) => toml::Value::Float(*number),
+        Value::Numeral(text) => {
+            value.as_int().map_or_else(|| toml::Value::String(text.to_string()), toml::Value::Integer)
+        }
         Value::List(list) => toml::Value::Array(list.items.iter().map(to_toml).collect::<Option<_>>()?),
         Value::Map(map) | Value::Variable(map, _) => toml::Value::Table(to_table(&map.entries)?),
         Value::Text(_) | Value::Item(_) | Value::Bytes(_) | Value::Time(_) | Value::Scratch => {
@@ -149,6 +152,7 @@ fn write_json(out: &mut String, value: &Value, style: JsonStyle, depth: usize) -
         Value::Int(number) => write!(out, "{number}").unwrap_or_default(),
         Value::Map(_) if value.as_int().is_some() => write!(out, "{}", value.as_int().unwrap_or(0)).unwrap_or_default(),
         Value::Float(number) => out.push_str(&json_number(*number)?),
+        Value::Numeral(text) => out.push_str(text),
         Value::Time(at) => write_text(out, &time_layout::rfc3339(at), style.escaped),
         Value::Text(_) | Value::Item(_) | Value::Bytes(_) | Value::Scratch => {
             write_text(out, &display::to_text(value), style.escaped);

@@ -27,11 +27,14 @@ pub(crate) fn get(value: &Value, name: &str, strict: bool) -> Result<Value, Eval
             ("Metadata" | "Parent", Some(variable)) => nomad::field(variable, name).unwrap_or_else(none),
             _ => Err(no_field(name, value)),
         },
+        Value::Numeral(text) if name == "String" => Ok(Value::Text(text.clone())),
+        Value::Numeral(_) if name == "Int64" => value.as_int().map(Value::Int).ok_or_else(|| no_field(name, value)),
         Value::Time(at) => time::field(at, name).ok_or_else(|| no_field(name, value)),
         Value::Bool(_)
         | Value::Int(_)
         | Value::Float(_)
         | Value::Text(_)
+        | Value::Numeral(_)
         | Value::Bytes(_)
         | Value::List(_)
         | Value::Scratch => Err(no_field(name, value)),

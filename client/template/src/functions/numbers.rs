@@ -48,7 +48,7 @@ fn parse(args: &[Value], what: &str, read: impl Fn(&str) -> Option<Value>) -> Re
 fn not_zero(args: &[Value]) -> Result<(), EvalError> {
     let [by, _] = exactly(args)?;
     match by {
-        Value::Int(0) => Err("division by zero".into()),
+        Value::Int(_) | Value::Numeral(_) if by.as_int() == Some(0) => Err("division by zero".into()),
         Value::Float(number) if *number == 0.0 => Err("division by zero".into()),
         _ => Ok(()),
     }
@@ -61,8 +61,8 @@ fn calculate(
     on_floats: fn(f64, f64) -> f64,
 ) -> Result<Value, EvalError> {
     let [b, a] = exactly(args)?;
-    if let (Value::Int(a), Value::Int(b)) = (a, b) {
-        return on_ints(*a, *b).map(Value::Int).ok_or_else(|| "the result is too large".into());
+    if let (Some(a), Some(b)) = (a.as_int(), b.as_int()) {
+        return on_ints(a, b).map(Value::Int).ok_or_else(|| "the result is too large".into());
     }
     Ok(Value::Float(on_floats(float(a)?, float(b)?)))
 }
@@ -73,6 +73,7 @@ pub(super) fn float(value: &Value) -> Result<f64, EvalError> {
     match value {
         Value::Int(number) => Ok(*number as f64),
         Value::Float(number) => Ok(*number),
+        Value::Numeral(text) => text.parse().map_err(|_| expected("a number", value)),
         value => Err(expected("a number", value)),
     }
 }

@@ -54,6 +54,7 @@ fn format_in_advance(
                 ('v', Value::Float(_) | Value::List(_) | Value::Map(_) | Value::Variable(..))
                 | ('s' | 'q', Value::Map(_)) => *slot = Value::text(display::to_text(slot)),
                 ('d', value @ Value::Map(_)) => *slot = value.as_int().map_or_else(|| value.clone(), Value::Int),
+                ('s' | 'q', Value::Numeral(text)) => *slot = Value::Text(Arc::clone(text)),
                 (_, Value::List(list)) => {
                     *slot = format_items(ctx, &directive, &list.items)?;
                     directive = "%s".to_owned();
@@ -107,6 +108,7 @@ fn to_go(value: &Value) -> Go {
         Value::Int(number) => Go::Int(*number),
         Value::Float(number) => Go::Float(*number),
         Value::Text(text) => Go::String(text.clone()),
+        Value::Numeral(text) => value.as_int().map_or_else(|| Go::String(text.clone()), Go::Int),
         Value::Item(item) => Go::String(item.value.clone()),
         Value::List(list) => Go::List(list.items.iter().map(to_go).collect()),
         Value::Map(map) | Value::Variable(map, _) => {

@@ -103,7 +103,7 @@ fn kind(value: &Value) -> &'static str {
         Value::Bool(_) => "bool",
         Value::Int(_) => "int",
         Value::Float(_) => "float64",
-        Value::Text(_) | Value::Item(_) | Value::Bytes(_) => "string",
+        Value::Text(_) | Value::Numeral(_) | Value::Item(_) | Value::Bytes(_) => "string",
         Value::List(_) => "slice",
         Value::Map(_) | Value::Variable(..) => "map",
         Value::Time(_) | Value::Scratch => "struct",
@@ -117,6 +117,7 @@ pub(super) fn type_of(value: &Value) -> &'static str {
         Value::List(_) => "[]interface {}",
         Value::Map(_) | Value::Variable(..) => "map[string]interface {}",
         Value::Time(_) => "time.Time",
+        Value::Numeral(_) => "json.Number",
         Value::Bool(_) | Value::Int(_) | Value::Float(_) => kind(value),
         Value::Text(_) | Value::Item(_) | Value::Bytes(_) | Value::Scratch => kind(value),
     }

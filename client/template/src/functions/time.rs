@@ -63,6 +63,7 @@ fn now() -> Zoned {
 fn time(value: &Value) -> Result<Zoned, EvalError> {
     match value {
         Value::Time(at) => Ok(at.with_time_zone(TimeZone::UTC)),
+        Value::Numeral(_) if let Some(seconds) = value.as_int() => time(&Value::Int(seconds)),
         Value::Int(seconds) => Timestamp::from_second(*seconds)
             .map(|at| at.to_zoned(TimeZone::UTC))
             .map_err(|_| EvalError(format!("{seconds} seconds since 1970 are out of range"))),

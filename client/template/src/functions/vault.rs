@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 use super::{FunctionTable, exactly, text};
 use crate::context::RenderContext;
 use crate::data::{Dependency, VaultRequest};
-use crate::value::{Entries, EvalError, Value};
+use crate::value::{Entries, EvalError, Record, Value};
 
 /// A field's name in templates, its name in Vault's response, and its value if the response has `null`.
 type Field = (&'static str, &'static str, fn() -> Result<Value, EvalError>);
@@ -31,53 +31,87 @@ const AUTH_FIELDS: &[Field] = &[
     ("Renewable", "renewable", || Ok(Value::Bool(false))),
 ];
 
+/// The fields of a secret, as `toJSON` orders them.
+const SECRET_ORDER: &[&str] =
+    &["RequestID", "LeaseID", "LeaseDuration", "Renewable", "Data", "Warnings", "Auth", "WrapInfo"];
+const AUTH_ORDER: &[&str] = &["ClientToken", "Accessor", "Policies", "Metadata", "LeaseDuration", "Renewable"];
+
 pub(super) const TABLE: FunctionTable = &[
     ("secret", |ctx, args| {
+        let (path, values) = path_and_values(args)?;
+        let request = if args.len() == 1 { VaultRequest::Read(path) } else { VaultRequest::Write(path, values) };
         // The response to a write may have no body.
-        let Some(response) = ask(ctx, request(args)?)?.filter(|response| !response.is_null()) else {
+        let Some(response) = ask(ctx, request)?.filter(|response| !response.is_null()) else {
             return Ok(Value::Nil);
         };
-        let mut entries = fields(&response, SECRET_FIELDS)?;
-        let auth = &response["auth"];
-        entries
-            .insert("Auth".into(), if auth.is_null() { Value::Nil } else { Value::map(fields(auth, AUTH_FIELDS)?)? });
-        Value::map(entries)
+        let auth = match &response["auth"] {
+            Json::Null => Value::Nil,
+            auth => Value::record(Record::of(AUTH_ORDER), fields(auth, AUTH_FIELDS)?)?,
+        };
+        Value::record(Record::of(SECRET_ORDER), fields(&response, SECRET_FIELDS)?.into_iter().chain([("Auth", auth)]))
     }),
     ("secrets", |ctx, args| {
         let [path] = exactly(args)?;
-        let response = ask(ctx, VaultRequest::List(text(path)?.to_owned()))?;
+        let response = match text(path)?.trim() {
+            "" => None,
+            path => ask(ctx, VaultRequest::List(path.to_owned()))?,
+        };
         let names = response.as_ref().and_then(|response| response.pointer("/data/keys"));
         names.map_or_else(|| Value::list(Vec::new()), from_json)
     }),
     ("pkiCert", |ctx, args| {
-        let Some(response) = ask(ctx, request(args)?)? else { return Ok(Value::Nil) };
-        let names = [("Cert", "certificate"), ("Key", "private_key"), ("CA", "issuing_ca"), ("CAChain", "ca_chain")];
-        let mut entries = Entries::new();
-        for (name, field) in names {
-            let found = response.get("data").and_then(|data| data.get(field));
-            entries.insert(name.into(), found.map_or_else(|| Ok(Value::text("")), from_json)?);
-        }
-        // Both `.Cert` and `.Data.Cert` are in use.
-        let data = Value::map(entries.clone())?;
-        entries.insert("Data".into(), data);
-        Value::map(entries)
+        let (path, values) = path_and_values(args)?;
+        // Roles issue on a write, even without values. Other paths, such as `pki/cert/ca`, can only be read.
+        let is_read = args.len() == 1 && !path.split('/').any(|part| part == "issue");
+        let request = if is_read { VaultRequest::Read(path) } else { VaultRequest::Write(path, values) };
+        ask(ctx, request)?.map_or(Ok(Value::Nil), |response| certificate(&response["data"]))
     }),
 ];
 
-fn fields(object: &Json, fields: &[Field]) -> Result<Entries, EvalError> {
+fn fields(object: &Json, fields: &[Field]) -> Result<Vec<(&'static str, Value)>, EvalError> {
     let entry = |(name, key, zero): &Field| {
-        let value = &object[*key];
-        Ok(((*name).into(), if value.is_null() { zero()? } else { from_json(value)? }))
+        let value = match &object[*key] {
+            Json::Null => zero()?,
+            // Unlike the numbers in `Data`, these are integers in Nomad.
+            value => value.as_i64().map_or_else(|| from_json(value), |number| Ok(Value::Int(number)))?,
+        };
+        Ok((*name, value))
     };
     fields.iter().map(entry).collect()
 }
 
-/// A path alone is read. With `key=value` arguments, they are written to it; `""` writes without any.
-fn request(args: &[Value]) -> Result<VaultRequest, EvalError> {
+/// The result of `pkiCert`.
+fn certificate(data: &Json) -> Result<Value, EvalError> {
+    let chain = data["ca_chain"].as_array().into_iter().flatten().map(|it| pem_block(it, "CERTIFICATE"));
+    let fields = [
+        ("Cert", pem_block(&data["certificate"], "CERTIFICATE")),
+        ("Key", pem_block(&data["private_key"], "PRIVATE KEY")),
+        ("CA", pem_block(&data["issuing_ca"], "CERTIFICATE")),
+        ("CAChain", Value::list(chain.collect())?),
+    ];
+    let record = || Record::of(&["Cert", "Key", "CA", "CAChain"]);
+    // Both `.Cert` and `.Data.Cert` are in use.
+    let data = Value::record(record(), fields.clone())?;
+    Value::record(record(), fields.into_iter().chain([("Data", data)]))
+}
+
+/// The first PEM block whose label ends with `label`; all of the text if there is none, as with `format=der`.
+///
+/// With `format=pem_bundle`, the field `certificate` has the key, too. Unlike in Vault's response, the block ends with a
+/// line break, so that `{{ .Cert }}{{ .Key }}` is a valid file.
+fn pem_block(field: &Json, label: &str) -> Value {
+    let text = field.as_str().unwrap_or_default();
+    let end = format!("{label}-----");
+    let block = text.split("-----BEGIN ").skip(1).map(str::trim_end).find(|block| block.ends_with(&end));
+    Value::text(block.map_or_else(|| text.to_owned(), |block| format!("-----BEGIN {block}\n")))
+}
+
+/// The path, and the `key=value` arguments after it. `""` is allowed among those, for a write without values.
+fn path_and_values(args: &[Value]) -> Result<(String, BTreeMap<String, String>), EvalError> {
     let [path, values @ ..] = args else { return Err("takes a path, and `key=value` to write".into()) };
-    let path = text(path)?.to_owned();
-    if values.is_empty() {
-        return Ok(VaultRequest::Read(path));
+    let path = text(path)?.trim().to_owned();
+    if path.is_empty() {
+        return Err("the path is empty".into());
     }
     let mut pairs = BTreeMap::new();
     for value in values {
@@ -89,7 +123,7 @@ fn request(args: &[Value]) -> Result<VaultRequest, EvalError> {
             }
         }
     }
-    Ok(VaultRequest::Write(path, pairs))
+    Ok((path, pairs))
 }
 
 fn ask(ctx: &mut RenderContext<'_>, request: VaultRequest) -> Result<Option<Json>, EvalError> {
@@ -104,7 +138,7 @@ fn from_json(value: &Json) -> Result<Value, EvalError> {
     match value {
         Json::Null => Ok(Value::Nil),
         Json::Bool(value) => Ok(Value::Bool(*value)),
-        Json::Number(number) => Ok(number.as_i64().map_or_else(|| Value::text(number.to_string()), Value::Int)),
+        Json::Number(number) => Ok(Value::Numeral(number.to_string().into())),
         Json::String(text) => Ok(Value::text(text.as_str())),
         Json::Array(items) => Value::list(items.iter().map(from_json).collect::<Result<_, _>>()?),
         Json::Object(entries) => {

@@ -43,7 +43,7 @@ impl YamlWriter<'_, '_> {
     fn node(&mut self, value: &Value, indent: usize) -> Result<(), EvalError> {
         match value {
             Value::Nil => self.out.push_str("null"),
-            Value::Bool(_) | Value::Int(_) => self.out.push_str(&display::to_text(value)),
+            Value::Bool(_) | Value::Int(_) | Value::Numeral(_) => self.out.push_str(&display::to_text(value)),
             Value::Float(number) if number.is_nan() => self.out.push_str(".nan"),
             Value::Float(number) if number.is_infinite() => {
                 self.out.push_str(if *number > 0.0 { ".inf" } else { "-.inf" })
