@@ -20,7 +20,7 @@ help:
 	@echo 'make test-guest  tests of control groups in an emulated machine that has version 2 alone'
 	@echo 'make test-kms   keys of real key management services, and secrets of OpenBao'
 	@echo 'make test-upgrade  upgrades a cluster of each release agent by agent, under writes'
-	@echo 'make compare    puts the same cases to orch, Traefik and Nomad; `make test` uses their recorded answers'
+	@echo 'make compare    puts the same cases to orch, Traefik, Nomad and Vault; `make test` uses their recorded answers'
 	@echo 'make fuzz       damaged input for each parser; FOR=10m for each, TARGET=templates for one'
 	@echo 'make check      format, dependencies, lints, doctests, documentation: what CI runs beside the tests'
 	@echo 'make dist       a tarball and a Debian package, for glibc 2.28 and later'

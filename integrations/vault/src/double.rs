@@ -1,6 +1,6 @@
 //! A double of Vault, for tests of its users.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
@@ -24,11 +24,14 @@ const ROOT: &str = "root";
 /// The period of tokens whose role names none.
 const USUAL_LEASE: u64 = 1800;
 
+/// What version 1 key-value engines give as `lease_duration`: 32 days.
+const VERSION_1_LEASE: u64 = 2_764_800;
+
 /// Keeps what is written to it, and gives tokens for identities whose audience fits their role. It checks no signatures,
 /// and every token may do everything. It listens until it is dropped.
 ///
-/// Its responses have the shapes of Vault 2.0. `secret/` is a version 2 key-value engine, `database/creds/` gives leases,
-/// and `pki/issue/` certificates.
+/// Its responses have the shapes of Vault 2.0. `kv/` and `secret/` are key-value engines of versions 1 and 2,
+/// `database/creds/` gives leases, and `pki/issue/` certificates. `make compare` has orch read the same from it and from Vault.
 #[derive(Debug)]
 pub struct VaultDouble {
     address: SocketAddr,
@@ -225,7 +228,8 @@ impl Contents {
         }
         if is_list {
             let below = format!("{}/", path.replace("/metadata", "/data"));
-            let names: Vec<_> = self.documents.keys().filter_map(|known| known.strip_prefix(&below)).collect();
+            let paths = self.documents.keys().filter_map(|known| known.strip_prefix(&below));
+            let names: BTreeSet<_> = paths.filter_map(|path| path.split_inclusive('/').next()).collect();
             if !names.is_empty() {
                 return (StatusCode::OK, unleased(&json!({ "keys": names })));
             }
@@ -233,21 +237,34 @@ impl Contents {
         let Some(found) = self.documents.get(path).filter(|_| !is_list) else {
             return (StatusCode::NOT_FOUND, json!({ "errors": [] }));
         };
-        let data = if path.starts_with("secret/data/") {
-            json!({ "data": found["data"], "metadata": {} })
-        } else {
-            found.clone()
-        };
-        (StatusCode::OK, unleased(&data))
+        if path.starts_with("secret/data/") {
+            let metadata = json!({ "version": 1, "destroyed": false, "deletion_time": "", "custom_metadata": null });
+            return (StatusCode::OK, unleased(&json!({ "data": found["data"], "metadata": metadata })));
+        }
+        let mut response = unleased(found);
+        if path.starts_with("kv/") {
+            response["lease_duration"] = json!(VERSION_1_LEASE);
+        }
+        (StatusCode::OK, response)
     }
 
     fn certificate(&mut self, body: &Value) -> Answer {
         self.issued += 1;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let pem = |label: &str, text: &str| {
+            format!("-----BEGIN {label}-----\n{}\n-----END {label}-----", STANDARD.encode(text))
+        };
+        let mut certificate = pem("CERTIFICATE", &format!("{} for {}", self.issued, body["common_name"]));
+        let (key, ca) = (pem("EC PRIVATE KEY", "key"), pem("CERTIFICATE", "authority"));
+        if body["format"] == "pem_bundle" {
+            certificate = format!("{key}\n{certificate}\n{ca}");
+        }
         let data = json!({
-            "certificate": format!("certificate {} for {}", self.issued, body["common_name"].as_str().unwrap_or_default()),
-            "private_key": "key",
-            "issuing_ca": "authority",
+            "certificate": certificate,
+            "private_key": key,
+            "private_key_type": "ec",
+            "issuing_ca": ca,
+            "ca_chain": [ca],
             "expiration": now + 3600,
         });
         (StatusCode::OK, unleased(&data))
@@ -261,7 +278,7 @@ fn is_short(path: &str) -> bool {
 }
 
 fn unleased(data: &Value) -> Value {
-    json!({ "lease_id": "", "lease_duration": 0, "renewable": false, "data": data, "auth": null })
+    json!({ "request_id": "1", "lease_id": "", "lease_duration": 0, "renewable": false, "data": data, "auth": null })
 }
 
 fn leased(id: &Value, lease: Duration, data: &Value) -> Value {
@@ -270,6 +287,8 @@ fn leased(id: &Value, lease: Duration, data: &Value) -> Value {
 
 fn issued(token: &str, lease: Duration) -> Value {
     let mut response = unleased(&Value::Null);
-    response["auth"] = json!({ "client_token": token, "lease_duration": lease.as_secs(), "renewable": true });
+    response["auth"] = json!({
+        "client_token": token, "accessor": "1", "policies": ["default"], "lease_duration": lease.as_secs(), "renewable": true,
+    });
     response
 }

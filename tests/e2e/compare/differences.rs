@@ -4,7 +4,7 @@ use std::fs;
 
 use serde::Deserialize;
 
-use super::{Answers, assert_recorded, assert_same, is_updating, read_toml, root};
+use super::{Answers, assert_recorded, assert_same, is_updating, read_answers, read_toml, root};
 
 const PAGE: &str = "docs/nomad-compatibility.md";
 const BEGIN: &str = "<!-- from tests/compare/differences.toml -->\n";
@@ -20,6 +20,8 @@ struct Differences {
 #[serde(deny_unknown_fields)]
 struct Difference {
     peer: String,
+    /// The directory of its cases in `tests/compare`, unless that has the name of the peer.
+    suite: Option<String>,
     subject: String,
     /// What orch does instead.
     orch: String,
@@ -32,25 +34,34 @@ struct Difference {
     headers: Vec<String>,
 }
 
-fn of_peer(peer: &str) -> impl Iterator<Item = Difference> {
-    read_toml::<Differences>("differences.toml").difference.into_iter().filter(move |it| it.peer == peer)
+fn of_suite(suite: &str) -> impl Iterator<Item = Difference> {
+    let all = read_toml::<Differences>("differences.toml").difference.into_iter();
+    all.filter(move |it| it.suite.as_ref().unwrap_or(&it.peer).eq_ignore_ascii_case(suite))
 }
 
-pub(super) fn ignored_headers(peer: &str) -> Vec<String> {
-    of_peer(peer).flat_map(|difference| difference.headers).collect()
+pub(super) fn ignored_headers(suite: &str) -> Vec<String> {
+    of_suite(suite).flat_map(|difference| difference.headers).collect()
+}
+
+/// The answers that orch should give: those of the peer, and its own in the listed cases.
+pub(super) fn expected_of_orch(suite: &str) -> Answers {
+    let mut expected = read_answers(&format!("{suite}/answers.txt"));
+    expected.extend(read_answers(&format!("{suite}/answers-of-orch.txt")));
+    expected
 }
 
 /// Asserts that orch answers as the peer does, except in the listed cases, where it answers as it is recorded to.
 #[track_caller]
-pub(super) fn assert_only_listed(peer: &str, mut of_peer: Answers, mut of_orch: Answers) {
+pub(super) fn assert_only_listed(suite: &str, mut of_orch: Answers) {
+    let mut of_peer = read_answers(&format!("{suite}/answers.txt"));
     let mut differing = Answers::new();
-    for case in self::of_peer(peer).flat_map(|difference| difference.cases) {
+    for case in of_suite(suite).flat_map(|difference| difference.cases) {
         let own = of_orch.remove(&case).unwrap_or_else(|| panic!("differences.toml: there is no case {case:?}"));
         assert_ne!(of_peer.remove(&case).as_ref(), Some(&own), "differences.toml: {case:?} does not differ");
         differing.insert(case, own);
     }
-    assert_same(peer, &of_peer, &of_orch);
-    assert_recorded(&format!("{}/answers-of-orch.txt", peer.to_lowercase()), &differing);
+    assert_same("the peer's answer", &of_peer, &of_orch);
+    assert_recorded(&format!("{suite}/answers-of-orch.txt"), &differing);
 }
 
 #[test]

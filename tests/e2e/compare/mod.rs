@@ -3,16 +3,29 @@
 //! The cases and the answers of the peers are in `tests/compare`. Where `ORCH_PEERS` names the directory of their
 //! programs, as in `make compare`, the peers are asked again. `UPDATE_GOLDEN=1` then records what they answer.
 
+mod cron;
 mod differences;
+mod drains;
 mod instance;
 mod nomad;
+mod nomad_agent;
+mod services;
 mod traefik;
+mod vault;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 use std::{env, fs};
 
+use anyhow::{Result, ensure};
+use orch_tests::wait::try_wait_for;
 use serde::de::DeserializeOwned;
+
+use crate::SOON;
+
+/// An answer that is to be recorded must have stayed the same for this long.
+const SETTLED: Duration = Duration::from_secs(6);
 
 /// By case: each question, followed by the lines of its answer.
 type Answers = BTreeMap<String, String>;
@@ -36,6 +49,24 @@ fn peer(program: &str) -> Option<PathBuf> {
 
 fn is_updating() -> bool {
     env::var_os("UPDATE_GOLDEN").is_some()
+}
+
+/// Observes a cluster until its answers are the expected ones, and returns the last that it has seen.
+///
+/// Nothing is expected while answers are recorded: then it waits until they no longer change.
+#[track_caller]
+fn settle(is_expected: &dyn Fn(&Answers) -> bool, observe: &dyn Fn() -> Result<Answers>) -> Answers {
+    let (mut last, mut since) = (None, Instant::now());
+    let settled = try_wait_for(SOON, || {
+        let answers = observe()?;
+        if last.as_ref() != Some(&answers) {
+            since = Instant::now();
+        }
+        let answers = last.insert(answers);
+        ensure!(if is_updating() { since.elapsed() > SETTLED } else { is_expected(answers) }, "not settled");
+        Ok(())
+    });
+    last.unwrap_or_else(|| panic!("there are no answers: {settled:?}"))
 }
 
 fn read_answers(name: &str) -> Answers {

@@ -1,22 +1,16 @@
 //! Templates in orch and in Nomad. Each gets the same variables, services and jobs through its API.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::net::Ipv4Addr;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
 
 use anyhow::ensure;
-use orch_tests::api::{Api, HTTP_PORT, text};
-use orch_tests::{Cluster, address, jobs, wait_for};
+use orch_tests::api::{Api, text};
+use orch_tests::{Cluster, jobs, wait_for};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Answers, assert_recorded, differences, peer, read_answers, read_toml};
+use super::nomad_agent::Nomad;
+use super::{Answers, assert_recorded, differences, read_toml};
 use crate::SOON;
-
-const PEER: &str = "Nomad";
-const ANSWERS: &str = "nomad/answers.txt";
 
 /// `tests/compare/nomad/cases.toml` explains the fields.
 #[derive(Deserialize)]
@@ -39,16 +33,7 @@ struct Service {
 impl Cases {
     fn answers(&self, api: Api) -> Answers {
         self.create_data(api);
-        let together: Vec<Vec<&str>> = self.templates.values().map(|case| case.lines().collect()).collect();
-        let mut outputs = render(api, "together", &together);
-        let failed = together.iter().flatten().filter(|template| !outputs.contains_key(*template));
-        let alone: Vec<_> = failed.map(|template| vec![*template]).collect();
-        outputs.extend(render(api, "alone", &alone));
-        let answer = |template| {
-            let output = outputs.get(template).map_or_else(|| "fails".to_owned(), |output| json!(output).to_string());
-            format!("? {template}\n{output}\n")
-        };
-        self.templates.iter().map(|(name, case)| (name.clone(), case.lines().map(answer).collect())).collect()
+        template_answers(api, &self.templates, &Value::Null)
     }
 
     fn create_data(&self, api: Api) {
@@ -75,9 +60,24 @@ impl Cases {
     }
 }
 
+/// Renders the cases, one template a line, in tasks with this `vault` block.
+pub(super) fn template_answers(api: Api, cases: &BTreeMap<String, String>, vault: &Value) -> Answers {
+    let together: Vec<Vec<&str>> = cases.values().map(|case| case.lines().collect()).collect();
+    let mut outputs = render(api, "together", &together, vault);
+    let failed = together.iter().flatten().filter(|template| !outputs.contains_key(*template));
+    let alone: Vec<_> = failed.map(|template| vec![*template]).collect();
+    outputs.extend(render(api, "alone", &alone, vault));
+    let answer = |template| {
+        let output = outputs.get(template).map_or_else(|| "fails".to_owned(), |output| json!(output).to_string());
+        format!("? {template}\n{output}\n")
+    };
+    cases.iter().map(|(name, case)| (name.clone(), case.lines().map(answer).collect())).collect()
+}
+
 /// Renders each list of templates in one task. Returns the outputs by template, except those of failed tasks.
-fn render<'a>(api: Api, job_id: &str, tasks: &[Vec<&'a str>]) -> BTreeMap<&'a str, String> {
-    let groups: Value = tasks.iter().enumerate().map(|(position, templates)| group(position, templates)).collect();
+fn render<'a>(api: Api, job_id: &str, tasks: &[Vec<&'a str>], vault: &Value) -> BTreeMap<&'a str, String> {
+    let groups: Value =
+        tasks.iter().enumerate().map(|(position, templates)| group(position, templates, vault)).collect();
     api.register(&json!({"ID": job_id, "Name": "cases", "Type": "batch", "TaskGroups": groups})).unwrap();
     let allocs = wait_for("all tasks have ended", SOON, || {
         let allocs = api.get(&format!("/v1/job/{job_id}/allocations"))?.as_array().cloned().unwrap_or_default();
@@ -102,7 +102,7 @@ fn render<'a>(api: Api, job_id: &str, tasks: &[Vec<&'a str>]) -> BTreeMap<&'a st
     outputs
 }
 
-fn group(name: usize, templates: &[&str]) -> Value {
+fn group(name: usize, templates: &[&str], vault: &Value) -> Value {
     let template =
         |(position, text)| json!({"DestPath": format!("local/{position}"), "EmbeddedTmpl": text, "ChangeMode": "noop"});
     json!({
@@ -113,6 +113,7 @@ fn group(name: usize, templates: &[&str]) -> Value {
         "Tasks": [{
             "Name": "main", "Driver": "raw_exec",
             "Config": {"command": "/bin/true"},
+            "Vault": vault,
             "Env": {"GREETING": "hello", "EMPTY": ""},
             "Resources": {"CPU": 1, "MemoryMB": 10},
             "LogConfig": {"MaxFiles": 1, "MaxFileSizeMB": 1, "Disabled": true},
@@ -121,65 +122,12 @@ fn group(name: usize, templates: &[&str]) -> Value {
     })
 }
 
-struct Nomad(Child);
-
-impl Nomad {
-    /// Starts a development agent that connects to nothing but its own address.
-    fn start(program: &Path, directory: &Path, ip: Ipv4Addr) -> Self {
-        let config = format!(
-            r#"
-bind_addr            = "{ip}"
-data_dir             = "{}"
-disable_update_check = true
-ports {{ http = {HTTP_PORT} }}
-advertise {{
-  http = "{ip}"
-  rpc  = "{ip}"
-  serf = "{ip}"
-}}
-consul {{
-  address          = "{ip}:8500"
-  auto_advertise   = false
-  server_auto_join = false
-  client_auto_join = false
-}}
-client {{
-  cpu_total_compute       = 8000
-  gc_max_allocs           = 1000
-  gc_disk_usage_threshold = 100
-  options = {{
-    "driver.allowlist"     = "raw_exec"
-    "fingerprint.denylist" = "env_aws,env_gce,env_azure,env_digitalocean"
-  }}
-}}
-"#,
-            directory.join("nomad").display()
-        );
-        let path = directory.join("nomad.hcl");
-        fs::write(&path, config).unwrap();
-        let mut command = Command::new(program);
-        command.args(["agent", "-dev", "-log-level=error", "-config"]).arg(path);
-        Self(command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").stdin(Stdio::null()).spawn().unwrap())
-    }
-}
-
-impl Drop for Nomad {
-    fn drop(&mut self) {
-        // Unlike a kill, this lets it stop its tasks and unmount their directories.
-        drop(Command::new("kill").args(["-INT", &self.0.id().to_string()]).status());
-        drop(self.0.wait());
-    }
-}
-
 #[test]
 fn templates_are_rendered_as_nomad_renders_them() {
     let (cluster, cases) = (Cluster::empty(), read_toml::<Cases>("nomad/cases.toml"));
-    if let Some(program) = peer("nomad") {
-        let ip = address::claim();
-        let _running = Nomad::start(&program, cluster.dir(), ip);
-        Api::new(ip).wait_nodes(1, SOON);
-        assert_recorded(ANSWERS, &cases.answers(Api::new(ip).with_timeout(SOON)));
+    if let Some(nomad) = Nomad::dev(&cluster, "") {
+        assert_recorded("nomad/answers.txt", &cases.answers(nomad.api()));
     }
     let agent = cluster.dev();
-    differences::assert_only_listed(PEER, read_answers(ANSWERS), cases.answers(agent.api().with_timeout(SOON)));
+    differences::assert_only_listed("nomad", cases.answers(agent.api().with_timeout(SOON)));
 }

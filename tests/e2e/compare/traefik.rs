@@ -1,6 +1,7 @@
 //! The ingress beside Traefik. Both read the same services from one agent, and pass requests on to the same instance.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -12,10 +13,10 @@ use orch_tests::{Agent, Cluster, Role, address, jobs, wait_for};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Answers, assert_recorded, differences, instance, peer, read_answers, read_toml};
+use super::{Answers, assert_recorded, differences, instance, peer, read_toml};
 use crate::SOON;
 
-const PEER: &str = "Traefik";
+const SUITE: &str = "traefik";
 const ANSWERS: &str = "traefik/answers.txt";
 
 /// Headers that describe one connection or one body.
@@ -37,6 +38,8 @@ struct Case {
     rule: Option<String>,
     middlewares: Vec<String>,
     tags: Vec<String>,
+    transport: Option<String>,
+    is_instance_plain: bool,
     requests: Vec<String>,
 }
 
@@ -59,7 +62,7 @@ fn cases() -> BTreeMap<String, Case> {
 }
 
 impl Case {
-    fn service(&self, name: &str, instance: SocketAddr) -> Value {
+    fn service(&self, name: &str, instance: SocketAddr, tls_instance: SocketAddr) -> Value {
         let mut tags = vec![
             format!(
                 "routers.NAME.rule={}",
@@ -73,6 +76,13 @@ impl Case {
         }
         let used: Vec<_> = (0..self.middlewares.len()).map(|position| format!("NAME-{position}")).collect();
         tags.extend((!used.is_empty()).then(|| format!("routers.NAME.middlewares={}", used.join(","))));
+        if let Some(transport) = &self.transport {
+            let port = if self.is_instance_plain { instance.port() } else { tls_instance.port() };
+            let mut options = vec![format!("server.port={port}"), "server.scheme=https".to_owned()];
+            options.extend((!transport.is_empty()).then(|| format!("serverstransport={transport}")));
+            tags.extend(options.iter().map(|option| format!("services.NAME-tls.loadbalancer.{option}")));
+            tags.extend(["routers.NAME.service=NAME-tls", "routers.NAME-ready.service=NAME"].map(str::to_owned));
+        }
         tags.extend(self.tags.iter().cloned());
         let complete = |tag: &String| {
             let prefix = if tag.starts_with("tcp.") { "traefik." } else { "traefik.http." };
@@ -105,7 +115,7 @@ impl Proxy {
                 Ok(())
             });
         }
-        let ignored = differences::ignored_headers(PEER);
+        let ignored = differences::ignored_headers(SUITE);
         let answers = |(name, case): (&String, &Case)| {
             let answer = |request: &String| {
                 let answer = self.ask(&request.replace("NAME", name), name);
@@ -177,13 +187,33 @@ const USUAL: [&str; 6] = [
     "x-real-ip: 127.0.0.1",
 ];
 
+/// The same transports as blocks of `ingress`, and as Traefik's dynamic configuration. `ca` has the instance's certificate.
+fn transports(ca: &Path) -> (String, Value) {
+    let (mut blocks, mut transports) = (String::new(), json!({"insecure": {"insecureSkipVerify": true}}));
+    blocks += "servers_transport \"insecure\" { insecure_skip_verify = true }\n";
+    for (name, server_name, ca) in
+        [("verified", "inner.test", Some(ca)), ("other-name", "other.test", Some(ca)), ("other-ca", "inner.test", None)]
+    {
+        let ca_file = ca.map(|ca| format!("ca_file = {ca:?}")).unwrap_or_default();
+        blocks += &format!("servers_transport {name:?} {{\n server_name = {server_name:?}\n {ca_file}\n}}\n");
+        transports[name] = json!({"serverName": server_name});
+        if let Some(ca) = ca {
+            transports[name]["rootCAs"] = json!([ca]);
+        }
+    }
+    (blocks, json!({"http": {"serversTransports": transports}}))
+}
+
 struct Traefik(Child);
 
 impl Traefik {
-    fn start(program: &Path, agent: &Agent, proxy: Proxy) -> Self {
+    fn start(program: &Path, agent: &Agent, proxy: Proxy, configuration: &Value) -> Self {
+        let file = agent.dir.join("traefik.yaml");
+        fs::write(&file, configuration.to_string()).unwrap();
         let mut command = Command::new(program);
         command.args(["--global.checknewversion=false", "--global.sendanonymoususage=false", "--log.level=ERROR"]);
         command.arg(format!("--providers.nomad.endpoint.address=http://{}", agent.api().address()));
+        command.arg(format!("--providers.file.filename={}", file.display()));
         command.arg(format!("--entrypoints.web.address={}", proxy.plain));
         command.arg(format!("--entrypoints.web.forwardedheaders.trustedips={TRUSTED}"));
         command.arg(format!("--entrypoints.websecure.address={}", proxy.tls));
@@ -202,22 +232,26 @@ impl Drop for Traefik {
 fn the_ingress_answers_as_traefik_does() {
     let (cluster, cases, ip) = (Cluster::empty(), cases(), address::claim());
     let ingress = Proxy::on(ip, instance::start(ip));
+    let ca = cluster.dir().join("instance.pem");
+    let tls_instance = instance::start_with_tls(ip, &ca);
+    let (blocks, configuration) = transports(&ca);
     let mut agent = cluster.agent("both", ip, Role::Both, "");
     agent.configure(&format!(
         "ingress {{\n trusted_proxies = [\"{TRUSTED}/32\"]\n entrypoint \"web\" {{ address = \"{}\" }}\n \
-         entrypoint \"websecure\" {{ address = \"{}\" }}\n}}\n",
+         entrypoint \"websecure\" {{ address = \"{}\" }}\n{blocks}}}\n",
         ingress.plain, ingress.tls
     ));
     agent.start();
     let mut job = jobs::sleeper("cases");
-    job["TaskGroups"][0]["Services"] = cases.iter().map(|(name, case)| case.service(name, ingress.instance)).collect();
+    job["TaskGroups"][0]["Services"] =
+        cases.iter().map(|(name, case)| case.service(name, ingress.instance, tls_instance)).collect();
     agent.api().wait_nodes(1, SOON);
     agent.api().with_timeout(SOON).register(&job).unwrap();
     let of_orch = ingress.answers(&cases);
     if let Some(program) = peer("traefik") {
         let proxy = Proxy::on(address::claim(), ingress.instance);
-        let _running = Traefik::start(&program, &agent, proxy);
+        let _running = Traefik::start(&program, &agent, proxy, &configuration);
         assert_recorded(ANSWERS, &proxy.answers(&cases));
     }
-    differences::assert_only_listed(PEER, read_answers(ANSWERS), of_orch);
+    differences::assert_only_listed(SUITE, of_orch);
 }

@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use orch_model::admission::VAULT_FUNCTIONS;
-
 use super::FUNCTIONS;
 use crate::{Limits, Local, Sandbox, Source, Template, render};
 
@@ -25,11 +23,14 @@ fn every_function_is_documented() {
 
 #[test]
 fn every_function_is_compared_with_nomad() {
-    const CASES: &str = include_str!("../../../../tests/compare/nomad/cases.toml");
+    const CASES: &str = concat!(
+        include_str!("../../../../tests/compare/nomad/cases.toml"),
+        include_str!("../../../../tests/compare/vault/cases.toml"),
+    );
     let used: BTreeSet<&str> = CASES.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
-    let needs_another_peer = |name: &str| ["service", "services"].contains(&name) || VAULT_FUNCTIONS.contains(&name);
+    let needs_another_peer = |name: &str| ["service", "services"].contains(&name);
     let missing: Vec<_> = FUNCTIONS.keys().filter(|name| !used.contains(**name) && !needs_another_peer(name)).collect();
-    assert!(missing.is_empty(), "tests/compare/nomad/cases.toml does not call {missing:?}");
+    assert!(missing.is_empty(), "no case in tests/compare calls {missing:?}");
 }
 
 #[test]
