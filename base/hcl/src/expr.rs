@@ -8,11 +8,11 @@ use hcl_edit::parser;
 use crate::diagnostics::Diagnostic;
 use crate::eval::{EvalResult, Evaluator, Fault};
 use crate::references::References;
-use crate::scope::{MAP_COST, OVER_BUDGET, Scope, VALUE_COST};
+use crate::scope::{OVER_BUDGET, Scope};
 use crate::source::{Source, Span};
 use crate::tree::{Label, MAX_DEPTH, Node, NodeKind, Property};
 use crate::types::Type;
-use crate::value::Value;
+use crate::value::{MAP_COST, VALUE_COST, Value};
 
 /// An expression that can be evaluated repeatedly and in different scopes.
 #[derive(Debug, Clone, Copy)]

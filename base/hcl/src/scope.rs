@@ -9,11 +9,6 @@ use crate::value::Value;
 /// Budget shared by all evaluations in a scope and those derived from it, in evaluation steps and bytes of values.
 const BUDGET: u64 = 64 << 20;
 
-/// Cost of an element of a list or map in the budget: its size in bytes.
-pub(crate) const VALUE_COST: usize = 32;
-/// Cost of a map: the first node of its B-tree, which has room for 11 entries.
-pub(crate) const MAP_COST: usize = 640;
-
 /// Error message when the budget is exhausted.
 pub(crate) const OVER_BUDGET: &str = "evaluating this document takes too much work or memory";
 

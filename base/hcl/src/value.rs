@@ -4,7 +4,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use crate::number::Number;
-use crate::scope::{MAP_COST, VALUE_COST};
+
+/// Cost of an element of a list or map in the evaluation budget: its size in bytes.
+pub(crate) const VALUE_COST: usize = 32;
+/// Cost of a map: the first node of its B-tree, which has room for 11 entries.
+pub(crate) const MAP_COST: usize = 640;
 
 /// A value of the expression language.
 ///
@@ -118,6 +122,7 @@ impl Value {
             Self::String(text) => BASE + text.len(),
             Self::List(elements) | Self::Set(elements) => BASE + elements.iter().map(Self::weight).sum::<usize>(),
             Self::Map(entries) => {
+                // Half, because the entries of the first node count again.
                 MAP_COST / 2 + entries.iter().map(|(key, value)| BASE + key.len() + value.weight()).sum::<usize>()
             }
         }

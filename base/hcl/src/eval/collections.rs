@@ -7,9 +7,9 @@ use hcl_edit::Span as _;
 use hcl_edit::expr::{Array, Expression, ForExpr, Object, ObjectKey};
 
 use super::{EvalResult, Evaluator, Fault};
-use crate::scope::{MAP_COST, Scope, VALUE_COST};
+use crate::scope::Scope;
 use crate::source::Span;
-use crate::value::Value;
+use crate::value::{MAP_COST, VALUE_COST, Value};
 
 /// Key and value of one iteration.
 pub(crate) struct Step {
