@@ -10,7 +10,7 @@ PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 # The profile of the test runner, as .config/nextest.toml describes it.
 PROFILE ?= $(if $(CI),ci,default)
 
-.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-kms test-upgrade compare fuzz dist test-dist weight bench chaos churn density demo demo-stop clean
+.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench chaos churn density demo demo-stop clean
 
 help:
 	@echo 'make demo       build, start a development agent and run examples/web.hcl on it'
@@ -20,6 +20,7 @@ help:
 	@echo 'make test-guest  tests of control groups in an emulated machine that has version 2 alone'
 	@echo 'make test-kms   keys of real key management services, and secrets of OpenBao'
 	@echo 'make test-upgrade  upgrades a cluster of each release agent by agent, under writes'
+	@echo 'make test-limits  each limit of docs/limits.md, on an agent with 1 GiB; LIMIT=HCL for the cases with that in their name'
 	@echo 'make compare    puts the same cases to orch, Traefik, Nomad and Vault; `make test` uses their recorded answers'
 	@echo 'make fuzz       damaged input for each parser; FOR=10m for each, TARGET=templates for one'
 	@echo 'make check      format, dependencies, lints, doctests, documentation: what CI runs beside the tests'
@@ -78,6 +79,11 @@ test-guest: setup-tests
 test-upgrade:
 	cargo build --locked
 	tests/upgrade/run $(DEBUG_BIN)
+
+# A release build, because the times that it prints are those that users see.
+test-limits: setup
+	cargo build --release --locked -p orch
+	ORCH_BIN=$(RELEASE_BIN) cargo test --locked -p orch-tests --test limits -- --nocapture
 
 dist:
 	binary=$$(packaging/build) && packaging/package "$$binary" $(PACKAGES)

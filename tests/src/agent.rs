@@ -48,6 +48,7 @@ pub struct Agent {
     pub dir: PathBuf,
     role: Role,
     child: Option<Child>,
+    memory_limit: Option<u64>,
 }
 
 impl Agent {
@@ -62,7 +63,12 @@ impl Agent {
             fs::write(dir.join("agent.hcl"), configuration(name, ip, &dir, &role, cgroup_parent, extra))
         });
         written.unwrap_or_else(|error| panic!("writing the configuration into {}: {error}", dir.display()));
-        Self { name: name.to_owned(), ip, dir, role, child: None }
+        Self { name: name.to_owned(), ip, dir, role, child: None, memory_limit: None }
+    }
+
+    /// Limits the writable memory that the agent may map, whether it uses it or not. Takes effect at the next start.
+    pub fn limit_memory(&mut self, bytes: u64) {
+        self.memory_limit = Some(bytes);
     }
 
     /// Appends to the configuration. Takes effect at the next start.
@@ -93,6 +99,10 @@ impl Agent {
     /// The command that [`Self::spawn`] starts.
     pub fn command(&self) -> Command {
         let mut command = Command::new(binary());
+        if let Some(bytes) = self.memory_limit {
+            command = Command::new("prlimit");
+            command.args([&format!("--data={bytes}"), "--core=0"]).arg(binary());
+        }
         command.arg("agent");
         if matches!(self.role, Role::Dev) {
             command.arg("-dev");

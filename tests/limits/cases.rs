@@ -1,0 +1,302 @@
+//! The rows of the table in `docs/limits.md`, each with its cases.
+
+use anyhow::Result;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::json;
+
+use crate::connections;
+use crate::inputs::{
+    constrained, dispatch, dynamic, evaluating, findings, hcl, job, job_with, large_middleware, letters, list_of,
+    nested, pattern, patterns, reading_template, routers, tagged, template,
+};
+use crate::target::{Outcome, Setup, Target, outcome};
+
+const KIB: usize = 1 << 10;
+const MIB: usize = 1 << 20;
+const VALIDATE: &str = "/v1/validate/job";
+
+/// A row, in the words of the table. `input` is the bold part of the first column.
+#[derive(Debug)]
+pub(crate) struct Row {
+    pub(crate) input: &'static str,
+    pub(crate) limit: &'static str,
+    pub(crate) value: &'static str,
+    pub(crate) cases: &'static [Case],
+}
+
+/// Puts an input of some size to an agent.
+type Probe = fn(&Target, usize) -> Result<Outcome>;
+
+#[derive(Debug)]
+pub(crate) struct Case {
+    pub(crate) name: &'static str,
+    pub(crate) accepted: usize,
+    pub(crate) refused: usize,
+    /// The third size, as a multiple of `accepted`.
+    factor: usize,
+    /// A part of the answer at the size `refused`.
+    pub(crate) reason: &'static str,
+    pub(crate) probe: Probe,
+    pub(crate) setup: Setup,
+    /// Whether the probe mostly waits. It ends with the refusal, so a larger size would show nothing new.
+    pub(crate) is_timeout: bool,
+}
+
+impl Case {
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = usize> + use<> {
+        [self.accepted, self.refused].into_iter().chain((!self.is_timeout).then_some(self.accepted * self.factor))
+    }
+
+    const fn on(self, setup: Setup) -> Self {
+        Self { setup, ..self }
+    }
+}
+
+/// A limit that is a number of things which the probe controls.
+const fn exact(name: &'static str, limit: usize, reason: &'static str, probe: Probe) -> Case {
+    between(name, (limit, limit + 1), reason, probe)
+}
+
+/// A limit on an estimate, or on something that the probe controls only roughly.
+const fn between(name: &'static str, (accepted, refused): (usize, usize), reason: &'static str, probe: Probe) -> Case {
+    Case { name, accepted, refused, factor: 100, reason, probe, setup: Setup::Server, is_timeout: false }
+}
+
+/// The kernel rounds long timeouts up by as much as an eighth.
+const fn timeout(name: &'static str, seconds: usize, reason: &'static str, probe: Probe) -> Case {
+    Case { is_timeout: true, ..between(name, (seconds * 5 / 6, seconds * 7 / 6), reason, probe) }
+}
+
+/// Lets the rows stand below their input, as in the document.
+macro_rules! table {
+    ($($input:literal { $($limit:literal: $value:literal => $cases:expr,)* })*) => {
+        &[$($(Row { input: $input, limit: $limit, value: $value, cases: &$cases },)*)*]
+    };
+}
+
+pub(crate) const TABLE: &[Row] = table! {
+    "Connections" {
+        "Time until the head of the first request": "30 seconds" => [
+            timeout("first request", 30, "closed", connections::first_request),
+        ],
+        "Time without a request": "3 minutes; in HTTP/2, 3 to 6" => [
+            timeout("idle connection", 180, "closed", connections::idle),
+        ],
+        "Time until a client that has vanished is noticed": "2 minutes" => [
+            timeout("vanished client", 120, "closed", connections::vanished).on(Setup::Public),
+        ],
+        "Headers of a request": "100 in HTTP/1; less than 64 KiB in HTTP/2" => [
+            exact("headers", 100, "431", |it, n| it.get("/v1/jobs", &"X: a\r\n".repeat(n - 3))),
+            exact("headers of HTTP/2", 64 * KIB - 1, "without a body", connections::http2_headers),
+        ],
+    }
+    "Requests" {
+        "Connections from one address": "100, except on loopback (`limits.http_max_conns_per_client`)" => [
+            exact("connections", 100, "100 connections", connections::from_one_address).on(Setup::Public),
+        ],
+        "Body": "16 MiB" => [
+            exact("body", 16 * MIB, "longer than", |it, n| it.put_filled(VALIDATE, &json!({ "Job": job(), "x": "FILL" }), n)),
+        ],
+        "Body on a route that needs no token, such as a login": "128 KiB" => [
+            exact("body of a login", 128 * KIB, "longer than", |it, n| {
+                Ok(match it.put_filled("/v1/acl/login", &json!({ "AuthMethodName": "absent", "LoginToken": "FILL" }), n)? {
+                    Outcome::Refused(reason) if reason.contains("absent") => Outcome::Accepted,
+                    other => other,
+                })
+            })
+            .on(Setup::Secured),
+        ],
+        "Body without a token where tokens are checked, whatever the policy `anonymous` allows": "128 KiB" => [
+            exact("body without a token", 128 * KIB, "without a token", |it, n| {
+                it.put_filled(VALIDATE, &json!({ "Job": job(), "x": "FILL" }), n)
+            })
+            .on(Setup::Secured),
+        ],
+        "Body once it is parsed, estimated": "64 MiB: about 90,000 objects" => [
+            between("objects of a body", (90_000, 92_000), "too many elements", |it, n| {
+                it.put_text(VALIDATE, &format!(r#"{{"Job":{{}},"x":[{}0]}}"#, r#"{"a":0},"#.repeat(n))).map(outcome)
+            }),
+        ],
+        "HCL of a job with its variables, or of a policy": "250,000 words, punctuation marks and lines: about 1 MB" => [
+            exact("HCL list of numbers", 250_000, "250000 words", |it, n| it.parse(&list_of("1,", 2, n))),
+            exact("HCL list of maps", 250_000, "250000 words", |it, n| it.parse(&list_of("{a=1},", 6, n))),
+            between("HCL list in bytes", (150_000, 4_000_000), "250000 words", |it, n| it.parse(&list_of("1,", 2, n))),
+        ],
+        "Pause within a body": "30 seconds" => [
+            timeout("pause in a body", 30, "stalled", connections::stalled_body),
+        ],
+        "Path and query": "65,534 bytes" => [
+            exact("query", 65_534, "414", |it, n| it.get(&format!("/v1/jobs?prefix={}", letters(n - 16)), "")),
+        ],
+        "`filter`": "8 KiB, 31 nested parentheses" => [
+            exact("filter", 8 * KIB, "8192", |it, n| it.get(&format!("/v1/jobs?filter=ID==%22{}%22", letters(n - 6)), "")),
+            exact("nesting of a filter", 31, "nests less deeply", |it, n| {
+                it.get(&format!("/v1/jobs?filter={}", nested("(", "ID==a", ")", n)), "")
+            }),
+        ],
+        "Writes that wait on one server": "2,048; more get status 429" => [
+            exact("waiting writes", 2048, "2048 pending writes", connections::waiting_writes).on(Setup::Pair),
+        ],
+        "Blocking queries on one agent": "20,000; more get status 429" => [
+            // Two million take minutes, in which the first connections time out.
+            Case { factor: 10, ..exact("blocking queries", 20_000, "20000 blocking queries", connections::blocking_queries) },
+        ],
+    }
+    "Jobs" {
+        "Size in the replicated log": "8 MiB" => [
+            between("size of a job", (8 * MIB - 4 * KIB, 8 * MIB + KIB), "log entry", |it, n| {
+                it.put_filled("/v1/jobs", &json!({ "Job": template("FILL") }), n)
+            }),
+        ],
+        "ID and name of a job, name of a group or service, prefix of a dispatched job": "1,024 bytes" => [
+            exact("ID of a job", KIB, "1024", |it, n| it.run(&job_with("ID", letters(n)))).on(Setup::Node),
+            exact("name of a job", KIB, "1024", |it, n| it.run(&job_with("Name", letters(n)))).on(Setup::Node),
+            exact("name of a group", KIB, "1024", |it, n| it.run(&job_with("TaskGroups/0/Name", letters(n)))).on(Setup::Node),
+            exact("name of a service", KIB, "1024", |it, n| {
+                // Without a variable, it would have to be a label of DNS.
+                it.register(&job_with("TaskGroups/0/Services", json!([{ "Name": format!("${{{}}}", letters(n - 3)) }])))
+            }),
+            exact("prefix of a dispatch", KIB, "1024", |it, n| dispatch(it, &json!({ "IdPrefixTemplate": letters(n) }))),
+        ],
+        "Name of a task": "200 bytes" => [
+            exact("name of a task", 200, "200", |it, n| it.run(&job_with("TaskGroups/0/Tasks/0/Name", letters(n))))
+                .on(Setup::Node),
+        ],
+        "Sum of all counts": "50,000 (`server.job_max_count`)" => [
+            exact("count", 50_000, "50000", |it, n| it.register(&job_with("TaskGroups/0/Count", n))),
+        ],
+        "Payload of a dispatch": "16 KiB" => [
+            exact("payload", 16 * KIB, "maximum size", |it, n| {
+                dispatch(it, &json!({ "Payload": BASE64_STANDARD.encode(letters(n)) }))
+            }),
+        ],
+        "Pattern of a constraint or route":
+            "8 KiB, and 100,000 states with its repetitions written out: `.{1000}` has 13,000" => [
+            exact("length of a pattern", 8 * KIB, "8192 bytes", |it, n| it.register(&constrained([letters(n)]))).on(Setup::Node),
+            exact("states of a pattern", 100_000, "100000 states", |it, n| it.run(&constrained([pattern(n, 0)]))).on(Setup::Node),
+        ],
+        "All patterns together": "1 million states" => [
+            exact("patterns of a job", 1_000_000, "1000000 states", |it, n| it.run(&constrained(patterns(n)))).on(Setup::Node),
+            between("constraints with patterns", (1000, 1300), "1000000 states", |it, n| {
+                it.run(&constrained((0..n).map(|number| format!(r"^\w{{1,200}}(\.n{number})?\d{{0,200}}$"))))
+            })
+            .on(Setup::Node),
+        ],
+        "Errors that are listed, and warnings": "100 each" => [
+            exact("errors", 100, "100 errors", |it, n| {
+                let unknown = |number| json!({ "LTarget": "a", "Operand": format!("x{number}"), "RTarget": "b" });
+                findings(it, &job_with("Constraints", (0..n).map(unknown).collect::<Vec<_>>()))
+            }),
+            exact("warnings", 100, "100 warnings", |it, n| findings(it, &tagged((0..n).map(|number| format!("x{number}=1"))))),
+        ],
+    }
+    "HCL files" {
+        "Nesting of blocks and expressions; in `config`, labels count too": "64 levels" => [
+            exact("nesting of blocks", 64, "64 levels", |it, n| it.parse(&hcl(&nested("a {\n", "", "}\n", n - 4)))),
+            exact("labels of a block", 64, "64 levels", |it, n| it.parse(&hcl(&format!("a {}{{}}", "b ".repeat(n))))),
+        ],
+        "Keys of maps that are repeated, each on a line of its own": "16" => [
+            exact("repeated keys", 16, "in the map already", |it, n| it.parse(&hcl(&format!("x = {{\n{}}}", "a = 1\n".repeat(n + 1))))),
+        ],
+        "Values that expressions and `dynamic` blocks create": "64 MiB; a block counts as 1 KB" => [
+            between("MiB of strings", (63, 65), "too much", |it, n| {
+                let mebibyte = format!(r#"[for b in range(16) : "{}"]"#, letters(64 * KIB));
+                it.parse(&evaluating(&format!("[for a in [{}] : {mebibyte}]", "1,".repeat(n))))
+            }),
+            between("thousands of maps in a loop", (80, 100), "too much", |it, n| {
+                it.parse(&evaluating(&format!("[for a in [{}] : [{}]]", "1,".repeat(n), "{a = 1},".repeat(1000))))
+            }),
+            between("width of nested dynamic", (240, 260), "too much", |it, n| it.parse(&dynamic(2, n.min(1024), ""))),
+            between("depth of nested dynamic", (12, 16), "too much", |it, n| it.parse(&dynamic(n, 2, ""))),
+            between("blocks in dynamic", (64, 68), "too much", |it, n| it.parse(&dynamic(1, 1000, &"b {}\n".repeat(n)))),
+        ],
+        "Document for `jsondecode` or `yamldecode` once it is parsed, aliases included": "64 MiB" => [
+            between("objects for jsondecode", (90_000, 92_000), "too many elements", |it, n| {
+                it.parse(&evaluating(&format!(r#"jsondecode(replace("[{}0]", "a", "{{\"a\":0}},"))"#, letters(n))))
+            }),
+            between("MiB of YAML aliases", (63, 65), "too many elements", |it, n| {
+                it.parse(&evaluating(&format!(r#"yamldecode("[&a {}{}]")"#, letters(64 * KIB), ", *a".repeat(16 * n))))
+            }),
+        ],
+        "Nesting of JSON and YAML, also in templates and requests": "127 levels in JSON, 128 in YAML" => [
+            exact("nesting of a body", 127, "recursion limit", |it, n| {
+                it.put_text(VALIDATE, &format!(r#"{{"Job":{{}},"x":{}}}"#, nested("[", "", "]", n - 1))).map(outcome)
+            }),
+            exact("nesting for jsondecode", 127, "recursion limit", |it, n| {
+                it.parse(&evaluating(&format!(r#"jsondecode("{}")"#, nested("[", "", "]", n))))
+            }),
+            between("brackets for yamldecode", (128, 200_000), "recursion limit", |it, n| {
+                let text = |bracket| format!(r#"${{replace("{}", "a", "{bracket}")}}"#, letters(n));
+                it.parse(&evaluating(&format!(r#"yamldecode("{}{}")"#, text('['), text(']'))))
+            }),
+            exact("nesting for parseYAML", 128, "recursion limit", |it, n| {
+                it.run(&template(&format!(r#"{{{{ parseYAML "{}" | len }}}}"#, nested("[", "", "]", n))))
+            })
+            .on(Setup::Node),
+        ],
+    }
+    "Routes" {
+        "Routes": "1,000" => [
+            exact("routes", 1000, "1000 routes", |it, n| it.register(&tagged(routers(n)))),
+        ],
+        "Nesting of a rule": "32 levels" => [
+            exact("nesting of a rule", 32, "32 levels", |it, n| {
+                it.register(&tagged([format!("routers.r.rule={}", nested("(", "Host(`a`)", ")", n))]))
+            }),
+        ],
+        "Middlewares of a route, with those in its chains": "100" => [
+            exact("middlewares", 100, "100 middlewares", |it, n| {
+                let used = format!("routers.r0.middlewares={}", vec!["m"; n].join(","));
+                it.register(&tagged(routers(1).chain([used, "middlewares.m.addprefix.prefix=/a".to_owned()])))
+            }),
+        ],
+        "Options of middlewares, counted for each use": "16 MiB" => [
+            exact("MiB of options", 16, "16 MiB of options", |it, n| it.register(&large_middleware(n))),
+        ],
+        "All patterns together": "200,000 states" => [
+            exact("patterns of a service", 200_000, "200000 states", |it, n| {
+                let rule = |(number, pattern)| format!("routers.r{number}.rule=PathRegexp(`{pattern}`)");
+                it.register(&tagged(patterns(n).enumerate().map(rule)))
+            }),
+        ],
+    }
+    "Templates" {
+        "Time": "10 seconds, and 5 million steps" => [
+            between("steps of a template", (4_990_000, 5_010_000), "5000000 steps", |it, n| {
+                // Each round takes 1,002 steps.
+                let rounds = format!("{{{{ range loop {} }}}}", n / 1002);
+                it.run(&template(&format!("{{{{ $l := loop 1000 }}}}{rounds}{{{{ range $l }}}}{{{{ end }}}}{{{{ end }}}}")))
+            })
+            .on(Setup::Node),
+            Case {
+                is_timeout: true,
+                ..between("hashes in a template", (10, 1_000_000), "time limit", |it, n| {
+                    let rounds = format!("{{{{ range loop {n} }}}}{{{{ $h := sha256Hex $s }}}}{{{{ end }}}}");
+                    it.run(&template(&format!(r#"{{{{ $s := sprig_repeat {MIB} "a" }}}}{rounds}"#)))
+                })
+                .on(Setup::Node)
+            },
+        ],
+        "Values that it creates, parsed JSON and YAML included": "256 MiB" => [
+            between("MiB of a template", (255, 257), "256 MiB", |it, n| {
+                let variable = |number| format!(r#"{{{{ $v{number} := sprig_repeat {MIB} "a" }}}}"#);
+                it.run(&template(&(0..n).map(variable).collect::<String>()))
+            })
+            .on(Setup::Node),
+        ],
+        "A file that it reads or writes": "Less than 16 MiB" => [
+            between("output of a template", (16 * MIB - KIB, 16 * MIB + 1), "16 MiB", |it, n| {
+                it.run(&template(&format!(r#"{{{{ sprig_repeat {n} "a" }}}}"#)))
+            })
+            .on(Setup::Node),
+            between("file for a template", (16 * MIB - KIB, 16 * MIB + 1), "16 MiB", |it, n| it.run(&reading_template(n)))
+                .on(Setup::Node),
+        ],
+    }
+    "Variables" {
+        "Keys and values together": "64 KiB" => [
+            exact("variable", 64 * KIB, "64", |it, n| it.put("/v1/var/large", &json!({ "Items": { "k": letters(n - 1) } }))),
+        ],
+    }
+};
