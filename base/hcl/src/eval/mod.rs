@@ -116,7 +116,7 @@ impl<'a> Evaluator<'a> {
             Expression::Object(object) => self.object(object, scope),
             Expression::StringTemplate(template) => self.template_value(template, scope),
             Expression::HeredocTemplate(heredoc) => {
-                self.template_text(&heredoc.template, heredoc.indent().unwrap_or(0), scope).map(Value::String)
+                self.heredoc(expression, &heredoc.template, scope).map(Value::String)
             }
             Expression::Parenthesis(inner) => self.eval(inner.inner(), scope),
             Expression::Variable(_) | Expression::Traversal(_) => self.reference(expression, scope),

@@ -1,10 +1,8 @@
 //! String templates: interpolations, `%{if}` and `%{for}`, and the `~` markers that trim adjacent whitespace.
 
-use std::borrow::Cow;
-
-use hcl_edit::Span as _;
 use hcl_edit::expr::Expression;
 use hcl_edit::template::{Directive, Element, ForDirective, IfDirective, Interpolation, Strip, Template};
+use hcl_edit::{Span as _, Spanned};
 
 use super::{EvalResult, Evaluator, Fault};
 use crate::scope::{Scope, UnknownRoots};
@@ -18,13 +16,57 @@ struct Trim {
     end: bool,
 }
 
-/// A template, or the body of a directive, with the changes to make to its literals.
+impl Trim {
+    fn apply(self, text: &str) -> &str {
+        let text = if self.start { text.trim_start() } else { text };
+        if self.end { text.trim_end() } else { text }
+    }
+}
+
+/// A template or the body of a directive, and how the markers around it trim it.
 #[derive(Debug, Clone, Copy)]
 struct TemplatePart<'t> {
     template: &'t Template,
     trim: Trim,
-    /// Indentation to remove from each line. The parser does that for `<<-` heredocs, but not inside directives.
-    dedent: usize,
+    /// Whether it is the whole template, which begins with a line and ends with one.
+    is_whole: bool,
+}
+
+/// How the literals of a template are written.
+#[derive(Debug, Clone, Copy)]
+enum Layout {
+    Quoted,
+    /// A `~` trims within one line, and each line loses `indent` characters.
+    Heredoc {
+        indent: usize,
+    },
+}
+
+/// A literal with its place in a template.
+#[derive(Debug, Clone, Copy)]
+struct Literal<'t> {
+    text: &'t Spanned<String>,
+    trim: Trim,
+    begins_line: bool,
+}
+
+impl<'t> TemplatePart<'t> {
+    fn whole(template: &'t Template) -> Self {
+        Self { template, trim: Trim::default(), is_whole: true }
+    }
+
+    /// The body between two tags of a directive.
+    fn between(template: &'t Template, opening: Strip, closing: Strip) -> Self {
+        Self { template, trim: Trim { start: sides(opening).end, end: sides(closing).start }, is_whole: false }
+    }
+
+    /// The literal that is the element at `index`.
+    fn literal(self, index: usize, text: &'t Spanned<String>) -> Literal<'t> {
+        let before = index.checked_sub(1).and_then(|index| self.template.get(index));
+        let start = before.map_or(self.trim.start, |element| strips(element).end);
+        let end = self.template.get(index + 1).map_or(self.trim.end, |element| strips(element).start);
+        Literal { text, trim: Trim { start, end }, begins_line: self.is_whole && index == 0 }
+    }
 }
 
 impl Evaluator<'_> {
@@ -36,15 +78,78 @@ impl Evaluator<'_> {
                 Some(text) => Ok(Value::String(text.to_owned())),
                 None => self.eval(&interpolation.expr, scope),
             },
-            _ => self.template_text(template, 0, scope).map(Value::String),
+            _ => self.template_text(TemplatePart::whole(template), Layout::Quoted, scope).map(Value::String),
         }
     }
 
-    /// Renders a template. The parser has already removed `indent` characters from each line outside of directives.
-    pub(super) fn template_text(&self, template: &Template, indent: usize, scope: &Scope) -> EvalResult<String> {
+    /// Renders a heredoc. One that begins with `<<-` loses the indentation that its lines share.
+    pub(super) fn heredoc(&self, expression: &Expression, template: &Template, scope: &Scope) -> EvalResult<String> {
+        let (whole, source) = (TemplatePart::whole(template), self.slice(expression.span()));
+        let mut indent = 0;
+        if source.starts_with("<<-") && matches!(template.get(0), Some(Element::Literal(_))) {
+            self.charge(scope, source.len(), self.span_of(expression))?;
+            indent = self.shared_indent(whole).unwrap_or(0);
+        }
+        self.template_text(whole, Layout::Heredoc { indent }, scope)
+    }
+
+    fn template_text(&self, part: TemplatePart<'_>, layout: Layout, scope: &Scope) -> EvalResult<String> {
         let mut text = String::new();
-        self.render(TemplatePart { template, trim: Trim::default(), dedent: 0 }, indent, scope, &mut text)?;
+        self.render(part, layout, scope, &mut text)?;
         Ok(text)
+    }
+
+    /// The least indentation of the lines that are not blank, also in branches that are not rendered.
+    fn shared_indent(&self, part: TemplatePart<'_>) -> Option<usize> {
+        let of_element = |(index, element): (usize, &Element)| match element {
+            Element::Literal(text) => {
+                let lines = self.heredoc_lines(part.literal(index, text));
+                let is_last = part.is_whole && index + 1 == part.template.len();
+                if !is_last && lines.last().is_some_and(|(line, _)| line.ends_with('\n')) {
+                    // The next line begins with `${` or `%{`.
+                    return Some(0);
+                }
+                let indented = lines.into_iter().filter(|(_, is_indented)| *is_indented);
+                indented.map(|(line, _)| line.chars().take_while(|c| c.is_whitespace()).count()).min()
+            }
+            Element::Interpolation(_) => None,
+            Element::Directive(directive) => {
+                let bodies = match directive.as_ref() {
+                    Directive::If(directive) => [branch(directive, true), branch(directive, false)],
+                    Directive::For(directive) => [Some(loop_body(directive)), None],
+                };
+                bodies.into_iter().flatten().filter_map(|body| self.shared_indent(body)).min()
+            }
+        };
+        part.template.iter().enumerate().filter_map(of_element).min()
+    }
+
+    /// The trimmed lines of a literal in a heredoc, each with whether its indentation counts.
+    ///
+    /// They are taken from the source: the parser's own removal of indentation cuts characters off unindented lines.
+    fn heredoc_lines(&self, literal: Literal<'_>) -> Vec<(&str, bool)> {
+        let mut lines = self.slice(literal.text.span()).split_inclusive('\n').enumerate().peekable();
+        let (mut trimmed, mut begins_line) = (Vec::new(), literal.begins_line);
+        while let Some((number, line)) = lines.next() {
+            let trim =
+                Trim { start: literal.trim.start && number == 0, end: literal.trim.end && lines.peek().is_none() };
+            let line = trim.apply(line);
+            let is_blank = line.ends_with('\n') && line.trim().is_empty();
+            trimmed.push((line, begins_line && !is_blank));
+            begins_line = line.ends_with('\n');
+        }
+        trimmed
+    }
+
+    fn literal_text(&self, literal: Literal<'_>, layout: Layout) -> String {
+        let Layout::Heredoc { indent } = layout else { return literal.trim.apply(literal.text.as_str()).to_owned() };
+        let mut text = String::new();
+        for (line, is_indented) in self.heredoc_lines(literal) {
+            text.extend(line.chars().skip(if is_indented { indent } else { 0 }));
+        }
+        let text = text.replace("$${", "${").replace("%%{", "%{");
+        // Scripts in files from Windows rely on it.
+        if indent > 0 { text.replace("\r\n", "\n") } else { text }
     }
 
     /// The unchanged source text of an interpolation that refers to an undefined name, if the scope keeps those.
@@ -54,24 +159,12 @@ impl Evaluator<'_> {
         keeps.then(|| self.slice(interpolation.span()))
     }
 
-    fn render(&self, part: TemplatePart<'_>, indent: usize, scope: &Scope, text: &mut String) -> EvalResult<()> {
-        let TemplatePart { template, trim, dedent } = part;
-        let elements: Vec<&Element> = template.iter().collect();
-        for (index, element) in elements.iter().enumerate() {
+    fn render(&self, part: TemplatePart<'_>, layout: Layout, scope: &Scope, text: &mut String) -> EvalResult<()> {
+        for (index, element) in part.template.iter().enumerate() {
             match element {
                 Element::Literal(literal) => {
-                    let before = index.checked_sub(1).map_or(trim.start, |i| strips(elements[i]).end);
-                    let after = elements.get(index + 1).map_or(trim.end, |next| strips(next).start);
-                    let dedented = dedented(literal.as_str(), dedent);
-                    let mut shown = dedented.as_ref();
-                    if before {
-                        shown = shown.trim_start();
-                    }
-                    if after {
-                        shown = shown.trim_end();
-                    }
-                    self.charge(scope, shown.len(), self.locate(literal.span()))?;
-                    text.push_str(shown);
+                    self.charge(scope, literal.len(), self.locate(literal.span()))?;
+                    text.push_str(&self.literal_text(part.literal(index, literal), layout));
                 }
                 Element::Interpolation(interpolation) => match self.kept_literal(interpolation, scope) {
                     Some(source) => {
@@ -81,8 +174,8 @@ impl Evaluator<'_> {
                     None => self.interpolate(&interpolation.expr, scope, text)?,
                 },
                 Element::Directive(directive) => match directive.as_ref() {
-                    Directive::If(directive) => self.if_directive(directive, indent, scope, text)?,
-                    Directive::For(directive) => self.for_directive(directive, indent, scope, text)?,
+                    Directive::If(directive) => self.if_directive(directive, layout, scope, text)?,
+                    Directive::For(directive) => self.for_directive(directive, layout, scope, text)?,
                 },
             }
         }
@@ -102,51 +195,45 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    fn if_directive(&self, directive: &IfDirective, indent: usize, scope: &Scope, text: &mut String) -> EvalResult<()> {
-        let (opening, closing) = (sides(directive.if_expr.strip), sides(directive.endif_expr.strip));
-        let middle = directive.else_expr.as_ref().map(|branch| (branch, sides(branch.strip)));
-        let (template, trim) = if self.bool_operand(&directive.if_expr.cond_expr, scope, "if")? {
-            let end = middle.map_or(closing.start, |(_, strip)| strip.start);
-            (&directive.if_expr.template, Trim { start: opening.end, end })
-        } else if let Some((branch, strip)) = middle {
-            (&branch.template, Trim { start: strip.end, end: closing.start })
-        } else {
-            return Ok(());
-        };
-        self.render(TemplatePart { template, trim, dedent: indent }, indent, scope, text)
+    fn if_directive(
+        &self,
+        directive: &IfDirective,
+        layout: Layout,
+        scope: &Scope,
+        text: &mut String,
+    ) -> EvalResult<()> {
+        let holds = self.bool_operand(&directive.if_expr.cond_expr, scope, "if")?;
+        branch(directive, holds).map_or(Ok(()), |part| self.render(part, layout, scope, text))
     }
 
     fn for_directive(
         &self,
         directive: &ForDirective,
-        indent: usize,
+        layout: Layout,
         scope: &Scope,
         text: &mut String,
     ) -> EvalResult<()> {
         let intro = &directive.for_expr;
         let key_name = intro.key_var.as_ref().map(|name| name.as_str());
-        let trim = Trim { start: sides(intro.strip).end, end: sides(directive.endfor_expr.strip).start };
-        let part = TemplatePart { template: &intro.template, trim, dedent: indent };
         for inner in self.iterate(&intro.collection_expr, key_name, intro.value_var.as_str(), scope)? {
-            self.render(part, indent, &inner, text)?;
+            self.render(loop_body(directive), layout, &inner, text)?;
         }
         Ok(())
     }
 }
 
-/// Removes up to `blanks` characters of indentation from each line except the first, which continues an earlier one.
-fn dedented(literal: &str, blanks: usize) -> Cow<'_, str> {
-    if blanks == 0 || !literal.contains('\n') {
-        return Cow::Borrowed(literal);
+/// The body of an `if` for this value of its condition.
+fn branch(directive: &IfDirective, holds: bool) -> Option<TemplatePart<'_>> {
+    let (otherwise, closing) = (directive.else_expr.as_ref(), directive.endif_expr.strip);
+    if holds {
+        let next = otherwise.map_or(closing, |otherwise| otherwise.strip);
+        return Some(TemplatePart::between(&directive.if_expr.template, directive.if_expr.strip, next));
     }
-    let mut lines = literal.split('\n');
-    let mut text = lines.next().unwrap_or_default().to_owned();
-    for line in lines {
-        let leading = line.chars().take(blanks).take_while(|c| c.is_whitespace()).map(char::len_utf8).sum();
-        text.push('\n');
-        text.push_str(&line[leading..]);
-    }
-    Cow::Owned(text)
+    otherwise.map(|otherwise| TemplatePart::between(&otherwise.template, otherwise.strip, closing))
+}
+
+fn loop_body(directive: &ForDirective) -> TemplatePart<'_> {
+    TemplatePart::between(&directive.for_expr.template, directive.for_expr.strip, directive.endfor_expr.strip)
 }
 
 /// Whether an element trims the whitespace before (`start`) and after (`end`) it.

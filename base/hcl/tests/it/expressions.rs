@@ -126,12 +126,33 @@ fn templates_have_directives_and_trim_markers() {
 }
 
 #[test]
+fn heredocs_have_the_whitespace_that_nomad_gives_them() {
+    for (heredoc, expected) in [
+        ("<<-E\n#!/bin/sh\nA=${var.env}\n  b\nE", "#!/bin/sh\nA=dev\n  b\n"),
+        ("<<-E\n  a ${var.env}\nend\nE", "  a dev\nend\n"),
+        ("<<-E\n  a\n${var.env}\nE", "  a\ndev\n"),
+        ("<<-E\n    a\n  \n      \n    $${b} %%{c}\n  E", "a\n  \n      \n${b} %{c}\n"),
+        ("<<-E\n  a\n  %{ if true }\n b\n  %{ endif }\n  E", " a\n \nb\n \n"),
+        ("<<E\nl:\n%{ for t in var.tags ~}\n  - ${t}\n%{ endfor ~}\nE", "l:\n  - a\n  - b\n"),
+        ("<<-E\n    %{ for t in var.tags ~}\n    - ${t}\n    %{ endfor ~}\n    E", "    - a\n    - b\n"),
+        ("<<-E\n${var.env~}\n\n  E", "dev\n"),
+    ] {
+        let value = evaluate_in(&prelude(), &format!("x = {heredoc}\n")).unwrap();
+        assert_eq!(value.as_str(), Some(expected), "{heredoc:?}");
+    }
+}
+
+#[test]
+fn an_indented_heredoc_loses_its_carriage_returns() {
+    let value = evaluate_in(&prelude(), "x = <<-E\r\n  a\r\n  b\r\n  E\r\n").unwrap();
+    assert_eq!(value.as_str(), Some("a\nb\n"));
+}
+
+#[test]
 fn heredocs_keep_go_templates_and_remove_indentation() {
     let text = "x = <<EOH\n{{ key \"x\" }} ${var.env} ${attr.a} $${b}\nEOH\n";
     assert_eq!(evaluate_in(&prelude(), text).unwrap().as_str(), Some("{{ key \"x\" }} dev ${attr.a} ${b}\n"));
     let text = "x = <<-EOH\n    one\n      two ${var.env}\n    three\n  EOH\n";
     assert_eq!(evaluate_in(&prelude(), text).unwrap().as_str(), Some("one\n  two dev\nthree\n"));
-    let text = "x = <<-EOH\n    %{ for t in var.tags ~}\n    - ${t}\n    %{ endfor ~}\n    EOH\n";
-    assert_eq!(evaluate_in(&prelude(), text).unwrap().as_str(), Some("- a\n- b\n"));
     assert_eq!(evaluate("[<<A\nx\nA\n, 1]").unwrap().to_json(), json!(["x\n", 1]));
 }
