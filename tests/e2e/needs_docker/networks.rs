@@ -37,6 +37,7 @@ job "shop" {{
         args        = ["-f", "-p", "8080", "-h", "/local"]
         ports       = ["http"]
         extra_hosts = ["stock:192.0.2.7"]
+        dns_options = ["attempts:3"]
       }}
       template {{
         data        = "hello"
@@ -109,6 +110,8 @@ fn tasks_of_a_group_share_a_network_and_reach_others_by_name() {
     assert_eq!(inside(&front, "beside", &["hostname"]), "front\n");
     assert_eq!(inside(&front, "page", &["hostname"]), "front\n");
     assert!(inside(&front, "page", &["cat", "/etc/hosts"]).contains("192.0.2.7 stock\n"));
+    let resolver = inside(&front, "page", &["cat", "/etc/resolv.conf"]);
+    assert!(resolver.contains("options attempts:3\n") && resolver.contains("default.service.nomad"), "{resolver}");
     for task in ["page", "beside", "isolated"] {
         let own = inside(&front, task, &["hostname", "-i"]);
         assert!(own.starts_with("172.26.64."), "{task}: {own}");

@@ -1,5 +1,6 @@
 //! The task specification for the driver.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -7,6 +8,7 @@ use orch_driver::{FsIsolation, LogSpec, Progress, TaskId, TaskLimits, TaskPort, 
 use orch_model::allocation::EventKind;
 use orch_model::job::{DnsConfig, LogConfig, Task};
 use orch_model::{Allocation, MebiBytes};
+use serde_json::Value;
 
 use super::interpolate::Variables;
 use super::{PrepareError, PreparedTask, TaskSetup, env, network};
@@ -37,9 +39,9 @@ pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpe
     let network = network::task_network(setup, &prepared.variables)?;
     let provided =
         if network.is_some() { network::provided_resolver(setup, dns.as_ref()) } else { host_resolver(setup, task)? };
-    // A container may leave the group's network, or name its DNS servers in its own configuration.
+    // A container may leave the group's network.
     let has_own_network = network.is_some() && task.config.contains_key("network_mode");
-    let dns = with_defaults(dns, provided.filter(|_| !has_own_network && !task.config.contains_key("dns_servers")));
+    let dns = with_defaults(dns, provided.filter(|_| !has_own_network), &prepared.config);
     let (job, reporter) = (&alloc.job, reporter.clone());
     Ok(TaskSpec {
         id: TaskId { alloc_id: alloc.id, task: task.name.clone(), run: *run },
@@ -113,10 +115,24 @@ fn host_resolver(setup: &TaskSetup, task: &Task) -> Result<Option<DnsConfig>, Pr
     Ok(found.map(|ip| DnsConfig { servers: vec![ip.to_string()], ..DnsConfig::default() }))
 }
 
-/// Fills in what the job leaves open.
-fn with_defaults(dns: Option<DnsConfig>, provided: Option<DnsConfig>) -> Option<DnsConfig> {
-    let Some(provided) = provided else { return dns };
-    let (dns, or) = (dns.unwrap_or_default(), |own: Vec<String>, other| if own.is_empty() { other } else { own });
+/// Fills in what the job leaves open, in the group's `dns` block or else in the `config` of a container.
+fn with_defaults(
+    dns: Option<DnsConfig>,
+    provided: Option<DnsConfig>,
+    config: &BTreeMap<String, Value>,
+) -> Option<DnsConfig> {
+    let option = |key: &str| -> Vec<String> {
+        let items = config.get(key).and_then(Value::as_array).into_iter().flatten();
+        items.filter_map(Value::as_str).map(str::to_owned).collect()
+    };
+    let Some(provided) = provided.filter(|_| option("dns_servers").is_empty()) else { return dns };
+    // The driver takes the result in place of the container's options, so they must be part of it.
+    let dns = dns.unwrap_or_else(|| DnsConfig {
+        servers: Vec::new(),
+        searches: option("dns_search_domains"),
+        options: option("dns_options"),
+    });
+    let or = |own: Vec<String>, other| if own.is_empty() { other } else { own };
     Some(DnsConfig {
         servers: or(dns.servers, provided.servers),
         searches: or(dns.searches, provided.searches),
@@ -130,5 +146,32 @@ fn dns_config(dns: &DnsConfig, variables: &Variables) -> DnsConfig {
         servers: interpolate(&dns.servers),
         searches: interpolate(&dns.searches),
         options: interpolate(&dns.options),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn dns_options_of_a_container_are_combined_with_the_provided_name_server() {
+        let dns = |server: &str, search: &str, option: &str| {
+            let [servers, searches, options] =
+                [server, search, option].map(|text| text.split_whitespace().map(str::to_owned).collect());
+            Some(DnsConfig { servers, searches, options })
+        };
+        for (of_group, config, expected) in [
+            (None, json!({}), dns("127.0.0.11", "provided", "")),
+            (None, json!({"dns_search_domains": ["lan"]}), dns("127.0.0.11", "lan", "")),
+            (None, json!({"dns_options": ["ndots:2"], "dns_servers": []}), dns("127.0.0.11", "provided", "ndots:2")),
+            (dns("", "group", ""), json!({"dns_search_domains": ["lan"]}), dns("127.0.0.11", "group", "")),
+            // The driver applies all of them.
+            (None, json!({"dns_servers": ["192.0.2.53"], "dns_search_domains": ["lan"]}), None),
+        ] {
+            let options = serde_json::from_value(config.clone()).unwrap();
+            assert_eq!(with_defaults(of_group, dns("127.0.0.11", "provided", ""), &options), expected, "{config}");
+        }
     }
 }
