@@ -1,5 +1,7 @@
 //! Agents whose configuration names a Consul agent, which is a double here.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use orch_consul::ConsulDouble;
@@ -34,6 +36,26 @@ service {
 }
 "#;
 
+/// Keys of the `consul` block, none with its default.
+const NAMES: &str = r#"
+server_service_name    = "boss"
+client_service_name    = "worker"
+tags                   = ["blue"]
+server_http_check_name = "boss http"
+server_rpc_check_name  = "boss rpc"
+client_http_check_name = "worker http"
+service_auth_method    = "services"
+task_auth_method       = "tasks"
+service_identity {
+  aud = ["services.test"]
+  ttl = "2h"
+}
+task_identity {
+  aud = ["tasks.test"]
+  ttl = "3h"
+}
+"#;
+
 const SCRIPT: &str = "echo $CONSUL_TOKEN $(cat secrets/consul_token); exec python3 -m http.server $NOMAD_PORT_http --bind $NOMAD_IP_http";
 
 /// The claims of the identity that a token was given for.
@@ -53,10 +75,7 @@ fn agents_find_each_other_in_consul_and_register_services_with_their_own_tokens(
     let client = cluster.agent("c1", address::claim(), Role::Client { servers: Vec::new() }, "");
     cluster.clients.push(client);
     for agent in cluster.clients.iter_mut().chain(&mut cluster.servers) {
-        agent.configure(&format!(
-            "consul {{\n address = {:?}\n service_identity {{}}\n task_identity {{}}\n}}\n",
-            consul.address()
-        ));
+        agent.configure(&format!("consul {{\n address = {:?}\n{NAMES}}}\n", consul.address()));
         agent.start();
     }
     cluster.wait_leader();
@@ -76,14 +95,27 @@ fn agents_find_each_other_in_consul_and_register_services_with_their_own_tokens(
     let of_service = claims(&consul, &text(&service["Token"]));
     assert_eq!(
         [&of_service["aud"], &of_service["nomad_service"], &of_service["nomad_task"]],
-        [&json!("consul.io"), &json!("shop-0"), &Value::Null]
+        [&json!("services.test"), &json!("shop-0"), &Value::Null]
     );
     let output = cluster.api().stdout(&alloc.id, "main").unwrap();
     let tokens: Vec<_> = output.split_whitespace().collect();
     assert_eq!((tokens[0], &claims(&consul, tokens[0])["nomad_task"]), (tokens[1], &json!("main")));
+    for (token, method, hours) in [(text(&service["Token"]).as_str(), "services", 2), (tokens[0], "tasks", 3)] {
+        let claims = claims(&consul, token);
+        assert_eq!(consul.logins()[token]["AuthMethod"], method);
+        assert_eq!(claims["aud"], format!("{method}.test"));
+        assert_eq!(claims["exp"].as_i64().unwrap() - claims["iat"].as_i64().unwrap(), hours * 3600);
+    }
+    wait_for("the agents are registered with their names and tags", SOON, || {
+        let agents = [consul.services("boss"), consul.services("worker")].concat();
+        let checks: BTreeSet<_> = agents.iter().map(|agent| text(&agent["Checks"][0]["Name"])).collect();
+        ensure!(checks.iter().eq(["boss http", "boss rpc", "worker http"]), "{agents:?}");
+        ensure!(agents.iter().all(|agent| agent["Tags"][1] == "blue"), "{agents:?}");
+        Ok(())
+    });
 
     cluster.clients[0].terminate();
-    assert_eq!((consul.services("nomad-client").len(), consul.services("shop-0").len()), (0, 1));
+    assert_eq!((consul.services("worker").len(), consul.services("shop-0").len()), (0, 1));
     consul.lose_services();
     cluster.clients[0].start();
     assert_eq!((registered(), consul.logins().len()), (service, 2), "a restarted agent keeps its tokens");

@@ -13,6 +13,7 @@ mod churn;
 mod client_limits;
 mod command_line;
 mod compare;
+mod configuration;
 mod consul;
 mod damage;
 mod density;

@@ -1,0 +1,64 @@
+data_dir           = "/data"
+bind_addr          = "10.0.0.7"
+log_file           = "/log/"
+leave_on_terminate = true
+
+ports {
+  dns    = 8600
+  consul = 8500
+}
+
+tls {
+  http      = true
+  rpc       = true
+  ca_file   = "/ca.pem"
+  cert_file = "/cert.pem"
+  key_file  = "/key.pem"
+}
+
+server {
+  enabled          = true
+  bootstrap_expect = 1
+  acme {}
+}
+
+client {
+  enabled = true
+  drain_on_shutdown {}
+  host_network "x" {}
+  host_volume "x" { path = "/x" }
+  device "a/b/c" { paths = ["/dev/x"] }
+  template {
+    wait { min = "1s" }
+    wait_bounds { min = "1s" }
+  }
+}
+
+audit {
+  enabled = true
+  sink "x" { type = "file" }
+  filter "x" {
+    type      = "HTTPEvent"
+    endpoints = ["/ui/*"]
+  }
+}
+
+consul {
+  service_identity {}
+  task_identity {}
+}
+
+ingress {
+  entrypoint "x" { address = ":80" }
+  servers_transport "x" { insecure_skip_verify = true }
+}
+
+keyring "transit" {
+  address  = "https://10.0.0.8"
+  token    = "t0ken"
+  key_name = "orch"
+}
+
+vault {
+  enabled = true
+}
