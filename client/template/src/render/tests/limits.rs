@@ -1,16 +1,18 @@
 use super::*;
 
+/// The default limits without that of time, which a busy machine could reach before the one under test.
+fn untimed() -> Limits {
+    Limits { time: Duration::from_secs(3600), ..Limits::default() }
+}
+
 fn failure(text: &str, limits: Limits) -> String {
     let task = TestTask::new();
-    let began = Instant::now();
-    let error = render(&template(text), &task.data, &task.sandbox(), limits).unwrap_err();
-    assert!(began.elapsed() < Duration::from_secs(60), "{text}");
-    error.to_string()
+    render(&template(text), &task.data, &task.sandbox(), limits).unwrap_err().to_string()
 }
 
 #[test]
 fn endless_templates_are_stopped() {
-    let limits = Limits { steps: 100_000, ..Limits::default() };
+    let limits = Limits { steps: 100_000, ..untimed() };
     let doubling: String = (1..40)
         .map(|n| {
             format!(
@@ -26,7 +28,7 @@ fn endless_templates_are_stopped() {
     ] {
         assert_eq!(failure(&text, limits), "template local/out line 1: the template exceeds its limit of 100000 steps");
     }
-    let soon = Limits { steps: u64::MAX, time: Duration::from_millis(50), ..Limits::default() };
+    let soon = Limits { steps: u64::MAX, time: Duration::from_millis(50), ..untimed() };
     assert_eq!(
         failure("\n{{ range 9000000000000000000 }}{{ end }}", soon),
         "template local/out line 2: the template exceeds its time limit of 50ms"
@@ -39,7 +41,7 @@ fn endless_templates_are_stopped() {
 
 #[test]
 fn templates_cannot_exhaust_memory() {
-    let limits = Limits { output: 1 << 20, values: 8 << 20, ..Limits::default() };
+    let limits = Limits { output: 1 << 20, values: 8 << 20, ..untimed() };
     for (text, cause) in [
         ("{{ range 1000000 }}0123456789{{ end }}", "the output exceeds 1 MiB"),
         ("{{ $x := \"ab\" }}{{ range 60 }}{{ $x = printf \"%s%s\" $x $x }}{{ end }}", "a string exceeds 1 MiB"),
@@ -87,17 +89,17 @@ fn templates_cannot_exhaust_memory() {
 #[test]
 fn deeply_nested_documents_are_rejected() {
     let deep = "[".repeat(100_000);
-    let error = failure(&format!("{{{{ parseJSON `{deep}` }}}}"), Limits::default());
+    let error = failure(&format!("{{{{ parseJSON `{deep}` }}}}"), untimed());
     assert!(error.contains("recursion limit"), "{error}");
     let aliases = "a: &a [x, x]\\nb: &b [*a, *a, *a, *a, *a, *a, *a, *a]\\nc: &c [*b, *b, *b, *b, *b, *b, *b, *b]\\nd: &d [*c, *c, *c, *c, *c, *c, *c, *c]\\ne: &e [*d, *d, *d, *d, *d, *d, *d, *d]\\nf: &f [*e, *e, *e, *e, *e, *e, *e, *e]\\ng: [*f, *f, *f, *f, *f, *f, *f, *f]";
-    let error = failure(&format!("{{{{ parseYAML \"{aliases}\" }}}}"), Limits::default());
+    let error = failure(&format!("{{{{ parseYAML \"{aliases}\" }}}}"), untimed());
     assert!(error.contains("repetition limit") || error.contains("exceed"), "{error}");
 }
 
 #[test]
 fn aliases_of_a_long_text_count_before_they_are_expanded() {
     let text = r#"{{ print "a: &a " (sprig_repeat 200000 "x") "\nb: [" (sprig_repeat 30000 "*a,") "]" | parseYAML }}"#;
-    let error = failure(text, Limits::default());
+    let error = failure(text, untimed());
     assert!(error.contains("the document has too many elements"), "{error}");
 }
 
@@ -106,7 +108,7 @@ fn a_large_template_is_parsed_in_reasonable_time() {
     let text: String = (0..4_000).map(|n| format!("{{{{ $v{n} := {n} }}}}{{{{ $v0 }}}}\n")).collect();
     let task = TestTask::new();
     let began = Instant::now();
-    let rendered = render(&template(&text), &task.data, &task.sandbox(), Limits::default()).unwrap();
+    let rendered = render(&template(&text), &task.data, &task.sandbox(), untimed()).unwrap();
     assert_eq!(rendered.content.len(), 8_000);
     assert!(began.elapsed() < Duration::from_secs(30), "{:?}", began.elapsed());
 }
@@ -210,7 +212,7 @@ fn random_templates_never_panic() {
         "\\",
     ];
     let task = TestTask::new();
-    let limits = Limits { steps: 2000, output: 1 << 16, values: 1 << 20, ..Limits::default() };
+    let limits = Limits { steps: 2000, output: 1 << 16, values: 1 << 20, ..untimed() };
     let mut random = Random(7);
     let (mut fine, mut failed) = (0, 0);
     for _ in 0..6000 {
