@@ -179,7 +179,7 @@ pub(super) const SECTIONS: &[Section] = &[
             supported(
                 "cert_file",
                 Kind::Text,
-                "PEM file with the agent's certificate, followed by any intermediate ones",
+                "PEM file with the agent's certificate, followed by any intermediate ones; default: the built-in CA issues one",
             ),
             supported("key_file", Kind::Text, "PEM file with the private key of that certificate"),
             supported(
