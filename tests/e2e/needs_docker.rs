@@ -80,8 +80,12 @@ fn a_container_two_binaries_and_a_component_survive_restarts_and_updates_as_one_
     let changed = text.replace("stored by {{", "now stored by {{");
     assert_ne!(changed, text);
     cluster.run_job_on(&agent, &changed);
+    wait_for("the changed template replaces the allocation", SOON, || {
+        let now = api.allocs("mixed")?;
+        ensure!(now.iter().any(|alloc| alloc.id == first.id && alloc.desired == "stop"), "{now:?}");
+        Ok(())
+    });
     let second = wait_running(&api);
-    assert_ne!(second.id, first.id, "a changed template must replace the allocation");
     wait_for("the page shows the change", COMPILE_TIMEOUT, || {
         let body = get_page(&api, &second)?;
         ensure!(body.contains("store: now stored by store of mixed"), "{body}");

@@ -11,11 +11,18 @@ use nix::unistd::Pid;
 use crate::wait::try_wait_for;
 
 /// A running process; zombies are ignored.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Eq)]
 pub struct Process {
     pub pid: i32,
     /// The command line, with spaces between the arguments.
     pub command: String,
+}
+
+/// A task counts as running before its shell has executed its program, which changes the command line.
+impl PartialEq for Process {
+    fn eq(&self, other: &Self) -> bool {
+        self.pid == other.pid
+    }
 }
 
 /// The processes that `matches` selects by their arguments and environment, both with a zero byte after each entry.
