@@ -23,7 +23,7 @@ help:
 	@echo 'make test-limits  each limit of docs/limits.md, on an agent with 1 GiB; LIMIT=HCL for the cases with that in their name'
 	@echo 'make compare    puts the same cases to orch, Traefik, Nomad and Vault; `make test` uses their recorded answers'
 	@echo 'make fuzz       damaged input for each parser; FOR=10m for each, TARGET=templates for one'
-	@echo 'make check      format, dependencies, lints, doctests, documentation: what CI runs beside the tests'
+	@echo 'make check      format, dependencies, lints, doctests, documentation: what CI runs before the tests'
 	@echo 'make dist       a tarball and a Debian package, for glibc 2.28 and later'
 	@echo 'make test-dist  installs, upgrades and removes those packages in a container with systemd'
 	@echo 'make weight     CPU time of a cold build and size of the code, by crate; PROFILE=release for that profile'
