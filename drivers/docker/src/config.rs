@@ -67,7 +67,7 @@ pub struct Config {
     pub image_pull_timeout: Duration,
     /// Timeout for a pull that makes no progress.
     pub pull_activity_timeout: Duration,
-    /// Default number of attempts to create a container whose name is in use.
+    /// Default number of attempts to free the name of a new container.
     pub container_exists_attempts: u32,
     /// Default `oom_score_adj` of tasks.
     pub oom_score_adj: i64,

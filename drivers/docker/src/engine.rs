@@ -36,7 +36,9 @@ impl Engine {
         let docker = match (&self.tls, self.endpoint.strip_prefix("unix://")) {
             (_, Some(path)) => Docker::connect_with_unix(path, timeout, API_DEFAULT_VERSION)?,
             (Some(Tls { cert, key, ca }), None) => {
-                Docker::connect_with_ssl(&self.endpoint, key, cert, ca, timeout, API_DEFAULT_VERSION)?
+                // bollard removes only `tcp://` and `https://`, and would take `http` for the host.
+                let address = self.endpoint.trim_start_matches("http://");
+                Docker::connect_with_ssl(address, key, cert, ca, timeout, API_DEFAULT_VERSION)?
             }
             (None, None) => Docker::connect_with_http(&self.endpoint, timeout, API_DEFAULT_VERSION)?,
         };

@@ -78,6 +78,7 @@ enum Created {
     Running(Box<ContainerInspectResponse>),
 }
 
+/// Creates the container. While its name is in use, makes up to `attempts` attempts to free the name.
 async fn create(
     docker: &Docker,
     id: &TaskId,
@@ -91,7 +92,7 @@ async fn create(
         let options = CreateContainerOptions { name: Some(plan.name.clone()), platform: plan.platform.clone() };
         match docker.create_container(Some(options), plan.body.clone()).await {
             Ok(created) => return Ok(Created::New(created.id)),
-            Err(error) if engine::is_conflict(&error) && attempt < attempts => {
+            Err(error) if engine::is_conflict(&error) && attempt <= attempts => {
                 if let Some(running) = free_name(docker, id, node_id, &plan.name).await? {
                     return Ok(Created::Running(Box::new(running)));
                 }

@@ -125,7 +125,8 @@ async fn download(
     state: &watch::Sender<PullState>,
 ) -> Result<(), String> {
     let failed = |error| format!("Failed to pull {}: {}", image.reference, engine::describe(&error));
-    let docker = engine.client().map_err(failed)?;
+    // The engine sends no header before the registry has answered, so `engine_timeout` would cap the pull's own timeouts.
+    let docker = engine.client().map_err(failed)?.with_timeout(Duration::MAX);
     let options = CreateImageOptions {
         from_image: Some(image.reference.repository.clone()),
         tag: Some(image.reference.version().to_owned()),

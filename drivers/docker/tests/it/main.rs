@@ -1,8 +1,11 @@
-//! Tests of the `docker` driver with a real engine and registry, which the tests start themselves.
+//! Tests of the `docker` driver with a mock engine, and with a real engine and registry that the tests start.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod mock_engine;
 mod node;
+
+mod options;
 
 mod needs_docker {
     mod conformance;

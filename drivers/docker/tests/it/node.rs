@@ -1,7 +1,7 @@
 //! A node for one test, with its own directories and ID, on a shared engine.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -45,26 +45,10 @@ impl<'e> Node<'e> {
     }
 
     pub(crate) fn spec(&self, config: Value) -> TaskSpec {
-        let id = TaskId { alloc_id: AllocId::from_uuid(Uuid::new_v4()), task: "web".to_owned(), run: 0 };
-        let alloc = self.root.path().join(id.alloc_id.to_string());
-        let task = alloc.join("web");
-        let (local, secrets) = (task.join("local"), task.join("secrets"));
-        let (shared, logs) = (alloc.join("alloc"), alloc.join("alloc/logs"));
-        for directory in [&local, &secrets, &logs] {
-            std::fs::create_dir_all(directory).unwrap();
-        }
         let progress = Arc::clone(&self.progress);
         TaskSpec {
-            id,
-            job_id: "job".to_owned(),
-            group: "group".to_owned(),
-            config: serde_json::from_value(config).unwrap(),
-            env: BTreeMap::from([("GREETING".to_owned(), "hello".to_owned())]),
-            limits: TaskLimits { cpu: Mhz(512), node_cpu: Mhz(4000), memory: MebiBytes(64), ..TaskLimits::default() },
-            dirs: TaskDirs { task, local, secrets, shared },
-            logs: LogSpec { dir: logs, max_files: 20, max_file_bytes: 1 << 20, disabled: false },
             progress: Progress::new(move |event| progress.lock().push(event)),
-            ..TaskSpec::default()
+            ..spec_in(self.root.path(), config)
         }
     }
 
@@ -75,6 +59,29 @@ impl<'e> Node<'e> {
         let status = driver.wait(&handle.id).await.unwrap();
         driver.destroy(&handle.id).await.unwrap();
         (handle, status, stdout(&logs))
+    }
+}
+
+/// A task of a new allocation, whose directories are created below `root`.
+pub(crate) fn spec_in(root: &Path, config: Value) -> TaskSpec {
+    let id = TaskId { alloc_id: AllocId::from_uuid(Uuid::new_v4()), task: "web".to_owned(), run: 0 };
+    let alloc = root.join(id.alloc_id.to_string());
+    let task = alloc.join("web");
+    let (local, secrets) = (task.join("local"), task.join("secrets"));
+    let (shared, logs) = (alloc.join("alloc"), alloc.join("alloc/logs"));
+    for directory in [&local, &secrets, &logs] {
+        std::fs::create_dir_all(directory).unwrap();
+    }
+    TaskSpec {
+        id,
+        job_id: "job".to_owned(),
+        group: "group".to_owned(),
+        config: serde_json::from_value(config).unwrap(),
+        env: BTreeMap::from([("GREETING".to_owned(), "hello".to_owned())]),
+        limits: TaskLimits { cpu: Mhz(512), node_cpu: Mhz(4000), memory: MebiBytes(64), ..TaskLimits::default() },
+        dirs: TaskDirs { task, local, secrets, shared },
+        logs: LogSpec { dir: logs, max_files: 20, max_file_bytes: 1 << 20, disabled: false },
+        ..TaskSpec::default()
     }
 }
 

@@ -179,7 +179,7 @@ async fn a_foreign_container_keeps_its_name_and_a_running_one_of_the_task_is_ado
     let name = format!("web-{}", spec.id.alloc_id);
     let foreign = node.engine.docker(&["create", "--name", &name, IMAGE, "sh"]);
     let mut short = spec.clone();
-    short.config.insert("container_exists_attempts".to_owned(), json!(2));
+    short.config.insert("container_exists_attempts".to_owned(), json!(1));
     let refused = driver.start(short).await.unwrap_err();
     assert!(refused.to_string().contains("not this node's") && refused.is_recoverable(), "{refused}");
     assert_eq!(node.engine.docker(&["inspect", "-f", "{{.Id}}", &name]), foreign);
@@ -189,7 +189,7 @@ async fn a_foreign_container_keeps_its_name_and_a_running_one_of_the_task_is_ado
     forever.config = serde_json::from_value(shell("sleep 1000")).unwrap();
     driver.start(forever.clone()).await.unwrap();
     let before = node.engine.docker(&["inspect", "-f", "{{.Id}}", &name]);
-    let next = node.driver();
+    let next = node.driver_with(Config { container_exists_attempts: 1, ..node.config() });
     next.start(forever.clone()).await.unwrap();
     assert_eq!(node.engine.docker(&["inspect", "-f", "{{.Id}}", &name]), before);
     next.destroy(&forever.id).await.unwrap();

@@ -2,8 +2,9 @@ use std::time::Duration;
 
 use orch_driver::Driver;
 use orch_driver_docker::{Config, Gc};
+use serde_json::json;
 
-use crate::node::{Node, eventually, shell};
+use crate::node::{Node, config, eventually, shell};
 use orch_tests::engine::{IMAGE, shared};
 
 #[tokio::test]
@@ -37,6 +38,9 @@ async fn only_dangling_containers_of_this_node_are_removed() {
     create.extend([IMAGE, "sh"]);
     let unstarted = docker(&create);
 
+    let disabled = config(json!({"gc": {"dangling_containers": {"enabled": false, "creation_grace": "0s"}}}));
+    let disabled = node.driver_with(Config { gc: Config::read(&disabled).unwrap().gc, ..node.config() });
+    assert_eq!(disabled.sweep().await.unwrap(), [""; 0]);
     let dry = node.driver_with(Config { gc: Gc { dangling_dry_run: true, ..gc.clone() }, ..node.config() });
     let reported = dry.sweep().await.unwrap();
     assert!(reported.len() == 1 && reported[0].contains("would be removed"), "{reported:?}");
