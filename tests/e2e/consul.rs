@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use orch_consul::ConsulDouble;
-use orch_tests::api::text;
+use orch_tests::api::{HTTP_PORT, text};
 use orch_tests::{Agent, Cluster, Role, address, jobs, wait_for};
 use serde_json::{Value, json};
 
@@ -141,6 +141,35 @@ fn agents_find_each_other_in_consul_and_register_services_with_their_own_tokens(
         Ok(())
     });
     assert!(!cluster.clients[0].log().contains("consul-token"));
+}
+
+#[test]
+fn the_consul_block_decides_whether_an_agent_registers_itself_and_looks_for_servers() {
+    let cluster = Cluster::empty();
+    let (server, client) = (Role::Server { expect: 3, join: Vec::new() }, Role::Client { servers: Vec::new() });
+    // The port of the agent's check, if it registers itself; otherwise it looks for servers.
+    for (name, role, keys, checked_port) in [
+        ("s1", &server, "server_auto_join = false", Some(HTTP_PORT)),
+        ("s2", &server, "client_auto_join = false\n auto_advertise = false", None),
+        ("c1", &client, "client_auto_join = false\n checks_use_advertise = true", Some(7777)),
+        ("c2", &client, "server_auto_join = false\n auto_advertise = false", None),
+    ] {
+        let (consul, ip) = (ConsulDouble::start(), address::claim());
+        let mut agent = cluster.agent(name, ip, role.clone(), "");
+        agent.configure(&format!("advertise {{ http = \"{ip}:7777\" }}\n"));
+        agent.configure(&format!("consul {{\n address = {:?}\n {keys}\n}}\n", consul.address()));
+        agent.start();
+        wait_for("the agent uses Consul", SOON, || {
+            let services = [consul.services("nomad"), consul.services("nomad-client")].concat();
+            let has_check = |port| services.iter().any(|it| it["Checks"][0]["TCP"] == format!("{ip}:{port}"));
+            ensure!(checked_port.map_or(consul.was_asked("catalog/service/nomad"), has_check), "{name}: {services:?}");
+            Ok(())
+        });
+        // An agent that stops waits for its requests to Consul.
+        agent.terminate();
+        let asked = ["agent/service/register", "catalog/service/nomad"].map(|path| consul.was_asked(path));
+        assert_eq!(asked, [checked_port.is_some(), checked_port.is_none()], "{name}");
+    }
 }
 
 #[test]

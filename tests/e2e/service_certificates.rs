@@ -1,4 +1,4 @@
-//! Certificates for services, from a certificate authority of the test's own.
+//! Certificates for services, from files and from a certificate authority of the test's own.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, ensure};
+use orch_tests::http::Connection;
 use orch_tests::{Cluster, Role, address, wait_for};
 
 use super::SOON;
@@ -87,6 +88,46 @@ fn issuer(edge: SocketAddr) -> anyhow::Result<String> {
     let text = String::from_utf8_lossy(&shown.stdout).into_owned();
     let line = text.lines().find_map(|line| line.strip_prefix("issuer="));
     line.map(str::to_owned).with_context(|| format!("no certificate: {text}"))
+}
+
+/// The name `websecure` alone would mean TLS. The certificate is for no name that the test asks for.
+const ENTRY_POINTS: &str = r#"
+ingress {
+  entrypoint "files" {
+    address   = "HOST:8441"
+    cert_file = "DIR/own.pem"
+    key_file  = "DIR/own.key"
+  }
+  entrypoint "encrypted" {
+    address = "HOST:8442"
+    tls     = true
+  }
+  entrypoint "websecure" {
+    address = "HOST:8443"
+    tls     = false
+  }
+}
+"#;
+
+#[test]
+fn an_entry_point_has_tls_and_a_certificate_as_its_block_says() {
+    let (cluster, ip) = (Cluster::empty(), address::claim());
+    let mut agent = cluster.agent("both", ip, Role::Both, "");
+    let own = rcgen::generate_simple_self_signed(["other.example".to_owned()]).unwrap();
+    fs::write(agent.dir.join("own.pem"), own.cert.pem()).unwrap();
+    fs::write(agent.dir.join("own.key"), own.signing_key.serialize_pem()).unwrap();
+    agent.configure(&ENTRY_POINTS.replace("HOST", &ip.to_string()).replace("DIR", agent.dir.to_str().unwrap()));
+    agent.start();
+    wait_for("the entry point without TLS answers", SOON, || {
+        Connection::open((ip, 8443).into(), SOON)?.send("GET", "/", b"")
+    });
+    for (port, expected) in [(8441, "rcgen self signed cert"), (8442, "orch ingress")] {
+        wait_for("the entry point has its certificate", SOON, || {
+            let issuer = issuer((ip, port).into())?;
+            ensure!(issuer.contains(expected), "{port}: {issuer}");
+            Ok(())
+        });
+    }
 }
 
 #[test]

@@ -74,3 +74,16 @@ fn wait(merged: &mut MergedSettings, path: &str) -> Option<Wait> {
     }
     Some(Wait { min, max: max.max(min) })
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::{ConfigFiles, SERVER};
+
+    #[test]
+    fn each_timeout_for_artifacts_sets_its_own_field() {
+        let keys = "http_read_timeout = \"1s\"\n git_timeout = \"2s\"\n s3_timeout = \"3s\"";
+        let text = format!("{SERVER}client {{\n enabled = true\n artifact {{\n {keys}\n }}\n}}\n");
+        let own = ConfigFiles::new().with("a.hcl", &text).load().unwrap().client.unwrap().artifacts;
+        assert_eq!([own.http_read_timeout, own.git_timeout, own.s3_timeout].map(|time| time.as_secs()), [1, 2, 3]);
+    }
+}

@@ -132,4 +132,10 @@ mod tests {
         let expected = super::TlsSettings { ca_file, cert_file, key_file, skip_verify: true, ..Default::default() };
         assert_eq!((settings.address.as_str(), settings.tls), ("https://127.0.0.1:8500", expected));
     }
+
+    #[test]
+    fn auth_and_timeout_reach_the_settings_of_requests() {
+        let settings = load("consul {\n auth = \"ann:s3cret\"\n timeout = \"9s\"\n}\n").consul.unwrap().settings;
+        assert_eq!((settings.auth.unwrap().reveal().as_str(), settings.timeout.as_secs()), ("ann:s3cret", 9));
+    }
 }

@@ -6,6 +6,7 @@ mod node;
 mod server;
 
 mod allocations;
+mod devices;
 mod lifecycle;
 mod migration;
 mod recovery;

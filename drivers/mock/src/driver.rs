@@ -26,6 +26,7 @@ const NAME: &str = "mock_driver";
 pub struct MockDriver {
     tasks: Arc<Mutex<BTreeMap<TaskId, TaskSlot>>>,
     fs_isolation: FsIsolation,
+    last_command: Arc<Mutex<Vec<String>>>,
 }
 
 /// The entry of a task in the driver's table.
@@ -58,6 +59,11 @@ impl MockDriver {
             Some(TaskSlot::Started { mounts, .. }) => mounts.clone(),
             Some(TaskSlot::Starting) | None => Vec::new(),
         }
+    }
+
+    /// The command line of the last [`exec`](Driver::exec) in any task, for tests.
+    pub fn last_command(&self) -> Vec<String> {
+        self.last_command.lock().clone()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TaskId, TaskSlot>> {
@@ -194,6 +200,7 @@ impl Driver for MockDriver {
         if task.has_ended() {
             return Err(Error::UnknownTask(id.clone()));
         }
+        self.last_command.lock().clone_from(&spec.command);
         Ok(task.command.as_deref().cloned().unwrap_or_default().start(task, &spec))
     }
 

@@ -205,4 +205,32 @@ mod tests {
             assert_eq!(ConsulClient::open(settings).unwrap().agent().await.is_ok(), is_accepted);
         }
     }
+
+    #[tokio::test]
+    async fn the_configured_user_and_password_are_sent() {
+        let echo = async |headers: http::HeaderMap| json!(headers["authorization"].to_str().unwrap()).to_string();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(echo)).await });
+        let auth = Some(Secret::new("ann:a:b".to_owned()));
+        let settings = ConsulSettings { address, auth, timeout: Duration::from_secs(30), ..Default::default() };
+        assert_eq!(ConsulClient::open(settings).unwrap().get(&["echo"]).await, Ok(json!("Basic YW5uOmE6Yg==")));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_to_a_silent_consul_ends_at_the_configured_timeout() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = format!("http://{}", silent.local_addr().unwrap());
+        for seconds in [1, 2] {
+            let settings = ConsulSettings {
+                address: address.clone(),
+                timeout: Duration::from_secs(seconds),
+                ..Default::default()
+            };
+            let began = tokio::time::Instant::now();
+            let error = ConsulClient::open(settings).unwrap().agent().await.unwrap_err();
+            assert_eq!(error, ConsulError::Unreachable { address: address.clone(), reason: "timeout".to_owned() });
+            assert_eq!(began.elapsed().as_secs(), seconds);
+        }
+    }
 }

@@ -28,6 +28,7 @@ struct Records {
     /// The tokens that have an `ExpirationTime`.
     backdated: BTreeSet<String>,
     issued: u32,
+    paths: BTreeSet<String>,
 }
 
 impl ConsulDouble {
@@ -57,6 +58,11 @@ impl ConsulDouble {
         self.records.lock().logins.clone()
     }
 
+    /// Whether it has received a request for this path below `/v1/`.
+    pub fn was_asked(&self, path: &str) -> bool {
+        self.records.lock().paths.contains(path)
+    }
+
     /// Describes the present tokens as valid for the first hour of 1970. It goes on accepting them.
     pub fn backdate_tokens(&self) {
         let mut records = self.records.lock();
@@ -77,6 +83,7 @@ async fn answer(
     body: String,
 ) -> Result<Json<Value>, (StatusCode, &'static str)> {
     let (mut records, mut body) = (records.lock(), serde_json::from_str::<Value>(&body).unwrap_or_default());
+    records.paths.insert(path.clone());
     let token = headers.get("x-consul-token").map_or("", |token| token.to_str().unwrap());
     if !token.is_empty() && !records.logins.contains_key(token) {
         return Err((StatusCode::FORBIDDEN, "ACL not found"));

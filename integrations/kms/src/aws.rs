@@ -78,8 +78,10 @@ impl AwsKms {
 
 #[cfg(test)]
 mod tests {
+    use aws_lc_rs::{digest, hmac};
+
     use super::*;
-    use crate::testing::{Fake, open};
+    use crate::testing::{Fake, Received, open};
     use crate::{Provider, Variables};
 
     const KEYS: [(&str, &str); 4] =
@@ -121,5 +123,31 @@ mod tests {
         let key = open(Provider::AwsKms, &[&KEYS[..], &[("endpoint", &fake.url), ("session_token", "t0ken")]].concat());
         key.encrypt(b"secret").await.unwrap();
         assert_eq!(fake.requests()[0].header("x-amz-security-token"), "t0ken");
+    }
+
+    /// Verifies a signature of version 4, as AWS does.
+    fn is_signed_with(request: &Received, secret_key: &str) -> bool {
+        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat();
+        let hash = |bytes: &[u8]| hex(digest::digest(&digest::SHA256, bytes).as_ref());
+        let sign = |key: Vec<u8>, text: &str| {
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
+        };
+        let field = |name: &str| {
+            request.header("authorization").split([' ', ',']).find_map(|it| it.strip_prefix(name)).unwrap()
+        };
+        let (scope, names) = (field("Credential=AKID/"), field("SignedHeaders="));
+        let headers: Vec<_> = names.split(';').map(|name| format!("{name}:{}\n", request.header(name))).collect();
+        let canonical = format!("POST\n{}\n\n{}\n{names}\n{}", request.path, headers.concat(), hash(&request.body));
+        let text =
+            format!("AWS4-HMAC-SHA256\n{}\n{scope}\n{}", request.header("x-amz-date"), hash(canonical.as_bytes()));
+        let key = scope.split('/').fold(format!("AWS4{secret_key}").into_bytes(), sign);
+        hex(&sign(key, &text)) == field("Signature=")
+    }
+
+    #[tokio::test]
+    async fn requests_are_signed_with_the_secret_key() {
+        let fake = Fake::start([json!({ "CiphertextBlob": "AQID" })]).await;
+        open(Provider::AwsKms, &[&KEYS[..], &[("endpoint", &fake.url)]].concat()).encrypt(b"secret").await.unwrap();
+        assert_eq!(["s3cret", "other"].map(|key| is_signed_with(&fake.requests()[0], key)), [true, false]);
     }
 }

@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use orch_artifact::{Error, Mode, Request};
 
@@ -116,4 +118,14 @@ async fn errors_tell_wrong_from_missing_credentials() {
     let error = alloc.fetch_error(alloc.request(&source)).await;
     assert!(error.to_string().contains("no credentials are configured"), "{error}");
     assert_eq!(server.requests()[1].header("authorization"), None);
+}
+
+#[tokio::test]
+async fn a_download_from_a_silent_bucket_times_out() {
+    let mut alloc = TestAlloc::new();
+    alloc.config.s3_timeout = Duration::from_millis(100);
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let source = format!("s3::http://{}/b/k", silent.local_addr().unwrap());
+    let error = alloc.fetch_error(Request { options: keys(), ..alloc.request(source) }).await;
+    assert!(matches!(error, Error::TooSlow { limit, .. } if limit == Duration::from_millis(100)), "{error}");
 }

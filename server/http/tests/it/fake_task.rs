@@ -21,8 +21,8 @@ struct Running {
 }
 
 impl FakeTask {
-    /// Runs `cat`; `fail`, which ends with 3; `sizes`, which prints the sizes of its terminal; `sleep`, which never
-    /// ends; `daemon`, whose outputs stay open after its end.
+    /// Runs `cat`; `echo`; `fail`, which ends with 3; `sizes`, which prints the sizes of its terminal; `sleep`, which
+    /// never ends; `daemon`, whose outputs stay open after its end.
     pub fn exec(&self, request: &ExecRequest) -> Result<ExecSession, Error> {
         if request.task != "app" {
             return Err(Error::not_found(format!("the allocation has no task {:?}", request.task)));
@@ -38,6 +38,14 @@ impl FakeTask {
                 drop(output);
                 end.send(Some(i32::from(copied.is_err())))
             })),
+            "echo" => {
+                let line = request.command[1..].join(" ");
+                tokio::spawn(async move {
+                    output.write_all(line.as_bytes()).await.unwrap();
+                    drop((errors, output));
+                    end.send(Some(0))
+                });
+            }
             "fail" => drop(tokio::spawn(async move {
                 errors.write_all(b"no\n").await.unwrap();
                 drop((errors, output));

@@ -261,7 +261,8 @@ fn with_actions() -> Arc<Servers> {
     let mut job = job("web");
     let action = |name: &str, command: &str| Action { name: name.into(), command: command.into(), args: vec![] };
     job.task_groups[0].tasks[0].name = "app".into();
-    job.task_groups[0].tasks[0].actions = vec![action("greet", "cat"), action("break", "fail")];
+    let greet = Action { args: vec!["hello".into(), "you & me".into()], ..action("greet", "echo") };
+    job.task_groups[0].tasks[0].actions = vec![greet, action("break", "fail")];
     servers.register(job, 1000);
     servers.place("web", 1000, &[1, 2]);
     servers.report(1, ClientStatus::Running, None);
@@ -285,6 +286,8 @@ async fn an_action_runs_in_an_allocation_of_its_job() {
         let exec = client.run_action("web", &options).await.unwrap();
         assert_eq!(to_the_end(exec.output).await, (vec![], b"no\n".to_vec(), 3));
     }
+    let exec = client.run_action("web", &run("greet", "", "")).await.unwrap();
+    assert_eq!(to_the_end(exec.output).await, (b"hello you & me".to_vec(), vec![], 0));
     for (job, options, status, message) in [
         ("none", run("break", "", ""), 404, "job not found"),
         ("web", run("fly", "", ""), 404, "the job has no action \"fly\" there"),

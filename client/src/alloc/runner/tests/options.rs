@@ -144,6 +144,17 @@ async fn a_change_script_can_run_at_the_first_start_and_has_a_timeout() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_change_script_runs_its_command_with_interpolated_arguments() {
+    let script =
+        json!({"Command": "reload-${NOMAD_TASK_NAME}", "Args": ["-j", "a ${NOMAD_JOB_ID}"], "RunOnFirstRender": true});
+    let template = json!({"EmbeddedTmpl": "x", "DestPath": "local/x", "ChangeMode": "script", "ChangeScript": script});
+    let task = json!({"Templates": [template], "Config": {"run_for": "1m"}});
+    let machine = Machine::new();
+    machine.run(&alloc_with([json!({"Type": "batch"}), json!({}), task])).until_status(ClientStatus::Complete).await;
+    assert_eq!(machine.driver.last_command(), ["reload-task0", "-j", "a web"]);
+}
+
 mod needs_root {
     use super::*;
 

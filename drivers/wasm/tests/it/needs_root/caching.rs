@@ -1,7 +1,7 @@
 //! The cache of compiled modules.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -15,7 +15,11 @@ use crate::node::Node;
 
 /// Paths and inodes of the compiled modules in the cache.
 fn compiled(node: &Node) -> Vec<(PathBuf, u64)> {
-    let files = std::fs::read_dir(node.driver_dir().join("cache")).unwrap().map(|entry| entry.unwrap().path());
+    compiled_in(&node.driver_dir().join("cache"))
+}
+
+fn compiled_in(cache: &Path) -> Vec<(PathBuf, u64)> {
+    let files = std::fs::read_dir(cache).unwrap().map(|entry| entry.unwrap().path());
     let code = files.filter(|path| path.extension().is_some_and(|end| end == "cwasm"));
     code.map(|path| (path.clone(), path.metadata().unwrap().ino())).collect()
 }
@@ -98,5 +102,22 @@ async fn compiled_modules_of_tasks_have_to_be_allowed_by_the_node() {
     assert!(message.contains("allow_precompiled"), "{message}");
     let driver = node.driver_with(Config { allow_precompiled: true, ..Config::default() }).await;
     assert_eq!(node.run(&driver, spec()).await.status.code, Some(4));
+    node.close().await;
+}
+
+#[tokio::test]
+async fn the_cache_has_the_directory_and_size_of_the_configuration() {
+    let node = Node::new();
+    let module = guests::text("empty", r#"(module (memory (export "memory") 1) (func (export "_start")))"#);
+    for (max_mib, expected) in [(3, 2), (1, 1)] {
+        let dir = node.root.path().join(format!("cache-{max_mib}"));
+        std::fs::create_dir(&dir).unwrap();
+        std::fs::write(dir.join("old.json"), "").unwrap();
+        std::fs::File::create(dir.join("old.cwasm")).unwrap().set_len(2 << 20).unwrap();
+        let config = json!({"cache_dir": dir, "cache_max_mib": max_mib, "module_dirs": [guests::dir()]});
+        let driver = node.driver_with(Config::read(&serde_json::from_value(config).unwrap()).unwrap()).await;
+        assert_eq!(node.run(&driver, node.spec(json!({"module": module}))).await.status.code, Some(0));
+        assert_eq!(compiled_in(&dir).len(), expected, "{max_mib} MiB");
+    }
     node.close().await;
 }
