@@ -18,6 +18,7 @@
 //!         Update::Missing(_text) => { /* show it as a task event and go on waiting */ }
 //!         Update::Ready(_change) => { /* all files are written: start the task with `change.env` */ }
 //!         Update::Changed(_change) => { /* apply the change modes of `change.templates` */ }
+//!         Update::Postponed(_text) => { /* show it as a task event; the task goes on with its old file */ }
 //!         Update::Failed(_error) => { /* fail the task */ }
 //!     }
 //! }

@@ -17,7 +17,7 @@ use crate::error::{Error, LineError};
 use crate::markers::ChangeMarkers;
 use crate::parse::ParsedTemplate;
 use crate::render::{parse_source, render_parsed};
-use crate::sandbox::{FileStamp, Sandbox};
+use crate::sandbox::{FileStamp, Sandbox, WriteError};
 use crate::template::{Limits, Template, Wait};
 
 /// Configuration of a [`Manager`].
@@ -64,6 +64,10 @@ pub enum Update {
     Ready(Change),
     /// Files have changed since then.
     Changed(Change),
+    /// The disk has no space for the new content of a file, as text. The old file stays, and writing is retried.
+    ///
+    /// Sent once until the file is written.
+    Postponed(String),
     /// A template failed. This is the last update.
     Failed(Error),
 }
@@ -95,6 +99,8 @@ struct ManagedTemplate {
     parsed: Option<Arc<ParsedTemplate>>,
     /// Whether its file was written at least once.
     written: bool,
+    /// Whether the disk had no space for its last rendering.
+    is_postponed: bool,
     env: BTreeMap<String, String>,
     lookups: BTreeMap<Dependency, Fingerprint>,
     missing: Vec<Dependency>,
@@ -122,6 +128,8 @@ enum Wakeup {
 /// Capacity of the update channel. A full channel blocks rendering.
 const UPDATE_BACKLOG: usize = 16;
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+/// Time between attempts to write a file to a full disk.
+const FULL_DISK_RETRY: Duration = Duration::from_secs(5);
 /// Maximum number of dependencies that an [`Update::Missing`] names.
 const MAX_NAMED: usize = 3;
 
@@ -162,7 +170,7 @@ impl Manager {
         loop {
             for index in 0..self.templates.len() {
                 if self.templates[index].pending.is_some_and(|pending| pending.at <= Instant::now())
-                    && self.render(index).await?
+                    && self.render(index, shutdown).await?
                 {
                     changed.insert(index);
                 }
@@ -236,7 +244,7 @@ impl Manager {
     }
 
     /// Renders a template and writes its file, unless dependencies are missing. Returns whether the file has changed.
-    async fn render(&mut self, index: usize) -> Result<bool, Error> {
+    async fn render(&mut self, index: usize, shutdown: &CancellationToken) -> Result<bool, Error> {
         let managed = &self.templates[index];
         let (template, parsed) = (managed.template.clone(), managed.parsed.clone());
         let (data, config) = (self.data.clone(), self.config.clone());
@@ -246,7 +254,8 @@ impl Manager {
         let cancelled = CancellationToken::new();
         let _guard = cancelled.clone().drop_guard();
         // The first content is not a change, unless the task runs already.
-        let markers = config.markers.clone().filter(|_| managed.written || config.restored);
+        let is_change = managed.written || config.restored;
+        let markers = config.markers.clone().filter(|_| is_change);
         let mark = move || markers.iter().for_each(|markers| markers.set(index));
         let outcome =
             spawn_blocking(move || RenderResult::of(&template, parsed, &*data, &config, &cancelled, &mark)).await;
@@ -256,13 +265,29 @@ impl Manager {
         managed.parsed = Some(parsed);
         (managed.lookups, managed.missing, managed.files) = (lookups, missing, files);
         managed.pending = None;
-        let Some(WrittenFile { changed, env }) = written else {
-            debug!(template = %name.display(), missing = managed.missing.len(), "template waits for missing dependencies");
-            return Ok(false);
-        };
-        managed.written = true;
-        managed.env = env;
-        Ok(changed)
+        let was_postponed = std::mem::take(&mut managed.is_postponed);
+        match written {
+            None => {
+                debug!(template = %name.display(), missing = managed.missing.len(), "template waits for missing dependencies");
+                Ok(false)
+            }
+            Some(Ok(WrittenFile { changed, env })) => {
+                managed.written = true;
+                managed.env = env;
+                Ok(changed)
+            }
+            // A failure would kill the task, which can go on with its old file.
+            Some(Err(WriteError { cause, lacks_space: true })) if is_change => {
+                let now = Instant::now();
+                managed.pending = Some(PendingRender { at: now + FULL_DISK_RETRY, since: now });
+                managed.is_postponed = true;
+                if !was_postponed {
+                    self.send(Update::Postponed(format!("Template update postponed: {cause}")), shutdown).await;
+                }
+                Ok(false)
+            }
+            Some(Err(error)) => Err(LineError::without_line(error.cause).in_template(&name)),
+        }
     }
 
     /// Schedules the templates whose lookups have another result now.
@@ -344,6 +369,7 @@ impl ManagedTemplate {
             template: Arc::new(template),
             parsed: None,
             written: false,
+            is_postponed: false,
             env: BTreeMap::new(),
             lookups: BTreeMap::new(),
             missing: Vec::new(),
@@ -389,7 +415,7 @@ struct RenderResult {
     missing: Vec<Dependency>,
     files: BTreeMap<String, Option<FileStamp>>,
     /// `None` if dependencies are missing.
-    written: Option<WrittenFile>,
+    written: Option<Result<WrittenFile, WriteError>>,
 }
 
 struct WrittenFile {
@@ -417,11 +443,7 @@ impl RenderResult {
         let written = if rendered.missing.is_empty() && !cancelled.is_cancelled() {
             let env = if template.env { env_file::parse(&rendered.content) } else { Ok(BTreeMap::new()) };
             let env = env.map_err(|error| error.in_template(template.name()))?;
-            let changed = sandbox.write(template, &rendered.content, before_change);
-            Some(WrittenFile {
-                changed: changed.map_err(|cause| LineError::without_line(cause).in_template(template.name()))?,
-                env,
-            })
+            Some(sandbox.write(template, &rendered.content, before_change).map(|changed| WrittenFile { changed, env }))
         } else {
             None
         };

@@ -35,6 +35,20 @@ pub(crate) struct FileStamp {
     changed: (i64, i64),
 }
 
+/// Why a file was not written.
+#[derive(Debug)]
+pub(crate) struct WriteError {
+    pub(crate) cause: String,
+    /// Whether the disk is full or a quota is used up.
+    pub(crate) lacks_space: bool,
+}
+
+impl From<String> for WriteError {
+    fn from(cause: String) -> Self {
+        Self { cause, lacks_space: false }
+    }
+}
+
 /// Mode bits that a template may set: no setuid, setgid or sticky bit.
 const PERMISSIONS: u32 = 0o777;
 
@@ -81,18 +95,27 @@ impl Sandbox {
     pub fn write_file(&self, path: &Path, content: &[u8], mode: u32) -> Result<(), String> {
         let mut template = Template::new(Source::Inline(String::new()), path);
         template.perms = mode;
-        self.write(&template, content, &|| ()).map(drop)
+        self.write(&template, content, &|| ()).map(drop).map_err(|error| error.cause)
     }
 
     /// Atomically writes the rendered file with its mode and owner. Returns whether the content has changed.
     ///
     /// `before_change` is called before other content is written.
-    pub(crate) fn write(&self, template: &Template, content: &[u8], before_change: &dyn Fn()) -> Result<bool, String> {
+    pub(crate) fn write(
+        &self,
+        template: &Template,
+        content: &[u8],
+        before_change: &dyn Fn(),
+    ) -> Result<bool, WriteError> {
         let path = template.destination.as_path();
+        let failed = |errno| WriteError {
+            cause: access_error("write", path, errno),
+            lacks_space: matches!(errno, Errno::NOSPC | Errno::DQUOT),
+        };
         let resolved = self.resolve(path)?;
         let name = resolved.relative.file_name().map(OsStr::to_owned);
-        let Some(name) = name else { return Err(format!("destination {} is a directory", path.display())) };
-        let parent = resolved.make_parent().map_err(|error| access_error("write", path, error))?;
+        let Some(name) = name else { return Err(format!("destination {} is a directory", path.display()).into()) };
+        let parent = resolved.make_parent().map_err(failed)?;
         let same = has_content(&parent, &name, content);
         if same && has_attributes(&parent, &name, template) {
             return Ok(false);
@@ -100,7 +123,7 @@ impl Sandbox {
         if !same {
             before_change();
         }
-        replace(&parent, &name, template, content).map_err(|error| access_error("write", path, error))?;
+        replace(&parent, &name, template, content).map_err(failed)?;
         Ok(!same)
     }
 
@@ -341,7 +364,7 @@ mod tests {
 
         fn write(&self, destination: &str, content: &str) -> Result<bool, String> {
             let template = Template { perms: 0o4640, ..Template::new(Source::Inline(String::new()), destination) };
-            self.sandbox.write(&template, content.as_bytes(), &|| ())
+            self.sandbox.write(&template, content.as_bytes(), &|| ()).map_err(|error| error.cause)
         }
     }
 

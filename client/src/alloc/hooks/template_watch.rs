@@ -185,7 +185,7 @@ impl UpdateHandler {
 
     async fn handle(&mut self, update: Update) {
         match update {
-            Update::Missing(text) => self.reporter.event(EventKind::Template(text.into())),
+            Update::Missing(text) | Update::Postponed(text) => self.reporter.event(EventKind::Template(text.into())),
             Update::Ready(change) => self.set_ready(change),
             Update::Changed(change) => {
                 let templates = change.templates.clone();

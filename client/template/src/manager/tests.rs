@@ -352,3 +352,56 @@ async fn the_manager_stops_if_the_receiver_is_dropped() {
     drop(running.updates);
     running.task.await.unwrap();
 }
+
+mod needs_root {
+    use std::path::PathBuf;
+
+    use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+
+    use super::*;
+
+    /// A file system with space for two small files.
+    struct SmallDisk(PathBuf);
+
+    impl SmallDisk {
+        fn mount(path: PathBuf) -> Self {
+            mount("tmpfs", &path, "tmpfs", MountFlags::empty(), c"nr_blocks=2").expect("mounting needs root");
+            Self(path)
+        }
+    }
+
+    impl Drop for SmallDisk {
+        fn drop(&mut self) {
+            unmount(&self.0, UnmountFlags::DETACH).unwrap();
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_disk_postpones_a_change_and_fails_only_a_task_that_has_yet_to_start() {
+        let mut test = TestTask::new();
+        let disk = SmallDisk::mount(test.dir.path().join("web/local"));
+        let templates = || vec![inline("{{ (nomadVar \"a\").v }}", "local/a")];
+        test.data.set("a", "1");
+        let mut running = test.start(templates());
+        assert_eq!(running.next().await, Update::Ready(change(&[0])));
+
+        test.write("local/ballast", "x");
+        test.data.set("a", "2");
+        let cause = "cannot write local/a: No space left on device (os error 28)";
+        let postponed = Update::Postponed(format!("Template update postponed: {cause}"));
+        assert_eq!(running.next().await, postponed);
+        let repeated = tokio::time::timeout(3 * FULL_DISK_RETRY, running.next()).await;
+        assert_eq!((repeated.ok(), test.read("local/a").as_str()), (None, "1"));
+
+        assert!(matches!(test.start(templates()).next().await, Update::Failed(error) if error.cause == cause));
+        test.config.restored = true;
+        let mut restored = test.start(templates());
+        assert_eq!(restored.next().await, postponed);
+        restored.shutdown.cancel();
+        restored.ended().await;
+
+        fs::remove_file(disk.0.join("ballast")).unwrap();
+        assert_eq!(running.next().await, Update::Changed(change(&[0])));
+        assert_eq!(test.read("local/a"), "2");
+    }
+}
