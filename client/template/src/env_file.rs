@@ -20,7 +20,8 @@ pub(crate) fn parse(content: &[u8]) -> Result<BTreeMap<String, String>, LineErro
         LineError::at(line, "the environment is not UTF-8 text")
     })?;
     let mut env = BTreeMap::new();
-    for (index, line) in text.lines().enumerate() {
+    // Editors of Windows begin a file with a byte order mark.
+    for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
         if let Some((key, value)) = parse_line(line)
             .map_err(|cause| LineError::at(index + 1, format!("in the rendered environment: {cause}")))?
         {
@@ -151,6 +152,8 @@ mod tests {
             (r"A=C:\new", r"C:\new"),
             ("A=x=y", "x=y"),
             ("A=1\r", "1"),
+            ("A=1\rB=2", "1\rB=2"),
+            ("\u{feff}A=1", "1"),
         ] {
             let env = parse(line.as_bytes()).unwrap();
             assert_eq!(env.get("A").map(String::as_str), Some(value), "{line:?}");
