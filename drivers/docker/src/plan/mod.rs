@@ -80,9 +80,17 @@ pub(crate) fn container(spec: &TaskSpec, task: &TaskConfig, node: NodeContext<'_
     Ok(ContainerPlan { name: name(&spec.id), platform: task.platform.clone(), body, confined_sources })
 }
 
-/// Name of a task's container.
+/// Name of a task's container. The engine takes letters, digits and `_.-`, and only a letter or digit first.
 pub(crate) fn name(id: &TaskId) -> String {
-    format!("{}-{}", id.task.replace('/', "_"), id.alloc_id)
+    let escape = |byte: u8| match byte {
+        b'/' => "_".to_owned(),
+        _ if byte.is_ascii_alphanumeric() || b"_.-".contains(&byte) => char::from(byte).to_string(),
+        // With its code, so that the tasks `a b` and `a_b` of one group get different names.
+        _ => format!("_{byte:02x}"),
+    };
+    let task: String = id.task.bytes().map(escape).collect();
+    let prefix = if task.starts_with(|first: char| first.is_ascii_alphanumeric()) { "" } else { "task" };
+    format!("{prefix}{task}-{}", id.alloc_id)
 }
 
 /// Name of the container whose network the containers of an allocation join.

@@ -418,3 +418,12 @@ fn rare_options_of_the_plugin_decide_what_containers_get() {
         assert_eq!(planned(&plugin, json!({"image": "i", option: "host"})).is_ok(), allowed == asked, "{plugin}");
     }
 }
+
+#[test]
+fn the_name_of_a_container_has_only_characters_that_the_engine_takes() {
+    for (task, expected) in [("a_b.c-D", "a_b.c-D"), ("a \"b\"", "a_20_22b_22"), ("_a", "task_a"), ("é", "task_c3_a9")]
+    {
+        let id = TaskId { task: task.to_owned(), ..TaskId::default() };
+        assert_eq!(name(&id), format!("{expected}-{}", id.alloc_id));
+    }
+}
