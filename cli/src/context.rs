@@ -64,7 +64,8 @@ impl Context {
             address,
             namespace: or(&options.namespace, "NAMESPACE").unwrap_or_default(),
             region: or(&options.region, "REGION").unwrap_or_default(),
-            token: or(&options.token, "TOKEN").unwrap_or_default(),
+            // A token from a file or a secret of a CI system often ends with a line break, which no header may have.
+            token: or(&options.token, "TOKEN").unwrap_or_default().trim().to_owned(),
         };
         let has_token = !config.token.is_empty();
         let no_color = options.no_color || env_flag("CLI_NO_COLOR") || std::env::var_os("NO_COLOR").is_some();
@@ -91,5 +92,17 @@ impl Context {
             return self.clone();
         }
         Self { client: self.client.in_namespace(namespace), ..self.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_may_end_with_a_line_break() {
+        let (address, token) = (Some("http://127.0.0.1:1".into()), Some("s3cret\r\n".into()));
+        let context = Context::new(&GeneralOptions { address, token, ..GeneralOptions::default() }).unwrap();
+        assert_eq!(context.client.config().token, "s3cret");
     }
 }
