@@ -43,7 +43,7 @@ impl Obstacle {
                     feasibility.rules.properties.get(usize::from(property)).map_or("", |rule| rule.text.as_str());
                 format!("without distinct_property on {name}")
             }
-            Self::Volumes => "if the requested host volumes were free".to_owned(),
+            Self::Volumes => "if they had the requested host volumes, and those were free".to_owned(),
             Self::NoDynamicPort => "if more dynamic ports were free".to_owned(),
             Self::NoAddress => "if they had an address on the requested network".to_owned(),
             Self::Exhausted(misfit) => match misfit {
