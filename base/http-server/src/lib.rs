@@ -147,4 +147,19 @@ mod tests {
         }
         timeout(2 * IDLE_TIMEOUT, connection).await.unwrap().unwrap().unwrap();
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_connection_of_http1_outlives_those_of_load_balancers_and_is_closed() {
+        let (_, open) = until_closed(connect(Duration::ZERO), "GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
+        assert!(open >= IDLE_TIMEOUT, "{open:?}");
+    }
+
+    #[tokio::test]
+    async fn a_silent_client_is_probed() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (accepted, _) = listener.accept().await.unwrap();
+        configure(&accepted);
+        assert!(SockRef::from(&accepted).keepalive().unwrap());
+    }
 }

@@ -84,4 +84,14 @@ mod tests {
         let error = decode_json::<Vec<String>>(&source(b"{")).unwrap_err();
         assert!(error.to_string().contains("a.json"), "{error}");
     }
+
+    #[test]
+    fn keys_of_namespaces_pools_and_quotas_may_have_any_letter_case() {
+        let source = Source::new("a.json", r#"{"name": "a", "capabilities": {"disabledTaskDrivers": ["raw_exec"]}}"#);
+        let namespace: orch_api::Namespace = decode_json(&source).unwrap();
+        assert_eq!(namespace.capabilities.unwrap().disabled_task_drivers, ["raw_exec"]);
+        let source = Source::new("a.json", r#"{"name": "a"}"#);
+        assert_eq!(decode_json::<orch_api::NodePool>(&source).unwrap().name.as_str(), "a");
+        assert_eq!(decode_json::<orch_api::quota::QuotaSpec>(&source).unwrap().name.as_str(), "a");
+    }
 }

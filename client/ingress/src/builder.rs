@@ -352,6 +352,27 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_route_with_tls_is_warned_of_if_no_entry_point_has_tls() {
+        let encrypted = tagged("1", &["routers.a.rule=Host(`a`)", "routers.a.tls=true"]);
+        let (_, warnings) = build(&mut builder(&["web"]), &[encrypted]);
+        assert!(warnings.iter().any(|warning| warning.contains("none of its entry points has TLS")), "{warnings:?}");
+    }
+
+    #[tokio::test]
+    async fn a_deep_rule_that_admission_has_not_seen_harms_no_other_service() {
+        let rule = format!("{}Host(`deep`){}", "(".repeat(10_000), ")".repeat(10_000));
+        let deep = ServiceRegistration {
+            service_name: "deep".into(),
+            ..instance("1", "default", 1, ServiceStatus::Passing, &rule)
+        };
+        let mut builder = builder(&["web"]);
+        builder.update([("deep".to_owned(), vec![deep])].into(), false);
+        let (table, warnings) = build(&mut builder, &[tagged("2", &["routers.b.rule=Host(`b`)"])]);
+        assert_eq!((found(&table, "deep", "/"), found(&table, "b", "/")), (None, Some(vec!["2".to_owned()])));
+        assert!(warnings.iter().any(|warning| warning.contains("nested more than 32 levels")), "{warnings:?}");
+    }
+
+    #[tokio::test]
     async fn no_kind_of_rule_reaches_the_host_of_another_namespace() {
         let of = |id, namespace, index, rule| instance(id, namespace, index, ServiceStatus::Passing, rule);
         for rule in [

@@ -125,6 +125,17 @@ fn volume_request(number: u128, name: &str) -> HostVolumeRequest {
 }
 
 #[tokio::test]
+async fn a_new_client_can_have_its_directory_of_allocations_as_a_host_volume() {
+    let (server, machine) = (Server::start().await, Machine::new());
+    let mut config = machine.config(&[server.address.to_string()]);
+    assert!(!config.alloc_dir.exists());
+    config.host_volumes.insert("logs".into(), HostVolume { path: config.alloc_dir.clone(), read_only: true });
+    let node = machine.start_with(config).await;
+    server.wait("the volume", |state| state.description.host_volumes.contains_key("logs")).await;
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn static_and_dynamic_host_volumes_are_mounted() {
     let (server, machine) = (Server::start().await, Machine::with(MockDriver::isolated(FsIsolation::Image)));
     let mut config = machine.config(&[server.address.to_string()]);

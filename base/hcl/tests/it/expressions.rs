@@ -136,6 +136,7 @@ fn heredocs_have_the_whitespace_that_nomad_gives_them() {
         ("<<E\nl:\n%{ for t in var.tags ~}\n  - ${t}\n%{ endfor ~}\nE", "l:\n  - a\n  - b\n"),
         ("<<-E\n    %{ for t in var.tags ~}\n    - ${t}\n    %{ endfor ~}\n    E", "    - a\n    - b\n"),
         ("<<-E\n${var.env~}\n\n  E", "dev\n"),
+        ("<<E\r\n a\r\n b\r\nE", " a\r\n b\r\n"),
     ] {
         let value = evaluate_in(&prelude(), &format!("x = {heredoc}\n")).unwrap();
         assert_eq!(value.as_str(), Some(expected), "{heredoc:?}");

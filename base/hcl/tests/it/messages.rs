@@ -25,6 +25,7 @@ fn syntax_errors_show_location_line_and_help() {
             "x = <<EOF\nabc\n",
             "web.hcl:1:5: error: this heredoc is never closed: no line holds only `EOF`\n  x = <<EOF\n      ^^^^^",
         ),
+        ("x = <<-E \na\nE\n", "web.hcl:1:9: error: newline is expected here, not ` `\n  x = <<-E \n          ^"),
         ("x = [1, 2}\n", "web.hcl:1:10: error: `]` is expected here, not `}`\n  x = [1, 2}\n           ^"),
         (
             "x = \"a\\$b\"\n",

@@ -182,3 +182,14 @@ fn detail(method: &AclAuthMethod) -> anyhow::Result<String> {
         .add("Modify Index", method.modify_index);
     Ok(format!("{}\nAuth Method Config\n\n{}", pairs.render(), to_json(&method.config)?))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_of_the_configuration_may_have_any_letter_case_but_must_be_known() {
+        assert_eq!(parse_config(r#"{"boundAudiences": ["orch"]}"#).unwrap().bound_audiences, ["orch"]);
+        assert!(parse_config(r#"{"BoundAudience": []}"#).unwrap_err().to_string().contains("has no key"));
+    }
+}

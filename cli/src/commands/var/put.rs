@@ -187,12 +187,14 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             path.display().to_string()
         };
-        let (secret, spec) =
-            (path("secret", "line 1\nline 2"), path("v.hcl", "path = \"a\"\nitems {\n  x = \"1\"\n  y = \"2\"\n}\n"));
+        let (secret, spec) = (
+            path("secret", "\u{feff}line 1\nline 2"),
+            path("v.hcl", "path = \"a\"\nitems {\n  x = \"1\"\n  y = \"2\"\n}\n"),
+        );
         let variable = parsed("prod.app/db", &["user=app=1", &format!("key=@{secret}"), "mail=\\@b"]).unwrap();
         assert_eq!((variable.namespace.as_str(), variable.path.as_str()), ("prod", "app/db"));
         assert_eq!(variable.items["user"], "app=1");
-        assert_eq!((variable.items["key"].as_str(), variable.items["mail"].as_str()), ("line 1\nline 2", "@b"));
+        assert_eq!((variable.items["key"].as_str(), variable.items["mail"].as_str()), ("\u{feff}line 1\nline 2", "@b"));
         let variable = parsed(&format!("@{spec}"), &["x=", "z=3"]).unwrap();
         assert_eq!((variable.path.as_str(), variable.items.len()), ("a", 2));
         assert_eq!(parsed("other", &[&format!("@{spec}")]).unwrap().path, "other");

@@ -234,15 +234,20 @@ async fn a_request_is_repeated_on_a_new_connection_if_the_idle_ones_are_stale() 
 }
 
 #[tokio::test]
-async fn a_large_upload_does_not_take_a_connection_that_gives_up_on_a_busy_instance() {
+async fn a_large_upload_or_an_upgrade_does_not_take_a_connection_that_gives_up_on_a_busy_instance() {
     let (proxy, listener) = proxy_with_listener(&[RULE]).await;
     let mut client = send(&proxy, GET).await;
     let (mut idle, _) = accept(&listener).await;
     write(&mut idle, EMPTY).await;
     read_rest(&mut client).await;
-    let _uploader = send(&proxy, "PUT / HTTP/1.1\r\nHost: a.b\r\nContent-Length: 1000000\r\n\r\nx").await;
-    tokio::select! {
-        (_, head) = accept(&listener) => assert!(head.starts_with("PUT"), "{head}"),
-        _ = idle.read_u8() => panic!("the upload has the connection with the short timeout"),
+    for request in [
+        "PUT / HTTP/1.1\r\nHost: a.b\r\nContent-Length: 1000000\r\n\r\nx",
+        "GET / HTTP/1.1\r\nHost: a.b\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
+    ] {
+        let _client = send(&proxy, request).await;
+        tokio::select! {
+            (_, head) = accept(&listener) => assert_eq!(head[..3], request[..3]),
+            _ = idle.read_u8() => panic!("{request:?} has the connection with the short timeout"),
+        }
     }
 }

@@ -339,6 +339,7 @@ async fn options_of_fabio_apply_in_its_order() {
         ("redirect=301,http://a.b$path", ["200", "GET /v1/x?y "]),
         ("prepend=/v2 strip=/v1", ["200", "GET /v2/x?y "]),
         ("redirect=301,https://c.d/ allow=ip:10.0.0.1", ["403", "not allowed"]),
+        ("weight=0.1", ["503", "the tags of the service"]),
     ] {
         proxy.serve(&[(1, instance)], &[&format!("urlprefix-a.b/ {options}")]);
         let answer = proxy.ask("GET /v1/x?y HTTP/1.1\r\nHost: a.b\r\nConnection: close\r\n\r\n").await;
