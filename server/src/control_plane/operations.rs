@@ -27,7 +27,7 @@ impl Operations for ServerControlPlane {
             let mut collected = 0;
             let mut collector = Collector::begin(true);
             while !collector.is_idle() {
-                let reap = collector.step(&self.node.store().snapshot(), &self.config.gc);
+                let reap = collector.step(&self.node.store().snapshot(), &self.config.gc, wall_clock());
                 if !gc::is_empty(&reap) {
                     collected += gc::count(&reap);
                     self.propose(Command::Reap(reap)).await?;

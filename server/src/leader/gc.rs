@@ -57,9 +57,10 @@ impl Collector {
         self.cursor.is_none()
     }
 
-    /// Visits the next rows, and returns the ids of collectable objects.
-    pub fn step(&mut self, state: &State, config: &GcConfig) -> Reap {
-        let mut step = GcStep::new(state, config, self.all, self.rows);
+    /// Visits the next rows, and returns the ids of objects that are collectable at `now`.
+    pub fn step(&mut self, state: &State, config: &GcConfig, now: Timestamp) -> Reap {
+        // The clock of the state stands still while nothing is written.
+        let mut step = GcStep::new(state, config, now.max(state.now()), self.all, self.rows);
         while let Some(cursor) = self.cursor.take() {
             self.cursor = step.visit(cursor);
             if step.is_full() {
@@ -72,7 +73,7 @@ impl Collector {
 
 /// Collectable objects of the whole state, limited to one log entry. With `all`, of any age.
 pub fn collect(state: &State, config: &GcConfig, all: bool) -> Reap {
-    let mut step = GcStep::new(state, config, all, usize::MAX);
+    let mut step = GcStep::new(state, config, state.now(), all, usize::MAX);
     let mut cursor = Some(GcCursor::Allocs(None));
     while let Some(next) = cursor {
         cursor = step.visit(next);
@@ -96,6 +97,7 @@ pub fn count(reap: &Reap) -> usize {
 struct GcStep<'a> {
     state: &'a State,
     config: &'a GcConfig,
+    now: Timestamp,
     all: bool,
     rows: usize,
     visited: usize,
@@ -105,7 +107,7 @@ struct GcStep<'a> {
 }
 
 impl<'a> GcStep<'a> {
-    const fn new(state: &'a State, config: &'a GcConfig, all: bool, rows: usize) -> Self {
+    const fn new(state: &'a State, config: &'a GcConfig, now: Timestamp, all: bool, rows: usize) -> Self {
         let reap = Reap {
             evals: Vec::new(),
             allocs: Vec::new(),
@@ -113,7 +115,7 @@ impl<'a> GcStep<'a> {
             nodes: Vec::new(),
             deployments: Vec::new(),
         };
-        Self { state, config, all, rows, visited: 0, reap, with_allocs: BTreeMap::new() }
+        Self { state, config, now, all, rows, visited: 0, reap, with_allocs: BTreeMap::new() }
     }
 
     fn is_full(&self) -> bool {
@@ -199,7 +201,7 @@ impl<'a> GcStep<'a> {
     }
 
     fn is_old(&self, since: Timestamp, limit: Duration) -> bool {
-        self.all || self.state.now().since(since) >= Nanos::from(limit)
+        self.all || self.now.since(since) >= Nanos::from(limit)
     }
 
     /// Whether an allocation ended long enough ago, and no future decision about its job depends on it.
@@ -328,7 +330,8 @@ mod tests {
             let mut collector = Collector { rows, ..Collector::begin(all) };
             let (mut whole, mut steps) = (Reap::default(), 0);
             while !collector.is_idle() {
-                let Reap { evals, allocs, jobs, nodes, deployments } = collector.step(&self.state, config);
+                let Reap { evals, allocs, jobs, nodes, deployments } =
+                    collector.step(&self.state, config, self.state.now());
                 whole.evals.extend(evals);
                 whole.allocs.extend(allocs);
                 whole.jobs.extend(jobs);
@@ -371,6 +374,16 @@ mod tests {
         assert!(reap.jobs.is_empty() && reap.evals.is_empty(), "{reap:?}: their evaluations have just ended");
         let (reap, _) = world.pass(ROWS, &config, true);
         assert_eq!((reap.jobs.len(), reap.evals.len()), (20, 40));
+    }
+
+    #[test]
+    fn objects_age_while_nothing_is_written() {
+        let world = world_with_20_stopped_jobs();
+        let evals_after = |secs| {
+            let now = world.state.now().plus(Nanos::from_secs(secs));
+            Collector::begin(false).step(&world.state, &GcConfig::default(), now).evals.len()
+        };
+        assert_eq!([3599, 3600].map(evals_after), [0, 40]);
     }
 
     #[test]

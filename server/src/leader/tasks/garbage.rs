@@ -7,6 +7,7 @@ use orch_state::Command;
 use tracing::debug;
 
 use super::Task;
+use crate::clock::wall_clock;
 use crate::consensus::ConsensusError;
 use crate::leader::LeaderContext;
 use crate::leader::gc::{self, Collector};
@@ -41,7 +42,7 @@ impl Task for CollectGarbage {
 
 async fn step(context: &LeaderContext, collector: &mut Collector) -> Result<(), ConsensusError> {
     let began = Instant::now();
-    let reap = collector.step(&context.store.snapshot(), &context.config.gc);
+    let reap = collector.step(&context.store.snapshot(), &context.config.gc, wall_clock());
     metrics::collected(began.elapsed(), gc::count(&reap));
     if gc::is_empty(&reap) {
         return Ok(());
