@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use instant_acme::{
-    Account, AuthorizationStatus, ChallengeType, ExternalAccountKey, Identifier, NewAccount, NewOrder, OrderStatus,
-    RetryPolicy,
+    Account, AccountBuilder, AuthorizationStatus, ChallengeType, ExternalAccountKey, Identifier, NewAccount, NewOrder,
+    OrderStatus, RetryPolicy,
 };
 use orch_api::ingress::{Certificate, ChallengeAnswer};
 use rcgen::{CertificateParams, CustomExtension, DistinguishedName, KeyPair};
@@ -130,10 +130,16 @@ impl std::fmt::Debug for Client {
 impl Client {
     /// Opens the account with these credentials, or else a new one. Returns the credentials of a new one.
     ///
+    /// Either gets the configured email address as its contact.
+    ///
     /// # Errors
     /// The CA does not answer, or refuses.
     pub async fn open(settings: &Settings, credentials: Option<&str>) -> Result<(Self, Option<String>), Error> {
-        match within(REQUESTS_TIMEOUT, Box::pin(Self::open_account(settings, credentials))).await {
+        let builder = match &settings.ca_file {
+            Some(file) => Account::builder_with_root(file)?,
+            None => Account::builder()?,
+        };
+        match within(REQUESTS_TIMEOUT, Box::pin(Self::open_account(builder, settings, credentials))).await {
             Err(error) if settings.binding.is_none() && error.problem_type() == Some("externalAccountRequired") => {
                 Err(Error::NeedsBinding)
             }
@@ -141,18 +147,25 @@ impl Client {
         }
     }
 
-    async fn open_account(settings: &Settings, credentials: Option<&str>) -> Result<(Self, Option<String>), Error> {
-        let builder = match &settings.ca_file {
-            Some(file) => Account::builder_with_root(file)?,
-            None => Account::builder()?,
-        };
+    async fn open_account(
+        builder: AccountBuilder,
+        settings: &Settings,
+        credentials: Option<&str>,
+    ) -> Result<(Self, Option<String>), Error> {
         let challenge = settings.challenge.clone();
-        if let Some(credentials) = credentials {
-            let account = builder.from_credentials(serde_json::from_str(credentials)?).await?;
-            return Ok((Self { account, challenge }, None));
-        }
         let contact: Vec<_> = settings.email.iter().map(|email| format!("mailto:{email}")).collect();
         let contact: Vec<_> = contact.iter().map(String::as_str).collect();
+        if let Some(credentials) = credentials {
+            let account = builder.from_credentials(serde_json::from_str(credentials)?).await?;
+            // The address may have changed since the account was created. A refusal must not keep certificates from
+            // being renewed.
+            if !contact.is_empty()
+                && let Err(error) = account.update_contacts(&contact).await
+            {
+                tracing::warn!(%error, "cannot set the email address of the ACME account");
+            }
+            return Ok((Self { account, challenge }, None));
+        }
         let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
         let binding = settings.binding.as_ref().map(|it| ExternalAccountKey::new(it.key_id.clone(), &it.hmac_key));
         let (account, credentials) = builder.create(&new, settings.directory.clone(), binding.as_ref()).await?;
@@ -270,7 +283,70 @@ async fn within<T>(limit: Duration, step: impl Future<Output = Result<T, Error>>
 
 #[cfg(test)]
 mod tests {
+    use std::pin::Pin;
+    use std::sync::mpsc;
+
+    use base64::Engine as _;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+    use bytes::Bytes;
+    use http_body_util::BodyExt as _;
+    use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
+    use serde_json::{Value, json};
+
     use super::*;
+
+    /// A CA that only keeps accounts. It passes on the contacts that it is sent, and refuses those at `.invalid`.
+    struct Accounts(mpsc::Sender<Value>);
+
+    impl HttpClient for Accounts {
+        fn request(
+            &self,
+            request: http::Request<BodyWrapper<Bytes>>,
+        ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, instant_acme::Error>> + Send>> {
+            let contacts = self.0.clone();
+            Box::pin(async move {
+                let mut status = 200;
+                let body = request.into_body().collect().await.unwrap().to_bytes();
+                if let Ok(signed) = serde_json::from_slice::<Value>(&body) {
+                    let payload = URL_SAFE_NO_PAD.decode(signed["payload"].as_str().unwrap()).unwrap();
+                    let contact = serde_json::from_slice::<Value>(&payload).unwrap()["contact"].take();
+                    if contact.to_string().contains(".invalid") {
+                        status = 403;
+                    }
+                    contacts.send(contact).unwrap();
+                }
+                // Directory and account in one.
+                let url = "https://ca.test/";
+                let body = json!({ "newNonce": url, "newAccount": url, "newOrder": url, "status": "valid" });
+                let response =
+                    http::Response::builder().status(status).header("replay-nonce", "n").header("location", url);
+                Ok(response.body(body.to_string()).unwrap().into())
+            })
+        }
+    }
+
+    #[tokio::test]
+    async fn new_and_existing_accounts_get_the_configured_email_address() {
+        let (sender, contacts) = mpsc::channel();
+        let open = async |email: Option<&str>, credentials: Option<&str>| {
+            let settings = Settings {
+                directory: "https://ca.test/".into(),
+                email: email.map(str::to_owned),
+                ca_file: None,
+                binding: None,
+                challenge: ChallengeKind::Http,
+                domains: Vec::new(),
+            };
+            let builder = Account::builder_with_http(Box::new(Accounts(sender.clone())));
+            Client::open_account(builder, &settings, credentials).await.unwrap().1
+        };
+        let credentials = open(Some("first@example.org"), None).await.unwrap();
+        for email in [Some("second@example.org"), None, Some("refused@example.invalid")] {
+            assert_eq!(open(email, Some(&credentials)).await, None, "the account is kept");
+        }
+        let expected = ["first@example.org", "second@example.org", "refused@example.invalid"];
+        assert_eq!(contacts.try_iter().collect::<Vec<_>>(), expected.map(|email| json!([format!("mailto:{email}")])));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_ca_that_accepts_the_connection_and_stays_silent_times_out() {
