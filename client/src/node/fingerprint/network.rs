@@ -14,8 +14,12 @@ const UNKNOWN_SPEED: u32 = 1_000;
 const LOOPBACK: &str = "lo";
 
 pub(super) fn describe(config: &Config, node: &mut NodeDescription) {
-    let all = addresses();
-    let device = config.network_interface.clone().unwrap_or_else(|| choose_device(config.network_address, &all));
+    describe_addresses(config, &addresses(), node);
+}
+
+/// Describes a machine that has `all` these addresses, each with its interface.
+fn describe_addresses(config: &Config, all: &[(String, IpAddr)], node: &mut NodeDescription) {
+    let device = config.network_interface.clone().unwrap_or_else(|| choose_device(config.network_address, all));
     let own = all.iter().filter(|(interface, _)| *interface == device).map(|(_, address)| *address);
     // Link-local addresses are unusable without a scope ID.
     let usable: Vec<IpAddr> = match config.network_address {
@@ -125,6 +129,20 @@ mod tests {
             ("10.1.2.3", "nonsense", false),
         ] {
             assert_eq!(in_block(address.parse().unwrap(), block), expected, "{address} {block}");
+        }
+    }
+
+    #[test]
+    fn allocations_get_an_address_of_the_preferred_family_if_the_interface_has_one() {
+        let all = ["fe80::7", "10.0.0.7", "fd00::7"].map(|ip| ("lan".to_owned(), ip.parse().unwrap()));
+        for (prefers_ipv6, all, expected) in
+            [(false, &all[..], "10.0.0.7"), (true, &all[..], "fd00::7"), (true, &all[..2], "10.0.0.7")]
+        {
+            let network_interface = Some("lan".to_owned());
+            let config = Config { network_interface, prefers_ipv6, ..Config::new("/state".into(), "/alloc".into()) };
+            let mut node = NodeDescription::default();
+            describe_addresses(&config, all, &mut node);
+            assert_eq!(node.resources.networks[0].addresses[0].address, expected, "{prefers_ipv6} {all:?}");
         }
     }
 }
