@@ -22,7 +22,7 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Address that the RPC port listens on.
     pub rpc_bind: SocketAddr,
-    /// `host:port` at which others reach the RPC port; if empty, the bound address.
+    /// `host:port` at which others reach the RPC port. Port 0 stands for the port that it is bound to.
     pub rpc_advertise: String,
     /// `host:port` at which others reach the HTTP API.
     pub http_advertise: String,

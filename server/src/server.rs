@@ -127,8 +127,8 @@ impl Server {
         let bind_error = |source| StartError::Bind { addr: config.rpc_bind, source };
         let listener = listen(config.rpc_bind).map_err(bind_error)?;
         let rpc_addr = listener.local_addr().map_err(bind_error)?;
-        if config.rpc_advertise.is_empty() {
-            config.rpc_advertise = rpc_addr.to_string();
+        if let Some(host) = config.rpc_advertise.strip_suffix(":0") {
+            config.rpc_advertise = format!("{host}:{}", rpc_addr.port());
         }
         config.retry_join.extend(rejoin.iter().flat_map(|record| record.servers.clone()));
         let config = Arc::new(config);

@@ -61,10 +61,12 @@ fn connections(merged: &mut MergedSettings) -> ConnectionLimit {
 
 fn acl(merged: &MergedSettings) -> AclSettings {
     let defaults = AclSettings::default();
-    let ttls = ["acl.token_ttl", "acl.policy_ttl", "acl.role_ttl"].into_iter().filter_map(|key| merged.duration(key));
+    let token_ttl = merged.duration("acl.token_ttl").unwrap_or(defaults.cache_ttl);
+    // One answer of a server holds token, policies and roles. A long `policy_ttl` must not keep a deleted token valid.
+    let other_ttls = ["acl.policy_ttl", "acl.role_ttl"].into_iter().filter_map(|key| merged.duration(key));
     AclSettings {
         enabled: merged.bool("acl.enabled").unwrap_or(defaults.enabled),
-        cache_ttl: ttls.min().unwrap_or(defaults.cache_ttl),
+        cache_ttl: other_ttls.fold(token_ttl, Duration::min),
         min_expiration: merged.duration("acl.token_min_expiration_ttl").unwrap_or(defaults.min_expiration),
         max_expiration: merged.duration("acl.token_max_expiration_ttl").unwrap_or(defaults.max_expiration),
         remote_bootstrap: merged.bool("acl.remote_bootstrap").unwrap_or(defaults.remote_bootstrap),

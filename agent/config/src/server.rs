@@ -55,18 +55,15 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
         version: host.version.clone(),
         data_dir: own_dir,
         rpc_bind: addresses.rpc,
-        // With port 0, the server advertises the port that it gets from the kernel.
-        rpc_advertise: if addresses.rpc_advertise.1 == 0 {
-            String::new()
-        } else {
-            format_host_port(&addresses.rpc_advertise)
-        },
+        rpc_advertise: format_host_port(&addresses.rpc_advertise),
         http_advertise: format_host_port(&addresses.http_advertise),
         bootstrap_expect: expect,
         retry_join,
         retry_interval: merged
             .duration("server.server_join.retry_interval")
             .or_else(|| merged.duration("server.retry_interval"))
+            // Without a pause, a server that waits for others would occupy a core.
+            .filter(|pause| !pause.is_zero())
             .unwrap_or(Duration::from_secs(1)),
         secret: secret(merged),
         join_token: join_token(merged, host, &["ORCH_JOIN_TOKEN"]),
@@ -104,7 +101,16 @@ fn secret(merged: &mut MergedSettings) -> Option<Secret<Vec<u8>>> {
 /// Whether new clients need a join token even while anybody may use the API.
 fn requires_introduction(merged: &mut MergedSettings) -> bool {
     match merged.text("server.client_introduction.enforcement") {
-        Some("strict") => true,
+        Some("strict") => {
+            if merged.bool("tls.rpc") == Some(true) {
+                merged.warnings.push(
+                    "`server.client_introduction.enforcement` has no effect on clients with a certificate of \
+                     `tls.ca_file`: with `tls.rpc`, that certificate admits a client without a token"
+                        .to_owned(),
+                );
+            }
+            true
+        }
         None | Some("none" | "warn") => false,
         Some(_) => {
             merged.reject("server.client_introduction.enforcement", "must be none, warn or strict");

@@ -11,6 +11,7 @@ use crate::keys::{self, SectionContents, Support};
 use crate::{Agent, ConnectionLimit, Error, Flag, Host, LogFormat, LogLevel, Sources, load};
 
 mod client_block;
+mod server_block;
 
 pub(crate) fn host() -> Host {
     Host {
@@ -501,18 +502,6 @@ fn the_http_connection_limit_applies_to_loopback_only_if_configured() {
     assert_eq!(given, ConnectionLimit { per_client: 5, for_loopback: true });
     let error = limit("limits { http_max_conn = 5 }").unwrap_err().to_string();
     assert!(error.contains("`limits` has no attribute `http_max_conn`"), "{error}");
-}
-
-#[test]
-fn the_rpc_port_has_its_own_limits() {
-    let limits = |text: &str| {
-        let limits =
-            ConfigFiles::new().with("a.hcl", &format!("{SERVER}{text}")).load().unwrap().server.unwrap().rpc_limits;
-        (limits.conns_per_client, limits.for_loopback, limits.handshake_timeout)
-    };
-    assert_eq!(limits(""), (100, false, Duration::from_secs(5)));
-    let given = limits("limits {\n rpc_max_conns_per_client = 0\n rpc_handshake_timeout = \"0s\"\n}");
-    assert_eq!(given, (0, true, Duration::ZERO));
 }
 
 #[test]

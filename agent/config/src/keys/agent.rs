@@ -4,7 +4,7 @@ use super::{BlockLabel, Kind, Section, SectionContents, ignored, keys, redundant
 
 const SYSLOG: &str = "syslog is not supported yet; logs are written to standard error and to log_file";
 const NO_GOSSIP: &str = "servers use no gossip protocol, only their RPC port";
-const ACL_CACHE: &str = "The same as `token_ttl`; the shortest of the three counts";
+const ACL_CACHE: &str = "Takes the place of `token_ttl` if it is shorter";
 const ADVERTISED: &str = "Address that other agents use, `host` or `host:port`; default the address it listens on, \
                           for `0.0.0.0` the one of the default route";
 

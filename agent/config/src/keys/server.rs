@@ -188,7 +188,8 @@ pub(super) const SECTIONS: &[Section] = &[
                 "enforcement",
                 Kind::Text,
                 "`strict` admits new clients only with a token of `orch node join-token` or `node intro create`, as a secured cluster \
-                 does; default `warn`: first contact is trusted and logged",
+                 does; default `warn`: first contact is trusted and logged. With `tls.rpc`, a certificate of \
+                 `tls.ca_file` is enough",
             ),
             supported(
                 "default_identity_ttl",

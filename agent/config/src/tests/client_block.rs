@@ -103,6 +103,13 @@ fn a_misspelt_address_family_is_warned_of() {
 }
 
 #[test]
+fn the_collection_interval_is_that_of_the_client() {
+    let text = format!("{CLIENT}client {{ enabled = true }}\ntelemetry {{ collection_interval = \"7s\" }}");
+    let client = ConfigFiles::new().with("a.hcl", &text).load().unwrap().client.unwrap();
+    assert_eq!(client.telemetry.interval, Duration::from_secs(7));
+}
+
+#[test]
 fn all_lists_of_servers_are_joined() {
     let lists = "server_join {\n retry_join = [\"b\"]\n start_join = [\"c\"]\n}\n";
     assert_eq!(client(lists).unwrap().servers, ["a:4647", "b:4647", "c:4647"]);
