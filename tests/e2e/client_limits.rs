@@ -3,6 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::ensure;
+use nix::sys::signal::Signal;
 use orch_tests::api::{list, text};
 use orch_tests::{Cluster, jobs, processes, wait_for};
 use serde_json::json;
@@ -95,6 +96,28 @@ fn a_client_that_leaves_moves_its_allocations_elsewhere_first() {
     assert_ne!(after[0].node_id, before[0].node_id);
     let node = api.get(&format!("/v1/node/{}", before[0].node_id)).unwrap();
     assert_eq!((&node["Status"], &node["SchedulingEligibility"]), (&"down".into(), &"ineligible".into()));
+}
+
+/// A drain lets batch jobs run until its deadline, which is an hour by default.
+#[test]
+fn an_interrupted_client_that_leaves_stops_batch_jobs_at_the_deadline_or_by_force() {
+    let mut cluster = Cluster::builder().servers(1).start();
+    for drain in ["deadline = \"1s\"", "force = true"] {
+        let mut client = cluster.next_client(&format!("  drain_on_shutdown {{ {drain} }}\n"));
+        client.configure("leave_on_interrupt = true\n");
+        client.start();
+        cluster.clients.push(client);
+    }
+    let api = cluster.api();
+    api.wait_nodes(2, SOON);
+    let job = jobs::shell("endless", 2, "exec sleep 100000", jobs::DISTINCT_HOSTS);
+    cluster.run_job(&job.replace("  group ", "  type = \"batch\"\n  group "));
+    let allocs = api.wait_running("endless", 2, SOON);
+    cluster.clients.iter().for_each(|client| client.signal(Signal::SIGINT));
+    for client in &mut cluster.clients {
+        assert!(client.wait_exit().success(), "{}", client.log());
+    }
+    assert!(allocs.iter().all(|alloc| processes::of_alloc(&alloc.id).is_empty()), "an agent left a task behind");
 }
 
 #[test]

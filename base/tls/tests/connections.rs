@@ -238,6 +238,19 @@ async fn certificates_of_an_operator_take_the_place_of_those_of_the_cluster() {
     assert!(peer.is_err() && read.is_err(), "a certificate of the built-in CA");
 }
 
+#[tokio::test]
+async fn a_server_needs_the_name_of_its_region_only_if_names_are_verified() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = |name: &str| operator_files(dir.path(), name, false);
+    for verify_server_name in [true, false] {
+        let server = with_files(agent(Role::Server, None), &files("server.elsewhere.nomad"));
+        let client =
+            with_files(agent(Role::Client, None), &RpcFiles { verify_server_name, ..files("client.global.nomad") });
+        let (_, read) = meet(server, &client).await;
+        assert_eq!(read.is_err(), verify_server_name, "{read:?}");
+    }
+}
+
 /// Agents change one by one, from the built-in CA to an external CA and back.
 #[tokio::test]
 async fn agents_that_are_changing_accept_and_use_both_kinds_of_certificates() {

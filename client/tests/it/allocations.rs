@@ -1,10 +1,12 @@
 //! Starting, running and stopping allocations.
 
+use std::time::Duration;
+
 use orch_model::allocation::{ClientStatus, DesiredStatus, TaskRunState};
 use orch_model::{Job, StateIndex};
 use serde_json::json;
 
-use crate::node::{Machine, alloc, alloc_id, job};
+use crate::node::{Machine, Node, alloc, alloc_id, job};
 use crate::server::Server;
 
 fn event_types(server: &Server, number: u128, task: usize) -> Vec<&'static str> {
@@ -97,4 +99,43 @@ async fn a_replacement_starts_once_the_previous_allocation_has_ended() {
     assert_eq!(ended.client_status, ClientStatus::Complete);
     assert!(ended.tasks[0].finished_at <= next.tasks[0].started_at);
     node.stop().await;
+}
+
+#[tokio::test]
+async fn a_full_disk_is_noticed_at_the_configured_interval() {
+    let (server, machine) = (Server::start().await, Machine::new());
+    let mut config = machine.config(&[server.address.to_string()]);
+    (config.gc.interval, config.gc.disk_usage_threshold) = (Duration::from_millis(20), -1.0);
+    let node = machine.start_with(config).await;
+    for number in [1, 2] {
+        server.put(alloc(number, &job("web", &[json!({})]))).await;
+        server.wait_status(alloc_id(number), ClientStatus::Running).await;
+    }
+    // New allocations cause one run ahead of the interval, which may collect the first.
+    for id in [1, 2].map(alloc_id) {
+        assert!(machine.alloc_dir(id).exists());
+        server.modify(id, |alloc| alloc.desired = DesiredStatus::Stop).await;
+        machine.wait("the removal of its directory", async || !machine.alloc_dir(id).exists()).await;
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn tasks_are_measured_at_the_configured_interval() {
+    let start = async |interval| {
+        let (server, machine) = (Server::start().await, Machine::new());
+        let mut config = machine.config(&[server.address.to_string()]);
+        (config.telemetry.allocations, config.telemetry.interval) = (true, interval);
+        let node = machine.start_with(config).await;
+        server.put(alloc(1, &job("web", &[json!({})]))).await;
+        server.wait_status(alloc_id(1), ClientStatus::Running).await;
+        (machine, node)
+    };
+    let (_machine, hourly) = start(Duration::from_secs(3600)).await;
+    let (machine, frequent) = start(Duration::from_millis(20)).await;
+    let is_measured = |node: &Node| node.handle.allocation_metrics().contains(&alloc_id(1).to_string());
+    machine.wait("the metrics of the task", async || is_measured(&frequent)).await;
+    assert!(!is_measured(&hourly), "its only measurement was before the task started");
+    hourly.stop().await;
+    frequent.stop().await;
 }

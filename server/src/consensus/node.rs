@@ -477,3 +477,17 @@ fn membership_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) 
         RaftError::Fatal(error) => ConsensusError::Stopped(error.to_string()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_multiplier_stretches_heartbeats_and_election_timeouts() {
+        let timing = |multiplier| {
+            let config = raft_config(&RaftOptions { multiplier, ..RaftOptions::default() }).unwrap();
+            [config.heartbeat_interval, config.election_timeout_min, config.election_timeout_max]
+        };
+        assert_eq!([1, 10].map(timing), [[100, 300, 650], [1000, 3000, 6500]]);
+    }
+}

@@ -16,6 +16,8 @@ pub(crate) struct SoleServer {
     pub(crate) store: Arc<Store>,
     /// Name of a command whose proposals never return.
     pub(crate) stalls: Option<&'static str>,
+    /// Empty unless a test adds some.
+    pub(crate) members: Mutex<Vec<MemberStatus>>,
     leadership: watch::Sender<Leadership>,
     applied: Mutex<u64>,
 }
@@ -26,6 +28,7 @@ impl SoleServer {
         Self {
             store: Arc::new(Store::new(orch_state::State::default(), 0)),
             stalls,
+            members: Mutex::default(),
             leadership: watch::Sender::new(leadership),
             applied: Mutex::new(0),
         }
@@ -70,15 +73,16 @@ impl Consensus for SoleServer {
     }
 
     fn members(&self) -> Vec<MemberStatus> {
-        Vec::new()
+        self.members.lock().clone()
     }
 
     async fn add_learner(&self, _: RaftId, _: Member) -> Result<(), ConsensusError> {
         Err(ConsensusError::NoLeader)
     }
 
-    async fn promote(&self, _: Vec<RaftId>) -> Result<(), ConsensusError> {
-        Err(ConsensusError::NoLeader)
+    async fn promote(&self, ids: Vec<RaftId>) -> Result<(), ConsensusError> {
+        self.members.lock().iter_mut().for_each(|status| status.voter |= ids.contains(&status.id));
+        Ok(())
     }
 
     async fn remove(&self, _: RaftId) -> Result<(), ConsensusError> {

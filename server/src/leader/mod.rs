@@ -22,6 +22,8 @@ pub mod gc;
 pub mod scheduling;
 
 mod tasks;
+#[cfg(test)]
+mod testing;
 
 /// Pause between attempts of a new leader to confirm its leadership.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);

@@ -253,4 +253,16 @@ mod tests {
         let read = accepted.read_exact(&mut [0; PREFACE_BYTES]).await;
         assert_eq!(read.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_connection_has_the_configured_time_and_zero_is_no_limit() {
+        for (secs, is_closed) in [(59, true), (61, false), (0, false)] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let _silent = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let limits = RpcLimits { handshake_timeout: Duration::from_secs(secs), ..RpcLimits::default() };
+            let socket = Box::pin(accept(listener, limits)).next().await.unwrap().unwrap();
+            let first = tokio::time::timeout(Duration::from_secs(60), socket.first_byte()).await;
+            assert_eq!(matches!(first, Ok(Err(_))), is_closed, "{secs}");
+        }
+    }
 }

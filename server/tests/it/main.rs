@@ -6,6 +6,7 @@ mod addresses;
 mod backup;
 mod certificates;
 mod cluster;
+mod configuration;
 mod contact;
 mod deployments;
 mod divergence;

@@ -44,6 +44,13 @@ pub(crate) async fn connect(number: u32, addr: &str) -> ClientsClient<Channel> {
 
 /// The connection of node `number` to a server, for any service.
 pub(crate) async fn channel(number: u32, addr: &str) -> Channel {
+    let tls = enrol(number, addr).await.unwrap();
+    let endpoint = Endpoint::from_shared(format!("http://{addr}")).unwrap();
+    endpoint.connect_with_connector(AgentConnector(tls)).await.unwrap()
+}
+
+/// Asks a server for the certificate of node `number`, without a token. The error is the reason of its refusal.
+pub(crate) async fn enrol(number: u32, addr: &str) -> Result<Arc<AgentTls>, String> {
     let node = orch_model::testing::node(number);
     let (id, description) = (node.clone().build().id, node.description());
     let request = EnrolmentRequest {
@@ -57,19 +64,22 @@ pub(crate) async fn channel(number: u32, addr: &str) -> Channel {
         hosts: Vec::new(),
     };
     let tls = Arc::new(AgentTls::open(None, Role::Client, "global", None).unwrap());
-    wait_for("the node has a certificate", || async {
+    let refusal = Mutex::new(None);
+    wait_for("the node has a certificate or is refused", || async {
         match tls.enrol(addr, Trust::SecretOrFirst, &request).await {
             Ok(EnrolmentReply::Enrolled(enrolled)) => {
                 tls.install(enrolled.membership).unwrap();
                 true
             }
-            Ok(EnrolmentReply::Refused { reason }) => panic!("{reason}"),
+            Ok(EnrolmentReply::Refused { reason }) => {
+                *refusal.lock() = Some(reason);
+                true
+            }
             Ok(EnrolmentReply::NotReady { .. }) | Err(_) => false,
         }
     })
     .await;
-    let endpoint = Endpoint::from_shared(format!("http://{addr}")).unwrap();
-    endpoint.connect_with_connector(AgentConnector(tls)).await.unwrap()
+    refusal.into_inner().map_or(Ok(tls), Err)
 }
 
 /// Sends the hello of node `number`, which belongs to cluster `cluster_id`. Returns the first frame of the server.

@@ -16,6 +16,7 @@ use crate::SOON;
 
 const DUAL_STACK: &str = r#"
 client {
+  bridge_network_name        = "own0"
   bridge_network_subnet_ipv6 = "fd00:b::/64"
   host_network "six" { cidr = "fd77::/64" }
 }
@@ -81,6 +82,7 @@ fn bridged_tasks_reach_each_other_by_name_across_machines() {
     assert_eq!(from_outside().unwrap(), "10.77.0.1 fd77::1");
     let status = &site.cluster.api().get(&format!("/v1/allocation/{}", visitor.id)).unwrap()["NetworkStatus"];
     assert_eq!((&status["Address"], &status["AddressIPv6"]), (&json!("172.26.64.2"), &json!("fd00:b::2")));
+    assert!(site.machines[1].shell("ip -o address show own0").unwrap().contains("172.26.64.1/"));
 
     // A firewall is reloaded.
     let mut kept = Connection::open((site.machines[0].ip, 8000).into(), SOON).unwrap();

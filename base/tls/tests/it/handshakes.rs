@@ -5,9 +5,13 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use jiff::Timestamp;
+use orch_tls::suites::{CipherSuites, MinVersion};
 use orch_tls::{CertificateSource, ClientFiles, HttpsFiles, ReloadableCertificate};
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, HandshakeKind, ServerConnection};
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, ClientConnection, HandshakeKind, RootCertStore, ServerConnection};
 
 use super::openssl::{run, self_signed};
 use super::{YEAR, new_authority, new_certificate};
@@ -88,6 +92,32 @@ fn only_clients_with_a_certificate_of_the_authority_get_in() {
     files.client_authorities = None;
     certificate.reload(&files, Timestamp::now()).unwrap();
     assert!(connect(&certificate, &client(anyone), "other.example").is_ok());
+}
+
+#[test]
+fn a_port_accepts_only_the_configured_versions_and_cipher_suites() {
+    let dir = tempfile::tempdir().unwrap();
+    let (ca, signer) = new_authority(dir.path(), "ca", &[]);
+    let usual = port(new_certificate(dir.path(), "agent", &signer, SystemTime::now()));
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
+    let suites = [
+        cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+        cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
+        cipher_suite::TLS13_AES_128_GCM_SHA256,
+    ];
+    let accepted = |files: &HttpsFiles| {
+        suites.map(|suite| {
+            let provider = Arc::new(CryptoProvider { cipher_suites: vec![suite], ..default_provider() });
+            let client = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[suite.version()]);
+            let client = client.unwrap().with_root_certificates(roots.clone()).with_no_client_auth();
+            connect(&ReloadableCertificate::load(files).unwrap(), &Arc::new(client), "localhost").is_ok()
+        })
+    };
+    assert_eq!(accepted(&usual), [true, true, true]);
+    let (cipher_suites, _) = CipherSuites::parse("TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384").unwrap();
+    assert_eq!(accepted(&HttpsFiles { cipher_suites, ..usual.clone() }), [false, true, true]);
+    assert_eq!(accepted(&HttpsFiles { min_version: MinVersion::Tls13, ..usual }), [false, false, true]);
 }
 
 #[test]

@@ -379,18 +379,20 @@ async fn a_client_agent_gives_its_users_no_rights() {
 #[tokio::test]
 async fn a_client_agent_uses_what_it_knows_of_a_token_until_it_must_ask_again() {
     let servers = small_cluster();
-    let client = client_only(&servers).await;
-    let (accessor, secret) = new_token(&servers, &[], None);
-    let path = format!("/v1/client/allocation/{}/stats", uuid(1));
-    assert_eq!(ask(&client, "GET", &path, &secret, "").await.status, 200);
-    change(&servers, ChangeAcl::DeleteTokens { accessors: vec![accessor] });
-    assert_eq!(ask(&client, "GET", &path, &secret, "").await.status, 200);
-    let forgetful = {
-        let mut agent = agent(None, Some(Arc::new(node_behind(None))), None);
-        agent.info.acl.enabled = true;
+    let client = |server, cache_ttl| {
+        let mut agent = agent(None, Some(Arc::new(node_behind(server))), None);
+        (agent.info.acl.enabled, agent.info.acl.cache_ttl) = (true, std::time::Duration::from_secs(cache_ttl));
         orch_http::router(agent)
     };
-    assert_ne!(ask(&forgetful, "GET", &path, &secret, "").await.status, 200, "no server says what it permits");
+    let server = Some(serve(router(&servers)).await);
+    let (caching, asking) = (client(server, 3600), client(server, 0));
+    let (accessor, secret) = new_token(&servers, &[], None);
+    let path = format!("/v1/client/allocation/{}/stats", uuid(1));
+    let status = async |client: &Router| ask(client, "GET", &path, &secret, "").await.status;
+    assert_eq!([status(&caching).await, status(&asking).await], [200, 200]);
+    change(&servers, ChangeAcl::DeleteTokens { accessors: vec![accessor] });
+    assert_eq!([status(&caching).await, status(&asking).await], [200, 403]);
+    assert_ne!(status(&client(None, 3600)).await, 200, "no server says what it permits");
 }
 
 #[tokio::test]

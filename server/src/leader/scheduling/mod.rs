@@ -340,7 +340,28 @@ impl WorkerContext {
 
 #[cfg(test)]
 mod tests {
+    use orch_state::commands::RegisterJob;
+
     use super::*;
+    use crate::consensus::testing::SoleServer;
+    use crate::leader::testing::context;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_evaluation_waits_while_num_schedulers_others_are_scheduled() {
+        let (dir, server) = (tempfile::tempdir().unwrap(), Arc::new(SoleServer::new(1, None)));
+        let register =
+            RegisterJob::new(orch_model::testing::job("web", 1), EvalId::from_uuid(uuid::Uuid::from_u128(1)));
+        server.propose(Command::RegisterJob(Box::new(register))).await.unwrap();
+        for (num_schedulers, is_scheduled) in [(1, false), (2, true)] {
+            let (mut scheduling, _) =
+                start(&context(&server, dir.path(), |config| config.num_schedulers = num_schedulers));
+            let lease = scheduling.broker.lease(0, Instant::now()).unwrap();
+            let _other_evaluation = scheduling.workers.processors.acquire().await.unwrap();
+            // The paused clock stands still while the scheduler runs.
+            let decided = tokio::time::timeout(MAX_TICK, scheduling.workers.decide(&lease, lease.seed(1))).await;
+            assert_eq!(matches!(decided, Ok(Ok(Some(_)))), is_scheduled, "{num_schedulers}");
+        }
+    }
 
     #[test]
     fn pending_proposals_reduce_evaluation_concurrency_for_a_limited_time() {

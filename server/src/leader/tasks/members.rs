@@ -155,7 +155,31 @@ fn supported_by_all<'a>(members: impl Iterator<Item = &'a Member>) -> Option<u16
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::consensus::testing::SoleServer;
+    use crate::leader::testing::context;
+
+    #[tokio::test]
+    async fn a_learner_gets_its_vote_once_it_lacks_at_most_max_trailing_logs() {
+        let dir = tempfile::tempdir().unwrap();
+        let status = |id, matched| MemberStatus {
+            id: RaftId(id),
+            member: Member::default(),
+            voter: id == 1,
+            leader: id == 1,
+            matched: Some(matched),
+            last_heard: Some(Instant::now()),
+        };
+        for (max_trailing_logs, is_voter) in [(99, false), (100, true)] {
+            let server = Arc::new(SoleServer::new(1, None));
+            *server.members.lock() = vec![status(1, 500), status(2, 400)];
+            let context = context(&server, dir.path(), |config| config.autopilot.max_trailing_logs = max_trailing_logs);
+            MaintainMembers::default().run(&context).await.unwrap();
+            assert_eq!(server.members.lock()[1].voter, is_voter, "{max_trailing_logs}");
+        }
+    }
 
     #[test]
     fn a_stalled_follower_is_detected_with_increasing_timeouts() {
