@@ -10,7 +10,8 @@ use crate::value::Value;
 const BUDGET: u64 = 64 << 20;
 
 /// Error message when the budget is exhausted.
-pub(crate) const OVER_BUDGET: &str = "evaluating this document takes too much work or memory";
+pub(crate) const OVER_BUDGET: &str =
+    "evaluating this document takes too much work or memory: the limit is 64 MiB of values";
 
 /// Treatment of undefined root names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,10 +99,17 @@ impl Scope {
         &self.files
     }
 
+    /// The part of the budget that is used. It includes the size of all values that were created.
+    pub fn spent(&self) -> usize {
+        usize::try_from(BUDGET - self.budget.load(Ordering::Relaxed)).unwrap_or(usize::MAX)
+    }
+
     /// Deducts `cost` from the budget; false if it is exhausted.
+    ///
+    /// Nothing is left after a refusal, because finding the cost was work too, and `try` would repeat it.
     pub(crate) fn charge(&self, cost: usize) -> bool {
         let cost = u64::try_from(cost).unwrap_or(u64::MAX);
-        let taken = self.budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(cost));
-        taken.is_ok()
+        let deduct = |left: u64| Some(left.saturating_sub(cost));
+        self.budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, deduct).is_ok_and(|left| left >= cost)
     }
 }

@@ -312,6 +312,9 @@ fn read_locals<'d>(top: &mut BodyReader<'d>, diagnostics: &Diagnostics) -> Local
     locals
 }
 
+/// Cost of asking whether one local that another needs is evaluated.
+const PENDING_COST: usize = 32;
+
 /// Evaluates locals in rounds: each round those whose dependencies are all evaluated.
 fn evaluate_locals(locals: &Locals<'_>, scope: &Scope, diagnostics: &Diagnostics) -> Option<Scope> {
     let mut pending: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
@@ -323,7 +326,7 @@ fn evaluate_locals(locals: &Locals<'_>, scope: &Scope, diagnostics: &Diagnostics
     let mut values: BTreeMap<String, Value> = BTreeMap::new();
     loop {
         let object = Value::Map(values.clone());
-        if !scope.charge(object.weight()) {
+        if !scope.charge(object.weight() + PENDING_COST * pending.values().map(BTreeSet::len).sum::<usize>()) {
             let (span, expr) = locals.values().next()?;
             diagnostics.error(expr.source(), *span, OVER_BUDGET);
             return None;
@@ -356,8 +359,9 @@ fn report_cycle(
     diagnostics: &Diagnostics,
 ) {
     let mut path: Vec<&str> = Vec::new();
+    let mut seen = BTreeSet::new();
     let mut current = start;
-    while !path.contains(&current) {
+    while seen.insert(current) {
         path.push(current);
         let next =
             pending.get(current).and_then(|needed| needed.iter().find(|other| pending.contains_key(other.as_str())));

@@ -21,7 +21,7 @@ use body::{Context, json_properties, span_of};
 use crate::diagnostics::{Diagnostic, Diagnostics};
 use crate::duration;
 use crate::expr::Expr;
-use crate::scope::Scope;
+use crate::scope::{OVER_BUDGET, Scope};
 use crate::source::{Source, Span};
 use crate::suggest::did_you_mean;
 use crate::value::Value;
@@ -115,6 +115,15 @@ impl<'d> BodyReader<'d> {
     /// Reports an error located at `span`.
     pub fn error(&self, span: Span, message: impl Into<String>) {
         self.context.diagnostics.error(self.context.source, span, message);
+    }
+
+    /// Deducts a copy of `bytes` from the budget of the document. If that is exhausted, reports it and returns false.
+    pub fn charge(&self, bytes: usize) -> bool {
+        let fits = self.context.scope.charge(bytes);
+        if !fits {
+            self.error(self.span, OVER_BUDGET);
+        }
+        fits
     }
 
     /// Reports a warning located at `span`.

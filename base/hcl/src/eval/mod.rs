@@ -25,6 +25,8 @@ use crate::value::Value;
 
 /// Maximum nesting depth of a value.
 const MAX_VALUE_DEPTH: usize = 100;
+/// Cost of an error that `try` or `can` discards.
+const PROBE_COST: usize = 100;
 
 /// An error of the evaluation, located in the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,17 +56,19 @@ pub(crate) struct Evaluator<'a> {
     text: &'a str,
     /// If `text` is a string of a JSON document: its location there, at which all errors are reported.
     fragment: Option<Span>,
+    /// Whether `try` or `can` discards errors, so that suggestions would be wasted work.
+    is_probing: bool,
 }
 
 impl<'a> Evaluator<'a> {
     /// An evaluator for trees parsed from a whole source.
     pub(crate) fn of_source(text: &'a str) -> Self {
-        Self { text, fragment: None }
+        Self { text, fragment: None, is_probing: false }
     }
 
     /// An evaluator for trees parsed from a string in a JSON document, which is located at `location`.
     pub(crate) fn of_fragment(text: &'a str, location: Span) -> Self {
-        Self { text, fragment: Some(location) }
+        Self { text, fragment: Some(location), is_probing: false }
     }
 
     /// Evaluates an expression and limits the depth of the result.
@@ -100,6 +104,19 @@ impl<'a> Evaluator<'a> {
 
     fn charge(&self, scope: &Scope, cost: usize, span: Span) -> EvalResult<()> {
         if scope.charge(cost) { Ok(()) } else { Err(Fault::new(span, OVER_BUDGET)) }
+    }
+
+    fn suggest<'c>(&self, name: &str, candidates: impl IntoIterator<Item = &'c str>) -> Option<String> {
+        if self.is_probing { None } else { did_you_mean(name, candidates) }
+    }
+
+    /// The value of an expression whose error is of no interest. Only the end of the budget stays an error.
+    fn probe(&self, expression: &Expression, scope: &Scope) -> EvalResult<Option<Value>> {
+        match (Self { is_probing: true, ..*self }).eval(expression, scope) {
+            Ok(value) => Ok(Some(value)),
+            Err(fault) if scope.charge(PROBE_COST + fault.message.len()) => Ok(None),
+            Err(fault) => Err(Fault::new(fault.span, OVER_BUDGET)),
+        }
     }
 
     fn eval(&self, expression: &Expression, scope: &Scope) -> EvalResult<Value> {
@@ -151,7 +168,7 @@ impl<'a> Evaluator<'a> {
         }
         let Some(function) = functions::find(name) else {
             return Err(Fault::new(name_span, format!("there is no function named `{name}`"))
-                .with_help(did_you_mean(name, functions::names())));
+                .with_help(self.suggest(name, functions::names())));
         };
         let (values, spans) = self.arguments(call, scope)?;
         let span = self.locate(call.span());
@@ -194,19 +211,21 @@ impl<'a> Evaluator<'a> {
 
     /// The value of the first argument that evaluates without an error.
     fn try_call(&self, call: &FuncCall, scope: &Scope, span: Span) -> EvalResult<Value> {
-        let mut last = Fault::new(span, "`try` takes at least 1 argument");
-        for argument in &call.args {
-            match self.eval(argument, scope) {
-                Ok(value) => return Ok(value),
-                Err(fault) => last = fault,
+        let mut arguments = call.args.iter().peekable();
+        while let Some(argument) = arguments.next() {
+            if arguments.peek().is_none() {
+                return self.eval(argument, scope);
+            }
+            if let Some(value) = self.probe(argument, scope)? {
+                return Ok(value);
             }
         }
-        Err(last)
+        Err(Fault::new(span, "`try` takes at least 1 argument"))
     }
 
     fn can_call(&self, call: &FuncCall, scope: &Scope, span: Span) -> EvalResult<Value> {
         match call.args.get(0) {
-            Some(argument) if call.args.len() == 1 => Ok(Value::Bool(self.eval(argument, scope).is_ok())),
+            Some(argument) if call.args.len() == 1 => Ok(Value::Bool(self.probe(argument, scope)?.is_some())),
             _ => Err(Fault::new(span, format!("`can` takes 1 argument, not {}", call.args.len()))),
         }
     }
@@ -225,7 +244,7 @@ impl<'a> Evaluator<'a> {
         match scope.unknown_roots() {
             UnknownRoots::KeepLiteral => Ok(Value::String(format!("${{{}}}", self.slice(whole.span()).trim()))),
             UnknownRoots::Error => Err(Fault::new(self.span_of(whole), format!("`{name}` is not defined"))
-                .with_help(did_you_mean(name, scope.names()))),
+                .with_help(self.suggest(name, scope.names()))),
         }
     }
 }

@@ -9,8 +9,10 @@ use super::{EvalResult, Evaluator, Fault};
 use crate::number::Number;
 use crate::scope::Scope;
 use crate::source::Span;
-use crate::suggest::did_you_mean;
 use crate::value::Value;
+
+/// Maximum number of splats in one reference. Each is a level of recursion.
+const MAX_SPLATS: usize = 8;
 
 type Operators<'a> = &'a [Decorated<TraversalOperator>];
 
@@ -46,6 +48,13 @@ impl Evaluator<'_> {
     }
 
     fn root<'s>(&self, traversal: &Traversal, whole: &Expression, scope: &'s Scope) -> EvalResult<RootValue<'s>> {
+        self.charge(scope, traversal.operators.len(), self.span_of(whole))?;
+        let is_splat = |operator: &&Decorated<TraversalOperator>| {
+            matches!(operator.value(), TraversalOperator::FullSplat(_) | TraversalOperator::AttrSplat(_))
+        };
+        if traversal.operators.iter().filter(is_splat).count() > MAX_SPLATS {
+            return Err(Fault::new(self.span_of(whole), format!("a reference can have at most {MAX_SPLATS} splats")));
+        }
         match &traversal.expr {
             Expression::Variable(name) => match scope.get(name.as_str()) {
                 Some(value) => Ok(RootValue::Value(Cow::Borrowed(value))),
@@ -66,13 +75,13 @@ impl Evaluator<'_> {
             let span = self.fragment.or_else(|| operator.span().map(Span::from)).unwrap_or(whole);
             let rest = &operators[index + 1..];
             match operator.value() {
-                TraversalOperator::GetAttr(name) => value = attribute(value, name.as_str(), span)?,
+                TraversalOperator::GetAttr(name) => value = attribute(self, value, name.as_str(), span)?,
                 TraversalOperator::LegacyIndex(position) => {
-                    value = element(value, &Value::Number(Number::Int((*position.value()).into())), span)?;
+                    value = element(self, value, &Value::Number(Number::Int((*position.value()).into())), span)?;
                 }
                 TraversalOperator::Index(key) => {
                     let key = self.eval(key, scope)?;
-                    value = element(value, &key, span)?;
+                    value = element(self, value, &key, span)?;
                 }
                 TraversalOperator::FullSplat(_) => {
                     return self.splat(value, rest, scope, whole).map(Cow::Owned);
@@ -109,18 +118,28 @@ enum RootValue<'s> {
     Value(Cow<'s, Value>),
 }
 
-fn attribute<'v>(value: Cow<'v, Value>, name: &str, span: Span) -> EvalResult<Cow<'v, Value>> {
+fn attribute<'v>(
+    evaluator: &Evaluator<'_>,
+    value: Cow<'v, Value>,
+    name: &str,
+    span: Span,
+) -> EvalResult<Cow<'v, Value>> {
     let Value::Map(entries) = value.as_ref() else {
         return Err(Fault::new(span, format!("{} has no attributes, so no `{name}`", value.kind())));
     };
     if !entries.contains_key(name) {
-        let help = did_you_mean(name, entries.keys().map(String::as_str));
+        let help = evaluator.suggest(name, entries.keys().map(String::as_str));
         return Err(Fault::new(span, format!("there is no `{name}` in this object")).with_help(help));
     }
     Ok(take_entry(value, name))
 }
 
-fn element<'v>(value: Cow<'v, Value>, key: &Value, span: Span) -> EvalResult<Cow<'v, Value>> {
+fn element<'v>(
+    evaluator: &Evaluator<'_>,
+    value: Cow<'v, Value>,
+    key: &Value,
+    span: Span,
+) -> EvalResult<Cow<'v, Value>> {
     match value.as_ref() {
         Value::List(elements) => {
             let length = elements.len();
@@ -138,7 +157,7 @@ fn element<'v>(value: Cow<'v, Value>, key: &Value, span: Span) -> EvalResult<Cow
             })
         }
         Value::Map(_) => match key.to_text() {
-            Some(name) => attribute(value, &name, span),
+            Some(name) => attribute(evaluator, value, &name, span),
             None => Err(Fault::new(span, format!("a map is indexed by a string, this is {}", key.kind()))),
         },
         Value::Set(_) => Err(Fault::new(span, "a set has no order, so its elements cannot be indexed")),

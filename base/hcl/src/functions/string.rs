@@ -1,6 +1,10 @@
 //! Functions for strings, which count Unicode characters. `format` and `formatlist` are in a file of their own.
 
-use regex::RegexBuilder;
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use orch_go_syntax::regexp::{self, PatternError};
+use regex::Regex;
 
 use super::{Call, CallFault, Function, MANY, Outcome, function};
 use crate::number::Number;
@@ -50,24 +54,39 @@ fn replace(call: &mut Call<'_>) -> Outcome {
     Ok(text.replace(&from, &to).into())
 }
 
-/// Cost of compiling a pattern in the evaluation budget.
+/// Costs of compiling in the evaluation budget: of any pattern, and of each of its bytes and states.
 const REGEX_COST: usize = 20_000;
+const PATTERN_BYTE_COST: usize = 100;
+const STATE_COST: usize = 20;
+/// A search takes at most one step for each byte and state. So many cost one unit of the budget.
+const STEPS_PER_UNIT: usize = 8;
+const NANOS_PER_UNIT: u128 = 32;
 
 fn regex_replace(call: &mut Call<'_>) -> Outcome {
     let (text, pattern, replacement) = (call.string(0)?, call.string(1)?, call.string(2)?);
-    call.charge(REGEX_COST.saturating_add(pattern.len().saturating_mul(100)))?;
-    let regex = RegexBuilder::new(&orch_go_syntax::regexp::translate(&pattern))
-        .size_limit(1 << 20)
-        .build()
-        .map_err(|_| call.fault(1, format!("`{pattern}` is not a valid regular expression")))?;
+    call.charge(REGEX_COST.saturating_add(pattern.len().saturating_mul(PATTERN_BYTE_COST)))?;
+    let invalid = || call.fault(1, format!("`{pattern}` is not a valid regular expression"));
+    let checked = match regexp::check(&pattern) {
+        Ok(checked) => checked,
+        Err(PatternError::Invalid(_)) => return Err(invalid()),
+        Err(error @ (PatternError::TooLong | PatternError::TooLarge)) => {
+            return Err(call.fault(1, format!("the pattern {error}")));
+        }
+    };
+    let worst_search = text.len().saturating_mul(checked.size) / STEPS_PER_UNIT;
+    call.charge(worst_search.saturating_add(checked.size * STATE_COST))?;
+    let regex = Regex::new(&checked.translated).map_err(|_| invalid())?;
     let mut result = String::new();
     let mut copied = 0;
+    let mut searched = Instant::now();
     for found in regex.captures_iter(&text) {
+        // Each search may read to the end of the text. Few do, and only their time tells which.
+        let nanos = std::mem::replace(&mut searched, Instant::now()).elapsed().as_nanos();
+        call.charge(usize::try_from(nanos / NANOS_PER_UNIT).unwrap_or(usize::MAX).min(worst_search))?;
         let Some(whole) = found.get(0) else { continue };
         result.push_str(&text[copied..whole.start()]);
-        let before = result.len();
+        call.charge(replacement.len() + replacement.matches('$').count().saturating_mul(whole.len()) + 16)?;
         found.expand(&replacement, &mut result);
-        call.charge(result.len() - before + 16)?;
         copied = whole.end();
     }
     result.push_str(&text[copied..]);
@@ -122,8 +141,10 @@ fn title(call: &mut Call<'_>) -> Outcome {
 
 /// Removes all characters of the second argument from both ends.
 fn trim(call: &mut Call<'_>) -> Outcome {
-    let (text, cut) = (call.string(0)?, call.string(1)?);
-    Ok(text.trim_matches(|c| cut.contains(c)).into())
+    let text = call.string(0)?;
+    let mut cut = BTreeSet::new();
+    cut.extend(call.string(1)?.chars());
+    Ok(text.trim_matches(|c| cut.contains(&c)).into())
 }
 
 fn trimprefix(call: &mut Call<'_>) -> Outcome {

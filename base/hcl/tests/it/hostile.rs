@@ -238,3 +238,25 @@ proptest! {
         let _ = exercise(&format!("{{\"x\": {}}}", serde_json::Value::from(text)));
     }
 }
+
+#[test]
+fn a_reference_has_at_most_eight_splats() {
+    for splat in ["[*]", ".*"] {
+        evaluate(&format!("[1]{}", splat.repeat(8))).unwrap();
+        assert!(evaluate(&format!("[1]{}", splat.repeat(9))).unwrap_err().contains("at most 8 splats"));
+    }
+}
+
+#[test]
+fn work_that_creates_little_counts_too() {
+    let spaces = r#"join("", [for i in range(25) : format("%4096s", "")])"#;
+    for expression in [
+        format!(r#"regex_replace({spaces}, " .*b| ", "x")"#),
+        format!(r#"regex_replace({spaces}, ".{{1000}}", "x")"#),
+        format!(r#"regex_replace({spaces}, " +", replace({spaces}, " ", "$0"))"#),
+        r#"[for a in range(40) : regex_replace("a", "a{1000}{49}${a}", "b")]"#.to_owned(),
+        format!(r#"[for s in [{spaces}] : [for a in range(1000) : try(s, 0)]]"#),
+    ] {
+        assert!(evaluate(&expression).unwrap_err().contains("too much"), "{expression}");
+    }
+}
