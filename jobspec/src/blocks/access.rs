@@ -6,26 +6,36 @@ use orch_model::job::{Consul, Secret, Task, Vault, WorkloadIdentity};
 
 use super::Body;
 
+/// Cost of an inherited block apart from its values, with the locations of its fields.
+const BLOCK_COST: usize = 1024;
+
 /// The `vault` and `secret` blocks of a job or group, which its tasks inherit.
 pub(super) struct InheritedAccess {
     vault: Option<(Vault, FieldPath)>,
+    vault_cost: usize,
     secrets: Vec<(Secret, FieldPath)>,
+    secrets_cost: usize,
 }
 
 pub(super) fn inherited_access(body: &mut Body<'_, '_>) -> InheritedAccess {
-    let vault = body.block("vault").map(vault);
-    let secrets = secrets(body).into_iter().map(|secret| {
-        let path = body.path_of(Step::Block("secret", secret.name.clone()));
+    let (vault, vault_cost) = body.with_cost(|body| body.block("vault").map(vault));
+    let (secrets, values_cost) = body.with_cost(secrets);
+    let secrets_cost = values_cost + secrets.iter().map(|secret| BLOCK_COST + secret.name.len()).sum::<usize>();
+    let secrets = secrets.into_iter().map(|secret| {
+        let path = body.path_of(Step::block("secret", &secret.name));
         (secret, path)
     });
     let secrets = secrets.collect();
-    InheritedAccess { vault: vault.map(|vault| (vault, body.path_of(Step::Nth("vault", 0)))), secrets }
+    let vault = vault.map(|vault| (vault, body.path_of(Step::Nth("vault", 0))));
+    InheritedAccess { vault, vault_cost: vault_cost + BLOCK_COST, secrets, secrets_cost }
 }
 
 impl InheritedAccess {
     /// Copies the `vault` block to a task that has none.
     pub(super) fn add_vault(&self, task: &mut Task, body: &Body<'_, '_>, group: &FieldPath) {
-        if let (None, Some((vault, from))) = (&task.vault, &self.vault) {
+        if let (None, Some((vault, from))) = (&task.vault, &self.vault)
+            && body.charge(self.vault_cost)
+        {
             task.vault = Some(vault.clone());
             body.inherit(from, &in_task(group, task, Step::Nth("vault", 0)));
         }
@@ -33,8 +43,11 @@ impl InheritedAccess {
 
     /// Adds the secrets to a task.
     pub(super) fn add_secrets(&self, task: &mut Task, body: &Body<'_, '_>, group: &FieldPath) {
+        if !body.charge(self.secrets_cost) {
+            return;
+        }
         for (secret, from) in &self.secrets {
-            body.inherit(from, &in_task(group, task, Step::Block("secret", secret.name.clone())));
+            body.inherit(from, &in_task(group, task, Step::block("secret", &secret.name)));
             task.secrets.push(secret.clone());
         }
     }
@@ -42,7 +55,7 @@ impl InheritedAccess {
 
 fn in_task(group: &FieldPath, task: &Task, step: Step) -> FieldPath {
     let mut path = group.clone();
-    path.0.extend([Step::Block("task", task.name.clone()), step]);
+    path.0.extend([Step::block("task", &task.name), step]);
     path
 }
 
@@ -99,7 +112,7 @@ pub(super) fn identities(body: &mut Body<'_, '_>) -> (Option<WorkloadIdentity>, 
             block.warn("aud", "`aud` has no effect in the default identity: give the identity a `name`");
         }
         block.finish();
-        let (from, to) = (Step::Nth("identity", i), Step::Block("identity", name.to_owned()));
+        let (from, to) = (Step::Nth("identity", i), Step::block("identity", name));
         body.inherit(&body.path_of(from), &body.path_of(to));
         if name == "default" && default.is_none() {
             default = Some(identity);

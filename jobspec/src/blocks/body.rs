@@ -62,6 +62,18 @@ impl<'d, 'p> Body<'d, 'p> {
         self.places.borrow_mut().inherit(from, to);
     }
 
+    /// Reads blocks that others inherit. Also returns the cost of each copy, for [`Self::charge`].
+    pub(super) fn with_cost<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> (T, usize) {
+        let before = self.reader.scope().spent();
+        let value = read(self);
+        (value, self.reader.scope().spent() - before)
+    }
+
+    /// Whether the budget of the file has room for a copy of `bytes`. If not, that is reported.
+    pub(super) fn charge(&self, bytes: usize) -> bool {
+        self.reader.charge(bytes)
+    }
+
     /// Whether there is an attribute or block named `key`.
     pub(super) fn has(&self, key: &'static str) -> bool {
         self.places.borrow_mut().note_key(&self.path, key, KeyKind::Presence);
@@ -214,8 +226,8 @@ impl<'d, 'p> Body<'d, 'p> {
         let blocks =
             self.found(kind, KeyKind::Labelled(label), |reader| reader.blocks_with(kind, Labels::Exactly(&[label])));
         let labelled = blocks.iter().map(|block| {
-            let label = block.label(0).to_owned();
-            (label.clone(), self.child(block, Step::Block(kind, label)))
+            let label = block.label(0);
+            (label.to_owned(), self.child(block, Step::block(kind, label)))
         });
         labelled.collect()
     }

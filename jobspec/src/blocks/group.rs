@@ -9,7 +9,7 @@ use super::{Body, network, placement, policies, service, volume};
 
 /// A task directly in the job becomes a group of the same name.
 pub(super) fn of_task(name: String, body: Body<'_, '_>) -> TaskGroup {
-    let body = body.within(Step::Block("group", name.clone()));
+    let body = body.within(Step::block("group", &name));
     TaskGroup { name: name.clone(), count: 1, tasks: vec![task(name, body)], ..TaskGroup::default() }
 }
 
@@ -58,7 +58,7 @@ fn inherit_from_group(body: &mut Body<'_, '_>, group: &mut TaskGroup) {
     let group_path = body.path();
     for task in &mut group.tasks {
         let mut task_path = group_path.clone();
-        task_path.0.extend([Step::Block("task", task.name.clone()), Step::Nth("restart", 0)]);
+        task_path.0.extend([Step::block("task", &task.name), Step::Nth("restart", 0)]);
         body.inherit(&body.path_of(Step::Nth("restart", 0)), &task_path);
         access.add_vault(task, body, &group_path);
         if task.secrets.is_empty() {

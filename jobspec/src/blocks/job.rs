@@ -59,7 +59,7 @@ pub(crate) fn job(block: &Block<'_>, scope: Scope, places: &RefCell<Places>) -> 
 ///
 /// Admission merges the policies themselves.
 fn inherit_from_job(body: &Body<'_, '_>, group: &mut TaskGroup, access: &InheritedAccess) {
-    let group_path = FieldPath(vec![Step::Block("group", group.name.clone())]);
+    let group_path = FieldPath(vec![Step::block("group", &group.name)]);
     for policy in ["update", "reschedule", "migrate"] {
         let mut to = group_path.clone();
         to.0.push(Step::Nth(policy, 0));

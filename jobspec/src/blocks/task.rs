@@ -56,7 +56,7 @@ fn scaling(body: &mut Body<'_, '_>) -> Vec<ScalingPolicy> {
     let mut policies = Vec::new();
     let mut seen = BTreeSet::new();
     for (label, policy) in body.labelled("scaling", "resource") {
-        let (from, to) = (Step::Block("scaling", label.clone()), Step::Nth("scaling", policies.len()));
+        let (from, to) = (Step::block("scaling", &label), Step::Nth("scaling", policies.len()));
         if seen.insert(label.clone()) {
             policies.extend(vertical_scaling(&label, policy));
             body.inherit(&body.path_of(from), &body.path_of(to));

@@ -47,6 +47,19 @@ fn damaged(text: &'static str) -> impl Strategy<Value = String> {
     })
 }
 
+#[test]
+fn blocks_that_tasks_inherit_count_for_each_task() {
+    let large = r#"join("", [for i in range(250) : format("%4096s", "")])"#;
+    let tasks = "dynamic \"task\" {\nfor_each = range(100)\nlabels = [\"t${task.key}\"]\ncontent {}\n}";
+    for block in [format!("vault {{\nrole = {large}\n}}"), format!("secret \"s\" {{\npath = {large}\n}}")] {
+        for body in [format!("{block}\ngroup \"g\" {{\n{tasks}\n}}"), format!("group \"g\" {{\n{block}\n{tasks}\n}}")] {
+            let source = Source::new("x.hcl", format!("job \"j\" {{\n{body}\n}}\n"));
+            let errors = orch_jobspec::parse(source, &ParseOptions::default()).err().unwrap();
+            assert!(errors.to_string().contains("too much"), "{body}");
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 

@@ -69,7 +69,7 @@ const GATES: &[Gate] = &[
     refused("volume", "of type `csi` is not supported yet: it would not be mounted", |job| {
         in_groups(job, |group, out| {
             let csi = group.volumes.iter().filter(|(_, volume)| volume.r#type == "csi");
-            out.extend(csi.map(|(name, _)| vec![Step::Block("volume", name.clone())]));
+            out.extend(csi.map(|(name, _)| vec![Step::block("volume", name)]));
         })
     }),
     refused("native", "needs Consul's mesh, which is not supported: use `sidecar_service` with `upstreams`", |job| {
@@ -87,7 +87,7 @@ const GATES: &[Gate] = &[
     refused("secret", "is not supported yet with this provider: \"nomad\" reads variables, \"vault\" reads from Vault", |job| {
         in_tasks(job, |task, out| {
             let others = task.secrets.iter().filter(|secret| !["nomad", "vault"].contains(&secret.provider.as_str()));
-            out.extend(others.map(|secret| vec![Step::Block("secret", secret.name.clone())]));
+            out.extend(others.map(|secret| vec![Step::block("secret", &secret.name)]));
         })
     }),
     refused("csi_plugin", "is not supported yet: the plugin would not be used", |job| in_tasks(job, |task, out| {
@@ -153,7 +153,7 @@ const GATES: &[Gate] = &[
     }),
     warned("service_name", "has no effect: write an `identity` block in the service", |job| in_tasks(job, |task, out| {
         for identity in task.identity.iter().chain(&task.identities) {
-            let path = [Step::Block("identity", identity.name.clone())];
+            let path = [Step::block("identity", &identity.name)];
             attributes(out, &path, &[("service_name", !identity.service_name.is_empty())]);
         }
     })),
@@ -243,7 +243,7 @@ fn in_groups(job: &Job, find: impl Fn(&TaskGroup, &mut Vec<Vec<Step>>)) -> Vec<F
     for group in &job.task_groups {
         let mut tails = Vec::new();
         find(group, &mut tails);
-        found.extend(tails.into_iter().map(|tail| below(&[Step::Block("group", group.name.clone())], tail)));
+        found.extend(tails.into_iter().map(|tail| below(&[Step::block("group", &group.name)], tail)));
     }
     found
 }
@@ -254,7 +254,7 @@ fn in_tasks(job: &Job, find: impl Fn(&Task, &mut Vec<Vec<Step>>)) -> Vec<FieldPa
         for task in &group.tasks {
             let mut tails = Vec::new();
             find(task, &mut tails);
-            out.extend(tails.into_iter().map(|tail| below(&[Step::Block("task", task.name.clone())], tail).0));
+            out.extend(tails.into_iter().map(|tail| below(&[Step::block("task", &task.name)], tail).0));
         }
     })
 }

@@ -3,8 +3,12 @@
 use std::cmp::Ordering;
 use std::fmt;
 
+use crate::job::MAX_JOB_NAME;
+
 /// The most errors that a report lists, and the most warnings.
 const MAX_FINDINGS: usize = 100;
+/// The most bytes of a finding. Longer ones quote a value, of which the middle is left out.
+const MAX_MESSAGE: usize = 4096;
 
 /// One step on the path from a job to a field, named as in the job specification.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,6 +21,13 @@ pub enum Step {
     Attr(&'static str),
     /// A key in a block without a schema, such as `config`. It locates an error, and is not shown: the message names it.
     Key(String),
+}
+
+impl Step {
+    /// A block with as much of its label as a name may have, because the path of each field in it has a copy.
+    pub fn block(name: &'static str, label: &str) -> Self {
+        Self::Block(name, label[..label.floor_char_boundary(MAX_JOB_NAME)].to_owned())
+    }
 }
 
 /// Path from the job to a field, shown as `group "web" > task "app" > resources.cpu`. The empty path is the job.
@@ -85,21 +96,31 @@ fn push_within_limit<T>(findings: &mut Vec<T>, finding: T, omitted: impl FnOnce(
     }
 }
 
+fn shortened(message: String) -> String {
+    if message.len() <= MAX_MESSAGE {
+        return message;
+    }
+    let (end, start) = (MAX_MESSAGE / 2, message.len() - MAX_MESSAGE / 2);
+    format!("{}…{}", &message[..message.floor_char_boundary(end)], &message[message.ceil_char_boundary(start)..])
+}
+
 fn omitted_errors() -> FieldError {
     FieldError { path: FieldPath::default(), message: format!("only the first {MAX_FINDINGS} errors are listed") }
 }
 
 impl Report {
     pub(super) fn refuse(&mut self, error: FieldError) {
-        push_within_limit(&mut self.errors, error, omitted_errors);
+        push_within_limit(&mut self.errors, FieldError { message: shortened(error.message), ..error }, omitted_errors);
     }
 
     pub(super) fn doubt(&mut self, error: FieldError) {
-        push_within_limit(&mut self.doubts, error, omitted_errors);
+        push_within_limit(&mut self.doubts, FieldError { message: shortened(error.message), ..error }, omitted_errors);
     }
 
     pub(super) fn warn(&mut self, warning: String) {
-        push_within_limit(&mut self.warnings, warning, || format!("only the first {MAX_FINDINGS} warnings are listed"));
+        push_within_limit(&mut self.warnings, shortened(warning), || {
+            format!("only the first {MAX_FINDINGS} warnings are listed")
+        });
     }
 
     /// Whether there are no errors, so that the job may be registered.

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::service::{self, BlockOwner};
-use super::{default_text, fill_affinities, fill_constraints, task};
+use super::{bounded, default_text, fill_affinities, fill_constraints, task};
+use crate::ids::{JobId, JobKey, Namespace};
 use crate::job::{Job, NetworkResource, Port, ScalingPolicy, Task, TaskGroup, VolumeRequest};
 
 /// Fills in the defaults of the group at `index`.
@@ -22,7 +23,11 @@ pub(super) fn fill(job: &mut Job, index: usize) {
         default_text(&mut scaling.r#type, "horizontal");
         scaling.min.get_or_insert(group.count);
         scaling.target = owner.scaling_target();
-        scaling.id = ScalingPolicy::id_of(&job.key(), &group.name);
+        let key = JobKey {
+            namespace: Namespace::new(bounded(job.namespace.as_str())),
+            job_id: JobId::new(bounded(job.id.as_str())),
+        };
+        scaling.id = ScalingPolicy::id_of(&key, &group.name);
     }
     let name = group.name.clone();
     for task in &mut group.tasks {

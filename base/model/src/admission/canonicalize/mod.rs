@@ -10,7 +10,7 @@ pub(super) use task::DEFAULT_IDENTITY;
 
 use super::{AdmissionContext, implied};
 use crate::ids::Namespace;
-use crate::job::{Affinity, Constraint, Job, JobType, Operator, WorkloadIdentity};
+use crate::job::{Affinity, Constraint, Job, JobType, MAX_JOB_NAME, Operator, WorkloadIdentity};
 
 /// Fills in every default of `job`. Idempotent.
 ///
@@ -83,6 +83,12 @@ fn fill_affinities(affinities: &mut [Affinity]) {
     for affinity in affinities {
         default_text(&mut affinity.operand, Operator::Equal.as_str());
     }
+}
+
+/// The part of a name that is copied into the blocks that inherit it. Validation refuses a longer name, and also this part;
+/// whole copies would multiply a small job to gigabytes before that.
+fn bounded(name: &str) -> &str {
+    &name[..name.ceil_char_boundary(MAX_JOB_NAME + 1)]
 }
 
 fn default_text(text: &mut String, default: &str) {

@@ -1,8 +1,10 @@
 //! Merges policies field by field. The innermost block wins: task, group, job, then the default of the job's type.
 
-use super::default_text;
 use crate::job::{Job, JobType, MigrateStrategy, ReschedulePolicy, RestartPolicy, UpdateStrategy};
 use crate::time::Nanos;
+
+/// The bytes of a policy's text that are inherited.
+const MAX_WORD: usize = 64;
 
 /// Merges the job's policies into those of its groups and removes them from the job.
 pub(super) fn merge_into_groups(job: &mut Job) {
@@ -101,9 +103,9 @@ fn pick<T, L>(levels: &[Option<&L>], field: impl Fn(&L) -> Option<T>, default: T
 
 fn pick_text<L>(levels: &[Option<&L>], field: impl Fn(&L) -> &String, default: &str) -> String {
     let given = levels.iter().copied().flatten().map(field).find(|text| !text.is_empty());
-    let mut text = given.cloned().unwrap_or_default();
-    default_text(&mut text, default);
-    text
+    // Each group or task gets a copy. All valid values are short words, and so a part of another stays invalid.
+    let text = given.map_or(default, String::as_str);
+    text[..text.ceil_char_boundary(MAX_WORD)].to_owned()
 }
 
 fn merged_update(levels: &[Option<&UpdateStrategy>]) -> UpdateStrategy {

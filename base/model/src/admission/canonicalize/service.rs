@@ -2,14 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::default_text;
-use crate::job::{Job, MAX_JOB_NAME, Service, ServiceCheck};
-
-/// The part of a name that is copied into the blocks that inherit it. Validation refuses a longer name, and also this part;
-/// whole copies would multiply a small job to gigabytes before that.
-fn bounded(name: &str) -> &str {
-    &name[..name.ceil_char_boundary(MAX_JOB_NAME + 1)]
-}
+use super::{bounded, default_text};
+use crate::job::{Job, Service, ServiceCheck};
 
 /// The job, group and possibly task that contain a service or scaling policy.
 pub(super) struct BlockOwner<'a> {

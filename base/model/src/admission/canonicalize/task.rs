@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::group::fill_network;
 use super::service::{self, BlockOwner};
-use super::{default_text, fill_affinities, fill_constraints};
+use super::{bounded, default_text, fill_affinities, fill_constraints};
 use crate::admission::template_calls::read_variables;
 use crate::ids::Namespace;
 use crate::job::{ChangeMode, Job, Resources, Task, TaskArtifact, Template, Vault, WorkloadIdentity};
@@ -66,7 +66,7 @@ fn rolled_out_variables(template: &Template, namespace: &Namespace) -> BTreeMap<
         return BTreeMap::new();
     }
     let names = |given: &str| {
-        let (path, place) = given.trim().split_once('@').unwrap_or((given.trim(), namespace.as_str()));
+        let (path, place) = given.trim().split_once('@').unwrap_or((given.trim(), bounded(namespace.as_str())));
         let namespace = place.split_once('.').map_or(place, |(namespace, _region)| namespace);
         // Templates fall back to the path without slashes at its ends.
         [path, path.trim_matches('/')].map(|path| (format!("{path}@{namespace}"), 0))

@@ -82,3 +82,13 @@ fn defaults_do_not_multiply_a_long_name() {
     assert!(serde_json::to_string(&job).unwrap().len() < 1 << 20);
     assert!(rules(&job, None, &ctx()).to_string().contains("name: is longer than 1024 bytes"));
 }
+
+#[test]
+fn a_long_value_is_neither_inherited_nor_quoted_whole() {
+    let job = canonical(with("service", &[("g/RestartPolicy", json!({"Mode": "a".repeat(300_000)}))]));
+    assert_eq!(job.task_groups[0].tasks[0].restart_policy.as_ref().unwrap().mode.len(), 64);
+    let job = canonical(with("service", &[("Type", json!("é".repeat(300_000)))]));
+    let errors = rules(&job, None, &ctx()).errors;
+    assert!(errors.iter().any(|error| error.message.contains("é…é")));
+    assert!(errors.iter().all(|error| error.message.len() < 5_000));
+}

@@ -18,7 +18,7 @@ pub use host_volume::validate_host_volume;
 pub use job::check_change;
 
 use super::{AdmissionContext, FieldError, FieldPath, Report, Step, gates};
-use crate::job::{Job, JobType, MAX_JOB_NAME};
+use crate::job::{Job, JobType};
 
 /// Maximum number of states of all regular expressions of a job.
 const MAX_PATTERN_SIZE: usize = 1_000_000;
@@ -54,9 +54,7 @@ struct Checks<'a> {
 impl Checks<'_> {
     /// Runs `inside` for a block; `label` is empty if it has none.
     fn block(&mut self, name: &'static str, label: &str, inside: impl FnOnce(&mut Self)) {
-        // Each finding has a copy of its path.
-        let label = &label[..label.floor_char_boundary(MAX_JOB_NAME)];
-        self.within(Step::Block(name, label.to_owned()), inside);
+        self.within(Step::block(name, label), inside);
     }
 
     /// Runs `inside` for each of several unlabelled blocks of the same name.
