@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Allocation, ClientStatus, TaskRunState, TaskState};
 use crate::hash::Fnv;
-use crate::interpolation::replace_variables;
+use crate::interpolation::{Inserted, replace_variables};
 use crate::job::{Service, Task, TaskGroup};
 
 /// Status of a service of an allocation.
@@ -128,13 +128,13 @@ pub struct ServiceInstance<'a> {
 }
 
 impl<'a> ServiceInstance<'a> {
-    fn text(&self, text: &str) -> String {
+    fn text(&self, text: &str, inserted: &Inserted) -> String {
         let value = |name: &str| self.report.variables.get(name).or_else(|| self.variables.get(name));
-        replace_variables(text, |name| value(name).map(String::as_str))
+        replace_variables(text, |name| inserted.count(value(name)?))
     }
 
     pub fn name(&self) -> String {
-        self.text(&self.service.name)
+        self.text(&self.service.name, &Inserted::default())
     }
 
     /// The ID of its registration, in Nomad's form.
@@ -147,7 +147,8 @@ impl<'a> ServiceInstance<'a> {
     pub fn tags(&self) -> Vec<String> {
         let Service { tags, canary_tags, .. } = self.service;
         let tags = if self.has_canary_tags() { canary_tags } else { tags };
-        tags.iter().map(|tag| self.text(tag)).collect()
+        let inserted = Inserted::default();
+        tags.iter().map(|tag| self.text(tag, &inserted)).collect()
     }
 
     /// Whether it has the tags of canaries.
@@ -159,7 +160,8 @@ impl<'a> ServiceInstance<'a> {
     pub fn meta(&self) -> BTreeMap<String, String> {
         let Service { meta, canary_meta, .. } = self.service;
         let meta = if self.alloc.canary && !canary_meta.is_empty() { canary_meta } else { meta };
-        meta.iter().map(|(key, value)| (self.text(key), self.text(value))).collect()
+        let inserted = Inserted::default();
+        meta.iter().map(|(key, value)| (self.text(key, &inserted), self.text(value, &inserted))).collect()
     }
 
     /// Its status. While its node is disconnected, it counts as critical.

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use orch_model::allocation::{AllocServices, ServiceKey};
-use orch_model::interpolation::replace_variables;
+use orch_model::interpolation::{MAX_INSERTED, replace_variables};
 use orch_model::job::{CheckRestart, LifecycleKind, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
 use orch_model::{Allocation, Nanos};
 use sha2::{Digest as _, Sha256};
 
-use crate::alloc::hooks::interpolate::Variables;
+use crate::alloc::hooks::interpolate::{Variables, public_texts};
 use crate::alloc::hooks::restore_group_meta;
 use crate::alloc::ports::{LabelledPort, ports_of};
 use crate::probe::{HttpProbe, Probe, Verdict};
@@ -116,6 +116,11 @@ pub(crate) struct ServiceVariables {
 }
 
 impl ServiceVariables {
+    /// The bytes that they have inserted into texts.
+    fn inserted(&self) -> usize {
+        self.public.inserted.bytes() + self.with_secrets.as_ref().map_or(0, |variables| variables.inserted.bytes())
+    }
+
     /// Fills gaps with the values that were reported last, so that a restart of the agent changes no name or route.
     fn complete_from(&mut self, reported: &AllocServices, key: ServiceKey) {
         let own = reported.services.iter().filter(|report| report.key == key).flat_map(|report| &report.variables);
@@ -132,7 +137,7 @@ pub(crate) fn plan_services(inputs: &PlanInputs<'_>) -> Option<ServicePlan> {
     let group = inputs.alloc.task_group().filter(|group| group.has_services() || !inputs.own_addresses.is_empty())?;
     let ports: Vec<_> = ports_of(inputs.alloc).collect();
     let mut plan = ServicePlan { addresses: inputs.own_addresses.clone(), ..ServicePlan::default() };
-    let mut unknown_by_service = Vec::new();
+    let (mut unknown_by_service, mut inserted) = (Vec::new(), 0);
     for (task, service) in group.all_services() {
         let tasks = providers(group, task, service);
         let key = ServiceKey::of(task.map(|task| task.name.as_str()), service);
@@ -145,6 +150,7 @@ pub(crate) fn plan_services(inputs: &PlanInputs<'_>) -> Option<ServicePlan> {
         if let Some(reported) = inputs.reported.filter(|_| variables.is_incomplete) {
             variables.complete_from(reported, key);
         }
+        let before = variables.inserted();
         let (mut own, unknown) = used_variables(service, &variables.public);
         unknown_by_service.push(unknown);
         own.retain(|name, value| plan.variables.entry(name.clone()).or_insert_with(|| value.clone()) != value);
@@ -154,6 +160,13 @@ pub(crate) fn plan_services(inputs: &PlanInputs<'_>) -> Option<ServicePlan> {
             plan.asks_driver.extend(tasks.first());
         }
         plan.services.push(PlannedService { variables: own, ..planner.service(task, service) });
+        inserted += variables.inserted() - before;
+        if inserted > MAX_INSERTED {
+            // Servers and proxies would have to insert all that too.
+            let (variables, own_addresses) = (&|_| ServiceVariables::default(), inputs.own_addresses.clone());
+            let namespace = inputs.namespace.clone();
+            return plan_services(&PlanInputs { variables, own_addresses, namespace, reported: None, ..*inputs });
+        }
     }
     // A variable that its own task lacks stays as it is written. Servers would otherwise fill in that of another task.
     for (service, unknown) in plan.services.iter_mut().zip(unknown_by_service) {
@@ -177,12 +190,10 @@ fn providers(group: &TaskGroup, task: Option<&Task>, service: &Service) -> Vec<u
 /// The variables that others need to read the service's name, tags and metadata, and the names of those without a value.
 fn used_variables(service: &Service, variables: &Variables) -> (BTreeMap<String, String>, Vec<String>) {
     let (mut found, mut unknown) = (BTreeMap::new(), Vec::new());
-    let Service { name, tags, canary_tags, meta, canary_meta, .. } = service;
-    let meta = meta.iter().chain(canary_meta).flat_map(|(key, value)| [key, value]);
-    for text in [name].into_iter().chain(tags).chain(canary_tags).chain(meta) {
+    for text in public_texts(service) {
         replace_variables(text, |name| {
             match variables.get(name) {
-                Some(value) => drop(found.insert(name.to_owned(), value.to_owned())),
+                Some(value) => found.extend(variables.inserted.count(value).map(|it| (name.to_owned(), it.to_owned()))),
                 None => unknown.push(name.to_owned()),
             }
             None
@@ -535,6 +546,16 @@ mod tests {
 
     fn site(value: &str) -> Variables {
         Variables { env: [("SITE".to_owned(), value.to_owned())].into(), ..Variables::default() }
+    }
+
+    #[test]
+    fn no_variables_are_reported_if_all_services_together_would_grow_beyond_the_limit() {
+        let large = |_| ServiceVariables { public: site(&"a".repeat(MAX_INSERTED / 4)), ..Default::default() };
+        for (tags, reported) in [(2, 1), (3, 0)] {
+            let service = Service { tags: vec!["${SITE}".into(); tags], ..Service::default() };
+            let planned = plan_twins(&service, &large, None);
+            assert_eq!((planned.services.len(), planned.variables.len()), (2, reported));
+        }
     }
 
     #[test]

@@ -45,7 +45,7 @@ pub(super) struct EnvInputs<'a> {
 ///
 /// In order of precedence: the job's `env`, the `NOMAD_` variables, variables inherited from the agent.
 pub(super) fn build(inputs: &EnvInputs<'_>) -> Variables {
-    let mut variables = Variables { env: BTreeMap::new(), node: node_variables(inputs) };
+    let mut variables = Variables { node: node_variables(inputs), ..Variables::default() };
     variables.node.extend(inputs.secrets.iter().map(|(name, value)| (name.clone(), value.clone())));
     let env = &mut variables.env;
     paths(env, inputs);

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use orch_model::interpolation::replace_variables;
+use orch_model::interpolation::{Inserted, MAX_INSERTED, replace_variables};
+use orch_model::job::Service;
 use serde_json::Value;
 
 /// Variables by name.
@@ -12,6 +13,8 @@ pub(crate) struct Variables {
     pub(crate) env: BTreeMap<String, String>,
     /// Properties of the node: `node.*`, `attr.*` and `meta.*`.
     pub(crate) node: BTreeMap<String, String>,
+    /// Beyond its limit, variables stay as they are written, and [`Self::check_size`] fails.
+    pub(crate) inserted: Inserted,
 }
 
 impl Variables {
@@ -63,9 +66,24 @@ impl Variables {
             if value.is_none() {
                 unknown.push(format!("${{{name}}}"));
             }
-            value
+            self.inserted.count(value?)
         })
     }
+
+    /// Fails if variables have inserted too much into the texts so far.
+    pub(crate) fn check_size(&self) -> Result<(), String> {
+        if self.inserted.is_too_much() {
+            return Err(format!("`${{…}}` inserts more than {} MiB into the settings of the task", MAX_INSERTED >> 20));
+        }
+        Ok(())
+    }
+}
+
+/// The texts of a service that can have variables, and that everyone who can list services sees.
+pub(crate) fn public_texts(service: &Service) -> impl Iterator<Item = &String> {
+    let Service { name, tags, canary_tags, meta, canary_meta, .. } = service;
+    let meta = meta.iter().chain(canary_meta).flat_map(|(key, value)| [key, value]);
+    [name].into_iter().chain(tags).chain(canary_tags).chain(meta)
 }
 
 /// Replaces characters that shells don't accept in variable names.
@@ -120,5 +138,16 @@ mod tests {
         let config: BTreeMap<String, Value> = serde_json::from_value(config).unwrap();
         let error = variables().interpolate_config(&config).unwrap_err().to_string();
         assert!(error.contains("unknown variable ${oops.a}"), "{error}");
+    }
+
+    #[test]
+    fn all_texts_together_get_a_limited_number_of_bytes() {
+        let variables = Variables { env: [("A".into(), "a".repeat(MAX_INSERTED / 4))].into(), ..Variables::default() };
+        for _ in 0..2 {
+            assert_eq!(variables.interpolate("${A}${A}").len(), MAX_INSERTED / 2);
+        }
+        assert_eq!(variables.check_size(), Ok(()));
+        assert_eq!(variables.interpolate("${A}"), "${A}");
+        assert!(variables.check_size().unwrap_err().contains("more than 4 MiB"));
     }
 }

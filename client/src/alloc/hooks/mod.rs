@@ -163,6 +163,8 @@ pub(crate) async fn prestart(setup: &TaskSetup) -> Result<TaskSpec, PrepareError
         let began = Instant::now();
         let outcome = hook.prestart(setup, &mut prepared).await;
         metrics::task_hook(hook.name(), outcome.is_ok(), began.elapsed());
+        // First, because a variable that was left out may be why the hook has failed.
+        prepared.variables.check_size().map_err(PrepareError::Invalid)?;
         outcome?;
     }
     spec::build(setup, prepared)
@@ -393,6 +395,10 @@ impl TaskHook for ConfigHook {
     async fn prestart(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
         let invalid = |error: &dyn std::error::Error| PrepareError::Invalid(ErrorChain(error).to_string());
         let task = setup.task()?;
+        // Services get their values elsewhere, where no task can fail. Here they count towards the limit.
+        for text in setup.group()?.services.iter().chain(&task.services).flat_map(interpolate::public_texts) {
+            prepared.variables.interpolate(text);
+        }
         prepared.config = prepared.variables.interpolate_config(&task.config).map_err(|error| invalid(&error))?;
         driver(&setup.context, task)?.validate(&prepared.config).map_err(|error| invalid(&error))
     }
