@@ -268,6 +268,9 @@ pub fn declared(service: &str, tags: &[String]) -> Vec<Router> {
     traefik::read(service, tags, None).routers
 }
 
+/// Stands for a variable in the names and tags that [`check`] gets. It is valid in names and as a port.
+pub const ANY_VALUE: &str = "65431";
+
 /// Mistakes in the tags of a service, as far as they do not depend on the settings of a proxy.
 pub fn check(service: &str, tags: &[String]) -> Mistakes {
     let Declared { routers, mut warnings, exceeded, pattern_size } = traefik::read(service, tags, None);
@@ -303,6 +306,9 @@ mod tests {
             (&[ON, "traefik.http.routers.a.entrypoints=web-secure"], "entry point web-secure"),
             (&[ON, "traefik.frontend.rule=Host:a;PathPrefixStrip:/b"], ""),
             (&["traefik.enable=false", "traefik.other=1"], ""),
+            (&[ON, "traefik.http.routers.a.service=b"], "is not defined in the tags"),
+            (&[ON, "traefik.http.routers.a.service=65431"], ""),
+            (&[ON, "traefik.http.routers.a.service=b", "traefik.http.services.65431.loadbalancer.server.port=1"], ""),
             (&["orch.fallback=no"], "orch.fallback must be true or false"),
             (&["orch.fallback = false"], ""),
         ] {

@@ -12,7 +12,7 @@ pub(crate) const MAX_ROUTES: usize = 1_000;
 pub(crate) const MAX_RULE_DEPTH: usize = 32;
 /// Maximum number of middlewares of a route, after its chains are expanded.
 pub(crate) const MAX_MIDDLEWARES: usize = 100;
-/// Maximum size of the options of middlewares, in bytes. Each use of a middleware counts.
+/// Maximum size of the options of middlewares and load balancers, in bytes. Each use counts.
 const MAX_OPTION_BYTES: usize = 16 << 20;
 /// Maximum size of all patterns of a service together.
 const MAX_PATTERN_SIZE: usize = 2 * regexp::MAX_SIZE;
@@ -45,7 +45,7 @@ impl Budget {
         self.option_bytes.update(|used| used.saturating_add(bytes));
         if self.option_bytes.get() > MAX_OPTION_BYTES {
             let limit = MAX_OPTION_BYTES >> 20;
-            return Err(self.exceed(format!("the middlewares of all routes have more than {limit} MiB of options")));
+            return Err(self.exceed(format!("all routes together have more than {limit} MiB of options")));
         }
         Ok(())
     }
@@ -137,6 +137,16 @@ mod tests {
             let routers = (0..uses)
                 .flat_map(|n| [format!("routers.r{n}.rule=Host(`h{n}`)"), format!("routers.r{n}.middlewares=m")]);
             routers.chain([large])
+        };
+        assert_eq!(exceeded(tags(16)), None);
+        assert!(exceeded(tags(17)).unwrap().contains("more than 16 MiB of options"));
+    }
+
+    #[test]
+    fn a_large_load_balancer_counts_for_each_route() {
+        let tags = |uses: usize| {
+            let large = format!("services.s.loadbalancer.sticky.cookie.name={}", "a".repeat((1 << 20) - 100));
+            (0..uses).map(|n| format!("routers.r{n}.rule=Host(`h{n}`)")).chain([large])
         };
         assert_eq!(exceeded(tags(16)), None);
         assert!(exceeded(tags(17)).unwrap().contains("more than 16 MiB of options"));

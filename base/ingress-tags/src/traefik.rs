@@ -1,12 +1,12 @@
 //! Traefik's tags, such as ``traefik.http.routers.shop.rule=Host(`shop.example.com`)``.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use crate::limits::{Budget, MAX_MIDDLEWARES, MAX_ROUTES};
 use crate::middleware;
 use crate::rule::Rule;
-use crate::{Declared, Operator, Router, RouterKind, Scheme, StickyCookie, Target, ask_for_ingress, fabio};
+use crate::{ANY_VALUE, Declared, Operator, Router, RouterKind, Scheme, StickyCookie, Target, ask_for_ingress, fabio};
 
 /// Stands for the default rule of a proxy where none is known.
 const ANY_RULE: &str = "PathPrefix(`/`)";
@@ -28,7 +28,17 @@ pub(crate) fn default_rule(template: &str, service: &str, budget: &Budget) -> Re
 
 /// Reads the routes of a service. Without an `operator`, nothing is known about the settings of the proxy.
 pub(crate) fn read(service: &str, tags: &[String], operator: Option<&Operator>) -> Declared {
-    let reader = Reader { service, settings: Settings::of_tags(tags), operator, budget: Budget::default() };
+    let settings = Settings::of_tags(tags);
+    let balancers = ["http", "tcp", "udp"].map(|protocol| (protocol, settings.names(&format!("{protocol}.services."))));
+    let has_open_balancer = balancers.iter().flat_map(|(_, names)| names).any(|name| name.contains(ANY_VALUE));
+    let reader = Reader {
+        service,
+        settings,
+        balancers: balancers.into(),
+        has_open_balancer,
+        operator,
+        budget: Budget::default(),
+    };
     let declared = read_routes(&reader, tags);
     Declared { pattern_size: reader.budget.pattern_size(), exceeded: reader.budget.into_exceeded(), ..declared }
 }
@@ -116,17 +126,18 @@ impl Settings {
     }
 
     /// The names that follow `prefix`.
-    fn names(&self, prefix: &str) -> Vec<String> {
-        let names = self.with_prefix(prefix).filter_map(|(key, _)| key.split('.').next());
-        let mut names: Vec<_> = names.map(str::to_owned).collect();
-        names.dedup();
-        names
+    fn names(&self, prefix: &str) -> BTreeSet<String> {
+        self.with_prefix(prefix).filter_map(|(key, _)| key.split('.').next()).map(str::to_owned).collect()
     }
 }
 
 struct Reader<'a> {
     service: &'a str,
     settings: Settings,
+    /// The names below `services`, by protocol.
+    balancers: BTreeMap<&'static str, BTreeSet<String>>,
+    /// Whether one of them has a variable.
+    has_open_balancer: bool,
     operator: Option<&'a Operator>,
     budget: Budget,
 }
@@ -279,26 +290,36 @@ impl Reader<'_> {
 
     /// Applies the settings of the router's load balancer.
     fn set_target(&self, router: &mut Router, protocol: &str, reference: Option<&str>) {
-        let defined = self.settings.names(&format!("{protocol}.services."));
-        let name = match (reference.map(|reference| (reference, own_name(reference))), &defined[..]) {
-            (Some((_, Some(name))), _) if defined.iter().any(|other| other.eq_ignore_ascii_case(name)) => Some(name),
-            (Some((_, Some(name))), []) if name.eq_ignore_ascii_case(self.service) => None,
+        let defined = &self.balancers[protocol];
+        // At submission, a name with a variable may yet become any other.
+        let is_open = |name: &str| {
+            self.operator.is_none()
+                && (self.has_open_balancer
+                    || name.contains(ANY_VALUE)
+                    || defined.is_empty() && self.service.contains(ANY_VALUE))
+        };
+        let name = match (reference.map(|reference| (reference, own_name(reference))), defined.len()) {
+            (Some((_, Some(name))), _) if defined.contains(&name.to_ascii_lowercase()) || is_open(name) => Some(name),
+            (Some((_, Some(name))), 0) if name.eq_ignore_ascii_case(self.service) => None,
             (Some((reference, _)), _) => {
                 router.unsupported = Some(format!("the service {reference:?} is not defined in the tags"));
                 return;
             }
-            (None, []) => None,
-            (None, [only]) => Some(only.as_str()),
-            (None, [..]) => {
+            (None, 0 | 1) => defined.first().map(String::as_str),
+            (None, _) => {
                 router.unsupported = Some("it has to name one of its services with `service`".to_owned());
                 return;
             }
         };
         let prefix = name.map(|name| format!("{protocol}.services.{}.loadbalancer.", name.to_ascii_lowercase()));
-        let settings = prefix.map(|prefix| self.settings.below(&prefix)).unwrap_or_default();
+        let settings = prefix.iter().flat_map(|prefix| self.settings.with_prefix(prefix));
         let mut target =
             Target { port: self.settings.get("port").and_then(|port| port.parse().ok()), ..Target::default() };
         for (setting, value) in settings {
+            if let Err(problem) = self.budget.charge_options(setting.len() + value.len()) {
+                router.unsupported = Some(problem);
+                return;
+            }
             if let Err(problem) = set(&mut target, self.service, setting, value) {
                 router.unsupported = Some(problem);
             }

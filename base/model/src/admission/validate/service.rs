@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use orch_ingress_tags::Mistakes;
+use orch_ingress_tags::{ANY_VALUE, Mistakes};
 
 use super::Checks;
 use super::text::{is_dns_label, is_interpolated, without_interpolation};
@@ -92,14 +92,13 @@ fn check_service(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwne
 }
 
 fn routes(checks: &mut Checks<'_>, attribute: &'static str, service: &str, tags: &[String]) {
-    // Valid in names and as a port.
-    const ANY_VALUE: &str = "65431";
     if !checks.takes_patterns() {
         return;
     }
     let known = tags.iter().filter(|tag| !tag.starts_with("traefik.enable=${"));
     let tags: Vec<_> = known.map(|tag| replace_variables(tag, |_| Some(ANY_VALUE))).collect();
-    let Mistakes { warnings, exceeded, pattern_size } = orch_ingress_tags::check(service, &tags);
+    let service = replace_variables(service, |_| Some(ANY_VALUE));
+    let Mistakes { warnings, exceeded, pattern_size } = orch_ingress_tags::check(&service, &tags);
     checks.count_patterns(attribute, pattern_size);
     if let Some(problem) = exceeded {
         return checks.refuse(attribute, problem);
