@@ -19,7 +19,7 @@ pub use ipnet::IpNet;
 pub use self::claim::{Claim, HostPattern, claims};
 use self::limits::Budget;
 pub use self::middleware::{Action, Cors, ForwardAuth, IpStrategy, RateLimit};
-pub use self::pattern::Pattern;
+pub use self::pattern::{Pattern, TooLong};
 pub use self::rule::{Matcher, Rule, Subject};
 use self::traefik::Settings;
 

@@ -9,7 +9,7 @@ use ::http::HeaderMap;
 use ipnet::IpNet;
 
 use crate::limits::{Budget, MAX_RULE_DEPTH, beginning};
-use crate::pattern::Pattern;
+use crate::pattern::{Pattern, TooLong};
 
 /// Decides which requests a route takes.
 #[derive(Debug, Clone, PartialEq, Hash)]
@@ -65,13 +65,34 @@ impl Rule {
         text.split(';').map(one).collect::<Result<_, _>>().map(Self::All)
     }
 
-    /// Whether the rule takes this request.
+    /// Whether the rule takes this request. It takes one that is too long for its patterns, which must then be refused: a
+    /// broader route would serve it past this one's middlewares.
     pub fn matches(&self, subject: &Subject<'_>) -> bool {
+        self.evaluate(subject).unwrap_or(true)
+    }
+
+    /// Whether a request that [`Self::matches`] must be refused.
+    pub fn is_too_long(&self, subject: &Subject<'_>) -> bool {
+        self.has_patterns() && self.evaluate(subject).is_err()
+    }
+
+    fn evaluate(&self, subject: &Subject<'_>) -> Result<bool, TooLong> {
         match self {
-            Self::All(rules) => rules.iter().all(|rule| rule.matches(subject)),
-            Self::Any(rules) => rules.iter().any(|rule| rule.matches(subject)),
-            Self::Not(rule) => !rule.matches(subject),
+            Self::All(rules) => any(rules, |rule| Ok(!rule.evaluate(subject)?)).map(|one_fails| !one_fails),
+            Self::Any(rules) => any(rules, |rule| rule.evaluate(subject)),
+            Self::Not(rule) => Ok(!rule.evaluate(subject)?),
             Self::Is(matcher) => matcher.matches(subject),
+        }
+    }
+
+    fn has_patterns(&self) -> bool {
+        match self {
+            Self::All(rules) | Self::Any(rules) => rules.iter().any(Self::has_patterns),
+            Self::Not(rule) => rule.has_patterns(),
+            Self::Is(matcher) => matches!(
+                matcher,
+                Matcher::HostRegexp(_) | Matcher::PathRegexp(_) | Matcher::HeaderRegexp(..) | Matcher::QueryRegexp(..)
+            ),
         }
     }
 
@@ -135,23 +156,34 @@ impl Hash for Matcher {
 }
 
 impl Matcher {
-    fn matches(&self, subject: &Subject<'_>) -> bool {
-        match self {
+    fn matches(&self, subject: &Subject<'_>) -> Result<bool, TooLong> {
+        let any_matches =
+            |patterns: &[Pattern], text: &str| any(patterns, |it| Ok(it.for_length(text.len())?.is_match(text)));
+        Ok(match self {
             Self::Host(hosts) => hosts.iter().any(|host| is_host(host, subject.host)),
-            Self::HostRegexp(patterns) => patterns.iter().any(|pattern| pattern.regex().is_match(subject.host)),
+            Self::HostRegexp(patterns) => any_matches(patterns, subject.host)?,
             Self::Path(paths) => paths.iter().any(|path| path == subject.path),
             Self::PathPrefix(prefixes) => prefixes.iter().any(|prefix| subject.path.starts_with(prefix)),
-            Self::PathRegexp(patterns) => patterns.iter().any(|pattern| pattern.regex().is_match(subject.path)),
+            Self::PathRegexp(patterns) => any_matches(patterns, subject.path)?,
             Self::Method(methods) => methods.iter().any(|method| method == subject.method),
             Self::Header(name, value) => values(subject, name).any(|found| found == value),
-            Self::HeaderRegexp(name, pattern) => values(subject, name).any(|found| pattern.regex().is_match(found)),
+            Self::HeaderRegexp(name, pattern) => {
+                let regex = pattern.for_length(values(subject, name).map(str::len).sum())?;
+                values(subject, name).any(|found| regex.is_match(found))
+            }
             Self::Query(name, value) => query_values(subject, name).any(|found| found == *value),
             Self::QueryRegexp(name, pattern) => {
-                query_values(subject, name).any(|found| pattern.regex().is_match(&found))
+                let regex = pattern.for_length(query_values(subject, name).map(|found| found.len()).sum())?;
+                query_values(subject, name).any(|found| regex.is_match(&found))
             }
             Self::ClientIp(networks) => networks.iter().any(|network| network.contains(&subject.client.to_canonical())),
-        }
+        })
     }
+}
+
+/// Like [`Iterator::any`], up to the first error.
+fn any<T>(items: &[T], holds: impl Fn(&T) -> Result<bool, TooLong>) -> Result<bool, TooLong> {
+    items.iter().map(holds).find(|outcome| *outcome != Ok(false)).unwrap_or(Ok(false))
 }
 
 fn values<'a>(subject: &Subject<'a>, name: &str) -> impl Iterator<Item = &'a str> {
@@ -369,6 +401,21 @@ mod tests {
             ("PathPrefix(`/{name}/api`)", "", "/a/api/x", true),
         ] {
             assert_eq!(takes(rule, host, path), expected, "{rule} for {host}{path}");
+        }
+    }
+
+    #[test]
+    fn a_request_that_is_too_long_for_a_pattern_is_taken_to_be_refused() {
+        let (headers, long) = (HeaderMap::new(), "a".repeat(1_000));
+        let outcome = |rule: &str, host, path| {
+            let subject = Subject { host, path, query: "", method: "GET", headers: &headers, client: [0; 4].into() };
+            let rule = Rule::parse(rule, &Budget::default()).unwrap();
+            (rule.matches(&subject), rule.is_too_long(&subject))
+        };
+        for rule in ["Host(`a.b`) && PathRegexp(`.{1000}`)", "Host(`a.b`) && !PathRegexp(`.{1000}`)"] {
+            assert_eq!(outcome(rule, "a.b", "/"), (rule.contains('!'), false));
+            assert_eq!(outcome(rule, "a.b", &long), (true, true));
+            assert_eq!(outcome(rule, "c.d", &long), (false, false));
         }
     }
 

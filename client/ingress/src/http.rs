@@ -124,7 +124,7 @@ impl Proxy {
         let mut prepared: Option<(Arc<orch_ingress_tags::Router>, Outgoing<'_>)> = None;
         loop {
             let current = Arc::clone(&self.table.borrow());
-            let route = request.route(&current, from).ok_or_else(|| refusal(StatusCode::NOT_FOUND))?;
+            let route = request.route(&current, from).map_err(refusal)?;
             if let Some(exchange) = exchange {
                 exchange.name = Some(Arc::clone(&route.name));
             }

@@ -5,7 +5,7 @@ use ::http::{HeaderValue, Method, StatusCode};
 use orch_ingress_tags::Pattern;
 
 use crate::request::{Outgoing, Pending};
-use crate::response::{Reply, refusal};
+use crate::response::{Reply, refusal, too_long};
 
 pub(crate) fn to_scheme(
     request: &Pending,
@@ -30,7 +30,7 @@ pub(crate) fn by_pattern(
     permanent: bool,
 ) -> Result<(), Box<Reply>> {
     let url = url_of(request, outgoing);
-    unless_same(&url, &pattern.regex().replace_all(&url, replacement), status(&request.method, permanent))
+    unless_same(&url, &pattern.replace_all(&url, replacement).map_err(too_long)?, status(&request.method, permanent))
 }
 
 /// `$host` in `template` is the host of the request, and `$path` its path after `strip` and `prepend`.

@@ -179,7 +179,7 @@ impl Pending {
         strategy.address(self.client, forwarded.rsplit_once(',').map_or("", |(received, _)| received))
     }
 
-    pub(crate) fn route<'t>(&self, table: &'t Table, from: &Connection) -> Option<&'t Route> {
+    pub(crate) fn route<'t>(&self, table: &'t Table, from: &Connection) -> Result<&'t Route, StatusCode> {
         let subject = Subject {
             host: &self.host,
             path: &path::decoded(self.path.path()),
@@ -188,7 +188,8 @@ impl Pending {
             headers: &self.headers,
             client: self.client,
         };
-        table.find(from.entry_point, from.is_tls, &subject)
+        let route = table.find(from.entry_point, from.is_tls, &subject).ok_or(StatusCode::NOT_FOUND)?;
+        if route.router.rule.is_too_long(&subject) { Err(StatusCode::URI_TOO_LONG) } else { Ok(route) }
     }
 
     /// The instance that the client's cookie names.

@@ -39,12 +39,18 @@ pub(crate) fn refusal(status: StatusCode) -> Box<Reply> {
         StatusCode::BAD_GATEWAY => "the service did not answer\n",
         StatusCode::TOO_MANY_REQUESTS => "too many requests\n",
         StatusCode::PAYLOAD_TOO_LARGE => "the request is too large\n",
+        StatusCode::URI_TOO_LONG => "the request is too long for a pattern of its route\n",
         StatusCode::FORBIDDEN => "not allowed from this address\n",
         _ => "",
     };
     let mut reply = Response::new(Content::Own(Bytes::from_static(body.as_bytes())));
     *reply.status_mut() = status;
     Box::new(reply)
+}
+
+/// The response to a request that is too long for the pattern of a step.
+pub(crate) fn too_long(_: orch_ingress_tags::TooLong) -> Box<Reply> {
+    refusal(StatusCode::URI_TOO_LONG)
 }
 
 impl Body for ResponseBody {

@@ -41,7 +41,7 @@ use tokio::time::timeout;
 use crate::auth_services::AuthServices;
 use crate::passwords::Passwords;
 use crate::request::{Outgoing, Pending, ResponseChange, is_of_proxies, remove_hop_by_hop, set};
-use crate::response::{Content, Reply, refusal};
+use crate::response::{Content, Reply, refusal, too_long};
 use crate::table::{Route, RouteName};
 use crate::traffic::Exchange;
 use crate::{Config, path, redirect};
@@ -162,7 +162,8 @@ impl Steps {
             }
             Action::StripPrefixRegex(patterns) => {
                 let decoded = percent_decode_str(outgoing.path.path()).decode_utf8_lossy();
-                let found = patterns.iter().find_map(|pattern| pattern.regex().find(&decoded));
+                let mut found = patterns.iter().map(|pattern| Ok(pattern.for_length(decoded.len())?.find(&decoded)));
+                let found = found.find_map(Result::transpose).transpose().map_err(too_long)?;
                 if let Some(prefix) = found.map(|prefix| prefix.as_str().to_owned()) {
                     outgoing.strip(&prefix);
                 }
@@ -172,7 +173,7 @@ impl Steps {
             }
             Action::ReplacePath(path) => outgoing.replace_path(path),
             Action::ReplacePathRegex { pattern, replacement } => {
-                if let Cow::Owned(path) = pattern.regex().replace_all(outgoing.path.path(), replacement.as_str()) {
+                if let Cow::Owned(path) = pattern.replace_all(outgoing.path.path(), replacement).map_err(too_long)? {
                     outgoing.replace_path(&path);
                 }
             }
@@ -318,7 +319,9 @@ fn addressed_to(request: &Request<Empty<Bytes>>, address: SocketAddr) -> Option<
 fn cross_origin(method: &Method, cors: &Cors, outgoing: &mut Outgoing<'_>) -> Result<(), Box<Reply>> {
     let origin = outgoing.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
     let listed = cors.origins.iter().map(String::as_str).find(|allowed| *allowed == "*" || *allowed == origin);
-    let matching = || cors.origin_patterns.iter().any(|pattern| pattern.regex().is_match(origin)).then_some(origin);
+    let allows =
+        |pattern: &orch_ingress_tags::Pattern| pattern.for_length(origin.len()).is_ok_and(|it| it.is_match(origin));
+    let matching = || cors.origin_patterns.iter().any(allows).then_some(origin);
     let mut headers = vec![
         (ACCESS_CONTROL_ALLOW_ORIGIN, listed.or_else(matching).unwrap_or_default()),
         (ACCESS_CONTROL_ALLOW_CREDENTIALS, if cors.with_credentials { "true" } else { "" }),
