@@ -7,14 +7,21 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use ::http::Version;
+use ::http::request::Parts;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
+use tokio::time::{Sleep, sleep};
+
+use crate::request::is_grpc;
 
 /// Timeout for draining the unread rest of a request body (lingering close).
 const LINGER: Duration = Duration::from_secs(5);
+
+/// Longest pause of a client within a body, during which it holds a connection to an instance.
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The body of a request. Copies share it, so that another attempt can send it as long as none of it was read.
 #[derive(Clone)]
@@ -31,6 +38,10 @@ struct Shared {
     /// Bytes that may still come.
     left: AtomicU64,
     has_failed: AtomicBool,
+    /// A gRPC stream may be silent for any time.
+    may_pause: bool,
+    /// Runs while the client is waited for.
+    pause: Mutex<Option<Pin<Box<Sleep>>>>,
 }
 
 impl Drop for Shared {
@@ -46,7 +57,18 @@ impl Shared {
     fn poll_incoming(&self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let mut slot = self.incoming.lock();
         let Some(incoming) = &mut *slot else { return Poll::Ready(None) };
-        let frame = match ready!(Pin::new(&mut *incoming).poll_frame(context)) {
+        let mut pause = self.pause.lock();
+        let polled = match Pin::new(&mut *incoming).poll_frame(context) {
+            Poll::Ready(polled) => polled,
+            Poll::Pending if self.may_pause => return Poll::Pending,
+            Poll::Pending => {
+                ready!(pause.get_or_insert_with(|| Box::pin(sleep(BODY_TIMEOUT))).as_mut().poll(context));
+                self.has_failed.store(true, Ordering::Relaxed);
+                return Poll::Ready(Some(Err(BodyError::Stalled)));
+            }
+        };
+        *pause = None;
+        let frame = match polled {
             // hyper takes a reset with the code NO_ERROR for the end of the body.
             None if self.version == Version::HTTP_2 && !incoming.is_end_stream() => Err(BodyError::Reset),
             None => {
@@ -67,12 +89,14 @@ pub(crate) enum BodyError {
     Client(#[from] hyper::Error),
     #[error("the client has reset the stream before the end of the body")]
     Reset,
+    #[error("the client has stalled within the body")]
+    Stalled,
     #[error("the body is larger than the route allows")]
     TooLarge,
 }
 
 impl RequestBody {
-    pub(crate) fn new(body: Incoming, version: Version) -> Self {
+    pub(crate) fn new(body: Incoming, head: &Parts) -> Self {
         if body.is_end_stream() {
             return Self { shared: None };
         }
@@ -81,9 +105,11 @@ impl RequestBody {
             shared: Some(Arc::new(Shared {
                 incoming: Mutex::new(Some(body)),
                 hint,
-                version,
+                version: head.version,
                 left,
                 has_failed: false.into(),
+                may_pause: is_grpc(&head.headers),
+                pause: Mutex::new(None),
             })),
         }
     }
@@ -99,7 +125,7 @@ impl RequestBody {
         shared.hint.lower() <= bytes
     }
 
-    /// Whether the client has broken it off, or sent it in an invalid form.
+    /// Whether the client has broken it off, stalled, or sent it in an invalid form.
     pub(crate) fn has_failed(&self) -> bool {
         self.shared.as_ref().is_some_and(|shared| shared.has_failed.load(Ordering::Relaxed))
     }

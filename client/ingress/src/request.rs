@@ -93,7 +93,8 @@ impl Pending {
         let upgrade =
             request.headers().get(UPGRADE).is_some_and(|it| !is_h2c(it)).then(|| hyper::upgrade::on(&mut request));
         let (parts, body) = request.into_parts();
-        let (mut headers, body) = (parts.headers, RequestBody::new(body, parts.version));
+        let body = RequestBody::new(body, &parts);
+        let mut headers = parts.headers;
         let hosts = headers.get_all(HOST).iter().count();
         // Request smuggling: the instance could see the end of the request elsewhere than the proxy.
         if hosts > 1 || headers.contains_key(CONTENT_LENGTH) && headers.contains_key(TRANSFER_ENCODING) {
