@@ -5,12 +5,12 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::json;
 
-use crate::connections;
 use crate::inputs::{
-    constrained, dispatch, dynamic, evaluating, findings, hcl, job, job_with, large_middleware, letters, list_of,
-    nested, pattern, patterns, reading_template, routers, tagged, template,
+    constrained, dispatch, dynamic, evaluating, findings, hcl, inserting, job, job_with, large_middleware, letters,
+    list_of, nested, pattern, patterns, reading_template, routers, tagged, template,
 };
 use crate::target::{Outcome, Setup, Target, outcome};
+use crate::{connections, proxy};
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -171,7 +171,7 @@ pub(crate) const TABLE: &[Row] = table! {
                 dispatch(it, &json!({ "Payload": BASE64_STANDARD.encode(letters(n)) }))
             }),
         ],
-        "Pattern of a constraint or route":
+        "Pattern of a constraint, a route or `regex_replace`":
             "8 KiB, and 100,000 states with its repetitions written out: `.{1000}` has 13,000" => [
             exact("length of a pattern", 8 * KIB, "8192 bytes", |it, n| it.register(&constrained([letters(n)]))).on(Setup::Node),
             exact("states of a pattern", 100_000, "100000 states", |it, n| it.run(&constrained([pattern(n, 0)]))).on(Setup::Node),
@@ -180,6 +180,13 @@ pub(crate) const TABLE: &[Row] = table! {
             exact("patterns of a job", 1_000_000, "1000000 states", |it, n| it.run(&constrained(patterns(n)))).on(Setup::Node),
             between("constraints with patterns", (1000, 1300), "1000000 states", |it, n| {
                 it.run(&constrained((0..n).map(|number| format!(r"^\w{{1,200}}(\.n{number})?\d{{0,200}}$"))))
+            })
+            .on(Setup::Node),
+        ],
+        "Text that `${…}` inserts into the settings and services of a task": "4 MiB" => [
+            exact("KiB inserted into env", 4096, "4 MiB", |it, n| it.run(&inserting(n, "Env", |text| json!({ "B": text })))).on(Setup::Node),
+            exact("KiB inserted into a tag", 4096, "4 MiB", |it, n| {
+                it.run(&inserting(n, "Services", |text| json!([{ "Name": "shop", "Provider": "nomad", "Tags": [text] }])))
             })
             .on(Setup::Node),
         ],
@@ -196,10 +203,26 @@ pub(crate) const TABLE: &[Row] = table! {
             exact("nesting of blocks", 64, "64 levels", |it, n| it.parse(&hcl(&nested("a {\n", "", "}\n", n - 4)))),
             exact("labels of a block", 64, "64 levels", |it, n| it.parse(&hcl(&format!("a {}{{}}", "b ".repeat(n))))),
         ],
+        "Operators in a row": "128" => [
+            exact("operators", 128, "128 operators", |it, n| it.parse(&hcl(&format!("x = 1{}", " + 1".repeat(n))))),
+        ],
+        "Nesting of a value": "100 levels" => [
+            exact("nesting of a value", 100, "100 levels", |it, n| {
+                let locals: String = (0..n - 1).map(|level| format!("l{} = [local.l{level}]\n", level + 1)).collect();
+                it.parse(&format!("locals {{\nl0 = 0\n{locals}}}\n{}", hcl("")))
+            }),
+        ],
+        "Numbers of `range`; width in `format`": "1,024; 4,096" => [
+            exact("numbers of range", 1024, "1024 numbers", |it, n| it.parse(&evaluating(&format!("range({n})")))),
+            exact("width in format", 4096, "4096", |it, n| it.parse(&evaluating(&format!(r#"[format("%{n}s", "")]"#)))),
+        ],
+        "Splats, `[*]` and `.*`, in one reference": "8" => [
+            exact("splats", 8, "8 splats", |it, n| it.parse(&evaluating(&format!("[1]{}", "[*]".repeat(n))))),
+        ],
         "Keys of maps that are repeated, each on a line of its own": "16" => [
             exact("repeated keys", 16, "in the map already", |it, n| it.parse(&hcl(&format!("x = {{\n{}}}", "a = 1\n".repeat(n + 1))))),
         ],
-        "Values that expressions and `dynamic` blocks create": "64 MiB; a block counts as 1 KB" => [
+        "Values that expressions and `dynamic` blocks create, and blocks that tasks inherit": "64 MiB; a block counts as 1 KB" => [
             between("MiB of strings", (63, 65), "too much", |it, n| {
                 let mebibyte = format!(r#"[for b in range(16) : "{}"]"#, letters(64 * KIB));
                 it.parse(&evaluating(&format!("[for a in [{}] : {mebibyte}]", "1,".repeat(n))))
@@ -251,7 +274,7 @@ pub(crate) const TABLE: &[Row] = table! {
                 it.register(&tagged(routers(1).chain([used, "middlewares.m.addprefix.prefix=/a".to_owned()])))
             }),
         ],
-        "Options of middlewares, counted for each use": "16 MiB" => [
+        "Options of middlewares and load balancers, counted for each use": "16 MiB" => [
             exact("MiB of options", 16, "16 MiB of options", |it, n| it.register(&large_middleware(n))),
         ],
         "All patterns together": "200,000 states" => [
@@ -259,6 +282,14 @@ pub(crate) const TABLE: &[Row] = table! {
                 let rule = |(number, pattern)| format!("routers.r{number}.rule=PathRegexp(`{pattern}`)");
                 it.register(&tagged(patterns(n).enumerate().map(rule)))
             }),
+        ],
+    }
+    "Proxied requests" {
+        "Pause within a body, except in gRPC": "60 seconds" => [
+            timeout("pause in a proxied body", 60, "400", proxy::stalled_body).on(Setup::Proxy),
+        ],
+        "Length of a path or header, times the states of a pattern that searches it": "8 million; more get status 414" => [
+            exact("path for a pattern", 400, "414", proxy::path_for_pattern).on(Setup::Proxy),
         ],
     }
     "Templates" {
@@ -282,6 +313,24 @@ pub(crate) const TABLE: &[Row] = table! {
             between("MiB of a template", (255, 257), "256 MiB", |it, n| {
                 let variable = |number| format!(r#"{{{{ $v{number} := sprig_repeat {MIB} "a" }}}}"#);
                 it.run(&template(&(0..n).map(variable).collect::<String>()))
+            })
+            .on(Setup::Node),
+        ],
+        "Nesting of blocks and parentheses; with calls of named templates": "100 levels; 400" => [
+            between("nesting of a template", (98, 101), "100", |it, n| it.run(&template(&nested("{{ if 1 }}", "", "{{ end }}", n))))
+                .on(Setup::Node),
+            between("calls of a template", (195, 205), "400 levels", |it, n| {
+                let body = r#"{{ if gt . 0 }}{{ template "t" (subtract 1 .) }}{{ end }}"#;
+                it.run(&template(&format!(r#"{{{{ define "t" }}}}{body}{{{{ end }}}}{{{{ template "t" {n} }}}}"#)))
+            })
+            .on(Setup::Node),
+        ],
+        "Occurrences of `else`": "2,000" => [
+            exact("else", 2000, "2000 occurrences", |it, n| it.run(&template(&"{{ if 1 }}{{ else }}{{ end }}".repeat(n)))).on(Setup::Node),
+        ],
+        "Parts of a key for `explode` and `explodeMap`": "100" => [
+            exact("parts of a key", 100, "100 parts", |it, n| {
+                it.run(&template(&format!(r#"{{{{ sprig_dict "{}" 1 | explodeMap | len }}}}"#, "a/".repeat(n))))
             })
             .on(Setup::Node),
         ],

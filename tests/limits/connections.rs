@@ -18,7 +18,7 @@ fn seconds(count: usize) -> Duration {
 }
 
 /// Stays silent for `pause` seconds unless the agent ends the connection, then sends the rest of a request.
-fn pause_then_send(mut stream: TcpStream, pause: usize, rest: &str) -> Result<Outcome> {
+pub(crate) fn pause_then_send(mut stream: TcpStream, pause: usize, rest: &str) -> Result<Outcome> {
     stream.set_read_timeout(Some(seconds(pause)))?;
     match stream.peek(&mut [0]) {
         Err(error) if error.kind() == ErrorKind::WouldBlock => stream.write_all(rest.as_bytes())?,

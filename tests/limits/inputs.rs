@@ -26,6 +26,13 @@ pub(crate) fn job_with(path: &str, value: impl Into<Value>) -> Value {
     job
 }
 
+/// A job with a text into which `${…}` inserts so many KiB. `value` makes the task's `field` of it.
+pub(crate) fn inserting(kibibytes: usize, field: &str, value: fn(String) -> Value) -> Value {
+    let mut job = job_with(&format!("TaskGroups/0/Tasks/0/{field}"), value("${NOMAD_META_a}".repeat(kibibytes)));
+    job["Meta"] = json!({ "a": letters(1024) });
+    job
+}
+
 pub(crate) fn letters(count: usize) -> String {
     "a".repeat(count)
 }

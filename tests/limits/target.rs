@@ -29,6 +29,8 @@ pub(crate) enum Setup {
     Pair,
     /// A server with a client.
     Node,
+    /// The same on an address that other machines reach, with a proxy on port 80.
+    Proxy,
 }
 
 #[derive(Debug)]
@@ -51,18 +53,23 @@ impl Target {
     /// Moves this thread into the agent's network.
     pub(crate) fn start(setup: Setup) -> Result<Self> {
         let (lan, cluster) = (Lan::enter()?, Cluster::empty());
-        let (own, other) =
-            (if setup == Setup::Public { Lan::ADDRESS } else { Ipv4Addr::LOCALHOST }, [127, 0, 0, 2].into());
+        let (own, other) = (
+            if matches!(setup, Setup::Public | Setup::Proxy) { Lan::ADDRESS } else { Ipv4Addr::LOCALHOST },
+            [127, 0, 0, 2].into(),
+        );
         let role = match setup {
             Setup::Server | Setup::Public | Setup::Secured => Role::Server { expect: 1, join: vec![own] },
             Setup::Pair => Role::Server { expect: 2, join: vec![own, other] },
-            Setup::Node => Role::Both,
+            Setup::Node | Setup::Proxy => Role::Both,
         };
         let mut peer = (setup == Setup::Pair).then(|| cluster.agent("peer", other, role.clone(), ""));
         peer.iter_mut().for_each(Agent::start);
         let mut agent = cluster.agent("target", own, role, "");
         if setup == Setup::Secured {
             agent.configure("acl {\n  enabled = true\n}\n");
+        }
+        if setup == Setup::Proxy {
+            agent.configure("ingress {}\n");
         }
         agent.limit_memory(MEMORY);
         agent.start();
@@ -76,7 +83,7 @@ impl Target {
         } else {
             // Works once there is a leader with a keyring.
             try_wait_for(PATIENCE, || api.put("/v1/var/ready", &json!({ "Items": { "a": "b" } })))?;
-            api.wait_nodes(usize::from(setup == Setup::Node), PATIENCE);
+            api.wait_nodes(usize::from(matches!(setup, Setup::Node | Setup::Proxy)), PATIENCE);
         }
         Ok(Self { agent, peer, lan, _cluster: cluster })
     }
