@@ -16,7 +16,11 @@ const INPUT: &str = "INPUT";
 ///
 /// `gateway` is the bridge's address in its network. Returns a warning for each rule that cannot be added.
 pub(crate) fn admit(bridge: &str, gateway: IpNet) -> Vec<String> {
-    let listed = list(gateway);
+    programs(gateway).flat_map(|program| admit_with(program, bridge, gateway)).collect()
+}
+
+fn admit_with(program: &str, bridge: &str, gateway: IpNet) -> Vec<String> {
+    let listed = list(program);
     let forwarding = if rules_of(&listed, FORWARD).any(|rule| rule.contains(DOCKER)) {
         Some((DOCKER, 1))
     } else {
@@ -26,8 +30,7 @@ pub(crate) fn admit(bridge: &str, gateway: IpNet) -> Vec<String> {
     for (chain, position) in forwarding.into_iter().chain(position(&listed, INPUT).map(|position| (INPUT, position))) {
         for rule in rules(chain, bridge, gateway) {
             let insertion = format!("-I {chain} {position} {rule}");
-            if !succeeds(gateway, &format!("-C {chain} {rule}")) && !succeeds(gateway, &insertion) {
-                let program = program(gateway);
+            if !succeeds(program, &format!("-C {chain} {rule}")) && !succeeds(program, &insertion) {
                 warnings.push(format!("a firewall drops their packets, and `{program} {insertion}` has failed"));
             }
         }
@@ -38,11 +41,14 @@ pub(crate) fn admit(bridge: &str, gateway: IpNet) -> Vec<String> {
 /// Removes the rules again.
 pub(crate) fn withdraw(bridge: &str, gateway: IpNet) {
     // The firewall may have changed since they were added.
-    let (listed, own) = (list(gateway), format!("-i {bridge} "));
-    for chain in [DOCKER, FORWARD, INPUT] {
-        if rules_of(&listed, chain).any(|rule| rule.contains(&own)) {
-            for rule in rules(chain, bridge, gateway) {
-                drop(iptables(gateway, &format!("-D {chain} {rule}")));
+    let own = format!("-i {bridge} ");
+    for program in programs(gateway) {
+        let listed = list(program);
+        for chain in [DOCKER, FORWARD, INPUT] {
+            if rules_of(&listed, chain).any(|rule| rule.contains(&own)) {
+                for rule in rules(chain, bridge, gateway) {
+                    drop(iptables(program, &format!("-D {chain} {rule}")));
+                }
             }
         }
     }
@@ -68,8 +74,10 @@ fn position(listed: &str, chain: &str) -> Option<usize> {
     refusal.map(|index| index + 1).or_else(|| listed.lines().any(|line| line == policy).then_some(1))
 }
 
-/// Whether a rule has no condition and drops, or jumps to a chain with such a rule. The kernel allows no loops.
+/// Whether a rule has no condition but TCP or UDP and drops, or jumps to a chain with such a rule. The kernel allows no loops.
 fn refuses_all(listed: &str, rule: &str) -> bool {
+    let protocols = ["-p tcp -m tcp ", "-p udp -m udp ", "-p tcp ", "-p udp "];
+    let rule = protocols.iter().find_map(|protocol| rule.strip_prefix(protocol)).unwrap_or(rule);
     let after_comment = rule.strip_prefix("-m comment --comment ").and_then(|rest| rest.rsplit_once(" -j "));
     let target = after_comment.map(|(_, target)| target).or_else(|| rule.strip_prefix("-j "));
     match target.and_then(|target| target.split(' ').next()) {
@@ -91,21 +99,27 @@ fn rules_of<'a>(listed: &'a str, chain: &'a str) -> impl Iterator<Item = &'a str
 }
 
 /// The table `filter`; empty if the program is missing.
-fn list(network: IpNet) -> String {
-    iptables(network, "-S").map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
+fn list(program: &str) -> String {
+    iptables(program, "-S").map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
 }
 
-fn succeeds(network: IpNet, args: &str) -> bool {
-    iptables(network, args).is_some_and(|output| output.status.success())
+fn succeeds(program: &str, args: &str) -> bool {
+    iptables(program, args).is_some_and(|output| output.status.success())
 }
 
-fn program(network: IpNet) -> &'static str {
-    if network.addr().is_ipv4() { "iptables" } else { "ip6tables" }
+/// The programs for the network's family. The kernel's older tables filter beside nftables, where somebody has used them.
+fn programs(network: IpNet) -> impl Iterator<Item = &'static str> {
+    let (usual, legacy, tables) = match network {
+        IpNet::V4(_) => ("iptables", "iptables-legacy", "/proc/thread-self/net/ip_tables_names"),
+        IpNet::V6(_) => ("ip6tables", "ip6tables-legacy", "/proc/thread-self/net/ip6_tables_names"),
+    };
+    let is_used = std::fs::read_to_string(tables).is_ok_and(|names| names.lines().any(|name| name == "filter"));
+    [usual].into_iter().chain(is_used.then_some(legacy))
 }
 
-/// Runs the program for the network's family; `None` if it is missing. Names of interfaces have no spaces.
-fn iptables(network: IpNet, args: &str) -> Option<Output> {
-    Command::new(program(network)).arg("-w").args(args.split(' ')).stdin(Stdio::null()).output().ok()
+/// `None` if the program is missing. Names of interfaces have no spaces.
+fn iptables(program: &str, args: &str) -> Option<Output> {
+    Command::new(program).arg("-w").args(args.split(' ')).stdin(Stdio::null()).output().ok()
 }
 
 #[cfg(test)]
@@ -121,6 +135,7 @@ mod tests {
             ("-A INPUT -i lo -j ACCEPT\n-A INPUT -m comment --comment \"the rest\" -j DROP", Some(2)),
             ("-A INPUT -j LOG\n-A INPUT -j own\n-A own -i lo -j ACCEPT\n-A own -j DROP", Some(2)),
             ("-A INPUT -j own\n-A own -i lo -j RETURN\n-A own -j DROP", None),
+            ("-A INPUT -p tcp -m tcp --dport 22 -j DROP\n-A INPUT -p udp -j REJECT\n-A INPUT -j REJECT", Some(2)),
             ("-A INPUT_own -j DROP", None),
         ] {
             assert_eq!(position(listed, INPUT), expected, "{listed}");

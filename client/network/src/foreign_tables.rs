@@ -7,7 +7,8 @@ use std::io;
 
 use netlink_packet_core::Emitable as _;
 use netlink_packet_netfilter::nftables::{
-    ChainAttribute, ChainMessage, Hook, InetHookNumber, NfTablesMessage, RuleAttribute, RuleMessage,
+    ChainAttribute, ChainMessage, DataAttribute, ExpressionAttribute, Expressions, Hook, Immediate, InetHookNumber,
+    ListAttribute, NfTablesMessage, RuleAttribute, RuleMessage, Verdict, VerdictAttribute,
 };
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 
@@ -16,38 +17,44 @@ use crate::netlink::Netlink;
 const FIREWALLD: &str = "firewalld";
 const POLICY_DROP: u32 = 0;
 
-/// A chain that drops incoming or forwarded packets by default.
-struct ClosedChain {
+type Expression = ListAttribute<ExpressionAttribute>;
+
+/// A chain that sees all incoming or forwarded packets.
+struct BaseChain {
     family: NetfilterProtoFamily,
     table: String,
     name: String,
     is_input: bool,
+    has_policy_drop: bool,
 }
 
 /// A warning for each firewall that drops packets by default, and has no rule that names the bridge.
 pub(crate) fn warnings(bridge: &str) -> io::Result<Vec<String>> {
     let mut warnings = Vec::new();
-    for chain in closed_chains()? {
-        if !names_interface(&chain, bridge)? {
+    for chain in base_chains()? {
+        let rules = rules_of(&chain)?;
+        // firewalld has the policy `accept`, and rejects in its last rule.
+        let drops = chain.has_policy_drop || chain.table == FIREWALLD || rules.iter().any(|rule| refuses_all(rule));
+        if drops && !rules.iter().any(|rule| names_interface(rule, bridge)) {
             warnings.push(chain.warning(bridge));
         }
     }
     Ok(warnings)
 }
 
-fn closed_chains() -> io::Result<Vec<ClosedChain>> {
+fn base_chains() -> io::Result<Vec<BaseChain>> {
     let mut chains = Vec::new();
     for family in [NetfilterProtoFamily::Inet, NetfilterProtoFamily::IPv4] {
         list(family, NfTablesMessage::GetChain(ChainMessage { attributes: Vec::new() }), |answer| {
             if let NfTablesMessage::NewChain(chain) = answer {
-                chains.extend(ClosedChain::read(family, &chain.attributes));
+                chains.extend(BaseChain::read(family, &chain.attributes));
             }
         })?;
     }
     Ok(chains)
 }
 
-impl ClosedChain {
+impl BaseChain {
     fn read(family: NetfilterProtoFamily, attributes: &[ChainAttribute]) -> Option<Self> {
         let (mut table, mut name, mut hook) = (None, None, &[][..]);
         for attribute in attributes {
@@ -61,14 +68,13 @@ impl ClosedChain {
         let is_at = |number: InetHookNumber| hook.contains(&Hook::Number(number.into()));
         let (table, name, is_input) = (table?, name?, is_at(InetHookNumber::LocalIn));
         let is_of_iptables = family == NetfilterProtoFamily::IPv4 && ["INPUT", "FORWARD"].contains(&name.as_str());
-        // firewalld has the policy `accept`, and rejects in its last rule.
-        let drops = attributes.contains(&ChainAttribute::Policy(POLICY_DROP)) || table == FIREWALLD;
-        let is_closed = drops && !is_of_iptables && (is_input || is_at(InetHookNumber::Forward));
-        is_closed.then_some(Self { family, table, name, is_input })
+        let has_policy_drop = attributes.contains(&ChainAttribute::Policy(POLICY_DROP));
+        let is_base = !is_of_iptables && (is_input || is_at(InetHookNumber::Forward));
+        is_base.then_some(Self { family, table, name, is_input, has_policy_drop })
     }
 
     fn warning(&self, bridge: &str) -> String {
-        let Self { family, table, name, is_input } = self;
+        let Self { family, table, name, is_input, .. } = self;
         if table == FIREWALLD {
             return format!(
                 "firewalld has no zone for the bridge, so tasks may resolve no names and reach no other machine: run \
@@ -90,20 +96,46 @@ impl ClosedChain {
     }
 }
 
-/// Whether a rule of the chain has the interface's name. Those for firewalld's zones are in other chains of its table.
-fn names_interface(chain: &ClosedChain, interface: &str) -> io::Result<bool> {
+/// The expressions of each rule of the chain. Those for firewalld's zones are in other chains of its table.
+fn rules_of(chain: &BaseChain) -> io::Result<Vec<Vec<Expression>>> {
     let mut attributes = vec![RuleAttribute::Table(chain.table.clone())];
     attributes.extend((chain.table != FIREWALLD).then(|| RuleAttribute::Chain(chain.name.clone())));
-    let (name, mut is_named) = ([interface.as_bytes(), &[0]].concat(), false);
+    let mut rules = Vec::new();
     list(chain.family, NfTablesMessage::GetRule(RuleMessage { attributes }), |answer| {
         let NfTablesMessage::NewRule(rule) = answer else { return };
-        for expressions in rule.attributes.iter().filter(|it| matches!(it, RuleAttribute::Expressions(_))) {
-            let mut bytes = vec![0; expressions.buffer_len()];
-            expressions.emit(&mut bytes);
-            is_named |= bytes.windows(name.len()).any(|window| window == name);
+        for attribute in rule.attributes {
+            if let RuleAttribute::Expressions(expressions) = attribute {
+                rules.push(expressions);
+            }
         }
     })?;
-    Ok(is_named)
+    Ok(rules)
+}
+
+fn names_interface(rule: &[Expression], interface: &str) -> bool {
+    let name = [interface.as_bytes(), &[0]].concat();
+    let mut bytes = vec![0; rule.buffer_len()];
+    rule.emit(&mut bytes);
+    bytes.windows(name.len()).any(|window| window == name)
+}
+
+/// Whether a rule has no condition, and rejects or drops.
+fn refuses_all(rule: &[Expression]) -> bool {
+    let drop = Immediate::Data(DataAttribute::Verdict(vec![VerdictAttribute::Code(Verdict::Other(POLICY_DROP))]));
+    for expression in rule {
+        let ListAttribute::Element(parts) = expression else { continue };
+        for part in parts {
+            match part {
+                ExpressionAttribute::Name(name) if name == "reject" => return true,
+                ExpressionAttribute::Name(name) if !["counter", "log", "immediate"].contains(&name.as_str()) => {
+                    return false;
+                }
+                ExpressionAttribute::Data(Expressions::Immediate(fields)) => return fields.contains(&drop),
+                _ => {}
+            }
+        }
+    }
+    false
 }
 
 fn list(

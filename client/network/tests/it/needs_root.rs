@@ -219,6 +219,13 @@ fn a_firewall_with_its_own_table_is_named_with_the_command_that_opens_it() {
     warnings().iter().for_each(|warning| run(warning.split('`').nth(3).unwrap()));
     assert!(warnings().is_empty() && machine.web_reaches("10.9.0.1:53") && machine.web_reaches("10.8.0.2:80"));
 
+    run("nft 'add chain inet own last { type filter hook forward priority 1; }'");
+    for (rule, count) in [("tcp dport 25 reject", 0), ("accept", 0), ("counter reject", 1), ("drop", 1)] {
+        run(&format!("nft 'add rule inet own last {rule}'"));
+        assert_eq!(warnings().len(), count, "{rule}");
+        run("nft flush chain inet own last");
+    }
+
     run("nft 'add table inet firewalld; add chain inet firewalld in { type filter hook input priority 10; }'");
     assert!(warnings()[0].contains("--zone=trusted --add-interface=orch"));
     run("nft 'add chain inet firewalld zones; add rule inet firewalld zones iifname orch accept'");
