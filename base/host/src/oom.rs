@@ -18,3 +18,8 @@ pub fn get(pid: i32) -> io::Result<i32> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/oom_score_adj"))?;
     text.trim().parse().map_err(io::Error::other)
 }
+
+/// Sets the score of this process, which its children inherit.
+pub fn set_own(score: i32) -> io::Result<()> {
+    std::fs::write("/proc/self/oom_score_adj", score.to_string())
+}

@@ -59,6 +59,8 @@ fn run(control: &OwnedFd) -> Result<(), ExecFailure> {
     let task = task.ok_or(ExecFailure { action: "finding the task".to_owned(), path: None, errno: libc::ESRCH })?;
     // Before joining the task's mount namespace, because these are paths of the host.
     let groups = request.cgroup.open_join_files(true).map_err(failed("opening the task's control groups"))?;
+    // A command counts as part of its task when memory runs out. The task runs without a score that is refused, too.
+    let _refused = orch_host::oom::get(request.process.pid).and_then(orch_host::oom::set_own);
     // The task must not read this process's memory or replace its program.
     sys::hide_process().map_err(|errno| ExecFailure { action: "hiding the process".to_owned(), path: None, errno })?;
     join(&request, &task)?;

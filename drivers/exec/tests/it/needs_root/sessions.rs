@@ -40,6 +40,17 @@ async fn finish(mut session: ExecSession) -> (String, String, i32) {
 }
 
 #[tokio::test]
+async fn a_command_has_the_out_of_memory_score_of_the_task() {
+    // Each test has a process of its own, and raising the score needs no capability.
+    orch_host::oom::set_own(500).unwrap();
+    let (node, driver) = node_with_driver().await;
+    let handle = running(&node, &driver, "exec sleep 1000").await;
+    let session = driver.exec(&handle.id, command(&["cat", "/proc/self/oom_score_adj"])).await.unwrap();
+    assert_eq!(finish(session).await.0, "0\n");
+    node.close().await;
+}
+
+#[tokio::test]
 async fn a_command_runs_with_the_user_directory_and_privileges_of_the_task() {
     let (node, driver) = node_with_driver().await;
     let handle = running(&node, &driver, "exec sleep 1000").await;
