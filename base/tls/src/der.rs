@@ -9,7 +9,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 /// The certificates in a PEM text.
 pub(crate) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, rustls::pki_types::pem::Error> {
-    CertificateDer::pem_slice_iter(pem.as_bytes()).collect()
+    CertificateDer::pem_slice_iter(pem.trim_start_matches('\u{feff}').as_bytes()).collect()
 }
 
 /// The period in which a certificate is valid.

@@ -75,8 +75,10 @@ pub fn connect_with(
     Ok(Endpoint { http, url, headers })
 }
 
+/// Reads a file in PEM, without the byte order mark that some editors write.
 fn read(path: &Path) -> Result<Vec<u8>, InvalidSettings> {
-    fs::read(path).map_err(|error| InvalidSettings(format!("cannot read {}: {error}", path.display())))
+    let text = fs::read(path).map_err(|error| InvalidSettings(format!("cannot read {}: {error}", path.display())))?;
+    Ok(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text).to_vec())
 }
 
 fn certificates(path: &Path) -> Result<Vec<Certificate>, InvalidSettings> {
@@ -145,6 +147,13 @@ mod tests {
         assert!(refusal(address, half).contains("are needed together"));
         let other = TlsSettings { ca_file: Some("/dev/null".into()), ..none() };
         assert_eq!(refusal(address, other), "/dev/null has no certificates in PEM");
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_a_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "\u{feff}-----BEGIN").unwrap();
+        assert_eq!(read(file.path()).unwrap(), b"-----BEGIN");
     }
 
     #[test]

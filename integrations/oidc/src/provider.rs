@@ -76,7 +76,7 @@ pub(crate) fn refusal_of_redirect(previous: &[Url], next: &Url) -> Option<&'stat
 fn client_with(authorities: &[String], redirects: Policy) -> Result<Client, LoginError> {
     let mut builder = Client::builder().timeout(TIMEOUT).redirect(redirects);
     for pem in authorities {
-        let certificates = Certificate::from_pem_bundle(pem.as_bytes());
+        let certificates = Certificate::from_pem_bundle(pem.trim_start_matches('\u{feff}').as_bytes());
         let certificates = certificates.map_err(|error| unavailable("its certificate", &error))?;
         builder = certificates.into_iter().fold(builder, reqwest::ClientBuilder::add_root_certificate);
     }
