@@ -2,6 +2,7 @@
 
 use orch_model::allocation::{ClientStatus, DesiredStatus, StopReason};
 use orch_model::job::{JobType, TaskGroup};
+use orch_model::node::{DrainStatus, Eligibility};
 use orch_model::{Allocation, Node};
 
 use crate::rules::RULES_WITH_RECLAIM;
@@ -30,6 +31,13 @@ fn may_go_on(alloc: &Allocation, away: &Node) -> bool {
         && alloc.alloc_modify_index > away.last_missed_heartbeat
         && alloc.tasks.iter().any(|task| !task.started_at.is_none())
         && alloc.task_group().and_then(TaskGroup::stopped_after_loss).is_none()
+        && !was_drained(alloc, away)
+}
+
+/// Whether a drain has reported the allocation as stopped. The operator then takes the node for empty.
+fn was_drained(alloc: &Allocation, away: &Node) -> bool {
+    let mut completed = away.last_drain.iter().filter(|drain| drain.status == DrainStatus::Complete);
+    away.eligibility == Eligibility::Ineligible && completed.any(|drain| drain.updated_at >= alloc.create_time)
 }
 
 /// Whether its job still runs, nothing has taken its place, and its volumes are not being deleted.
@@ -45,6 +53,8 @@ fn is_wanted(state: &State, alloc: &Allocation) -> bool {
             other.index == alloc.index
                 && other.create_index > alloc.create_index
                 && other.group_name() == alloc.group_name()
+                // A canary runs beside the stable allocation of its index.
+                && (alloc.canary || !other.canary)
         });
     let mut deleted = state.host_volumes_of_node(&alloc.node_id).filter(|volume| volume.deleting);
     !is_replaced && !deleted.any(|volume| alloc.host_volumes().any(|ask| ask.source == volume.name))
