@@ -1,9 +1,11 @@
 //! Builds the configuration of the HTTP API.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use orch_http::AclSettings;
+use orch_tls::MAX_HOSTS;
 
 use crate::common::CommonSettings;
 use crate::https::{self, HttpsConfig};
@@ -108,11 +110,18 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
     // The built-in CA gives no DNS names to clients.
     let names =
         names.filter(|name| is_server || name.parse::<IpAddr>().is_ok()).chain(["localhost", "127.0.0.1", "::1"]);
-    let hosts = names.map(str::to_owned).chain(addresses.http.iter().map(|addr| addr.ip().to_string())).collect();
+    let mut hosts: BTreeSet<String> = names.map(str::to_owned).collect();
+    hosts.extend(addresses.http.iter().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string()));
+    if is_server && addresses.http.iter().any(|address| address.ip().is_unspecified()) {
+        let up = host.interfaces.iter().filter(|interface| interface.up);
+        let own = up.flat_map(|interface| &interface.addresses).map(|(ip, _)| ip);
+        let routed = own.filter(|ip| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()));
+        hosts.extend(routed.map(IpAddr::to_string).take(MAX_HOSTS.saturating_sub(hosts.len())));
+    }
     HttpConfig {
         listen: addresses.http.clone(),
         advertise: addresses.http_advertise.clone(),
-        https: https::build(merged, hosts),
+        https: https::build(merged, hosts.into_iter().collect()),
         introduction_ttl: (
             merged.duration("server.client_introduction.default_identity_ttl").unwrap_or(Duration::from_secs(300)),
             merged.duration("server.client_introduction.max_identity_ttl").unwrap_or(Duration::from_secs(1800)),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use orch_tls::suites::{CipherSuites, MinVersion};
-use orch_tls::{CertificateSource, HttpsFiles, RpcFiles};
+use orch_tls::{CertificateSource, HttpsFiles, MAX_HOSTS, RpcFiles};
 
 use crate::merged::MergedSettings;
 
@@ -35,6 +35,11 @@ pub(crate) fn build(merged: &mut MergedSettings, hosts: Vec<String>) -> Option<H
     let path = |merged: &MergedSettings, key| merged.text(key).map(PathBuf::from);
     let source = match (path(merged, "tls.cert_file"), path(merged, "tls.key_file")) {
         (Some(certificate), Some(key)) => Some(CertificateSource::Files { certificate, key }),
+        (None, None) if hosts.len() > MAX_HOSTS => {
+            let problem = format!("gives the API {} hosts, but a certificate has at most {MAX_HOSTS}", hosts.len());
+            merged.reject("http_allowed_hosts", problem);
+            None
+        }
         (None, None) => Some(CertificateSource::BuiltIn { hosts }),
         (Some(_), None) | (None, Some(_)) => {
             merged.reject(

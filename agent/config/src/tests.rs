@@ -372,6 +372,27 @@ fn https_without_files_asks_the_built_in_ca_for_the_hosts_of_the_api() {
 }
 
 #[test]
+fn the_certificate_of_a_server_on_all_addresses_names_those_that_it_does_not_advertise() {
+    let text = SERVER.replace("127.0.0.1", "0.0.0.0") + "tls { http = true }\nadvertise { http = \"192.0.2.5\" }\n";
+    let source = ConfigFiles::new().with("a.hcl", &text).load().unwrap().http.https.unwrap().files.source;
+    let hosts = ["10.0.0.7", "127.0.0.1", "192.0.2.5", "::1", "box", "localhost"].map(str::to_owned).into();
+    assert_eq!(source, orch_tls::CertificateSource::BuiltIn { hosts });
+}
+
+#[test]
+fn more_hosts_than_a_certificate_of_the_built_in_ca_has_are_refused() {
+    let load = |count: usize| {
+        let names: Vec<String> = (0..count).map(|n| format!("h{n}.example.org")).collect();
+        ConfigFiles::new()
+            .with("a.hcl", &format!("{SERVER}tls {{ http = true }}\nhttp_allowed_hosts = {names:?}\n"))
+            .load()
+    };
+    load(60).unwrap();
+    let error = load(61).unwrap_err().to_string();
+    assert!(error.contains("`http_allowed_hosts` gives the API 65 hosts"), "{error}");
+}
+
+#[test]
 fn ports_beyond_loopback_are_open_without_access_control() {
     let agent = ConfigFiles::new().with("a.hcl", &SERVER.replace("127.0.0.1", "0.0.0.0")).load().unwrap();
     assert_eq!(agent.open_ports, ["0.0.0.0:4646", "0.0.0.0:4647"]);

@@ -13,7 +13,7 @@ use crate::inspect::CertificateInfo;
 use crate::name::Role;
 
 /// Most hosts in one certificate.
-const MAX_HOSTS: usize = 64;
+pub const MAX_HOSTS: usize = 64;
 
 /// Filled by [`crate::AgentTls`] with each certificate that the agent gets, and read by the HTTPS port.
 #[derive(Debug)]

@@ -27,7 +27,7 @@ mod trusted;
 mod verifier;
 
 pub use agent::{AgentTls, Membership, TlsError};
-pub use api_certificate::{ApiCertificate, granted_hosts};
+pub use api_certificate::{ApiCertificate, MAX_HOSTS, granted_hosts};
 pub use authority::{Authority, AuthorityError, LEAF_LIFETIME};
 pub use connection::{
     Accepted, AgentStream, BlockingStream, Member, Peer, TLS_FIRST_BYTE, is_unknown_issuer, is_unreachable,
