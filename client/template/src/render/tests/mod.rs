@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::*;
 use crate::data::{Local, Lookup, ServiceScope, Variable, VariablePath};
