@@ -154,6 +154,12 @@ mod tests {
     }
 
     #[test]
+    fn a_service_record_has_the_weight_of_its_instance() {
+        let heavy = ServiceRegistration { weight: 5, ..instance("10.0.0.7", 80, ServiceStatus::Passing) };
+        assert!(matches!(ask(RecordType::SRV, &[heavy]).records[..], [Data::Service { weight: 5, .. }]));
+    }
+
+    #[test]
     fn ready_instances_have_addresses_and_service_records() {
         let all = [
             instance("10.0.0.7", 80, ServiceStatus::Passing),

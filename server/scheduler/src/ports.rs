@@ -133,6 +133,27 @@ mod tests {
     }
 
     #[test]
+    fn a_port_gets_the_address_of_its_host_network_and_none_of_its_reserved_ports() {
+        let mut described = node(1).description();
+        described.resources.networks[0].addresses.push(orch_model::node::NodeAddress {
+            alias: "public".into(),
+            address: "192.0.2.1".into(),
+            reserved_ports: "53".parse().unwrap(),
+            ipv6: false,
+        });
+        let node = Arc::new(node(1).described(described).build());
+        let view = UsageView::rebuild([&node].into_iter(), [].into_iter(), [].into_iter());
+        let usage = PortUsage { row: view.row(&node.id).unwrap(), planned: &[], released: &[], handed_over: &[] };
+        for (network, port, expected) in
+            [("default", 53, Some("10.0.0.1")), ("public", 80, Some("192.0.2.1")), ("public", 53, None)]
+        {
+            let asks = [PortAsk { host_network: network.into(), ..ask(Some(port), false) }];
+            let ports = assign_ports(&asks, &usage, &mut Seed::new(1)).ok();
+            assert_eq!(ports.map(|ports| ports[0].address.to_string()).as_deref(), expected, "{network} {port}");
+        }
+    }
+
+    #[test]
     fn dynamic_ports_avoid_used_reserved_and_planned_ones() {
         let mut row = row();
         let address: IpAddr = "10.0.0.1".parse().unwrap();

@@ -103,6 +103,23 @@ async fn objects_versions_and_directories_of_a_bucket_are_fetched() {
 }
 
 #[tokio::test]
+async fn a_request_is_signed_with_the_profile_that_an_inherited_variable_names() {
+    const VARIABLE: &str = "AWS_SHARED_CREDENTIALS_FILE";
+    let mut alloc = TestAlloc::new();
+    let server = MockServer::start(|_| MockResponse { status: 403, ..MockResponse::ok("") });
+    let (source, file) = (server.url("b/k").replace("http://", "s3::http://"), alloc.path("credentials"));
+    fs::write(&file, "[default]\naws_access_key_id = node\naws_secret_access_key = secret\n").unwrap();
+    for inherited in [vec![], vec![VARIABLE.to_owned()]] {
+        alloc.config.set_environment_variables.clone_from(&inherited);
+        alloc.config.find_aws_profile(&[(VARIABLE.to_owned(), file.display().to_string())].into());
+        alloc.fetch_error(alloc.request(&source)).await;
+        let requests = server.requests();
+        let is_signed = requests.last().unwrap().header("authorization").is_some_and(|it| it.contains("=node/"));
+        assert_eq!(is_signed, !inherited.is_empty());
+    }
+}
+
+#[tokio::test]
 async fn errors_tell_wrong_from_missing_credentials() {
     let alloc = TestAlloc::new();
     let server = MockServer::start(|_| MockResponse {

@@ -1,10 +1,12 @@
 //! The effect of each key of `service` and `check`, from the job to the monitor and to Consul.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use orch_model::admission::{AdmissionContext, canonicalize};
-use orch_model::allocation::AllocPort;
+use orch_model::allocation::{AllocPort, ServiceStatus};
+use orch_model::service::ServiceRegistration;
 use orch_model::{Allocation, Nanos, Timestamp, testing};
 use serde_json::{Value, json};
 
@@ -12,6 +14,8 @@ use super::plan::PlanInputs;
 use super::{ServiceMonitor, TaskRun, consul, plan_services};
 use crate::alloc::runner::ChecksState;
 use crate::probe::{Outcome, Probe};
+
+mod requests;
 
 const START: Timestamp = Timestamp(1);
 const UP: TaskRun = TaskRun { is_up: true, is_draining: false, run: 0 };
@@ -23,6 +27,16 @@ fn merged(mut base: Value, keys: &Value) -> Value {
 
 /// An allocation of the running tasks `app` and `other`, with one service and one check that have these further keys.
 fn started(service: &Value, check: &Value) -> (Allocation, ServiceMonitor) {
+    started_at(([10, 0, 0, 7], 20_000).into(), vec![[172, 26, 64, 9].into()], service, check)
+}
+
+/// The same with the service's port at `http`, and these addresses in a network of its own.
+fn started_at(
+    http: SocketAddr,
+    own_addresses: Vec<IpAddr>,
+    service: &Value,
+    check: &Value,
+) -> (Allocation, ServiceMonitor) {
     let check = merged(json!({"Type": "http", "Path": "/", "Interval": "10s", "Timeout": "2s"}), check);
     let service = merged(json!({"Name": "shop", "PortLabel": "http", "Checks": [check]}), service);
     let group = json!({
@@ -32,13 +46,13 @@ fn started(service: &Value, check: &Value) -> (Allocation, ServiceMonitor) {
     let mut job = serde_json::from_value(json!({"ID": "web", "TaskGroups": [group]})).unwrap();
     canonicalize(&mut job, &AdmissionContext::new(&[]));
     let mut alloc = testing::alloc(1, &Arc::new(job));
-    let port = |ask, value| AllocPort { ask, value, address: [10, 0, 0, 7].into(), ignore_collision: false };
-    alloc.ports = [port(0, 20_000), port(1, 20_001)].into_iter().collect();
+    let port = |ask, value| AllocPort { ask, value, address: http.ip(), ignore_collision: false };
+    alloc.ports = [port(0, http.port()), port(1, 20_001)].into_iter().collect();
     let plan = plan_services(&PlanInputs {
         alloc: &alloc,
-        node_address: "10.0.0.7",
+        node_address: &http.ip().to_string(),
         task_addresses: &BTreeMap::new(),
-        own_addresses: vec![[172, 26, 64, 9].into()],
+        own_addresses,
         namespace: "/ns".into(),
         variables: &|_| Default::default(),
         reported: None,
@@ -112,6 +126,36 @@ fn each_key_of_a_check_reaches_consul() {
         assert_ne!(check(base)[field], expected, "{keys}");
         assert_eq!(check(&merged(base.clone(), &keys))[field], expected, "{keys}");
     }
+}
+
+#[test]
+fn the_catalogue_has_the_metadata_of_an_instance_and_the_weight_of_its_status() {
+    let service = json!({"Meta": {"a": "1"}, "CanaryMeta": {"a": "2"}, "Weights": {"Passing": 5, "Warning": 2}});
+    let (mut alloc, _) = started(&service, &json!({}));
+    for (is_canary, exit_code, expected) in [(false, 0, ("1", 5)), (true, 1, ("2", 2))] {
+        alloc.canary = is_canary;
+        let report = after_one_run(&service, &json!({}), exit_code).report();
+        let listed = ServiceRegistration::of(&alloc.instances_in(Some(&report)).next().unwrap());
+        assert_eq!((listed.meta["a"].as_str(), listed.weight), expected);
+    }
+}
+
+#[test]
+fn a_check_begins_with_its_initial_status_and_warns_after_so_many_failures() {
+    let status = |monitor: ServiceMonitor| monitor.report().services[0].status;
+    let initial = ["", "warning", "passing"].map(|it| status(started(&json!({}), &json!({"InitialStatus": it})).1));
+    assert_eq!(initial, [ServiceStatus::Starting, ServiceStatus::Warning, ServiceStatus::Passing]);
+    let after_one_failure = [1, 2].map(|count| {
+        let check = json!({"InitialStatus": "passing", "FailuresBeforeWarning": count, "FailuresBeforeCritical": 3});
+        status(after_one_run(&json!({}), &check, 2))
+    });
+    assert_eq!(after_one_failure, [ServiceStatus::Warning, ServiceStatus::Passing]);
+}
+
+#[test]
+fn a_passing_check_runs_again_after_its_interval() {
+    let mut monitor = after_one_run(&json!({}), &json!({"Interval": "3s"}), 0);
+    assert_eq!((0..60).find(|second| !monitor.due(START.plus(Nanos::from_secs(*second))).is_empty()), Some(3));
 }
 
 #[test]

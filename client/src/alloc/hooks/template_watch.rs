@@ -233,3 +233,31 @@ impl UpdateHandler {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_takes_effect_after_a_random_part_of_the_splay() {
+        let (dir, year) = (tempfile::tempdir().unwrap(), Duration::from_secs(365 * 24 * 3600));
+        for splay in [Duration::ZERO, year] {
+            let ((sender, updates), (reporter, mut reports)) = (mpsc::channel(1), mpsc::channel(1));
+            let handler = UpdateHandler {
+                on_change: vec![ChangeRule { action: ChangeAction::Restart, splay }],
+                running: true,
+                reporter: TaskReporter::new(reporter, 0),
+                state: watch::channel(RenderState::Pending).0,
+                markers: ChangeMarkers::new(dir.path().to_owned()),
+                pending: None,
+            };
+            let began = Instant::now();
+            tokio::spawn(handler.run(updates));
+            sender.try_send(Update::Changed(Change { templates: vec![0], ..Change::default() })).unwrap();
+            assert!(matches!(reports.recv().await, Some((_, TaskReport::Changed(_, effects))) if effects.restart));
+            // Timers round up to a millisecond. The chance that a year yields no more is 1 in 3e10.
+            let delay = began.elapsed().saturating_sub(Duration::from_millis(1));
+            assert!(delay <= splay && delay.is_zero() == splay.is_zero(), "{delay:?} of {splay:?}");
+        }
+    }
+}

@@ -306,6 +306,16 @@ mod tests {
     }
 
     #[test]
+    fn the_api_shows_the_configured_network_speed() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = Config::new(dir.path().to_owned(), dir.path().to_owned());
+        (config.network_interface, config.network_speed_mbits) = (Some("lo".into()), Some(77));
+        let node = orch_model::testing::node(1).described(describe(&config, &Identity::load(dir.path()).unwrap()));
+        let shown = serde_json::json!(orch_api::node::Node::of(&node.build()));
+        assert_eq!(shown["NodeResources"]["NodeNetworks"][0]["Speed"], 77);
+    }
+
+    #[test]
     fn only_configured_cores_can_be_reserved() {
         let dir = tempfile::tempdir().unwrap();
         let cores = |reservable: Option<&[u16]>, reserved: &[u16]| {

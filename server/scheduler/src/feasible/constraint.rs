@@ -279,6 +279,16 @@ mod tests {
     }
 
     #[test]
+    fn a_constraint_selects_nodes_by_their_class() {
+        let constraint = Constraint { l_target: "${node.class}".into(), operand: "=".into(), r_target: "big".into() };
+        for (class, expected) in [("big", true), ("small", false)] {
+            let mut described = node(1).description();
+            described.node_class = class.into();
+            assert_eq!(CompiledConstraint::new(&constraint).holds(&node(1).described(described).build()), expected);
+        }
+    }
+
+    #[test]
     fn each_pattern_that_admission_accepts_is_compiled() {
         assert!(compile_regex(r"^[\pL\d.-]{1,64}$").unwrap().is_match("node-1"));
     }

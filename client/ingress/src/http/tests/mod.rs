@@ -255,6 +255,15 @@ async fn another_server_can_decide_about_requests() {
 }
 
 #[tokio::test]
+async fn a_middleware_of_the_configuration_applies_to_the_routes_that_name_it() {
+    let middlewares = [("m".to_owned(), vec!["addprefix.prefix=/own".to_owned()])].into();
+    let mut proxy = TestProxy::with_config(Config { middlewares, ..Config::default() }).await;
+    proxy.serve(&[(1, instance(ECHO).await)], &[RULE, "traefik.http.routers.a.middlewares=m@file"]);
+    let answer = proxy.ask("GET /x HTTP/1.1\r\nHost: a.b\r\nConnection: close\r\n\r\n").await;
+    assert!(answer.contains("GET /own/x "), "{answer}");
+}
+
+#[tokio::test]
 async fn a_service_that_decides_about_requests_is_found_by_its_name() {
     let mut proxy = TestProxy::start().await;
     let port = instance("HTTP/1.1 403 Forbidden\r\nconnection: close\r\n\r\n").await.port();

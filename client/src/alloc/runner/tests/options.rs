@@ -59,6 +59,15 @@ async fn options_of_job_group_and_task_reach_the_driver() {
 }
 
 #[tokio::test]
+async fn memory_max_reaches_the_driver_only_with_oversubscription() {
+    let mut alloc = task_with(json!({"Resources": {"CPU": 10, "MemoryMB": 64, "MemoryMaxMB": 96}}));
+    for (oversubscribed, expected) in [(false, None), (true, Some(96))] {
+        alloc.oversubscribed = oversubscribed;
+        assert_eq!(spec_of(&alloc).await.limits.memory_max.map(|max| max.0), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_volume_is_read_only_if_the_group_or_the_mount_says_so() {
     for (in_group, in_mount) in [(false, false), (true, false), (false, true)] {
         let machine = machine();
@@ -156,7 +165,25 @@ async fn a_change_script_runs_its_command_with_interpolated_arguments() {
 }
 
 mod needs_root {
+    use std::os::unix::fs::MetadataExt as _;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_template_is_read_from_its_source_and_written_with_its_owner_and_mode() {
+        let template = json!({
+            "SourcePath": "local/in", "DestPath": "local/out", "LeftDelim": "[[", "RightDelim": "]]",
+            "Perms": "640", "Uid": 5, "Gid": 7,
+        });
+        let (machine, alloc) = (machine(), task_with(json!({"Templates": [template]})));
+        let local = machine.config().alloc_dir.join(alloc.id.to_string()).join("task0/local");
+        std::fs::create_dir_all(&local).unwrap();
+        std::fs::write(local.join("in"), "[[ 1 ]] {{ 2 }}").unwrap();
+        prepare(&machine, machine.config(), &alloc).await.unwrap();
+        assert_eq!(std::fs::read_to_string(local.join("out")).unwrap(), "1 {{ 2 }}");
+        let file = local.join("out").metadata().unwrap();
+        assert_eq!((file.mode() & 0o7777, file.uid(), file.gid()), (0o640, 5, 7));
+    }
 
     #[tokio::test]
     async fn the_directory_for_secrets_has_the_size_of_the_job() {

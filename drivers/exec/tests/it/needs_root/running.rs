@@ -37,6 +37,25 @@ async fn home_is_the_home_directory_of_the_tasks_user() {
 }
 
 #[tokio::test]
+async fn a_task_has_the_directory_score_namespaces_and_capabilities_of_its_config() {
+    let (node, driver) = node_with_driver().await;
+    let hosts_ipc = std::fs::read_link("/proc/self/ns/ipc").unwrap().display().to_string();
+    let is_hosts_ipc = format!("test \"$(readlink /proc/self/ns/ipc)\" = '{hosts_ipc}'; echo $?");
+    for (key, value, script, expected) in [
+        ("work_dir", json!("/local"), "pwd", "/local\n"),
+        ("oom_score_adj", json!(321), "cat /proc/self/oom_score_adj", "321\n"),
+        ("ipc_mode", json!("private"), is_hosts_ipc.as_str(), "1\n"),
+        ("ipc_mode", json!("host"), is_hosts_ipc.as_str(), "0\n"),
+        ("cap_drop", json!(["all"]), "grep CapBnd /proc/self/status", "CapBnd:\t0000000000000000\n"),
+    ] {
+        let mut config = shell(script);
+        config[key] = value;
+        assert_eq!(node.output(&driver, node.spec(config)).await, expected, "{key}");
+    }
+    node.close().await;
+}
+
+#[tokio::test]
 async fn a_task_can_listen_on_a_low_port() {
     let (node, driver) = node_with_driver().await;
     let script = "import errno, socket\nfor port in range(700, 1024):\n  try:\n    socket.create_server(('127.0.0.1', port))\n    \
