@@ -14,13 +14,19 @@ use crate::views::jobs;
 pub(crate) struct FoundJob {
     pub(crate) id: String,
     pub(crate) namespace: String,
+    /// Whether it is periodic or parameterized: only its children have allocations.
+    pub(crate) is_parent: bool,
 }
 
 /// The job with the ID `given`, or the only one whose ID begins with it.
 pub(crate) async fn job(context: &Context, given: &str) -> anyhow::Result<FoundJob> {
     let options = QueryOptions { prefix: given.to_owned(), ..QueryOptions::default() };
     let (jobs, _) = context.client.jobs(&options).await?;
-    let found = |job: &JobListStub| FoundJob { id: job.id.clone(), namespace: job.namespace.clone() };
+    let found = |job: &JobListStub| FoundJob {
+        id: job.id.clone(),
+        namespace: job.namespace.clone(),
+        is_parent: job.periodic || job.parameterized_job,
+    };
     let mut exact = jobs.iter().filter(|job| job.id == given);
     if let (Some(job), None) = (exact.next(), exact.next()) {
         return Ok(found(job));

@@ -54,6 +54,8 @@ fn status_and_why_name_the_problem_of_a_task_and_the_next_command() {
     for job in [
         crash.replace("attempts = 10", "attempts = 0").replace("\"delay\"", "\"fail\""),
         jobs::web("shop", 2).replace("\n    restart {", CHECKED_SERVICE),
+        jobs::web("undeployed", 1)
+            .replace("\n    restart {", &format!("\nupdate {{ max_parallel = 0 }}{CHECKED_SERVICE}")),
         reader.replace("\n      config {", READS_VARIABLE),
     ] {
         cluster.run_job_on(&dev, &job);
@@ -74,6 +76,20 @@ fn status_and_why_name_the_problem_of_a_task_and_the_next_command() {
     assert!(status.contains("= failing\n") && status.contains("orch alloc checks "), "{status}");
     let deployment = dev.api().get("/v1/job/shop/deployment").unwrap();
     wait_shown(&cli, &["deployment", "status", deployment["ID"].as_str().unwrap()], unready);
+    let (alloc, check) = (dev.api().allocs("shop").unwrap().remove(0).id, "check GET /helth: 404");
+    for command in ["why", "status", "checks"] {
+        let shown = wait_shown(&cli, &["alloc", command, &alloc], check);
+        assert_eq!(shown.contains("Next: orch alloc checks "), command != "checks", "{shown}");
+    }
+    wait_shown(&cli, &["job", "why", "undeployed"], "check GET /helth: 404; 0 of 1 ready");
+
+    let misspelt = cluster.write_job(&crash.replace("args    =", "arsg    ="));
+    let refused = cli.run(["job".as_ref(), "validate".as_ref(), misspelt.as_os_str()]);
+    assert_eq!((refused.status, refused.stderr.matches("has no option `arsg`").count()), (Some(1), 1), "{refused:?}");
+    assert!(refused.stderr.contains(": error: ") && refused.stderr.contains(" ^^^^\n"), "{refused:?}");
+    let slow = cluster.write_job(&crash.replace("kill_timeout = \"2s\"", "kill_timeout = \"11m\""));
+    let refused = cli.run(["job".as_ref(), "validate".as_ref(), slow.as_os_str()]);
+    assert!(refused.stderr.contains("progress_deadline: is shorter than the kill_timeout"), "{refused:?}");
 }
 
 #[test]

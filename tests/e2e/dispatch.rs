@@ -60,6 +60,9 @@ fn a_parameterized_job_runs_once_for_each_dispatch() {
         });
         assert_eq!(api.stdout(&alloc.id, "main").unwrap(), "a.png::\nfirst line\n");
     }
+    assert_eq!(cli.ok(["job", "logs", "convert"]), "a.png::\nfirst line\n");
+    let of_parent = cli.run(["alloc", "logs", "-job", "convert"]);
+    assert!(of_parent.stderr.contains("only its children have"), "{of_parent:?}");
     assert_eq!(dispatch("one"), first, "a repeated request must not run a job again, even if it has ended");
     let summary = api.get("/v1/job/convert/summary").unwrap();
     assert_eq!(summary["Children"]["Dead"], 2, "{summary}");

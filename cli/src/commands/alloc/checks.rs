@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use orch_api::service::CheckResult;
+use orch_api::why::Cause;
 
 use super::target;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Style, Table, Verbose, time_nanos, to_json};
+use crate::output::{Pairs, Style, Table, Verbose, printable, time_nanos, to_json};
 use crate::terminal;
 
 #[derive(Debug, clap::Args)]
@@ -34,7 +35,21 @@ pub(super) async fn run(context: &Context, args: AllocChecksArgs) -> CommandResu
     }
     let details: Vec<_> = checks.values().map(|check| detail(check, args.verbose)).collect();
     terminal::out(format!("Status of {} health checks\n\n{}", checks.len(), details.join("\n")));
+    if let Some(cause) = cause_of_failure(&context, &alloc.id, &checks).await {
+        terminal::line(format!("\n{}", printable(cause.text)));
+    }
     Ok(SUCCESS)
+}
+
+/// The servers' explanation if a check fails. Unlike the results, it names the check's request.
+pub(super) async fn cause_of_failure(
+    context: &Context,
+    alloc_id: &str,
+    checks: &BTreeMap<String, CheckResult>,
+) -> Option<Cause> {
+    checks.values().find(|check| check.status == "failure")?;
+    // Servers of older releases do not explain.
+    context.client.allocation_reasons(alloc_id).await.ok()?.cause
 }
 
 fn detail(check: &CheckResult, verbose: Verbose) -> String {

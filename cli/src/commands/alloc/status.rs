@@ -9,9 +9,11 @@ use orch_model::allocation::ClientStatus;
 use super::{checks, target};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Style, Table, Verbose, from_now, mebibytes, or_none, size, time, time_nanos, to_json};
+use crate::output::{
+    Pairs, Style, Table, Verbose, from_now, mebibytes, or_none, printable, size, time, time_nanos, to_json,
+};
 use crate::terminal;
-use crate::views::{allocations, placement};
+use crate::views::{allocations, placement, reasons};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AllocStatusArgs {
@@ -61,6 +63,9 @@ pub(crate) async fn run(context: &Context, args: AllocStatusArgs) -> CommandResu
     if alloc.client_status == ClientStatus::Running {
         let checks = context.client.allocation_checks(&alloc.id).await.unwrap_or_default();
         terminal::out(checks::table(&checks, context.style));
+        if let Some(cause) = checks::cause_of_failure(&context, &alloc.id, &checks).await {
+            terminal::out(format!("\n{}\n{}", printable(cause.text), reasons::next_step(&cause.command)));
+        }
     }
     for task in target::tasks(&alloc) {
         terminal::out(task_section(&alloc, &task, usage.as_ref(), context.style));

@@ -33,6 +33,11 @@ async fn of_job(context: &Context, given: &str, group: Option<&str>) -> anyhow::
     });
     match best {
         Some(alloc) => Ok(alloc),
+        None if found.is_parent => bail!(
+            "job {:?} has no allocations, only its children have: `orch job status` lists them, and `orch job logs` \
+             shows the output of the newest",
+            found.id
+        ),
         None => bail!(
             "job {:?} has no allocations{}",
             found.id,
