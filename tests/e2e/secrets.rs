@@ -194,4 +194,14 @@ fn secrets_are_in_no_log_answer_command_line_or_raft_log() {
         assert!(!places.into_iter().any(|dir| is_below(&dir, secret)), "{name} is in the Raft log");
     }
     assert!(is_below(&server.join("raft"), "nomad/jobs/keeper"), "the log can be searched");
+
+    let template = "template {\ndestination = \"x\"\ndata = \"{{ nomadVar `nomad/jobs/keeper` }}\"\n}\nconfig {";
+    let stranger = orch_tests::jobs::shell("stranger", 1, "exec sleep 100000", "").replace("config {", template);
+    let stranger = cluster.write_job(&stranger);
+    ok(&["job", "run", "-detach", stranger.to_str().unwrap()]);
+    wait_for("another job is refused the variable, and told why", SOON, || {
+        let why = ok(&["job", "why", "stranger"]);
+        ensure!(why.lines().next().is_some_and(|line| line.contains("may not read nomad/jobs/keeper")), "{why}");
+        Ok(())
+    });
 }

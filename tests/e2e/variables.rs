@@ -77,6 +77,15 @@ fn a_task_waits_for_its_variable_and_restarts_when_it_changes() {
     cli.ok(["var", "put", "-force", "nomad/jobs/reader", "password=marker-two"]);
     wait_output(&cluster, "got marker-one\ngot marker-two\n");
 
+    cli.ok(["var", "put", "other", "old=1"]);
+    let input = cluster.dir().join("echoed");
+    fs::write(&input, "s3cret\n").unwrap();
+    let mut replace = cli.command(["var", "put", "-force", "other", "new=-"]);
+    let replaced = replace.stdin(fs::File::open(input).unwrap()).output().unwrap();
+    let said = String::from_utf8_lossy(&replaced.stderr);
+    assert!(said.contains("ends with a line break") && said.contains("Dropped the items [\"old\"]"), "{said}");
+    assert!(String::from_utf8_lossy(&replaced.stdout).contains(r#""s3cret\n""#), "{replaced:?}");
+
     cli.ok(["operator", "snapshot", "save", cluster.dir().join("state.snap").to_str().unwrap()]);
     let server = &cluster.servers[0];
     assert!(server.log().contains("TRACE"), "the log must have all levels");
