@@ -96,7 +96,10 @@ impl Authority {
             certificates(other).ok().and_then(|found| found.into_iter().next()).ok_or(AuthorityError::Damaged)?;
         let name = CertificateInfo::of(&other).map_err(|_| AuthorityError::Damaged)?.common_name;
         let key = SubjectPublicKeyInfo::from_der(&public_key(&other).ok_or(AuthorityError::Damaged)?)?;
-        Ok(authority_params(&name)?.signed_by(&key, &self.issuer)?.pem())
+        let mut params = authority_params(&name)?;
+        // RFC 5280 requires it of all but self-signed certificates, and strict verifiers such as Python's check that.
+        params.use_authority_key_identifier_extension = true;
+        Ok(params.signed_by(&key, &self.issuer)?.pem())
     }
 
     /// Issues a certificate, in PEM, for the agent that holds the private key of `public_key` (SubjectPublicKeyInfo).

@@ -3,7 +3,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use jiff::Timestamp;
-use orch_tls::{CertificateInfo, CertifiedIdentity, FileError};
+use orch_tls::{AgentName, Authority, CertificateInfo, CertifiedIdentity, FileError, Role};
 
 use super::openssl::{run, self_signed};
 use super::{YEAR, new_authority, new_certificate};
@@ -112,4 +112,21 @@ fn an_authority_signs_only_for_its_domains_and_not_beyond_its_end() {
     request.common_name = "server.example.org".to_owned();
     let end = CertificateInfo::of(&orch_tls::files::certificates(&ca).unwrap()[0]).unwrap().not_after;
     assert_eq!(signer.sign(&request, SystemTime::now()).unwrap().info.not_after, end);
+}
+
+#[test]
+fn a_strict_verifier_accepts_an_agent_by_the_present_and_by_a_former_authority() {
+    let dir = tempfile::tempdir().unwrap();
+    let (former, next) = (Authority::generate("a").unwrap(), Authority::generate("b").unwrap());
+    let former = Authority::restore(former.root(), &former.key()).unwrap();
+    run(dir.path(), "ecparam -name prime256v1 -genkey -out key.pem");
+    run(dir.path(), "pkey -in key.pem -pubout -outform der -out key.der");
+    let name = AgentName { role: Role::Server, region: "global".into(), id: Some("1".into()) };
+    let issued = next.issue(&name, &fs::read(dir.path().join("key.der")).unwrap()).unwrap();
+    fs::write(dir.path().join("agent.pem"), issued).unwrap();
+    fs::write(dir.path().join("chain.pem"), former.cross_sign(next.root()).unwrap() + former.root()).unwrap();
+    for trusted in [former, next] {
+        fs::write(dir.path().join("ca.pem"), trusted.root()).unwrap();
+        run(dir.path(), "verify -x509_strict -CAfile ca.pem -untrusted chain.pem agent.pem");
+    }
 }
