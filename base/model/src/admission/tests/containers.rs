@@ -18,11 +18,18 @@ fn container(config: Value) -> Value {
 #[test]
 fn ports_and_volumes_as_in_compose_get_the_block_to_write() {
     let ports = |label: &str| container(json!({"ports": [label]}));
+    let bridge = [("g/Networks", json!([{"Mode": "bridge"}])), ("t/Driver", json!("docker"))];
+    let in_bridge = |label: &str| with("service", &[&bridge[..], &[("t/Config", json!({"ports": [label]}))]].concat());
     let volumes = |mount: &str| container(json!({"volumes": [mount]}));
     judge(vec![
         ("numbers", ports("8080:80"), Refused("`static = 8080` and `to = 80`")),
-        ("address and protocol", ports("127.0.0.1:53:5353/udp"), Refused("`static = 53` and `to = 5353`")),
-        ("misspelt", ports("htp"), Warned("has no such `port`")),
+        ("address and protocol", ports("127.0.0.1:53:5353/udp"), Refused("53` and `to = 5353`, and a `host_network`")),
+        ("one port", ports("80"), Refused("which has `to = 80`")),
+        ("a number", container(json!({"ports": [8080]})), Refused("which has `to = 8080`")),
+        ("range", ports("8000-8010:9000-9010"), Refused("`static = 8000` and `to = 9000`; each further port")),
+        ("ignored by the driver", in_bridge("8080:80"), Warned("`static = 8080` and `to = 80`")),
+        ("misspelt", ports("htp"), Warned("has no such `port`: the task will not start")),
+        ("misspelt and ignored", in_bridge("http-2"), Warned("nothing is published")),
         ("name", volumes("pgdata:/data:rw"), Warned("`destination = \"/data\"`")),
         ("relative", volumes("./site:/www"), Warned("write the files to `local/site`")),
     ]);

@@ -9,29 +9,39 @@ use crate::job::{NetworkMode, NetworkResource, Task, TaskGroup};
 const TASK_DIRS: [&str; 6] = ["local", "secrets", "alloc", "tmp", "..", "."];
 
 pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
-    // Variables are replaced on the node.
     let list = |option: &str| {
         let items = task.config.get(option).and_then(Value::as_array).into_iter().flatten();
-        items.filter_map(Value::as_str).filter(|item| !item.contains("${"))
+        // The driver reads numbers as text.
+        let texts =
+            items.filter_map(|item| item.as_str().map(str::to_owned).or_else(|| Some(item.as_number()?.to_string())));
+        // Variables are replaced on the node.
+        texts.filter(|item| !item.contains("${"))
     };
     for label in list("ports") {
-        port(checks, group, task, label);
+        port(checks, group, task, &label);
     }
     if task.config.get("volume_driver").is_none_or(|driver| driver == "") {
-        list("volumes").for_each(|mount| volume(checks, task, mount));
+        list("volumes").for_each(|mount| volume(checks, task, &mount));
     }
     joined_network(checks, group, task);
 }
 
+fn is_set(task: &Task, option: &str) -> bool {
+    task.config.get(option).is_some_and(|value| !value.is_null() && value != "")
+}
+
+fn joins_group_network(group: &TaskGroup, task: &Task) -> bool {
+    let mode = group.networks.first().and_then(NetworkResource::mode);
+    mode.is_some_and(|mode| mode != NetworkMode::Host) && !is_set(task, "network_mode")
+}
+
 /// Warns of options that the engine does not take for a container that joins the network of its group.
 fn joined_network(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
-    let is_set = |option: &str| task.config.get(option).is_some_and(|value| !value.is_null() && value != "");
-    let mode = group.networks.first().and_then(NetworkResource::mode);
-    if mode.is_none_or(|mode| mode == NetworkMode::Host) || is_set("network_mode") {
+    if !joins_group_network(group, task) {
         return;
     }
     for (option, advice) in [("hostname", "set it in the `network` block"), ("mac_address", "remove it")] {
-        if is_set(option) {
+        if is_set(task, option) {
             checks.warn_of("config", &format!("`{option}` has no effect in the network of the group: {advice}"));
         }
     }
@@ -43,20 +53,36 @@ fn port(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task, label: &str) {
     if ports.any(|port| port.label == label) {
         return;
     }
-    let mut numbers = label.trim_end_matches("/tcp").trim_end_matches("/udp").rsplit(':').map(str::parse::<u16>);
-    match (numbers.next(), numbers.next()) {
-        (Some(Ok(inside)), Some(Ok(host))) => checks.refuse(
-            "config",
-            format!(
-                "`ports` takes labels, not {label:?}: write `ports = [\"http\"]`, and in the group a `network` block with \
-                 `port \"http\" {{ … }}`, which has `static = {host}` and `to = {inside}`"
-            ),
-        ),
-        _ => checks.warn_of(
-            "config",
-            &format!("`ports` names {label:?}, but the group's `network` has no such `port`: the task will not start"),
-        ),
-    }
+    // In the network of its group, a container starts whatever `ports` says.
+    let is_ignored = joins_group_network(group, task);
+    let Some(settings) = port_settings(label) else {
+        let effect = if is_ignored { "nothing is published for it" } else { "the task will not start" };
+        let message = format!("`ports` names {label:?}, but the group's `network` has no such `port`: {effect}");
+        return checks.warn_of("config", &message);
+    };
+    let message = format!(
+        "`ports` takes labels, not {label:?}: write `ports = [\"http\"]`, and in the group a `network` block with \
+         `port \"http\" {{ … }}`, which has {settings}"
+    );
+    if is_ignored { checks.warn_of("config", &message) } else { checks.refuse("config", message) }
+}
+
+/// What a `port` block needs to publish a port of Compose, `[[ADDRESS:]HOST:]INSIDE[/PROTOCOL]`; `None` for other text.
+fn port_settings(published: &str) -> Option<String> {
+    let first_of_range = |part: &str| {
+        let (first, last) = part.split_once('-').unwrap_or((part, part));
+        last.parse::<u16>().ok().and(first.parse::<u16>().ok())
+    };
+    let mut parts = published.trim_end_matches("/tcp").trim_end_matches("/udp").rsplit(':');
+    let inside = parts.next()?;
+    let to = first_of_range(inside)?;
+    let host = parts.next().and_then(first_of_range).map(|host| format!("`static = {host}` and ")).unwrap_or_default();
+    let others = if inside.contains('-') { "; each further port of the range needs a `port` of its own" } else { "" };
+    let address = match parts.next().filter(|address| *address != "0.0.0.0") {
+        Some(_) => ", and a `host_network` of the node for that address: without it, the port is open to the network",
+        None => "",
+    };
+    Some(format!("{host}`to = {to}`{address}{others}"))
 }
 
 fn volume(checks: &mut Checks<'_>, task: &Task, mount: &str) {
