@@ -193,10 +193,13 @@ impl Config {
         let mut reader = ConfigReader::new(config, &KEYS);
         let read = read(&mut reader, Self::default());
         for (key, why) in [
-            ("infra_image", "is not supported: the agent creates the networks of groups, without a container"),
+            (
+                "infra_image",
+                "is not supported: the agent makes the image that holds the network of a group, and pulls none",
+            ),
             (
                 "infra_image_pull_timeout",
-                "is not supported: the agent creates the networks of groups, without a container",
+                "is not supported: the agent makes the image that holds the network of a group, and pulls none",
             ),
             ("windows_allow_insecure_container_admin", "is only for Windows"),
         ] {
