@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use orch_model::allocation::ClientStatus;
 use orch_model::deployment::Deployment;
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::{JobStatus, JobType};
@@ -211,7 +212,26 @@ impl<'a> GcStep<'a> {
         }
         let kind = alloc.job.kind();
         let limit = if kind == Some(JobType::Batch) { self.config.batch_evals } else { self.config.evals };
-        self.is_old(alloc.modify_time, limit) && self.state.may_forget_alloc(alloc)
+        self.is_old(alloc.modify_time, limit) && self.state.may_forget_alloc(alloc) && !self.is_awaited(alloc)
+    }
+
+    /// Whether a lost allocation has to be kept, because it goes on if its node returns.
+    fn is_awaited(&self, alloc: &Allocation) -> bool {
+        let node = self.state.node(&alloc.node_id).filter(|_| alloc.client_status == ClientStatus::Lost);
+        node.is_some_and(|node| self.state.may_reclaim(alloc, node) && self.is_node_awaited(node))
+    }
+
+    /// Whether a node is down with work that has found no other node. Such a node gets its full time, also with `all`.
+    ///
+    /// Jobs that run on every node do not count: they are never replaced, and would keep every node that is gone.
+    fn is_node_awaited(&self, node: &Node) -> bool {
+        let waits = |alloc: &Allocation| {
+            !matches!(alloc.job.kind(), Some(JobType::System | JobType::Sysbatch))
+                && self.state.may_reclaim(alloc, node)
+        };
+        node.status == NodeStatus::Down
+            && self.now.since(node.status_updated_at) < Nanos::from(self.config.nodes)
+            && self.state.allocs_of_node(&node.id).any(|alloc| waits(alloc))
     }
 
     /// Whether an evaluation ended long enough ago, and none of its allocations exist any more.
@@ -244,6 +264,7 @@ impl<'a> GcStep<'a> {
         }
         self.visited += self.state.allocs_of_job(deployment.job_key()).count();
         self.state.may_forget_deployment(deployment)
+            && !self.state.allocs_of_deployment(&deployment.id).any(|alloc| self.is_awaited(alloc))
     }
 
     fn is_job_collectable(&mut self, row: &JobRow, key: &JobKey) -> bool {
@@ -274,6 +295,9 @@ impl<'a> GcStep<'a> {
         if node.status != NodeStatus::Down || !self.is_old(node.status_updated_at, self.config.nodes) {
             return false;
         }
+        if self.is_node_awaited(node) {
+            return false;
+        }
         let mut allocs = self.state.allocs_of_node(&node.id).inspect(|_| self.visited += 1);
         allocs.all(|alloc| alloc.is_client_terminal())
     }
@@ -282,8 +306,13 @@ impl<'a> GcStep<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use orch_model::allocation::{AllocUpdate, StopReason, TaskState};
+    use orch_model::ids::PlanId;
     use orch_model::node::Eligibility;
-    use orch_state::commands::{DeregisterJob, NodeTransition, NodeTransitions, PutEvals, RegisterJob, RegisterNode};
+    use orch_model::plan::{Placement, Plan, Stop};
+    use orch_state::commands::{
+        ApplyPlans, DeregisterJob, NodeTransition, NodeTransitions, PutEvals, RegisterJob, RegisterNode, UpdateAllocs,
+    };
     use orch_state::{Command, Entry, RULES, apply};
 
     /// A state that applies one log entry per second.
@@ -384,6 +413,70 @@ mod tests {
             Collector::begin(false).step(&world.state, &GcConfig::default(), now).evals.len()
         };
         assert_eq!([3599, 3600].map(evals_after), [0, 40]);
+    }
+
+    /// Node 1 is down, and so the only allocation of a job of type `kind` is lost.
+    fn world_with_lost_alloc(kind: &str) -> World {
+        let mut world = World::default();
+        let job = orch_model::Job { r#type: kind.into(), ..orch_model::testing::job("db", 1) };
+        let (key, like) = (job.key(), orch_model::testing::alloc(1, &std::sync::Arc::default()));
+        let (alloc_id, node_id, eval_id) = (like.id, like.node_id, EvalId::from_uuid(Uuid::from_u128(1000)));
+        let description = std::sync::Arc::new(orch_model::testing::node(1).description());
+        world.apply(Command::RegisterNode(RegisterNode {
+            node_id,
+            description,
+            server: orch_model::RaftId(1),
+            seed: 1,
+        }));
+        world.apply(Command::RegisterJob(Box::new(RegisterJob::new(job, eval_id))));
+        let commit = |world: &mut World, placements, stops| {
+            let row = world.state.job_row(&key).unwrap();
+            let plan = Plan::new(PlanId::from_uuid(Uuid::new_v4()), eval_id, row.job.version_key(), row.placed_index);
+            world.apply(Command::ApplyPlans(ApplyPlans { plans: vec![Plan { placements, stops, ..plan }] }));
+        };
+        let placement = Placement {
+            alloc_id,
+            group: 0,
+            index: 0,
+            node_id,
+            usage: like.usage,
+            ports: like.ports,
+            cores: like.cores,
+            devices: like.devices,
+            previous: None,
+            deployment: None,
+            preempts: Vec::new(),
+            canary: false,
+            version_of: None,
+            reschedules: like.reschedules,
+            oversubscribed: false,
+            scores: like.scores,
+        };
+        commit(&mut world, vec![placement], Vec::new());
+        let tasks = [TaskState { started_at: Timestamp(1), ..TaskState::default() }].into();
+        let update =
+            AllocUpdate { id: alloc_id, client_status: ClientStatus::Running, tasks, health: None, services: None };
+        world.apply(Command::UpdateAllocs(UpdateAllocs { updates: vec![(node_id, update)], seed: 2 }));
+        let down =
+            NodeTransition { node_id, epoch: 1, status: NodeStatus::Down, description: "silent".into(), left: false };
+        world.apply(Command::NodeTransitions(NodeTransitions { transitions: vec![down], seed: 3 }));
+        let lost = Stop { alloc_id, reason: StopReason::Lost, client_status: Some(ClientStatus::Lost) };
+        commit(&mut world, Vec::new(), vec![lost]);
+        world
+    }
+
+    #[test]
+    fn a_lost_allocation_without_a_replacement_is_kept_as_long_as_its_node() {
+        let collected = |world: &World, hours: i64| {
+            let now = world.state.now().plus(Nanos::from_secs(hours * 3600));
+            let reap = Collector::begin(true).step(&world.state, &GcConfig::default(), now);
+            (reap.allocs.len(), reap.nodes.len())
+        };
+        let mut world = world_with_lost_alloc("service");
+        assert_eq!([0, 23, 24].map(|hours| collected(&world, hours)), [(0, 0), (0, 0), (1, 1)]);
+        world.stop("db");
+        assert_eq!(collected(&world, 0), (1, 1));
+        assert_eq!(collected(&world_with_lost_alloc("system"), 0), (1, 1));
     }
 
     #[test]

@@ -17,10 +17,17 @@ pub(super) fn reclaim_lost(tx: &mut Tx<'_>, away: &Node) {
     if tx.rules < RULES_WITH_RECLAIM {
         return;
     }
-    let lost = tx.state.allocs_of_node(&away.id).filter(|alloc| may_go_on(alloc, away) && is_wanted(tx.state, alloc));
+    let lost = tx.state.allocs_of_node(&away.id).filter(|alloc| tx.state.may_reclaim(alloc, away));
     for alloc in lost.cloned().collect::<Vec<_>>() {
         let (desired, client_status) = (DesiredStatus::Run, ClientStatus::Unknown);
         tx.put_alloc_and_notify(Allocation { desired, client_status, stop_reason: None, ..(*alloc).clone() });
+    }
+}
+
+impl State {
+    /// Whether a lost allocation goes on if `away`, its node, returns now.
+    pub fn may_reclaim(&self, alloc: &Allocation, away: &Node) -> bool {
+        may_go_on(alloc, away) && is_wanted(self, alloc)
     }
 }
 
