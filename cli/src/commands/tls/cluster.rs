@@ -1,5 +1,6 @@
 //! `orch tls ca show` and `rotate`: the authority that issues the certificates of agents.
 
+use anyhow::ensure;
 use clap::Subcommand;
 use orch_api::client::QueryOptions;
 
@@ -20,6 +21,10 @@ pub(in crate::commands) async fn run(context: &Context, command: ClusterCaComman
     match command {
         ClusterCaCommand::Show => {
             let (certificates, _) = context.client.certificates(&QueryOptions::default()).await?;
+            ensure!(
+                !certificates.authorities.is_empty(),
+                "the cluster has no certificate authority yet: try again once its servers have elected a leader"
+            );
             certificates.authorities.iter().for_each(|authority| terminal::out(&authority.certificate));
         }
         ClusterCaCommand::Rotate => {
