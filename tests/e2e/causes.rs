@@ -112,6 +112,10 @@ fn job_run_ends_with_the_cause_and_the_version_that_runs() {
     assert!(broken.stdout.contains("  | bad \\u{1b}[2Jflag\n"), "{}", broken.stdout);
     let last = "Version 1 failed (Task \"main\": exited with code 2); version 0 runs again\n";
     assert!(broken.stdout.ends_with(last), "{}", broken.stdout);
+    let allocs = dev.api().allocs("web").unwrap();
+    let failed = allocs.iter().find(|alloc| alloc.client == "failed").unwrap();
+    let logs = dev.cli().run(["alloc", "logs", &failed.id]);
+    assert!(logs.stdout.is_empty() && logs.stderr.contains("only to its standard error"), "{logs:?}");
 }
 
 #[test]

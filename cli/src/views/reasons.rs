@@ -43,10 +43,11 @@ fn of_group(group: &GroupReasons, verbose: Verbose, style: Style) -> String {
 }
 
 /// The reasons of an allocation.
-pub(crate) fn of_alloc(reasons: &AllocReasons, style: Style) -> String {
+pub(crate) fn of_alloc(reasons: &AllocReasons, verbose: Verbose, style: Style) -> String {
     let AllocReasons { summary, reasons, excluded, placement, cause: _ } = reasons;
     let next = next_step(&summary.command);
-    format!("{}{next}{}{}", list(reasons), excluded_nodes(excluded, style), scores(placement.as_ref(), style))
+    let scores = scores(placement.as_ref().filter(|_| verbose.on), style);
+    format!("{}{next}{}{scores}", list(reasons), excluded_nodes(excluded, style))
 }
 
 fn list(reasons: &[Reason]) -> String {
@@ -98,5 +99,16 @@ mod tests {
                         Nodes  Excluded Because\n4      not enough memory\n\n\
                         Nodes  Would Fit\n3      with 120 MiB less memory\n";
         assert_eq!(shown, expected);
+    }
+
+    #[test]
+    fn scores_are_shown_only_with_verbose() {
+        let placement = AllocMetric { score_meta_data: vec![Default::default()], ..AllocMetric::default() };
+        let group = GroupReasons { placement: Some(placement), ..GroupReasons::default() };
+        for on in [false, true] {
+            assert_eq!(of_group(&group, Verbose { on }, Style::Plain).contains("final score"), on);
+            let alloc = AllocReasons { placement: group.placement.clone(), ..AllocReasons::default() };
+            assert_eq!(of_alloc(&alloc, Verbose { on }, Style::Plain).contains("final score"), on);
+        }
     }
 }

@@ -8,6 +8,7 @@ use super::follow::{Destination, Tail, copy, until_interrupted};
 use super::target;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
+use crate::terminal;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AllocLogsArgs {
@@ -66,6 +67,10 @@ pub(crate) async fn run(context: &Context, args: AllocLogsArgs) -> CommandResult
         }
     };
     until_interrupted(reading).await?;
+    let is_default = !args.follow && !args.stderr && !args.stdout;
+    if is_default && logs.is_empty("stdout").await == Some(true) && logs.is_empty("stderr").await == Some(false) {
+        terminal::err(format!("orch: task {task:?} has written only to its standard error, which -stderr shows"));
+    }
     Ok(SUCCESS)
 }
 
@@ -79,6 +84,19 @@ pub(crate) struct TaskLogs<'a> {
 }
 
 impl TaskLogs<'_> {
+    /// `None` if the log cannot be read.
+    async fn is_empty(&self, kind: &str) -> Option<bool> {
+        let (task, kind) = (self.task.to_owned(), kind.to_owned());
+        let options = LogOptions { task, kind, origin: "end".to_owned(), offset: 1, follow: false };
+        let mut frames = self.context.client.logs(&self.alloc.id, &options).await.ok()?;
+        while let Some(frame) = frames.next().await.ok()? {
+            if !frame.data.0.is_empty() {
+                return Some(false);
+            }
+        }
+        Some(true)
+    }
+
     pub(crate) async fn copy(&self, kind: &str, to: Destination) -> anyhow::Result<()> {
         let (origin, offset) = self.tail.position();
         let options = LogOptions {

@@ -3,7 +3,7 @@
 use super::target;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::to_json;
+use crate::output::{Verbose, to_json};
 use crate::terminal;
 use crate::views::reasons;
 
@@ -14,11 +14,13 @@ pub(crate) struct AllocWhyArgs {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    verbose: Verbose,
 }
 
 pub(super) async fn run(context: &Context, args: AllocWhyArgs) -> CommandResult {
     let (context, alloc) = target::allocation(context, &args.allocation, false, None).await?;
     let why = context.client.allocation_reasons(&alloc.id).await?;
-    terminal::out(if args.json { to_json(&why)? } else { reasons::of_alloc(&why, context.style) });
+    terminal::out(if args.json { to_json(&why)? } else { reasons::of_alloc(&why, args.verbose, context.style) });
     Ok(SUCCESS)
 }
