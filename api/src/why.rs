@@ -20,6 +20,8 @@ pub struct JobReasons {
     pub health: Option<JobHealth>,
     /// The problem of a task or service that `summary` is about; `null` if it is about something else.
     pub cause: Option<Cause>,
+    /// When and how the running deployment fails, once one of its allocations is unhealthy; else `null`.
+    pub failing_deployment: Option<Reason>,
 }
 
 /// The state of a job or group in one word. A job has the greatest of those of its groups.

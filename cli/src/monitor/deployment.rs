@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::problem::Problem;
 use super::progress::{Progress, Snapshot};
+use super::screen::Screen;
 use super::{heading, now, step};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
@@ -66,8 +67,9 @@ async fn follow(
             last_problem = problem.clone().or(last_problem);
             asked = Some(Instant::now());
         }
-        let (time, style) = (now(), context.style);
-        let shown = Snapshot { time: &time, deployment: &deployment, problem: problem.as_ref(), verbose, style };
+        let (time, style, screen) = (now(), context.style, Screen::of_stdout());
+        let shown =
+            Snapshot { time: &time, deployment: &deployment, problem: problem.as_ref(), verbose, style, screen };
         terminal::out(progress.render(&shown));
         if has_ended {
             if verbose.on {

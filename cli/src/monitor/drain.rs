@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orch_api::Allocation;
 use orch_api::client::QueryOptions;
+use orch_api::why::JobReasons;
+use orch_model::node::NodeStatus;
 
 use super::{WAIT, now};
 use crate::context::Context;
@@ -15,30 +17,37 @@ use crate::{retry, terminal};
 const MAX_EXPLAINED_JOBS: usize = 20;
 
 /// Prints what happens to the allocations of a node until its drain has ended and they have stopped.
-pub(crate) async fn drain(context: &Context, node: &str) -> CommandResult {
+///
+/// `was_started` is set if this command has started the drain, which may have ended before the first request.
+pub(crate) async fn drain(context: &Context, node: &str, was_started: bool) -> CommandResult {
     let say = |text: String| terminal::line(format!("{}: {text}", now()));
     let mut options = QueryOptions { wait: Some(WAIT), ..QueryOptions::default() };
     let mut node_options = options.clone();
     let mut seen: BTreeMap<String, Seen> = BTreeMap::new();
-    let mut held = BTreeMap::new();
+    let (mut held, mut running) = (BTreeMap::new(), BTreeSet::new());
     let (mut was_draining, mut index) = (false, 0);
     loop {
         let (found, node_meta) = retry::read(async || context.client.node(node, &node_options).await).await?;
         let (allocs, meta) = retry::read(async || context.client.node_allocations(node, &options).await).await?;
+        let live = allocs.iter().filter(|alloc| !alloc.client_status.is_terminal());
+        running.extend(live.map(|alloc| alloc.id.clone()));
         // Once the last allocation has stopped, only the node changes.
         let is_empty = allocs.iter().all(|alloc| alloc.client_status.is_terminal());
         (node_options.index, options.index) = if is_empty { (node_meta.index, 0) } else { (0, meta.index) };
         let Some(strategy) = &found.drain_strategy else {
-            if !was_draining {
+            if !was_draining && !was_started {
                 say(format!("No drain strategy set for node {node}"));
                 return Ok(SUCCESS);
             }
             report(&mut seen, &allocs, &say);
             say(format!("Drain complete for node {node}"));
             let system_stays = allocs.iter().any(|alloc| !alloc.client_status.is_terminal());
-            if !system_stays {
+            if found.status == NodeStatus::Down {
+                say(format!("Node \"{node}\" is down: tasks that still run there are stopped when it returns"));
+            } else if !system_stays {
                 say(format!("All allocations on node \"{node}\" have stopped"));
             }
+            warn_of_unhealthy_jobs(context, &allocs, &running, &say).await;
             return Ok(SUCCESS);
         };
         if !was_draining {
@@ -76,6 +85,29 @@ async fn explain(
     }
 }
 
+/// Prints the jobs that have left the node, and now fail or lack a node. `ran` has the allocations that ran there.
+async fn warn_of_unhealthy_jobs(
+    context: &Context,
+    allocs: &[Allocation],
+    ran: &BTreeSet<String>,
+    say: &impl Fn(String),
+) {
+    let left = allocs.iter().filter(|alloc| alloc.desired_status.is_stop() && ran.contains(&alloc.id));
+    let jobs: BTreeSet<_> = left.map(|alloc| (&alloc.namespace, &alloc.job_id)).collect();
+    for (namespace, job) in jobs.into_iter().take(MAX_EXPLAINED_JOBS) {
+        let Ok(why) = context.in_namespace(namespace).client.job_reasons(job).await else { continue };
+        warning(job, &why).lines().for_each(|line| say(line.to_owned()));
+    }
+}
+
+/// The problem of a job with its next command; empty if it has none.
+fn warning(job: &str, why: &JobReasons) -> String {
+    let has_problem = why.cause.is_some() || why.groups.iter().any(|group| group.unplaced > 0);
+    let Some(health) = why.health.filter(|_| has_problem) else { return String::new() };
+    let (reason, next) = (reasons::sentence(&why.summary), reasons::next_step(&why.summary.command));
+    format!("Warning: job {job:?} is {health}: {reason}\n{next}")
+}
+
 /// The last reported facts about an allocation.
 #[derive(Clone, PartialEq)]
 struct Seen {
@@ -107,5 +139,25 @@ fn report(seen: &mut BTreeMap<String, Seen>, allocs: &[Allocation], say: &impl F
         if current.status != before.status {
             say(format!("Alloc \"{id}\" status {} -> {}", before.status, current.status));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_api::why::{Cause, JobHealth, Reason};
+
+    use super::*;
+
+    #[test]
+    fn a_job_that_fails_after_a_drain_is_warned_of() {
+        let summary =
+            Reason { text: "404; 0 of 2 ready".into(), command: "orch alloc checks 1".into(), ..Reason::default() };
+        let starting = JobReasons { summary, health: Some(JobHealth::Starting), ..JobReasons::default() };
+        assert_eq!(warning("web", &starting), "");
+        let failing = JobReasons { health: Some(JobHealth::Failing), cause: Some(Cause::default()), ..starting };
+        assert_eq!(
+            warning("web", &failing),
+            "Warning: job \"web\" is failing: 404; 0 of 2 ready\nNext: orch alloc checks 1\n"
+        );
     }
 }

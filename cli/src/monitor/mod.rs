@@ -5,6 +5,7 @@ mod drain;
 mod evaluation;
 mod problem;
 mod progress;
+mod screen;
 
 use std::time::Duration;
 

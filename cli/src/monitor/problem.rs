@@ -25,6 +25,8 @@ pub(crate) struct Problem {
     pub(super) cause: Option<Cause>,
     /// The last lines that the task has written before it exited.
     output: Vec<String>,
+    /// How the deployment ends if the problem lasts.
+    outlook: Option<Reason>,
 }
 
 impl Problem {
@@ -33,7 +35,8 @@ impl Problem {
     /// Errors count as no problem: servers of older releases do not explain, and a token may lack `read-logs`.
     pub(super) async fn of_job(context: &Context, job: &str, known: Option<&Self>) -> Option<Self> {
         let reasons = context.client.job_reasons(job).await.ok()?;
-        if reasons.cause.is_none() && reasons.groups.iter().all(|group| group.unplaced == 0) {
+        let outlook = reasons.failing_deployment;
+        if reasons.cause.is_none() && outlook.is_none() && reasons.groups.iter().all(|group| group.unplaced == 0) {
             return None;
         }
         let output =
@@ -42,7 +45,7 @@ impl Problem {
                 (None, Some(cause)) => last_output(context, cause).await,
                 (None, None) => Vec::new(),
             };
-        Some(Self { reason: reasons.summary, cause: reasons.cause, output })
+        Some(Self { reason: reasons.summary, cause: reasons.cause, output, outlook })
     }
 
     /// The problem that holds up a deployment, or that has made it fail.
@@ -73,17 +76,17 @@ impl Problem {
         let seen = known.and_then(|known| known.cause.clone());
         let cause = if stored.as_ref().is_some_and(|cause| cause.has_exited) { stored } else { seen.or(stored) }?;
         let reason = Reason { text: cause.text.clone(), command: cause.command.clone(), ..Reason::default() };
-        Some(Self { reason, output: last_output(context, &cause).await, cause: Some(cause) })
+        Some(Self { reason, output: last_output(context, &cause).await, cause: Some(cause), outlook: None })
     }
 
-    /// The reason, the task's output and the next command, a line each.
+    /// The reason, the task's output, the outlook and their commands, a line each.
     pub(crate) fn render(&self, style: Style) -> String {
         self.render_after(None, style)
     }
 
     /// The same without the parts that were shown for `earlier`.
     pub(super) fn render_after(&self, earlier: Option<&Self>, style: Style) -> String {
-        let Self { reason, output, cause: _ } = self;
+        let Self { reason, output, outlook, cause: _ } = self;
         let mut text = String::new();
         if earlier.is_none_or(|earlier| !earlier.reason.text.starts_with(&reason.text)) {
             text = format!("{}\n", style.red(&reasons::sentence(reason)));
@@ -94,6 +97,10 @@ impl Problem {
         }
         if earlier.is_none_or(|earlier| earlier.reason.command != reason.command) {
             text.push_str(&reasons::next_step(&reason.command));
+        }
+        if let Some(outlook) = outlook.as_ref().filter(|_| earlier.is_none_or(|earlier| earlier.outlook != *outlook)) {
+            text.push_str(&format!("{}\n", style.yellow(&reasons::sentence(outlook))));
+            text.push_str(&format!("To end it now: {}\n", printable(outlook.command.clone())));
         }
         text
     }
@@ -122,4 +129,23 @@ async fn end_of_log(context: &Context, cause: &Cause, kind: &str) -> anyhow::Res
         bytes.extend_from_slice(&frame.data.0);
     }
     Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_outlook_of_a_deployment_is_news_once() {
+        let reason =
+            |text: &str, command: &str| Reason { text: text.into(), command: command.into(), ..Reason::default() };
+        let unready =
+            Problem { reason: reason("404", "orch alloc checks 1"), cause: None, output: Vec::new(), outlook: None };
+        let unhealthy = Problem { outlook: Some(reason("It fails", "orch deployment fail 2")), ..unready.clone() };
+        assert_eq!(
+            unhealthy.render_after(Some(&unready), Style::Plain),
+            "It fails\nTo end it now: orch deployment fail 2\n"
+        );
+        assert_eq!(unhealthy.render_after(Some(&unhealthy), Style::Plain), "");
+    }
 }

@@ -8,6 +8,7 @@ use orch_api::deployment::DeploymentState;
 use orch_model::deployment::DeploymentStatus;
 
 use super::problem::Problem;
+use super::screen::Screen;
 use crate::output::{Style, Verbose, printable};
 use crate::views::deployments;
 
@@ -29,6 +30,7 @@ pub(super) struct Snapshot<'a> {
     pub(super) problem: Option<&'a Problem>,
     pub(super) verbose: Verbose,
     pub(super) style: Style,
+    pub(super) screen: Screen,
 }
 
 impl Progress {
@@ -45,14 +47,17 @@ impl Progress {
     pub(super) fn render(&mut self, shown: &Snapshot<'_>) -> String {
         match self {
             Self::Block { lines } => {
-                let text = format!("\n{}\n", indented("    ", &block(shown)));
-                // Moves up to the start of the text and clears everything below. Line wrapping is off, because a
-                // wrapped line counts twice. The last text is not redrawn, so it can be shown whole.
+                // Moves up to the start of the text and clears everything below.
                 let up = if *lines == 0 { String::new() } else { format!("\u{1b}[{lines}A\r\u{1b}[J") };
-                *lines = text.lines().count();
+                // The last text is not redrawn, so it can be shown whole.
                 if shown.deployment.status.is_terminal() {
-                    return format!("{up}{text}");
+                    return format!("{up}{}", block(shown, usize::MAX));
                 }
+                let most = shown.deployment.task_groups.len().min(shown.screen.rows);
+                let whole = (1..=most).rev().map(|groups| block(shown, groups)).find(|text| shown.screen.holds(text));
+                let text = shown.screen.fit(&whole.unwrap_or_else(|| block(shown, 1)));
+                *lines = text.lines().count();
+                // The terminal must not wrap a row whose width was misjudged, because that row would count twice.
                 format!("{up}\u{1b}[?7l{text}\u{1b}[?7h")
             }
             Self::Lines { description, groups, problem } => {
@@ -78,7 +83,8 @@ impl Progress {
     }
 }
 
-fn block(shown: &Snapshot<'_>) -> String {
+/// The block with the bars of at most `max_groups` groups. If some are left out, unfinished groups come first.
+fn block(shown: &Snapshot<'_>, max_groups: usize) -> String {
     let Snapshot { deployment, problem, verbose, style, .. } = *shown;
     let mut text = if verbose.on {
         deployments::detail(deployment, verbose, style) + "\n"
@@ -93,11 +99,19 @@ fn block(shown: &Snapshot<'_>) -> String {
         format!("{}: {description}\n", style.bold(&format!("{}, version {job_version}", printable(job_id.clone()))))
     };
     let width = deployment.task_groups.keys().map(|name| name.chars().count()).max().unwrap_or(0);
-    for (name, group) in &deployment.task_groups {
+    let mut groups: Vec<_> = deployment.task_groups.iter().collect();
+    let left_out = groups.len().saturating_sub(max_groups);
+    if left_out > 0 {
+        groups.sort_by_key(|(_, group)| (group.healthy_allocs >= group.desired_total, group.unhealthy_allocs == 0));
+    }
+    for (name, group) in groups.into_iter().take(max_groups) {
         text.push_str(&format!("{:width$}  {}  {}\n", printable(name.clone()), bar(group, style), counts(group)));
     }
+    if left_out > 0 {
+        text.push_str(&format!("and {left_out} more\n"));
+    }
     text.extend(problem.map(|problem| format!("\n{}", problem.render(style))));
-    text
+    format!("\n{}\n", indented("    ", &text))
 }
 
 /// Healthy allocations in green, other placed ones in yellow, or red if some are unhealthy.
@@ -135,9 +149,14 @@ mod tests {
     fn render(progress: &mut Progress, healthy: u64) -> String {
         let mut deployment = deployment();
         deployment.task_groups.values_mut().for_each(|group| group.healthy_allocs = healthy);
+        render_deployment(progress, &deployment)
+    }
+
+    fn render_deployment(progress: &mut Progress, deployment: &Deployment) -> String {
         progress.render(&Snapshot {
             time: "12:00",
-            deployment: &deployment,
+            deployment,
+            screen: Screen { rows: 10, columns: 80 },
             problem: None,
             verbose: SHORT,
             style: Style::Plain,
@@ -153,6 +172,18 @@ mod tests {
         );
         assert_eq!(render(&mut progress, 1), "");
         assert_eq!(render(&mut progress, 2), "    12:00: Group \"front\": 2 of 3 healthy, 2 placed\n");
+    }
+
+    #[test]
+    fn a_block_that_is_taller_than_the_terminal_shows_the_unfinished_groups() {
+        let mut deployment = deployment();
+        let unfinished = deployment.task_groups["front"].clone();
+        let finished = DeploymentState { healthy_allocs: unfinished.desired_total, ..unfinished };
+        deployment.task_groups.extend((0..11).map(|number| (format!("a{number}"), finished.clone())));
+        let mut progress = Progress::Block { lines: 0 };
+        let text = render_deployment(&mut progress, &deployment);
+        assert!(text.contains("    front  ") && text.contains("    and 7 more\n"), "{text}");
+        assert!(render_deployment(&mut progress, &deployment).starts_with("\u{1b}[9A"));
     }
 
     #[test]

@@ -108,6 +108,43 @@ fn may_migrate(
     idle.into_iter().chain(movable.take(spare)).map(|alloc| alloc.id).collect()
 }
 
+/// An allocation that a drain waits for before it moves more of its group.
+#[derive(Debug, Clone, Copy)]
+pub struct AwaitedAlloc<'a> {
+    pub alloc: &'a Allocation,
+    /// Whether it is healthy, though not for long enough.
+    pub is_healthy: bool,
+    /// When the drain stops waiting for it, unless its health changes.
+    pub until: Timestamp,
+}
+
+/// The allocation among `allocs`, those of `group`, that a drain waits for: an unhealthy one before a healthy one,
+/// and of those the one whose wait ends first.
+pub fn awaited_by_drain<'a>(
+    state: &State,
+    group: &TaskGroup,
+    allocs: &[&'a Arc<Allocation>],
+    now: Timestamp,
+) -> Option<AwaitedAlloc<'a>> {
+    let drain_of = |alloc: &Allocation| state.node(&alloc.node_id)?.drain;
+    let staying = || allocs.iter().map(|&alloc| &**alloc).filter(|alloc| is_staying(alloc));
+    let drain_started = staying().filter_map(drain_of).map(|drain| drain.started_at).min()?;
+    let migrate = group.migrate.clone().unwrap_or_default();
+    let health = MigrationHealth { migrate: &migrate, drain_started, now };
+    let all = staying().map(|alloc| AwaitedAlloc {
+        alloc,
+        is_healthy: health.is_healthy(alloc),
+        until: health.settles_at(alloc),
+    });
+    let awaited = all.filter(|it| it.until > now && (it.is_healthy || drain_of(it.alloc).is_none()));
+    awaited.min_by_key(|it| (it.is_healthy, it.until))
+}
+
+/// Whether an allocation counts as an instance of its group: it has not ended, is not about to move, and is in reach.
+fn is_staying(alloc: &Allocation) -> bool {
+    !alloc.is_terminal() && !alloc.transition.migrate && alloc.client_status != ClientStatus::Unknown
+}
+
 /// The health of a group's allocations, as its `migrate` block defines it.
 struct MigrationHealth<'a> {
     migrate: &'a MigrateStrategy,
@@ -123,16 +160,16 @@ impl MigrationHealth<'_> {
 
     /// Whether the drain need not wait for an allocation: it has been healthy for long enough, or has missed its deadline.
     fn is_settled(&self, alloc: &Allocation) -> bool {
-        if alloc.is_terminal() || alloc.transition.migrate || alloc.client_status == ClientStatus::Unknown {
-            return false;
-        }
+        is_staying(alloc) && self.settles_at(alloc) <= self.now
+    }
+
+    fn settles_at(&self, alloc: &Allocation) -> Timestamp {
         let deadline = self.migrate.healthy_deadline.unwrap_or(HEALTHY_DEADLINE);
         if !self.is_healthy(alloc) {
-            return self.now.since(alloc.create_time.max(self.drain_started)) >= deadline;
+            return alloc.create_time.max(self.drain_started).plus(deadline);
         }
         // Each change of health modifies the allocation, but so does each event of a task. Age covers one that has many.
-        self.now.since(alloc.modify_time) >= self.migrate.min_healthy_time.unwrap_or_default()
-            || self.now.since(alloc.create_time) >= deadline
+        alloc.modify_time.plus(self.migrate.min_healthy_time.unwrap_or_default()).min(alloc.create_time.plus(deadline))
     }
 }
 

@@ -83,7 +83,7 @@ pub(crate) async fn run(context: &Context, args: NodeDrainArgs) -> CommandResult
             return Ok(SUCCESS);
         }
     }
-    monitor::drain(context, &id).await
+    monitor::drain(context, &id, args.enable).await
 }
 
 impl NodeDrainArgs {

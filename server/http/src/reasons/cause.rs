@@ -2,14 +2,17 @@
 
 use orch_api::why::Cause;
 use orch_model::allocation::{EventKind, TaskEvent, TaskRunState, TaskState, Termination};
-use orch_model::job::Task;
-use orch_model::{Allocation, Timestamp};
+use orch_model::job::{LifecycleKind, Task};
+use orch_model::{Allocation, Nanos, Timestamp};
 
 use super::command::{command, short_id};
 use super::count;
 
 /// Characters of a message that fit a few lines of a terminal. The task's events have all of it.
 const MAX_CHARS: usize = 300;
+
+/// Time for which a prestart task runs before it is named as the cause of a wait.
+const PRESTART_GRACE: Nanos = Nanos::from_secs(5);
 
 /// Why an allocation does not serve.
 #[derive(Debug, Clone, PartialEq)]
@@ -26,18 +29,20 @@ pub(super) enum ProblemKind {
     Task,
     /// A check fails, or the allocation has missed its deadline.
     Check,
-    /// A task waits for a variable, a service or a secret.
+    /// A task waits for a variable, a service, a secret or a prestart task.
     Data,
 }
 
 /// The most telling problem of an allocation.
-pub(super) fn problem_of(alloc: &Allocation) -> Option<Problem> {
+pub(super) fn problem_of(alloc: &Allocation, now: Timestamp) -> Option<Problem> {
     let mut tasks: Vec<_> = alloc.task_group()?.tasks.iter().zip(&*alloc.tasks).collect();
     // The others were stopped because of it.
     tasks.sort_by_key(|(_, state)| !state.failed);
     let of_tasks = tasks.iter().filter_map(|(task, state)| task_problem(alloc, task, state));
     let missed_deadline = || tasks.iter().find_map(|(task, state)| missed_deadline(alloc, task, state));
-    of_tasks.chain(check_problem(alloc)).min_by_key(|problem| problem.kind).or_else(missed_deadline)
+    // Checks of the group cannot pass before its main tasks run.
+    let unready = slow_prestart(alloc, now).or_else(|| check_problem(alloc));
+    of_tasks.chain(unready).min_by_key(|problem| problem.kind).or_else(missed_deadline)
 }
 
 fn task_problem(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Problem> {
@@ -52,7 +57,10 @@ fn task_problem(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Pr
         (EventKind::Terminated(end), None) => {
             (ProblemKind::Task, ending(end, alloc, task) + &repetitions(event, state))
         }
-        (other, None) => (ProblemKind::Task, one_line(&other.message())),
+        (other, None) => {
+            let message = other.message();
+            (ProblemKind::Task, one_line(&missing_image(&message).unwrap_or(message)))
+        }
     };
     let has_exited = matches!(event, EventKind::Terminated(_));
     let (id, namespace) = (short_id(&alloc.id), &alloc.job.namespace);
@@ -146,6 +154,37 @@ fn awaited(event: &EventKind, alloc: &Allocation) -> Option<String> {
     Some(one_line(&missing.split(", ").map(in_words).collect::<Vec<_>>().join(", ")))
 }
 
+/// Shortens the Docker driver's error for a pull, if the registry lacks the image.
+fn missing_image(message: &str) -> Option<String> {
+    let (image, answer) = message.split_once("Failed to pull ")?.1.split_once(": ")?;
+    // Registries do not tell a missing repository from a private one.
+    if answer.contains("repository does not exist") {
+        return Some(format!("image {image} not found, or it needs credentials"));
+    }
+    (answer.contains("manifest unknown") || answer.ends_with(": not found")).then(|| format!("image {image} not found"))
+}
+
+/// The running prestart task whose end the main tasks wait for.
+pub(super) fn running_prestart(alloc: &Allocation) -> Option<(&Task, &TaskState)> {
+    let mut tasks = alloc.task_group().filter(|_| !alloc.is_terminal())?.tasks.iter().zip(&*alloc.tasks);
+    tasks.find(|(task, state)| {
+        state.state == TaskRunState::Running
+            && task.lifecycle_kind() == Some(LifecycleKind::Prestart { sidecar: false })
+    })
+}
+
+fn slow_prestart(alloc: &Allocation, now: Timestamp) -> Option<Problem> {
+    let (task, _) = running_prestart(alloc).filter(|(_, state)| now.since(state.started_at) >= PRESTART_GRACE)?;
+    let cause = Cause {
+        text: format!("Task {:?}: still runs, and the main tasks wait for its end", task.name),
+        command: command("alloc logs", &alloc.job.namespace, &[&format!("-task={}", task.name), &short_id(&alloc.id)]),
+        allocation: alloc.id.to_string(),
+        task: task.name.clone(),
+        has_exited: false,
+    };
+    Some(Problem { kind: ProblemKind::Data, cause, restart_at: None })
+}
+
 fn ending(end: &Termination, alloc: &Allocation, task: &Task) -> String {
     if end.oom_killed {
         let resources = task.resources.clone().unwrap_or_default();
@@ -210,7 +249,8 @@ mod tests {
         Driver, DriverFailure, Killed, Killing, NotRestarting, Received, RestartSignaled, Started, Template,
     };
     use orch_model::allocation::TaskRunState::{Dead, Pending, Running};
-    use orch_model::{Nanos, testing};
+    use orch_model::job::TaskLifecycleConfig;
+    use orch_model::testing;
 
     use super::*;
 
@@ -229,8 +269,42 @@ mod tests {
         let mut task = TaskState { state, failed: state == Dead, restarts, ..TaskState::default() };
         events.into_iter().for_each(|kind| task.note(TaskEvent { time: Timestamp(1), kind }));
         let alloc = Allocation { tasks: Arc::from([task]), ..testing::alloc(1, &Arc::new(job)) };
-        let text = problem_of(&alloc).map(|problem| problem.cause.text).unwrap_or_default();
+        let text = problem_of(&alloc, Timestamp(1)).map(|problem| problem.cause.text).unwrap_or_default();
         text.trim_start_matches("Task \"app\": ").to_owned()
+    }
+
+    #[test]
+    fn a_missing_image_is_named_without_the_words_of_the_engine() {
+        for (answer, expected) in [
+            ("manifest for bb:2 not found: manifest unknown: manifest unknown", "image bb:2 not found"),
+            (
+                "failed to resolve reference \"docker.io/library/bb:2\": docker.io/library/bb:2: not found",
+                "image bb:2 not found",
+            ),
+            (
+                "pull access denied for bb, repository does not exist or may require 'docker login'",
+                "image bb:2 not found, or it needs credentials",
+            ),
+            ("connection refused", "Failed to pull bb:2: connection refused"),
+        ] {
+            assert_eq!(
+                text_of(Pending, vec![DriverFailure(format!("Failed to pull bb:2: {answer}").into())]),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn a_prestart_task_that_takes_long_is_named() {
+        let text_after = |secs, sidecar| {
+            let mut job = testing::job("web", 1);
+            job.task_groups[0].tasks[0].lifecycle = Some(TaskLifecycleConfig { hook: "prestart".into(), sidecar });
+            let task = TaskState { state: Running, started_at: Timestamp(1), ..TaskState::default() };
+            let alloc = Allocation { tasks: Arc::from([task]), ..testing::alloc(1, &Arc::new(job)) };
+            problem_of(&alloc, Timestamp(1).plus(Nanos::from_secs(secs))).map(|problem| problem.cause.text)
+        };
+        assert_eq!(text_after(5, false).unwrap(), "Task \"app\": still runs, and the main tasks wait for its end");
+        assert_eq!((text_after(4, false), text_after(5, true)), (None, None));
     }
 
     #[test]

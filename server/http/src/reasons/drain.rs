@@ -3,7 +3,9 @@
 use orch_api::why::Reason;
 use orch_model::job::JobType;
 use orch_model::{Allocation, Timestamp};
+use orch_scheduler::drain::{AwaitedAlloc, awaited_by_drain};
 
+use super::cause::problem_of;
 use super::command::short_id;
 use super::group::Group;
 use super::{Weight, count, verb};
@@ -32,19 +34,43 @@ impl Group<'_> {
         if let Some(stuck) = staying.iter().find(|alloc| alloc.transition.migrate && self.unplaced.is_some()) {
             let then = if until.is_none() { "the drain has no deadline" } else { "it runs to the drain's deadline" };
             let text = format!("Allocation {} cannot move: {}; {then}", short_id(&stuck.id), self.obstacle(stuck));
-            let command = format!("orch node drain -disable {}", short_id(&stuck.node_id));
+            let command = cancel_command(stuck);
             return Some(Draining { weight: Weight::Stuck, reason: Reason { command, ..reason(text) }, is_held: true });
         }
         let is_moving = staying.is_empty() || staying.iter().any(|alloc| alloc.transition.migrate);
-        let wait = match self.job.kind() {
-            _ if is_moving => None,
-            Some(JobType::Batch | JobType::Sysbatch) => Some("when the work is done"),
-            Some(JobType::Service) | None => Some("when the other allocations have been healthy for long enough"),
-            Some(JobType::System) => None,
+        let leave = format!("{allocations} {} a node that is drained", verb(number, "leaves", "leave"));
+        let held = match (self.job.kind(), staying.first().filter(|_| !is_moving)) {
+            (_, None) | (Some(JobType::System), _) => None,
+            (Some(JobType::Batch | JobType::Sysbatch), _) => Some(reason(format!("{leave} when the work is done"))),
+            (Some(JobType::Service) | None, Some(first)) => Some(self.wait_for_health(&leave, first, until)),
         };
-        let mut text = format!("{allocations} {} a node that is drained", verb(number, "leaves", "leave"));
-        text.extend(wait.map(|wait| format!(" {wait}")));
-        Some(Draining { weight: Weight::Waiting, reason: reason(text), is_held: wait.is_some() })
+        Some(Draining {
+            weight: Weight::Waiting,
+            is_held: held.is_some(),
+            reason: held.unwrap_or_else(|| reason(leave)),
+        })
+    }
+
+    /// Completes `leave` with the health that `staying` waits for. `deadline` is that of the drain.
+    fn wait_for_health(&self, leave: &str, staying: &Allocation, deadline: Timestamp) -> Reason {
+        let awaited = awaited_by_drain(self.state, self.spec, &self.allocs, self.now);
+        let ends = awaited.map(|awaited| awaited.until).into_iter().chain((!deadline.is_none()).then_some(deadline));
+        let (wait, cause) = match awaited.filter(|awaited| !awaited.is_healthy) {
+            Some(AwaitedAlloc { alloc, .. }) => (
+                format!("when allocation {} is healthy, or else after migrate.healthy_deadline", short_id(&alloc.id)),
+                problem_of(alloc, self.now).map(|problem| problem.cause.text),
+            ),
+            // A replacement that has failed is not awaited, but its successor will be.
+            None => (
+                "when the other allocations have been healthy for long enough".to_owned(),
+                self.failures().into_iter().next().map(|failure| failure.reason.text),
+            ),
+        };
+        Reason {
+            command: cause.as_ref().map(|_| cancel_command(staying)).unwrap_or_default(),
+            text: format!("{leave} {wait}{}", cause.map(|cause| format!(". {cause}")).unwrap_or_default()),
+            until: ends.min().unwrap_or(Timestamp::NONE).into(),
+        }
     }
 
     /// Why no other node takes the allocation.
@@ -60,4 +86,8 @@ impl Group<'_> {
             None => "there is no other node".to_owned(),
         }
     }
+}
+
+fn cancel_command(alloc: &Allocation) -> String {
+    format!("orch node drain -disable {}", short_id(&alloc.node_id))
 }

@@ -49,7 +49,7 @@ impl Group<'_> {
         current.sort_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
         let mut by_text: BTreeMap<(Outlook, Option<String>), Alike> = BTreeMap::new();
         for alloc in current {
-            let problem = problem_of(alloc);
+            let problem = problem_of(alloc, self.now);
             let Some((outlook, at)) = self.outlook(alloc, problem.as_ref()) else { continue };
             let text = problem.as_ref().map(|problem| problem.cause.text.clone());
             let alike = by_text.entry((outlook, text)).or_insert(Alike { outlook, number: 0, at, problem });

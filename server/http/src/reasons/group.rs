@@ -6,14 +6,14 @@ use std::sync::Arc;
 use orch_api::AllocMetric;
 use orch_api::why::{Cause, ExcludedNodes, GroupReasons, JobHealth, NearMiss, Reason};
 use orch_model::allocation::{ClientStatus, ServiceStatus, StopReason};
-use orch_model::deployment::{DeploymentStatus, GroupRollout};
+use orch_model::deployment::{DeploymentStatus, GroupRollout, Rollback};
 use orch_model::evaluation::Unplaced;
-use orch_model::job::{JobType, TaskGroup, TaskWindows};
-use orch_model::{Allocation, Deployment, Job, Timestamp};
+use orch_model::job::{HealthCheck, JobType, TaskGroup, TaskWindows};
+use orch_model::{Allocation, Deployment, Job, Nanos, Timestamp};
 use orch_state::State;
 
 use super::attributes::unknown_attribute;
-use super::cause::ProblemKind;
+use super::cause::{ProblemKind, running_prestart};
 use super::command::{command, short_id};
 use super::failures::Failure;
 use super::{Reasons, Weight, count, job_name, verb};
@@ -39,11 +39,13 @@ pub(super) struct ExplainedGroup {
     pub(super) weight: Weight,
     pub(super) health: JobHealth,
     pub(super) cause: Option<Cause>,
+    pub(super) failing_deployment: Option<Reason>,
 }
 
 impl Group<'_> {
     pub(super) fn explain(self) -> ExplainedGroup {
         let (failures, draining) = (self.failures(), self.draining());
+        let failing_deployment = self.failing_deployment();
         let health = self.health(&failures);
         let cause = failures.first().and_then(|failure| Some(failure.problem.as_ref()?.cause.clone()));
         let mut reasons = Reasons::default();
@@ -53,10 +55,13 @@ impl Group<'_> {
             reasons.push(draining.weight, draining.reason);
         }
         self.add_progress(&mut reasons);
+        if let Some(reason) = &failing_deployment {
+            reasons.push(Weight::Waiting, reason.clone());
+        }
         let reasons = reasons.sorted();
         let weight = reasons.first().map_or(Weight::Normal, |(weight, _)| *weight);
         let report = self.report(reasons.into_iter().map(|(_, reason)| reason).collect(), holds_drain);
-        ExplainedGroup { report, weight, health, cause }
+        ExplainedGroup { report, weight, health, cause, failing_deployment }
     }
 
     fn health(&self, failures: &[Failure]) -> JobHealth {
@@ -93,7 +98,7 @@ impl Group<'_> {
 
     /// Number of allocations that run and pass their checks.
     pub(super) fn ready(&self) -> usize {
-        self.number_where(Allocation::is_ready)
+        self.number_where(|alloc| alloc.is_ready() && running_prestart(alloc).is_none())
     }
 
     fn report(self, reasons: Vec<Reason>, holds_drain: Option<Reason>) -> GroupReasons {
@@ -152,6 +157,7 @@ impl Group<'_> {
     fn add_progress(&self, reasons: &mut Reasons) {
         self.add_unplaced(reasons);
         self.add_evicted(reasons);
+        self.add_lost(reasons);
         self.add_rollout(reasons);
         let unknown = self.number(ClientStatus::Unknown);
         if unknown > 0 {
@@ -186,6 +192,9 @@ impl Group<'_> {
             0 => "No node can run the group".to_owned(),
             _ => format!("{} {} no node", count(number, "allocation"), verb(number, "has", "have")),
         };
+        if let Some(Reason { text: cause, command, until }) = self.unreachable_volume() {
+            return reasons.push(Weight::Stuck, Reason { text: format!("{text}: {cause}"), command, until });
+        }
         match self.excluded.first() {
             Some(most) => {
                 let nodes = usize::try_from(most.nodes).unwrap_or(usize::MAX);
@@ -267,6 +276,30 @@ impl Group<'_> {
             }
             DeploymentStatus::Running | DeploymentStatus::Successful | DeploymentStatus::Cancelled => {}
         }
+    }
+
+    /// How the running deployment ends without progress, if an allocation of the group is unhealthy.
+    fn failing_deployment(&self) -> Option<Reason> {
+        let deployment = self.deployment.filter(|deployment| deployment.status == DeploymentStatus::Running)?;
+        let rollout = deployment.groups.get(&self.spec.name).filter(|rollout| !rollout.has_enough_healthy())?;
+        let is_manual = self.spec.update.as_ref().is_some_and(|update| update.health() == Some(HealthCheck::Manual));
+        let is_unhealthy = |alloc: &Allocation| {
+            alloc.deployment_id == Some(deployment.id)
+                && (alloc.is_unhealthy() || alloc.client_status == ClientStatus::Failed)
+        };
+        let mut current = self.allocs.iter().filter(|alloc| alloc.next.is_none() && !alloc.desired.is_stop());
+        if is_manual || rollout.progress_deadline <= Nanos::ZERO || !current.any(|alloc| is_unhealthy(alloc)) {
+            return None;
+        }
+        let then = match self.state.rollback_of(deployment) {
+            Rollback::To(version) => format!("version {version} is restored"),
+            Rollback::None | Rollback::SameSpec(_) | Rollback::NoStable => "nothing is reverted".to_owned(),
+        };
+        Some(Reason {
+            text: format!("Without progress, the deployment fails at its deadline, and {then}"),
+            until: rollout.require_progress_by.into(),
+            command: command("deployment fail", &self.job.namespace, &[&short_id(&deployment.id)]),
+        })
     }
 
     fn add_normal(&self, reasons: &mut Reasons) {

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use orch_api::why::{JobHealth, JobReasons, Reason};
 use orch_model::evaluation::{EvalStatus, Unplaced};
 use orch_model::job::TaskGroup;
-use orch_model::node::{Eligibility, NodeStatus};
 use orch_model::{Allocation, Job, Timestamp};
 use orch_state::{JobRow, State};
 
 use super::group::{ExplainedGroup, Group};
+use super::nodes::unavailability;
 use super::{Weight, excluded};
 
 /// The health of a job, and its reasons; `unplaced` are its groups that lack nodes.
@@ -18,7 +18,7 @@ pub(crate) fn explain_job(state: &State, row: &JobRow, unplaced: &[Unplaced], no
     let job = &row.job;
     if let Some(summary) = without_allocs(job, now) {
         let health = if job.stop { JobHealth::Stopped } else { JobHealth::Healthy };
-        return JobReasons { summary, groups: Vec::new(), health: Some(health), cause: None };
+        return JobReasons { summary, groups: Vec::new(), health: Some(health), cause: None, failing_deployment: None };
     }
     let deployment = state.latest_deployment(&job.key()).filter(|latest| latest.job == job.version_key());
     let explain = |spec: &TaskGroup| {
@@ -39,6 +39,10 @@ pub(crate) fn explain_job(state: &State, row: &JobRow, unplaced: &[Unplaced], no
     JobReasons {
         summary,
         cause: first.and_then(|group| group.cause.clone()),
+        failing_deployment: groups
+            .iter()
+            .filter_map(|group| group.failing_deployment.clone())
+            .min_by_key(|it| it.until.0),
         health: groups.iter().map(|group| group.health).max(),
         groups: groups.into_iter().map(|group| group.report).collect(),
     }
@@ -87,14 +91,7 @@ fn unavailable_nodes(state: &State, job: &Job) -> BTreeMap<&'static str, u32> {
     let mut unavailable = BTreeMap::new();
     let is_in_pool = |pool: &str| matches!(job.node_pool.as_str(), "" | "all") || job.node_pool == pool;
     for node in state.nodes().filter(|node| !node.is_ready() && is_in_pool(&node.described.node_pool)) {
-        let reason = match (node.status, node.eligibility) {
-            (NodeStatus::Down, _) => "down",
-            (NodeStatus::Disconnected, _) => "disconnected",
-            (NodeStatus::Initializing, _) => "initializing",
-            (NodeStatus::Ready, Eligibility::Ineligible) if node.drain.is_some() => "being drained",
-            (NodeStatus::Ready, Eligibility::Ineligible | Eligibility::Eligible) => "ineligible",
-        };
-        *unavailable.entry(reason).or_default() += 1;
+        *unavailable.entry(unavailability(node)).or_default() += 1;
     }
     unavailable
 }

@@ -15,6 +15,7 @@ mod drain;
 mod failures;
 mod group;
 mod job;
+mod nodes;
 
 pub(crate) use alloc::explain_alloc;
 pub(crate) use job::explain_job;

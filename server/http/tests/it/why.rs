@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
-use orch_model::allocation::{AllocUpdate, ClientStatus, SchedulePause, TaskState};
+use orch_model::allocation::{AllocUpdate, ClientStatus, EventKind, SchedulePause, StopReason, TaskEvent, TaskState};
 use orch_model::deployment::GroupRollout;
 use orch_model::evaluation::{EvalStatus, Evaluation, Trigger};
-use orch_model::job::JobType;
-use orch_model::plan::{Placement, Plan};
-use orch_model::{Deployment, DeploymentId, StateIndex, testing};
+use orch_model::job::{JobType, VolumeRequest};
+use orch_model::node::{DrainDeadline, NodeStatus};
+use orch_model::plan::{Placement, Plan, Stop};
+use orch_model::{Deployment, DeploymentId, Job, Nanos, RaftId, StateIndex, Timestamp, testing};
 use orch_state::Command;
-use orch_state::commands::{PutEvals, UpdateAllocs};
-use serde_json::json;
+use orch_state::commands::{
+    DrainRequest, NodeTransition, NodeTransitions, PutEvals, RegisterNode, SetDrain, SetJobStability, UpdateAllocs,
+};
+use serde_json::{Value, json};
 
-use super::servers::{alloc_id, eval_id, placement};
+use super::servers::{Servers, alloc_id, eval_id, placement};
 use super::{get, job, router, small_cluster, uuid};
 
 #[tokio::test]
@@ -100,4 +103,107 @@ async fn an_allocation_says_why_it_does_not_run() {
     servers.report(1, ClientStatus::Failed, None);
     assert_eq!(get(&router, &path).await.json()["Summary"]["Text"], "It failed");
     assert_eq!(get(&router, "/v1/orch/allocation/1/why").await.status, 404);
+}
+
+async fn why_web(servers: &Arc<Servers>) -> Value {
+    get(&router(Some(servers.clone()), None), "/v1/orch/job/web/why").await.json()
+}
+
+fn reason(text: &str, until: Timestamp, command: &str) -> Value {
+    json!({"Text": text, "Until": orch_api::json::Time::from(until).text(), "Command": command})
+}
+
+/// Node 1 goes down, and allocation 1 of the job `web` is lost with it.
+fn lose_node(servers: &Servers) {
+    let node_id = testing::node(1).build().id;
+    let down = NodeTransition { node_id, epoch: 1, status: NodeStatus::Down, description: String::new(), left: false };
+    servers.write(Command::NodeTransitions(NodeTransitions { transitions: vec![down], seed: 4 }));
+    let lost = Stop { alloc_id: alloc_id(1), reason: StopReason::Lost, client_status: Some(ClientStatus::Lost) };
+    servers.commit(Plan { stops: vec![lost], ..servers.plan(&job("web").key(), 1000) });
+}
+
+#[tokio::test]
+async fn a_job_names_its_volume_and_the_node_that_has_it() {
+    let servers = small_cluster();
+    let mut db = job("web");
+    let volume = VolumeRequest { r#type: "host".into(), source: "pgdata".into(), ..VolumeRequest::default() };
+    db.task_groups[0].volumes.insert("data".into(), volume);
+    servers.register(db, 1001);
+    let mut blocked = Evaluation::new(eval_id(7), &job("web").key(), 50, JobType::Service, Trigger::QueuedAllocs);
+    blocked.status = EvalStatus::Blocked;
+    servers.write(Command::PutEvals(PutEvals { evals: vec![blocked] }));
+    let summary = async || why_web(&servers).await["Summary"].clone();
+    assert_eq!(summary().await["Text"], "2 allocations have no node: no node has the volume pgdata");
+    servers.make_volume(testing::host_volume(1, "pgdata")).unwrap();
+    assert!(summary().await["Text"].as_str().unwrap().contains("not enough memory"));
+    lose_node(&servers);
+    let text = "2 allocations have no node: volume pgdata is only on node \"node-1\", which is down";
+    assert_eq!(summary().await, reason(text, Timestamp::NONE, "orch node status 00000000"));
+}
+
+#[tokio::test]
+async fn a_system_job_names_the_node_that_it_has_lost() {
+    let servers = Servers::new();
+    servers.register(Job { r#type: "system".into(), ..testing::job("web", 1) }, 1000);
+    servers.place("web", 1000, &[1]);
+    lose_node(&servers);
+    let text = "1 allocation is lost, because node \"node-1\" is down";
+    assert_eq!(
+        why_web(&servers).await["Groups"][0]["Reasons"][0],
+        reason(text, Timestamp::NONE, "orch node status 00000000")
+    );
+}
+
+#[tokio::test]
+async fn a_drain_names_the_replacement_that_it_waits_for_and_when_it_gives_up() {
+    let servers = Servers::new();
+    let (node_id, description) = (testing::node(2).build().id, Arc::new(testing::node(2).description()));
+    servers.write(Command::RegisterNode(RegisterNode { node_id, description, server: RaftId(1), seed: 2 }));
+    let key = servers.register(testing::job("web", 2), 1000).key();
+    servers.place("web", 1000, &[1]);
+    servers.report(1, ClientStatus::Running, None);
+    servers.write(Command::SetDrain(SetDrain {
+        node_id: testing::node(1).build().id,
+        drain: Some(DrainRequest { deadline: DrainDeadline::After(Nanos::from_secs(3600)), ignore_system_jobs: false }),
+        mark_eligible: false,
+        meta: [].into(),
+    }));
+    servers.commit(Plan { placements: vec![Placement { node_id, ..placement(2) }], ..servers.plan(&key, 1000) });
+    let gives_up = servers.state().now().plus(Nanos::from_secs(300));
+    let mut task = TaskState::default();
+    task.note(TaskEvent { time: Timestamp(1), kind: EventKind::DriverFailure("no such image".into()) });
+    let tasks = Arc::from([task]);
+    let update =
+        AllocUpdate { id: alloc_id(2), client_status: ClientStatus::Pending, tasks, health: None, services: None };
+    servers.write(Command::UpdateAllocs(UpdateAllocs { updates: vec![(node_id, update)], seed: 3 }));
+    let text = "1 allocation leaves a node that is drained when allocation 00000000 is healthy, or else after \
+                migrate.healthy_deadline. Task \"app\": no such image";
+    assert_eq!(
+        why_web(&servers).await["Groups"][0]["HoldsDrain"],
+        reason(text, gives_up, "orch node drain -disable 00000000")
+    );
+}
+
+#[tokio::test]
+async fn a_deployment_with_an_unhealthy_allocation_says_how_it_ends() {
+    for (auto_revert, then) in [(true, "version 0 is restored"), (false, "nothing is reverted")] {
+        let servers = Servers::new();
+        let key = servers.register(job("web"), 1000).key();
+        servers.write(Command::SetJobStability(SetJobStability { key: key.clone(), version: 0, stable: true }));
+        servers.register(Job { priority: 60, ..job("web") }, 1001);
+        let (id, plan) = (DeploymentId::from_uuid(uuid(500)), servers.plan(&key, 1001));
+        let progress_deadline = Nanos::from_secs(600);
+        let rollout = GroupRollout { auto_revert, progress_deadline, desired_total: 1, ..GroupRollout::default() };
+        let deployment = Deployment::new(id, plan.job.clone(), StateIndex(0), 50, [("web".to_owned(), rollout)].into());
+        let placements = vec![Placement { deployment: Some(id), ..placement(1) }];
+        servers.commit(Plan { placements, deployment: Some(deployment), ..plan });
+        let deadline = servers.state().now().plus(progress_deadline);
+        assert_eq!(why_web(&servers).await["FailingDeployment"], Value::Null);
+        servers.report(1, ClientStatus::Running, Some(false));
+        let text = format!("Without progress, the deployment fails at its deadline, and {then}");
+        assert_eq!(
+            why_web(&servers).await["FailingDeployment"],
+            reason(&text, deadline, "orch deployment fail 00000000")
+        );
+    }
 }

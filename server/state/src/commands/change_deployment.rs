@@ -10,6 +10,7 @@ use orch_model::{Allocation, Deployment, DeploymentId, EvalId, Job};
 use serde::{Deserialize, Serialize};
 
 use super::{Reply, requested_eval, write_version};
+use crate::state::State;
 use crate::tables::deployments::restart_deadline;
 use crate::tx::Tx;
 
@@ -187,16 +188,7 @@ fn mark_successful(tx: &mut Tx<'_>, deployment: &Deployment) -> Result<(), Reply
 }
 
 fn fail(tx: &mut Tx<'_>, deployment: &Deployment, failure: DeploymentFailure) -> Result<(), Reply> {
-    let stable = newest_other_stable(tx, deployment);
-    let current = tx.state.job(deployment.job_key()).cloned();
-    let rollback = match (&current, &stable) {
-        _ if !deployment.auto_revert() => Rollback::None,
-        (_, None) | (None, _) => Rollback::NoStable,
-        (Some(current), Some(stable)) if same_spec(current, &reverted_spec(stable)) => {
-            Rollback::SameSpec(stable.version)
-        }
-        (Some(_), Some(stable)) => Rollback::To(stable.version),
-    };
+    let (stable, rollback) = (newest_other_stable(tx.state, deployment), tx.state.rollback_of(deployment));
     let reason = match failure {
         DeploymentFailure::UnhealthyAllocs => DeploymentReason::UnhealthyAllocs(rollback),
         DeploymentFailure::ProgressDeadline => DeploymentReason::ProgressDeadline(rollback),
@@ -210,9 +202,23 @@ fn fail(tx: &mut Tx<'_>, deployment: &Deployment, failure: DeploymentFailure) ->
     Ok(())
 }
 
+impl State {
+    /// What happens to the job if its deployment fails now.
+    pub fn rollback_of(&self, deployment: &Deployment) -> Rollback {
+        match (self.job(deployment.job_key()), newest_other_stable(self, deployment)) {
+            _ if !deployment.auto_revert() => Rollback::None,
+            (_, None) | (None, _) => Rollback::NoStable,
+            (Some(current), Some(stable)) if same_spec(current, &reverted_spec(&stable)) => {
+                Rollback::SameSpec(stable.version)
+            }
+            (Some(_), Some(stable)) => Rollback::To(stable.version),
+        }
+    }
+}
+
 /// The newest stable version of the job, except for the deployed one.
-fn newest_other_stable(tx: &Tx<'_>, deployment: &Deployment) -> Option<Arc<Job>> {
-    let versions = tx.state.job_versions(deployment.job_key());
+fn newest_other_stable(state: &State, deployment: &Deployment) -> Option<Arc<Job>> {
+    let versions = state.job_versions(deployment.job_key());
     versions.filter(|job| job.stable && job.version != deployment.job.version).last().cloned()
 }
 
