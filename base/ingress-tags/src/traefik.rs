@@ -280,6 +280,10 @@ impl Reader<'_> {
                 Err(error) => router.unsupported = router.unsupported.take().or(Some(error.to_string())),
             }
         }
+        let needs_http = |action: &middleware::Action| !matches!(action, middleware::Action::AllowClients(..));
+        if protocol == "tcp" && router.actions.iter().any(needs_http) {
+            router.unsupported = Some("the only middleware for TCP is ipallowlist".to_owned());
+        }
         match get("service") {
             // Traefik's status for a route whose middlewares should have answered.
             Some("noop@internal") if kind == RouterKind::Http => router.actions.push(middleware::Action::Respond(418)),

@@ -247,7 +247,9 @@ impl Proxy {
         }
         remove_hop_by_hop(response.headers_mut());
         outgoing.change_response(response.headers_mut());
+        // Only if the client lacks it: caches do not keep a response with a cookie.
         if let Some(cookie) = &target.sticky
+            && request.preferred(&route.service).is_none_or(|named| named.id != backend.id)
             && let Ok(value) = HeaderValue::from_str(&cookie.header(&backend.cookie))
         {
             response.headers_mut().append(SET_COOKIE, value);

@@ -14,7 +14,8 @@ pub(crate) fn to_scheme(
     port: Option<u16>,
     permanent: bool,
 ) -> Result<(), Box<Reply>> {
-    if scheme == request.scheme && port.is_none_or(|port| port == request.port()) {
+    let asked = outgoing.forwarded_scheme().unwrap_or(request.scheme);
+    if scheme == asked && port.is_none_or(|port| port == request.port()) {
         return Ok(());
     }
     let port = port.filter(|port| ![80, 443].contains(port)).map(|port| format!(":{port}")).unwrap_or_default();

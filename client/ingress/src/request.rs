@@ -100,8 +100,10 @@ impl Pending {
         if hosts > 1 || headers.contains_key(CONTENT_LENGTH) && headers.contains_key(TRANSFER_ENCODING) {
             return Err(StatusCode::BAD_REQUEST);
         }
-        if let Some(authority) = parts.uri.authority().filter(|_| hosts == 0 || parts.version == Version::HTTP_2) {
-            headers.insert(HOST, HeaderValue::from_str(authority.as_str()).map_err(|_| StatusCode::BAD_REQUEST)?);
+        // The host of a target in absolute form takes precedence over `Host` (RFC 9112, 3.2.2).
+        if let Some(authority) = parts.uri.authority() {
+            let without_user = authority.as_str().rsplit('@').next().unwrap_or_default();
+            headers.insert(HOST, HeaderValue::from_str(without_user).map_err(|_| StatusCode::BAD_REQUEST)?);
         }
         let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         let path = parts.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
@@ -243,6 +245,7 @@ pub(crate) struct Outgoing<'a> {
     pub(crate) headers: Cow<'a, HeaderMap>,
     /// In the order of the steps.
     pub(crate) response: Vec<ResponseChange>,
+    is_path_replaced: bool,
 }
 
 /// What a step does to the response.
@@ -270,7 +273,12 @@ impl<'a> Outgoing<'a> {
                 headers.insert(UPGRADE, protocol);
             }
         }
-        Self { path: Cow::Borrowed(&request.path), headers, response: Vec::new() }
+        Self { path: Cow::Borrowed(&request.path), headers, response: Vec::new(), is_path_replaced: false }
+    }
+
+    /// The scheme in `X-Forwarded-Proto`, which an earlier step may have set.
+    pub(crate) fn forwarded_scheme(&self) -> Option<&str> {
+        self.headers.get(X_FORWARDED_PROTO)?.to_str().ok().filter(|scheme| ["http", "https"].contains(scheme))
     }
 
     /// Replaces the path, and keeps the query.
@@ -285,18 +293,25 @@ impl<'a> Outgoing<'a> {
     /// Like [`Self::set_path`], and tells the instance the former one.
     pub(crate) fn replace_path(&mut self, path: &str) {
         if let Ok(former) = HeaderValue::from_str(self.path.path()) {
-            self.headers.to_mut().insert(X_REPLACED_PATH, former);
+            if !self.is_path_replaced {
+                // Instances read the first value, which must not be a claim of the client.
+                self.headers.to_mut().remove(X_REPLACED_PATH);
+            }
+            self.headers.to_mut().append(X_REPLACED_PATH, former);
         }
+        self.is_path_replaced = true;
         self.set_path(path);
     }
 
     /// Removes a prefix of the decoded path. Returns whether the path had it.
     pub(crate) fn strip(&mut self, prefix: &str) -> bool {
         let Some(rest) = path::strip_prefix(self.path.path(), prefix) else { return false };
+        // Rules have read an escaped slash as the end of the prefix, so it becomes the root.
+        let rest = ["%2F", "%2f"].iter().find_map(|slash| rest.strip_prefix(slash)).unwrap_or(rest);
         // Without `/a`, the path `/a../b` would lead out of what the route serves.
         let rest = path::without_dots(rest);
         if let Ok(prefix) = HeaderValue::from_bytes(prefix.as_bytes()) {
-            self.headers.to_mut().insert(X_FORWARDED_PREFIX, prefix);
+            self.headers.to_mut().append(X_FORWARDED_PREFIX, prefix);
         }
         self.set_path(&rest);
         true
