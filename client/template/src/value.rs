@@ -65,6 +65,8 @@ pub(crate) struct Map {
     pub(crate) entries: Entries,
     /// Set if the map stands for a struct of Go.
     pub(crate) record: Option<Record>,
+    /// Whether it stands for a `map[string]string` of Go, in which a missing key is an empty string.
+    pub(crate) is_of_texts: bool,
     size: ValueSize,
 }
 
@@ -167,6 +169,11 @@ impl Value {
         Ok(Self::Map(Arc::new(Self::measure_map(entries)?)))
     }
 
+    pub(crate) fn text_map<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, EvalError> {
+        let map = Self::measure_map(entries.into_iter().map(|(key, text)| (key.into(), Self::text(text))).collect())?;
+        Ok(Self::Map(Arc::new(Map { is_of_texts: true, ..map })))
+    }
+
     pub(crate) fn record(
         record: Record,
         entries: impl IntoIterator<Item = (&'static str, Value)>,
@@ -189,7 +196,7 @@ impl Value {
             let ValueSize { weight, depth } = value.size();
             ValueSize { weight: weight.saturating_add(byte_count(key.len())), depth }
         }))?;
-        Ok(Map { entries, record: None, size })
+        Ok(Map { entries, record: None, is_of_texts: false, size })
     }
 
     fn size(&self) -> ValueSize {

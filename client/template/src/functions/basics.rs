@@ -103,7 +103,11 @@ pub(super) fn index(value: &Value, key: &Value) -> Result<Value, EvalError> {
         return Err("cannot index nil".into());
     }
     if let Some(entries) = value.as_map() {
-        let missing = || if let Value::Variable(..) = value { nomad::missing_item() } else { Value::Nil };
+        let missing = || match value {
+            Value::Variable(..) => nomad::missing_item(),
+            Value::Map(map) if map.is_of_texts => Value::text(""),
+            _ => Value::Nil,
+        };
         return Ok(entries.get(text(key)?).cloned().unwrap_or_else(missing));
     }
     let out_of_range = || EvalError(format!("index {} is out of range", display::to_text(key)));

@@ -1,5 +1,8 @@
 //! Functions for services: those of Nomad, and those of Consul.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use orch_model::service::{ServiceRegistration, ServiceStub, choose, usable};
 
 use super::nomad::check_region;
@@ -16,10 +19,10 @@ pub(super) const TABLE: FunctionTable = &[
             let [region] = exactly(args)?;
             check_region(ctx, text(region)?.trim_start_matches('@'))?;
         }
-        services(ctx, ServiceScope::OwnNamespace)
+        service_list(&service_stubs(ctx, ServiceScope::OwnNamespace)?)
     }),
     ("service", |ctx, args| consul_service(ctx, args)),
-    ("services", |ctx, args| exactly(args).and_then(|[]| services(ctx, ServiceScope::NearestNamespace))),
+    ("services", |ctx, args| consul_services(ctx, args)),
 ];
 
 /// What a template asks for: `tag.name@place`, each part but the name optional.
@@ -88,25 +91,68 @@ fn consul_service(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, 
         }
     };
     found.sort_by(|a, b| (&a.node_name, &a.id).cmp(&(&b.node_name, &b.id)));
-    let values = found.iter().map(|found| {
-        let meta = found.meta.iter().map(|(key, value)| (key.as_str().into(), Value::text(value.as_str())));
-        let more = [
-            ("Node", Value::text(found.node_name.as_str())),
-            ("NodeID", Value::text(found.node_id.as_str())),
-            ("NodeAddress", Value::text(found.address.as_str())),
-            ("NodeDatacenter", Value::text(found.datacenter.as_str())),
-            ("ServiceMeta", Value::map(meta.collect())?),
-            ("Status", Value::text(found.status.as_str())),
-            ("Tags", Value::texts(found.tags.iter().map(String::as_str))?),
-        ];
-        Value::map(fields(found).into_iter().chain(more).map(|(name, value)| (name.into(), value)).collect())
-    });
-    Value::list(values.collect::<Result<_, EvalError>>()?)
+    Value::list(found.iter().map(consul_instance).collect::<Result<_, _>>()?)
 }
 
-fn services(ctx: &mut RenderContext<'_>, scope: ServiceScope) -> Result<Value, EvalError> {
+fn consul_instance(service: &ServiceRegistration) -> Result<Value, EvalError> {
+    // The catalogue has only the weight for the present status.
+    let weights = ["Passing", "Warning"].map(|status| (status, Value::Int(i64::from(service.weight))));
+    // The tags that Consul gives an address by itself.
+    let tags: &[&str] = match service.address.parse::<IpAddr>() {
+        Ok(IpAddr::V4(_)) => &["lan_ipv4", "wan_ipv4"],
+        Ok(IpAddr::V6(_)) => &["lan_ipv6", "wan_ipv6"],
+        Err(_) => &[],
+    };
+    let address = [("Address", Value::text(service.address.as_str())), ("Port", Value::Int(i64::from(service.port)))];
+    let address = Value::record(Record::of(&["Address", "Port"]), address)?;
+    let of_node = ["lan", "wan"].iter().chain(tags).map(|tag| (*tag, service.address.as_str()));
+    let more = [
+        ("Node", Value::text(service.node_name.as_str())),
+        ("NodeID", Value::text(service.node_id.as_str())),
+        ("NodeAddress", Value::text(service.address.as_str())),
+        ("NodeDatacenter", Value::text(service.datacenter.as_str())),
+        ("NodeTaggedAddresses", Value::text_map(of_node)?),
+        // That of Consul's agent, not that of the client.
+        ("NodeMeta", Value::text_map([])?),
+        ("ServiceMeta", Value::text_map(service.meta.iter().map(|(key, value)| (key.as_str(), value.as_str())))?),
+        ("ServiceTaggedAddresses", Value::map(tags.iter().map(|tag| ((*tag).into(), address.clone())).collect())?),
+        ("Status", Value::text(service.status.as_str())),
+        ("Tags", sorted(&service.tags)?),
+        ("Weights", Value::record(Record::of(&["Passing", "Warning"]), weights)?),
+    ];
+    Value::map(fields(service).into_iter().chain(more).map(|(name, value)| (name.into(), value)).collect())
+}
+
+/// All services, or those with instances in the datacenter after `@`.
+fn consul_services(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, EvalError> {
+    let datacenter = match args {
+        [] => "",
+        [given] => text(given)?.trim_start_matches('@'),
+        _ => return Err("takes at most a datacenter".into()),
+    };
+    let stubs = service_stubs(ctx, ServiceScope::NearestNamespace)?;
+    if datacenter.is_empty() {
+        return service_list(&stubs);
+    }
+    let mut local = Vec::new();
+    for ServiceStub { service_name, .. } in stubs {
+        let query = ServiceQuery { tag: None, name: &service_name, place: None };
+        let mut found = query.find(ctx, ServiceScope::NearestNamespace)?;
+        found.retain(|instance| instance.datacenter == datacenter);
+        if !found.is_empty() {
+            let tags: BTreeSet<_> = found.into_iter().flat_map(|instance| instance.tags).collect();
+            local.push(ServiceStub { service_name, tags: tags.into_iter().collect() });
+        }
+    }
+    service_list(&local)
+}
+
+fn service_stubs(ctx: &mut RenderContext<'_>, scope: ServiceScope) -> Result<Vec<ServiceStub>, EvalError> {
     let answer = ctx.data.services(scope);
-    let found = ctx.resolve(Dependency::Services(scope), answer)?.unwrap_or_default();
+    Ok(ctx.resolve(Dependency::Services(scope), answer)?.unwrap_or_default())
+}
+
+fn service_list(found: &[ServiceStub]) -> Result<Value, EvalError> {
     let value = |ServiceStub { service_name, tags }: &ServiceStub| {
         let fields = [("Name", Value::text(service_name.as_str())), ("Tags", sorted(tags)?)];
         Value::record(Record::of(&["Name", "Tags"]), fields)

@@ -170,6 +170,7 @@ fn consul_functions_show_the_instances_that_should_get_requests() {
         ),
         ("{{ with index (service \"db\") 0 }}{{ .ServiceMeta.v }} {{ .Status }}{{ end }}", "1 passing"),
         ("{{ range services }}{{ .Name }}{{ end }}", "db"),
+        ("{{ len (services \"@dc1\") }}{{ len (services \"@dc2\") }}", "10"),
     ] {
         assert_eq!(String::from_utf8(in_cluster(text).content).unwrap(), expected, "{text}");
     }
