@@ -5,9 +5,11 @@
 //! | `X-Respond: LINE` | has this line in its head; `\r\n` in it is a line break |
 //! | `X-Status: LINE` | has this status line |
 //! | path `/auth` | decides for `forwardauth`: 200 with `X-User` and `X-Other` if `X-Key` is `sesame`, else 401 |
+//! | after a header of the PROXY protocol | has its version and client as the header `proxy-protocol` of the request |
+//! | in HTTP/2 without TLS | status 204 |
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 use std::{fs, thread};
@@ -67,7 +69,68 @@ fn read_chunks(reader: &mut dyn BufRead) -> io::Result<Vec<u8>> {
 
 /// Starts the server, which ends with the test's process.
 pub(super) fn start(ip: Ipv4Addr) -> SocketAddr {
-    listen((ip, 0).into(), |mut stream| exchange(&mut stream, &answer))
+    listen((ip, 0).into(), |mut stream| {
+        let mut start = [0; 4];
+        stream.peek(&mut start)?;
+        let announced = match &start {
+            b"PRI " => return answer_http2(&mut stream),
+            b"PROX" => format!("proxy-protocol: version 1 from {}\n", read_proxy_line(&mut stream)?),
+            b"\r\n\r\n" => format!("proxy-protocol: version 2 from {}\n", read_proxy_block(&mut stream)?),
+            _ => String::new(),
+        };
+        exchange(&mut stream, &|request| answer(request, &announced))
+    })
+}
+
+/// Starts a server that answers each datagram with its text, and with how many it has got from the same socket.
+pub(super) fn start_for_datagrams(ip: Ipv4Addr) -> SocketAddr {
+    let socket = UdpSocket::bind((ip, 0)).unwrap();
+    let address = socket.local_addr().unwrap();
+    thread::spawn(move || {
+        let (mut buffer, mut senders) = ([0; 512], Vec::new());
+        while let Ok((length, sender)) = socket.recv_from(&mut buffer) {
+            senders.push(sender);
+            let count = senders.iter().filter(|earlier| **earlier == sender).count();
+            let reply = format!("{MARK}{} as datagram {count}", String::from_utf8_lossy(&buffer[..length]));
+            socket.send_to(reply.as_bytes(), sender).unwrap();
+        }
+    });
+    address
+}
+
+/// The client in a header of the PROXY protocol's version 1.
+fn read_proxy_line(stream: &mut TcpStream) -> io::Result<String> {
+    let mut line = String::new();
+    // Byte by byte, so that the request stays unread.
+    BufReader::with_capacity(1, stream).read_line(&mut line)?;
+    Ok(line.split(' ').nth(2).unwrap_or_default().to_owned())
+}
+
+/// The client in a header of version 2, for IPv4 and without extensions.
+fn read_proxy_block(stream: &mut TcpStream) -> io::Result<Ipv4Addr> {
+    let mut header = [0; 28];
+    stream.read_exact(&mut header)?;
+    Ok(Ipv4Addr::new(header[16], header[17], header[18], header[19]))
+}
+
+fn answer_http2(stream: &mut TcpStream) -> io::Result<()> {
+    const HEADERS: u8 = 1;
+    const EMPTY_SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+    /// `END_STREAM` and `END_HEADERS`.
+    const COMPLETE: u8 = 5;
+    /// An entry of HPACK's static table.
+    const STATUS_204: u8 = 0x89;
+    let (mut preface, mut head) = ([0; 24], [0; 9]);
+    stream.read_exact(&mut preface)?;
+    stream.write_all(&EMPTY_SETTINGS)?;
+    loop {
+        stream.read_exact(&mut head)?;
+        let [_, high, low, kind, _, stream_id @ ..] = head;
+        stream.read_exact(&mut vec![0; u16::from_be_bytes([high, low]).into()])?;
+        if kind == HEADERS {
+            stream.write_all(&[&[0, 0, 1, HEADERS, COMPLETE][..], &stream_id, &[STATUS_204]].concat())?;
+        }
+    }
 }
 
 /// Starts the same server with a self-signed certificate for `inner.test`, which it writes to `file`.
@@ -80,7 +143,7 @@ pub(super) fn start_with_tls(ip: Ipv4Addr, file: &Path) -> SocketAddr {
     let config = Arc::new(builder.with_single_cert(vec![cert.der().clone()], key.into()).unwrap());
     listen((ip, 0).into(), move |stream| {
         let connection = ServerConnection::new(Arc::clone(&config)).unwrap();
-        exchange(&mut StreamOwned::new(connection, stream), &answer)
+        exchange(&mut StreamOwned::new(connection, stream), &|request| answer(request, ""))
     })
 }
 
@@ -114,7 +177,7 @@ fn empty_response(status: u16) -> String {
     format!("HTTP/1.1 {status} Status\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
 }
 
-fn answer(Request { line: request_line, headers, .. }: &Request) -> String {
+fn answer(Request { line: request_line, headers, .. }: &Request, announced: &str) -> String {
     let values = |wanted: &'static str| headers.iter().filter(move |(name, _)| name == wanted).map(|(_, value)| value);
     let mut head = if !request_line.starts_with("GET /auth ") {
         let status = values("x-status").next().map_or("HTTP/1.1 200 OK", String::as_str);
@@ -125,7 +188,7 @@ fn answer(Request { line: request_line, headers, .. }: &Request) -> String {
     } else {
         "HTTP/1.1 401 Unauthorized\r\nX-Why: no key\r\n".to_owned()
     };
-    let mut body = format!("{MARK}{}\n", request_line.trim_end_matches(" HTTP/1.1"));
+    let mut body = format!("{MARK}{}\n{announced}", request_line.trim_end_matches(" HTTP/1.1"));
     body.extend(headers.iter().map(|(name, value)| format!("{name}: {value}\n")));
     head += &format!("Content-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len());
     head + if request_line.starts_with("HEAD ") { "" } else { &body }

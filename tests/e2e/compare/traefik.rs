@@ -7,12 +7,12 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::ensure;
-use orch_tests::cli::output;
 use orch_tests::http::Connection;
 use orch_tests::{Agent, Cluster, Role, address, jobs, wait_for};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::proxy_client::{Request, TRUSTED, exchange_datagrams};
 use super::{Answers, assert_recorded, differences, instance, peer, read_toml};
 use crate::SOON;
 
@@ -21,8 +21,7 @@ const ANSWERS: &str = "traefik/answers.txt";
 
 /// Headers that describe one connection or one body.
 const FRAMING: [&str; 5] = ["connection", "content-length", "content-type", "date", "transfer-encoding"];
-/// Requests from here are those of a proxy in front.
-const TRUSTED: &str = "127.0.0.2";
+const DEFAULT_RULE: &str = "Host(`{{ normalize .Name }}.default`)";
 
 /// `tests/compare/traefik/cases.toml` explains the fields.
 #[derive(Deserialize)]
@@ -35,12 +34,31 @@ struct Cases {
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields, default)]
 struct Case {
+    protocol: Protocol,
     rule: Option<String>,
     middlewares: Vec<String>,
     tags: Vec<String>,
     transport: Option<String>,
     is_instance_plain: bool,
+    only_tags: Vec<String>,
     requests: Vec<String>,
+}
+
+#[derive(Deserialize, Default, Clone, Copy, PartialEq)]
+#[serde(rename_all = "lowercase")]
+enum Protocol {
+    #[default]
+    Http,
+    Tcp,
+    Udp,
+}
+
+/// The servers behind both proxies.
+#[derive(Clone, Copy)]
+struct Instances {
+    plain: SocketAddr,
+    tls: SocketAddr,
+    udp: SocketAddr,
 }
 
 #[derive(Deserialize)]
@@ -62,94 +80,149 @@ fn cases() -> BTreeMap<String, Case> {
 }
 
 impl Case {
-    fn service(&self, name: &str, instance: SocketAddr, tls_instance: SocketAddr) -> Value {
+    fn service_tags(&self, name: &str, instances: Instances) -> Vec<String> {
+        let complete = |tag: &String| {
+            let is_http = ["routers.", "services.", "middlewares."].iter().any(|start| tag.starts_with(start));
+            let tag = tag.replace("NAME", name).replace("INSTANCE", &instances.plain.to_string());
+            let ports = [("TLS_PORT", instances.tls), ("UDP_PORT", instances.udp), ("PORT", instances.plain)];
+            let tag = ports.iter().fold(tag, |tag, (word, address)| tag.replace(word, &address.port().to_string()));
+            format!("traefik.{}{tag}", if is_http { "http." } else { "" })
+        };
+        let tags = if self.only_tags.is_empty() { self.all_tags() } else { self.only_tags.clone() };
+        tags.iter().map(complete).collect()
+    }
+
+    fn all_tags(&self) -> Vec<String> {
         let mut tags = vec![
-            format!(
-                "routers.NAME.rule={}",
-                self.rule.as_deref().unwrap_or("HOST").replace("HOST", "Host(`NAME.test`)")
-            ),
             "routers.NAME-ready.rule=Host(`NAME.ready`)".to_owned(),
-            format!("services.NAME.loadbalancer.server.port={}", instance.port()),
+            "routers.NAME-ready.service=NAME-ready".to_owned(),
+            "services.NAME-ready.loadbalancer.server.port=PORT".to_owned(),
         ];
+        let (protocol, matcher, port) = match self.protocol {
+            Protocol::Http if self.transport.is_some() && !self.is_instance_plain => ("http", "Host", "TLS_PORT"),
+            Protocol::Http => ("http", "Host", "PORT"),
+            Protocol::Tcp => ("tcp", "HostSNI", "PORT"),
+            Protocol::Udp => ("udp", "", "UDP_PORT"),
+        };
+        let (mut router, mut balancer) = (vec!["service=NAME".to_owned()], vec![format!("server.port={port}")]);
+        let rule = self.rule.as_deref().unwrap_or("HOST").replace("HOST", &format!("{matcher}(`NAME.test`)"));
+        router.extend((self.protocol != Protocol::Udp).then(|| format!("rule={rule}")));
+        router.extend((self.protocol != Protocol::Http).then(|| "entrypoints=NAME".to_owned()));
         for (position, options) in self.middlewares.iter().enumerate() {
-            tags.extend(options.lines().map(|option| format!("middlewares.NAME-{position}.{option}")));
+            tags.extend(options.lines().map(|option| format!("{protocol}.middlewares.NAME-{position}.{option}")));
         }
         let used: Vec<_> = (0..self.middlewares.len()).map(|position| format!("NAME-{position}")).collect();
-        tags.extend((!used.is_empty()).then(|| format!("routers.NAME.middlewares={}", used.join(","))));
+        router.extend((!used.is_empty()).then(|| format!("middlewares={}", used.join(","))));
         if let Some(transport) = &self.transport {
-            let port = if self.is_instance_plain { instance.port() } else { tls_instance.port() };
-            let mut options = vec![format!("server.port={port}"), "server.scheme=https".to_owned()];
-            options.extend((!transport.is_empty()).then(|| format!("serverstransport={transport}")));
-            tags.extend(options.iter().map(|option| format!("services.NAME-tls.loadbalancer.{option}")));
-            tags.extend(["routers.NAME.service=NAME-tls", "routers.NAME-ready.service=NAME"].map(str::to_owned));
+            balancer.push("server.scheme=https".to_owned());
+            balancer.extend((!transport.is_empty()).then(|| format!("serverstransport={transport}")));
         }
+        tags.extend(router.iter().map(|option| format!("{protocol}.routers.NAME.{option}")));
+        tags.extend(balancer.iter().map(|option| format!("{protocol}.services.NAME.loadbalancer.{option}")));
+        // Of two tags with the same key, the later counts.
         tags.extend(self.tags.iter().cloned());
-        let complete = |tag: &String| {
-            let prefix = if tag.starts_with("tcp.") { "traefik." } else { "traefik.http." };
-            prefix.to_owned() + &tag.replace("NAME", name).replace("INSTANCE", &instance.to_string())
-        };
-        let tags: Vec<_> = tags.iter().map(complete).collect();
-        json!({"Name": name, "Provider": "nomad", "Address": instance.ip(), "Tags": tags})
+        tags
     }
 }
 
-/// The entry points of one of the two proxies.
+/// One for each case, except that pairs with the same first middleware share one: each service costs the agent time.
+fn services(cases: &BTreeMap<String, Case>, instances: Instances) -> Value {
+    let mut tags: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (name, case) in cases {
+        let service = name.split_once("-then-").map_or_else(|| name.clone(), |(first, _)| format!("pairs-{first}"));
+        tags.entry(service).or_default().extend(case.service_tags(name, instances));
+    }
+    let address = instances.plain.ip();
+    tags.iter()
+        .map(|(name, tags)| json!({"Name": name, "Provider": "nomad", "Address": address, "Tags": tags}))
+        .collect()
+}
+
+struct EntryPoint {
+    port: u16,
+    is_tls: bool,
+    is_udp: bool,
+}
+
+impl EntryPoint {
+    fn address(&self, ip: Ipv4Addr) -> String {
+        format!("{ip}:{}{}", self.port, if self.is_udp { "/udp" } else { "" })
+    }
+}
+
+/// By name. Each case for TCP or UDP has its own, because its router may take all that arrives there.
+fn entry_points(cases: &BTreeMap<String, Case>) -> BTreeMap<&str, EntryPoint> {
+    let streams = cases.iter().filter(|(_, case)| case.protocol != Protocol::Http);
+    let own = streams.zip(9000..).map(|((name, case), port)| {
+        let is_udp = case.protocol == Protocol::Udp;
+        let is_tls = !is_udp && case.requests.iter().any(|request| Request::parse(request).is_tls());
+        (name.as_str(), EntryPoint { port, is_tls, is_udp })
+    });
+    let shared = [("web", 8081, false), ("websecure", 8443, true)];
+    own.chain(shared.map(|(name, port, is_tls)| (name, EntryPoint { port, is_tls, is_udp: false }))).collect()
+}
+
+/// One of the two proxies.
 #[derive(Clone, Copy)]
-struct Proxy {
-    plain: SocketAddr,
-    tls: SocketAddr,
+struct Proxy<'a> {
+    ip: Ipv4Addr,
+    entry_points: &'a BTreeMap<&'a str, EntryPoint>,
     instance: SocketAddr,
 }
 
-impl Proxy {
-    fn on(ip: Ipv4Addr, instance: SocketAddr) -> Self {
-        Self { plain: (ip, 8081).into(), tls: (ip, 8443).into(), instance }
+impl Proxy<'_> {
+    fn address(self, entry_point: &str) -> SocketAddr {
+        (self.ip, self.entry_points[entry_point].port).into()
     }
 
     fn answers(self, cases: &BTreeMap<String, Case>) -> Answers {
-        for name in cases.keys() {
+        // The cases with `only_tags` are registered together with these.
+        for name in cases.iter().filter(|(_, case)| case.only_tags.is_empty()).map(|(name, _)| name) {
             wait_for(&format!("the routes of {name} are served"), SOON, || {
-                let answer =
-                    Connection::open(self.plain, SOON)?.with_host(&format!("{name}.ready")).send("GET", "/", b"")?;
+                let connection = Connection::open(self.address("web"), SOON)?;
+                let answer = connection.with_host(&format!("{name}.ready")).send("GET", "/", b"")?;
                 ensure!(answer.status == 200, "{}", answer.status);
                 Ok(())
             });
         }
         let ignored = differences::ignored_headers(SUITE);
         let answers = |(name, case): (&String, &Case)| {
-            let answer = |request: &String| {
-                let answer = self.ask(&request.replace("NAME", name), name);
-                format!("? {}\n{}", request.replace('\n', " | "), self.comparable(&answer, name, &ignored))
+            let answers = match case.protocol {
+                Protocol::Http | Protocol::Tcp => self.ask(name, case, &ignored),
+                Protocol::Udp => self.send_datagrams(name, case),
             };
-            (name.clone(), case.requests.iter().map(answer).collect())
+            let questions = case.requests.iter().map(|request| request.replace('\n', " | "));
+            let answers = questions.zip(answers).map(|(question, answer)| format!("? {question}\n{answer}"));
+            (name.clone(), answers.collect())
         };
         cases.iter().map(answers).collect()
     }
 
-    /// The head and body of the response.
-    fn ask(self, request: &str, name: &str) -> String {
-        let (head, body) = request.split_once("\n\n").unwrap_or((request, ""));
-        let mut lines = head.lines();
-        let words: Vec<_> = lines.next().unwrap().split(' ').collect();
-        let [method, target, ways @ ..] = &words[..] else { panic!("{request:?} has no method and target") };
-        let (scheme, address) = if ways.contains(&"tls") { ("https", self.tls) } else { ("http", self.plain) };
-        let mut curl = Command::new("curl");
-        curl.args(["--silent", "--include", "--insecure", "--http1.1", "--noproxy", "*", "--request-target", target]);
-        curl.args(["--connect-to", &format!("::{address}"), &format!("{scheme}://{name}.test/")]);
-        curl.args(["--interface", if ways.contains(&"trusted") { TRUSTED } else { "127.0.0.1" }]);
-        curl.args(if *method == "HEAD" { vec!["--head"] } else { vec!["--request", method] });
-        curl.args(["User-Agent:", "Accept:"].into_iter().chain(lines).flat_map(|header| ["--header", header]));
-        curl.args((!body.is_empty()).then_some(["--data-raw", body]).into_iter().flatten());
-        output(&mut curl).stdout
+    fn send_datagrams(self, name: &str, case: &Case) -> Vec<String> {
+        let replies = exchange_datagrams(self.address(name), &case.requests);
+        replies.unwrap_or_else(|error| panic!("{name}: {error}")).iter().map(|reply| format!("{reply}\n")).collect()
+    }
+
+    fn ask(self, name: &str, case: &Case, ignored: &[String]) -> Vec<String> {
+        // Each proxy has its own value for a sticky cookie.
+        let mut cookie: Option<String> = None;
+        let answer = |request: &String| {
+            let request = request.replace("NAME", name).replace("COOKIE", cookie.as_deref().unwrap_or_default());
+            let request = Request::parse(&request);
+            let shared = if request.is_tls() { "websecure" } else { "web" };
+            let entry_point = if case.protocol == Protocol::Http { shared } else { name };
+            let answer = request.send(self.address(entry_point), &format!("{name}.test"));
+            cookie = cookie.take().or_else(|| cookie_value(&answer));
+            let answer = cookie.iter().fold(answer, |answer, value| answer.replace(value, "COOKIE"));
+            self.comparable(&answer, name, ignored)
+        };
+        case.requests.iter().map(answer).collect()
     }
 
     /// The status, the headers of the response, and what the instance has got, without what varies between runs.
     fn comparable(self, answer: &str, name: &str, ignored: &[String]) -> String {
         let answer =
             answer.replace(&self.instance.to_string(), "INSTANCE").replace(&format!("{name}.test"), "NAME.test");
-        // `Retry-After` counts down from the case's first request.
-        let answer =
-            (3300..3600).fold(answer, |answer, seconds| answer.replace(&format!("fter: {seconds}\r"), "fter: 3600\r"));
         let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
         let got = body.strip_prefix(instance::MARK).and_then(|got| got.split_once('\n'));
         let headers = |lines: &str| {
@@ -159,21 +232,41 @@ impl Proxy {
             // The lines of a list mean the same as one line.
             let mut joined: BTreeMap<String, Vec<&str>> = BTreeMap::new();
             compared.for_each(|(name, value)| joined.entry(name).or_default().extend(value.split(',').map(str::trim)));
-            joined.into_iter().map(|(name, values)| format!("{name}: {}", values.join(", "))).collect::<Vec<_>>()
+            joined.into_iter().map(|(name, values)| comparable_header(&name, &values.join(", "))).collect::<Vec<_>>()
         };
         let mut lines = vec![head.split(' ').nth(1).unwrap_or("no answer").to_owned()];
         // Go adds it to the text of each error.
         let is_of_error = |header: &String| got.is_none() && header == "x-content-type-options: nosniff";
         lines.extend(headers(head).into_iter().filter(|header| !is_of_error(header)));
         if let Some((request_line, got)) = got {
+            let got = headers(got);
             lines.push(format!("> {request_line}"));
-            lines.extend(
-                headers(got).iter().filter(|line| !USUAL.contains(&line.as_str())).map(|line| format!("> {line}")),
-            );
-            let missing = USUAL.iter().filter(|usual| !headers(got).iter().any(|line| line == *usual));
+            lines.extend(got.iter().filter(|line| !USUAL.contains(&line.as_str())).map(|line| format!("> {line}")));
+            let missing = USUAL.iter().filter(|usual| !got.iter().any(|line| line == *usual));
             lines.extend(missing.map(|usual| format!("> not {usual}")));
         }
         lines.iter().map(|line| format!("{line}\n")).collect()
+    }
+}
+
+fn cookie_value(answer: &str) -> Option<String> {
+    let cookie = answer.lines().find(|line| line.to_lowercase().starts_with("set-cookie:"))?;
+    Some(cookie.split(['=', ';']).nth(1)?.to_owned())
+}
+
+fn comparable_header(name: &str, value: &str) -> String {
+    match (name, value.split_once("; ")) {
+        // It counts down from the case's first request.
+        ("retry-after", _) if value.parse().is_ok_and(|seconds: u32| (3300..3600).contains(&seconds)) => {
+            "retry-after: 3600".to_owned()
+        }
+        // Order and case of attributes mean nothing.
+        ("set-cookie", Some((cookie, attributes))) => {
+            let mut attributes: Vec<_> = attributes.split("; ").map(str::to_lowercase).collect();
+            attributes.sort_unstable();
+            format!("{name}: {cookie}; {}", attributes.join("; "))
+        }
+        _ => format!("{name}: {value}"),
     }
 }
 
@@ -207,16 +300,19 @@ fn transports(ca: &Path) -> (String, Value) {
 struct Traefik(Child);
 
 impl Traefik {
-    fn start(program: &Path, agent: &Agent, proxy: Proxy, configuration: &Value) -> Self {
+    fn start(program: &Path, agent: &Agent, proxy: Proxy<'_>, configuration: &Value) -> Self {
         let file = agent.dir.join("traefik.yaml");
         fs::write(&file, configuration.to_string()).unwrap();
         let mut command = Command::new(program);
         command.args(["--global.checknewversion=false", "--global.sendanonymoususage=false", "--log.level=ERROR"]);
         command.arg(format!("--providers.nomad.endpoint.address=http://{}", agent.api().address()));
         command.arg(format!("--providers.file.filename={}", file.display()));
-        command.arg(format!("--entrypoints.web.address={}", proxy.plain));
+        command.arg(format!("--providers.nomad.defaultrule={DEFAULT_RULE}"));
+        for (name, entry_point) in proxy.entry_points {
+            command.arg(format!("--entrypoints.{name}.address={}", entry_point.address(proxy.ip)));
+        }
         command.arg(format!("--entrypoints.web.forwardedheaders.trustedips={TRUSTED}"));
-        command.arg(format!("--entrypoints.websecure.address={}", proxy.tls));
+        command.arg(format!("--entrypoints.web.proxyprotocol.trustedips={TRUSTED}"));
         Self(command.env_clear().stdin(Stdio::null()).spawn().unwrap())
     }
 }
@@ -231,25 +327,26 @@ impl Drop for Traefik {
 #[test]
 fn the_ingress_answers_as_traefik_does() {
     let (cluster, cases, ip) = (Cluster::empty(), cases(), address::claim());
-    let ingress = Proxy::on(ip, instance::start(ip));
-    let ca = cluster.dir().join("instance.pem");
-    let tls_instance = instance::start_with_tls(ip, &ca);
-    let (blocks, configuration) = transports(&ca);
+    let (entry_points, ca) = (entry_points(&cases), cluster.dir().join("instance.pem"));
+    let (plain, tls, udp) = (instance::start(ip), instance::start_with_tls(ip, &ca), instance::start_for_datagrams(ip));
+    let ingress = Proxy { ip, entry_points: &entry_points, instance: plain };
+    let (mut blocks, configuration) = transports(&ca);
+    for (name, entry_point) in &entry_points {
+        let (address, is_tls) = (entry_point.address(ip), entry_point.is_tls);
+        blocks += &format!("entrypoint {name:?} {{\n address = {address:?}\n tls = {is_tls}\n}}\n");
+    }
     let mut agent = cluster.agent("both", ip, Role::Both, "");
     agent.configure(&format!(
-        "ingress {{\n trusted_proxies = [\"{TRUSTED}/32\"]\n entrypoint \"web\" {{ address = \"{}\" }}\n \
-         entrypoint \"websecure\" {{ address = \"{}\" }}\n{blocks}}}\n",
-        ingress.plain, ingress.tls
+        "ingress {{\n trusted_proxies = [\"{TRUSTED}/32\"]\n default_rule = {DEFAULT_RULE:?}\n{blocks}}}\n"
     ));
     agent.start();
     let mut job = jobs::sleeper("cases");
-    job["TaskGroups"][0]["Services"] =
-        cases.iter().map(|(name, case)| case.service(name, ingress.instance, tls_instance)).collect();
+    job["TaskGroups"][0]["Services"] = services(&cases, Instances { plain, tls, udp });
     agent.api().wait_nodes(1, SOON);
     agent.api().with_timeout(SOON).register(&job).unwrap();
     let of_orch = ingress.answers(&cases);
     if let Some(program) = peer("traefik") {
-        let proxy = Proxy::on(address::claim(), ingress.instance);
+        let proxy = Proxy { ip: address::claim(), ..ingress };
         let _running = Traefik::start(&program, &agent, proxy, &configuration);
         assert_recorded(ANSWERS, &proxy.answers(&cases));
     }
