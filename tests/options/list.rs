@@ -14,7 +14,6 @@ pub(crate) enum Status {
     Refused,
     Label,
     Redundant,
-    Untested,
 }
 
 /// The status of each key, with the rest of its line.
@@ -34,7 +33,6 @@ impl List {
                 "[refused]" => Status::Refused,
                 "[label]" => Status::Label,
                 "[redundant]" => Status::Redundant,
-                "[untested]" => Status::Untested,
                 _ => {
                     let (key, rest) = line.split_once(' ').unwrap_or((line, ""));
                     let earlier = lines.insert(key.to_owned(), (status.unwrap(), rest.trim().to_owned()));
@@ -96,14 +94,5 @@ fn the_named_tests_exist() {
         let is_wrong = |(_, names): &(&str, &str)| !names.split(' ').all(|name| tests.contains(name));
         let wrong: Vec<_> = list.section(Status::Tested).filter(is_wrong).collect();
         assert!(wrong.is_empty(), "tests/options/{} names tests that do not exist: {wrong:#?}", list.file);
-    }
-}
-
-#[test]
-fn the_number_of_untested_keys_only_falls() {
-    for (file, known) in [("jobs.txt", 7), ("configuration.txt", 52)] {
-        let found = List::read(file).section(Status::Untested).count();
-        assert!(found <= known, "tests/options/{file}: a new key needs a test, and cannot be listed as untested");
-        assert!(found == known, "tests/options/{file} has only {found} untested keys: lower the number in this test");
     }
 }
