@@ -7,7 +7,7 @@
 mod coverage;
 mod dns_hook;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use instant_acme::{
@@ -87,6 +87,8 @@ pub enum Error {
     Key(#[from] rcgen::Error),
     #[error("the stored account is damaged: {0}")]
     Account(#[from] serde_json::Error),
+    #[error("cannot read {}: {source}", path.display())]
+    CaFile { path: PathBuf, source: std::io::Error },
     #[error("the DNS hook {0}")]
     DnsHook(String),
 }
@@ -127,6 +129,16 @@ impl std::fmt::Debug for Client {
     }
 }
 
+/// The library reads the file itself, and takes a byte order mark for part of the first line.
+fn builder_with_root(file: &Path) -> Result<AccountBuilder, Error> {
+    let failed = |source| Error::CaFile { path: file.to_owned(), source };
+    let text = std::fs::read(file).map_err(failed)?;
+    let Some(unmarked) = text.strip_prefix("\u{feff}".as_bytes()) else { return Ok(Account::builder_with_root(file)?) };
+    let copy = tempfile::NamedTempFile::new().map_err(failed)?;
+    std::fs::write(&copy, unmarked).map_err(failed)?;
+    Ok(Account::builder_with_root(&copy)?)
+}
+
 impl Client {
     /// Opens the account with these credentials, or else a new one. Returns the credentials of a new one.
     ///
@@ -136,7 +148,7 @@ impl Client {
     /// The CA does not answer, or refuses.
     pub async fn open(settings: &Settings, credentials: Option<&str>) -> Result<(Self, Option<String>), Error> {
         let builder = match &settings.ca_file {
-            Some(file) => Account::builder_with_root(file)?,
+            Some(file) => builder_with_root(file)?,
             None => Account::builder()?,
         };
         match within(REQUESTS_TIMEOUT, Box::pin(Self::open_account(builder, settings, credentials))).await {
@@ -352,7 +364,8 @@ mod tests {
     async fn a_ca_that_accepts_the_connection_and_stays_silent_times_out() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let root = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&root, rcgen::generate_simple_self_signed(["ca".to_owned()]).unwrap().cert.pem()).unwrap();
+        let certificate = rcgen::generate_simple_self_signed(["ca".to_owned()]).unwrap().cert.pem();
+        std::fs::write(&root, format!("\u{feff}{certificate}")).unwrap();
         let settings = Settings {
             directory: format!("https://{}/dir", silent.local_addr().unwrap()),
             email: None,
