@@ -86,7 +86,7 @@ impl Consul {
         Ok(response)
     }
 
-    /// Not by a job: Nomad places services only beside a newer Consul than conda-forge has.
+    /// Through the API of Consul instead of a job, so that the case depends only on what templates read.
     fn register(&self, label: &str, service: &Service) {
         let mut body = service.json();
         (body["ID"], body["Port"]) = (json!(label), json!(service.port));
