@@ -63,7 +63,7 @@ impl Group<'_> {
             // A replacement that has failed is not awaited, but its successor will be.
             None => (
                 "when the other allocations have been healthy for long enough".to_owned(),
-                self.failures().into_iter().next().map(|failure| failure.reason.text),
+                self.failures().into_iter().find_map(|failure| failure.problem).map(|problem| problem.cause.text),
             ),
         };
         Reason {
