@@ -38,13 +38,13 @@ fn may_go_on(alloc: &Allocation, away: &Node) -> bool {
         && alloc.alloc_modify_index > away.last_missed_heartbeat
         && alloc.tasks.iter().any(|task| !task.started_at.is_none())
         && alloc.task_group().and_then(TaskGroup::stopped_after_loss).is_none()
-        && !was_drained(alloc, away)
+        && !was_drained(away)
 }
 
-/// Whether a drain has reported the allocation as stopped. The operator then takes the node for empty.
-fn was_drained(alloc: &Allocation, away: &Node) -> bool {
+/// Whether a drain has ended while the node was down. The operator then takes it for empty.
+fn was_drained(away: &Node) -> bool {
     let mut completed = away.last_drain.iter().filter(|drain| drain.status == DrainStatus::Complete);
-    away.eligibility == Eligibility::Ineligible && completed.any(|drain| drain.updated_at >= alloc.create_time)
+    away.eligibility == Eligibility::Ineligible && completed.any(|drain| drain.updated_at >= away.status_updated_at)
 }
 
 /// Whether its job still runs, nothing has taken its place, and its volumes are not being deleted.
