@@ -6,16 +6,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use ::http::Version;
+use ::http::header::CONTENT_TYPE;
 use ::http::request::Parts;
+use ::http::{HeaderMap, Version};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::time::{Sleep, sleep};
-
-use crate::request::is_grpc;
 
 /// Timeout for draining the unread rest of a request body (lingering close).
 const LINGER: Duration = Duration::from_secs(5);
@@ -164,4 +163,10 @@ impl Body for RequestBody {
     fn size_hint(&self) -> SizeHint {
         self.shared.as_ref().map_or_else(|| SizeHint::with_exact(0), |shared| shared.hint)
     }
+}
+
+/// Whether the request needs HTTP/2. gRPC-Web does not.
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
+    let rest = headers.get(CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
+    rest.is_some_and(|rest| !rest.starts_with(b"-web"))
 }

@@ -18,9 +18,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::access_log::LoggedRequest;
 use crate::backend::{Backend, choose};
+use crate::body::is_grpc;
 use crate::connect::{CONNECT_TIMEOUT, Failure};
 use crate::http1::InstanceRequest;
-use crate::request::{Connection, HttpConnection, Outgoing, Pending, is_grpc, remove_hop_by_hop};
+use crate::request::{Connection, HttpConnection, Outgoing, Pending, remove_hop_by_hop};
 use crate::response::{Content, Reply, ResponseBody, refusal};
 use crate::steps::Steps;
 use crate::table::{Route, Table};
