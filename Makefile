@@ -3,6 +3,8 @@
 SHELL := /bin/bash
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/orch-target
 export PATH := $(HOME)/.cargo/bin:$(PATH)
+# A build that cannot make the web UI fails, instead of leaving it out.
+export ORCH_UI := required
 
 DEBUG_BIN := $(CARGO_TARGET_DIR)/debug/orch
 RELEASE_BIN := $(CARGO_TARGET_DIR)/release/orch
@@ -13,7 +15,7 @@ PROFILE ?= $(if $(CI),ci,default)
 .PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench chaos churn density demo demo-stop clean
 
 help:
-	@echo 'make demo       build, start a development agent and run examples/web.hcl on it'
+	@echo 'make demo       build, start a development agent with some examples, and print the address of its web UI'
 	@echo 'make demo-stop  end that agent and its tasks'
 	@echo 'make test       every test, in a fresh clone too'
 	@echo 'make test-wasm-toolchains  components built by the toolchains of Python and JavaScript'
@@ -23,7 +25,7 @@ help:
 	@echo 'make test-limits  each limit of docs/limits.md, on an agent with 1 GiB; LIMIT=HCL for the cases with that in their name'
 	@echo 'make compare    puts the same cases to orch, Traefik, Nomad and Vault; `make test` uses their recorded answers'
 	@echo 'make fuzz       damaged input for each parser; FOR=10m for each, TARGET=templates for one'
-	@echo 'make check      format, dependencies, lints, doctests, documentation: what CI runs before the tests'
+	@echo 'make check      format, dependencies, lints, types of the web UI, doctests, documentation: what CI runs before the tests'
 	@echo 'make dist       a tarball and a Debian package, for glibc 2.28 and later'
 	@echo 'make test-dist  installs, upgrades and removes those packages in a container with systemd'
 	@echo 'make weight     CPU time of a cold build and size of the code, by crate; PROFILE=release for that profile'
@@ -32,13 +34,15 @@ help:
 	@echo 'make churn      one of them: a fleet of simulated nodes whose jobs change and fail'
 	@echo 'make density    one of them: up to 1,000 tasks on one node'
 
-# Python and Redis are what tests and examples run as tasks; setup-tests adds the test runner and the programs that only tests need.
+# npm fetches the libraries of the web UI. Python and Redis are what tests and examples run as tasks;
+# setup-tests adds the test runner and the programs that only tests need.
 setup setup-tests:
 	@.ci/setup $(if $(filter setup-tests,$@),tests)
 
 check: setup-tests
 	@.ci/setup check
 	cargo fmt --all --check
+	npm run --silent --prefix server/ui check
 	cargo deny check --hide-inclusion-graph bans licenses sources
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	cargo test --workspace --doc --locked
@@ -76,7 +80,7 @@ test-guest: setup-tests
 	    && tests/guest/run $$built
 
 # ORCH_OLD=path names the binary of one release. Without it, all releases are built.
-test-upgrade:
+test-upgrade: setup
 	cargo build --locked
 	tests/upgrade/run $(DEBUG_BIN)
 
@@ -98,11 +102,11 @@ weight: setup
 	@.ci/weight build $(filter-out default ci,$(PROFILE))
 
 # The other benchmarks take minutes, this one half an hour and more.
-bench:
+bench: setup
 	cargo build --release --locked -p orch
 	ORCH_BIN=$(RELEASE_BIN) FAULTS=10 cargo bench --locked -p orch-tests
 
-chaos churn density:
+chaos churn density: setup
 	cargo build --release --locked -p orch
 	ORCH_BIN=$(RELEASE_BIN) cargo bench --locked -p orch-tests --bench $@
 

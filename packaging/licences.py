@@ -16,6 +16,9 @@ INTRODUCTION = """\
 The orch binary contains the Rust crates listed here, and C libraries that some
 of them bundle. The source code of each is published on crates.io under its name
 and version. The licence texts follow the list, each with the crates it covers.
+
+The web UI in the binary contains packages from npm. Its page "Settings" links to
+their licence texts, which are part of the binary.
 """
 
 

@@ -71,6 +71,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-audit",
         ],
     ),
+    // Holds files, which the binary hands to `orch-http`.
+    ("orch-ui", &[]),
     // Speaks with certificate authorities, and knows nothing of services and the state.
     ("orch-acme", &["orch-api"]),
     // The interface of a node to the router. The client implements it without depending on the router or the state.

@@ -29,6 +29,7 @@ mod signals;
 
 pub use drivers::{NAMES as DRIVERS, OPTIONS as DRIVER_OPTIONS};
 pub use helpers::run_helper;
+pub use orch_http::UiFiles;
 pub use run::{Outcome, run};
 
 /// The version of this build.

@@ -374,6 +374,7 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
             configured: config.http.allowed_hosts.clone(),
         },
         response_headers: headers.collect(),
+        ui: config.http.ui.clone(),
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use orch_config::Sources;
+use orch_http::UiFiles;
 use orch_server::StopMode;
 use sd_notify::NotifyState;
 use tracing::{debug, error, info, warn};
@@ -33,10 +34,12 @@ pub enum Outcome {
 /// # Errors
 ///
 /// If the configuration is invalid, or a part cannot start.
-pub fn run(sources: &Sources) -> anyhow::Result<Outcome> {
+pub fn run(sources: &Sources, ui: UiFiles) -> anyhow::Result<Outcome> {
     let host = host::facts();
-    let config = orch_config::load(sources, &host)
+    let mut config = orch_config::load(sources, &host)
         .map_err(|error| anyhow::anyhow!("The configuration is invalid:\n\n{error}"))?;
+    config.http.ui.files = ui;
+    config.http.ui.checkout = std::env::var_os("ORCH_UI_DIR").filter(|_| cfg!(debug_assertions)).map(Into::into);
     // Parsing the command line has freed several MiB. Blocks that live on must not be scattered over those pages.
     orch_host::memory::release_free_heap();
     // Tasks of other users must be able to read their files. Secret files are created with a mode of their own.
@@ -57,6 +60,9 @@ pub fn run(sources: &Sources) -> anyhow::Result<Outcome> {
         banner::started(&config, &parts);
         for detail in &config.warnings {
             warn!(detail, "configuration warning");
+        }
+        if ui.files.is_empty() && !config.http.ui.is_disabled {
+            warn!("built without web UI");
         }
         match raised {
             Ok((limit, Some(warning))) if limit < FEW_FILES => warn!(%warning, "the limit of open files is low"),

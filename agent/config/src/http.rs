@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use orch_http::AclSettings;
+use orch_http::{AclSettings, SearchSettings, UiSettings};
 use orch_tls::MAX_HOSTS;
 
 use crate::common::CommonSettings;
 use crate::https::{self, HttpsConfig};
 use crate::merged::MergedSettings;
+use crate::ui;
 
 /// Configuration of the HTTP API.
 #[derive(Debug, Clone)]
@@ -30,6 +31,8 @@ pub struct HttpConfig {
     pub allowed_hosts: Vec<String>,
     /// Headers to add to each response.
     pub response_headers: Vec<(String, String)>,
+    /// Settings of the web UI. The binary adds its files.
+    pub ui: UiSettings,
     /// Settings of access control.
     pub acl: AclSettings,
     /// The issuer in the tokens of tasks, a URL.
@@ -130,6 +133,7 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
         own_names,
         allowed_hosts,
         response_headers: merged.map("http_api_response_headers").into_iter().collect(),
+        ui: ui::build(merged),
         acl: acl(merged),
         oidc_issuer: oidc_issuer(merged),
         prometheus: merged.bool("telemetry.prometheus_metrics").unwrap_or(*dev),

@@ -35,6 +35,7 @@ mod reference;
 mod server;
 mod sockaddr;
 mod source;
+mod ui;
 mod value;
 mod vault;
 

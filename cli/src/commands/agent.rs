@@ -66,7 +66,8 @@ pub(crate) struct AgentArgs {
 
 /// Runs an agent until a signal stops it. Returns the exit code.
 pub(super) fn run(args: &AgentArgs, region: Option<&str>) -> u8 {
-    match orch_agent::run(&args.sources(region)) {
+    let ui = orch_agent::UiFiles { hash: orch_ui::HASH, files: orch_ui::FILES };
+    match orch_agent::run(&args.sources(region), ui) {
         Ok(Outcome::Stopped) => SUCCESS,
         Ok(Outcome::Aborted) => FAILURE,
         Err(error) => {

@@ -7,5 +7,8 @@ use crate::terminal;
 
 pub(super) fn run() -> CommandResult {
     terminal::line(format!("orch v{VERSION}"));
+    if orch_ui::HASH.is_empty() {
+        terminal::line("built without web UI");
+    }
     Ok(SUCCESS)
 }

@@ -18,6 +18,8 @@ use crate::control::ControlPlane;
 use crate::cross_site::AllowedHosts;
 use crate::error::Error;
 use crate::local::LocalNode;
+use crate::monitor::AgentLog;
+use crate::ui::UiSettings;
 
 /// Parses an HCL job specification.
 pub type ParseJob = Arc<dyn Fn(&JobParseRequest) -> Result<Job, String> + Send + Sync>;
@@ -79,6 +81,8 @@ pub struct AgentInfo {
     pub allowed_hosts: AllowedHosts,
     /// Headers added to every answer.
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
+    /// Settings and files of the web UI.
+    pub ui: UiSettings,
 }
 
 /// Settings of access control.

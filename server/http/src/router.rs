@@ -25,7 +25,7 @@ use crate::signing::Signers;
 use crate::table::Table;
 use crate::unread_body::UnreadBody;
 use crate::upgrade::Upgrades;
-use crate::{Request, Response, gzip, limits, table, telemetry};
+use crate::{Request, Response, gzip, limits, table, telemetry, ui};
 
 /// The routers of an agent's HTTP API.
 #[derive(Debug, Clone)]
@@ -174,6 +174,9 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     let is_upgrade = request.headers().contains_key(header::UPGRADE);
     let changes = verb != Verb::Get || is_upgrade || route.is_some_and(|route| route.changes_on_get);
     shared.agent.info.allowed_hosts.check(&mut request, changes)?;
+    if state.audience == Audience::Users && ui::serves(&path) {
+        return ui::answer(&shared.agent.info.ui, &request, &path);
+    }
     if !path.starts_with("/v1/") && !path.starts_with("/.well-known/") {
         return Err(Error::unknown_path());
     }

@@ -30,12 +30,6 @@ pub(super) const SECTIONS: &[Section] = &[
         ),
     },
     unbuilt("rpc", BlockLabel::None, "the timeouts of connections between agents are fixed", RPC),
-    unbuilt(
-        "ui",
-        BlockLabel::None,
-        "there is no web UI yet",
-        &["enabled", "content_security_policy", "consul", "vault", "label", "show_cli_hints"],
-    ),
     unbuilt("reporting", BlockLabel::None, "no usage data is reported", REPORTING),
     unbuilt("eventlog", BlockLabel::None, "the Windows event log is not supported", &["enabled", "level"]),
     unbuilt(

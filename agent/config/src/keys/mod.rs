@@ -9,6 +9,7 @@ mod ignored;
 mod ingress;
 mod keyring;
 mod server;
+mod ui;
 mod vault;
 
 /// The type of a value.
@@ -100,6 +101,7 @@ pub fn sections() -> impl Iterator<Item = &'static Section> {
         .chain(vault::SECTIONS)
         .chain(consul::SECTIONS)
         .chain(audit::SECTIONS)
+        .chain(ui::SECTIONS)
         .chain(client::SECTIONS)
         .chain(ingress::SECTIONS)
         .chain(artifacts_and_templates::SECTIONS)

@@ -26,6 +26,7 @@ mod route_claims;
 mod routing;
 mod scaling;
 mod servers;
+mod ui;
 mod variables;
 mod versions;
 mod volumes;

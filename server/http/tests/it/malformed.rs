@@ -59,7 +59,7 @@ async fn filters_with_syntax_errors_or_unknown_fields_are_refused() {
 #[tokio::test]
 async fn unknown_paths_and_methods_have_different_statuses() {
     let router = router(Some(small_cluster()), None);
-    for uri in ["/", "/v1", "/v1/", "/v1/nothing", "/v2/jobs", "/v1/node/x/y/z", "/v1/client/allocation/x/y"] {
+    for uri in ["/uix", "/v1", "/v1/", "/v1/nothing", "/v2/jobs", "/v1/node/x/y/z", "/v1/client/allocation/x/y"] {
         let answer = get(&router, uri).await;
         assert_eq!((answer.status.as_u16(), answer.body.as_str()), (404, ""), "{uri}");
     }

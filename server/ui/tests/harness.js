@@ -1,0 +1,129 @@
+// What the tests in a browser share. They run against the agent at ORCH_ADDR, with the binary at ORCH_BIN.
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { readFileSync } from "node:fs";
+import { createRequire } from "node:module";
+import { join } from "node:path";
+import { after, test } from "node:test";
+import { chromium } from "playwright-core";
+
+/** @import {BrowserContextOptions, Page} from "playwright-core" */
+
+/** @type {(name: string) => string} */
+export const env = (name) => process.env[name] ?? assert.fail(`${name} is not set`);
+
+export const agent = env("ORCH_ADDR");
+/** Long enough for a debug build on a busy machine. */
+const PATIENCE_MS = 60_000;
+const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
+
+const browser = await chromium.launch({
+  executablePath: "/usr/bin/chromium",
+  args: ["--no-sandbox", "--disable-gpu", "--disable-quic", "--disable-background-networking", "--no-proxy-server"],
+});
+after(() => browser.close());
+
+/**
+ * Runs the command line, and returns its output.
+ * @param {string[]} words
+ * @param {{input?: string, token?: string}} [options]
+ * @returns {Promise<string>}
+ */
+export const orch = (words, { input = "", token } = {}) =>
+  new Promise((resolve, reject) => {
+    const options = { env: { ...process.env, ...(token && { ORCH_TOKEN: token }) } };
+    const child = execFile(env("ORCH_BIN"), words, options, (error, output) => (error ? reject(error) : resolve(output)));
+    child.stdin?.on("error", () => {}).end(input);
+  });
+
+/** @type {(hcl: string, options?: {token?: string}) => Promise<string>} */
+export const runJob = (hcl, options) => orch(["job", "run", "-detach", "-"], { input: hcl, ...options });
+
+/**
+ * Asks a route below `/v1`.
+ * @param {string} route
+ * @param {{method?: string, body?: unknown, token?: string}} [options]
+ * @returns {Promise<any>}
+ */
+export async function api(route, { body, method = body === undefined ? "GET" : "PUT", token = process.env.ORCH_TOKEN } = {}) {
+  const headers = new Headers(token ? { "X-Nomad-Token": token } : {});
+  const response = await fetch(`${agent}/v1${route}`, { method, headers, body: JSON.stringify(body) });
+  const text = await response.text();
+  assert(response.ok, `${method} ${route}: ${response.status} ${text}`);
+  return JSON.parse(text || "null");
+}
+
+/**
+ * Waits until `state` returns something.
+ * @template T
+ * @param {string} what
+ * @param {() => Promise<T>} state
+ */
+export async function eventually(what, state) {
+  const deadline = Date.now() + PATIENCE_MS;
+  for (;;) {
+    const found = await state();
+    if (found) return /** @type {Exclude<NonNullable<T>, false>} */ (found);
+    assert(Date.now() < deadline, `timed out waiting until ${what}`);
+    await new Promise((done) => setTimeout(done, 50));
+  }
+}
+
+/**
+ * A test with a browser of its own. It fails on any uncaught error, and on whatever the content security policy refuses.
+ * @param {string} name
+ * @param {(page: Page) => Promise<void>} body `page.goto("jobs")` opens `/ui/jobs`.
+ * @param {BrowserContextOptions} [options]
+ */
+export function browse(name, body, options) {
+  test(name, async () => {
+    const context = await browser.newContext({ baseURL: `${agent}/ui/`, viewport: { width: 1360, height: 850 }, ...options });
+    context.setDefaultTimeout(PATIENCE_MS);
+    /** @type {string[]} */
+    const errors = [];
+    context.on("weberror", (error) => errors.push(error.error().stack ?? ""));
+    context.on("console", (message) => {
+      // The browser reports each status of 400 and above, which pages expect and explain.
+      const isAnswer = message.text().startsWith("Failed to load resource") && message.location().url.includes("/v1/");
+      if (message.type() === "error" && !isAnswer) errors.push(`${message.text()} at ${message.location().url}`);
+    });
+    const page = await context.newPage();
+    try {
+      await body(page);
+    } catch (error) {
+      console.error(errors.join("\n"), await page.locator("body").innerText({ timeout: 1000 }).catch(String));
+      throw error;
+    } finally {
+      await context.close();
+    }
+    assert.deepEqual(errors, []);
+  });
+}
+
+/**
+ * Checks the page as it is: axe finds nothing in light and dark, and at 390 px nothing sticks out.
+ * With UI_SCREENSHOTS, the three views are saved in that directory.
+ * @param {Page} page
+ * @param {string} name
+ */
+export async function inspect(page, name) {
+  const size = page.viewportSize() ?? assert.fail();
+  const directory = process.env.UI_SCREENSHOTS;
+  /** @param {string} view */
+  const save = async (view) => directory && (await page.screenshot({ path: join(directory, `${name}${view}.png`) }));
+  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(AXE);
+  // The second theme differs in its colours only.
+  for (const [colorScheme, runOnly] of /** @type {const} */ ([["dark", ["color-contrast"]], ["light", undefined]])) {
+    await page.emulateMedia({ colorScheme });
+    const findings = await page.evaluate(async (runOnly) => {
+      const { violations } = await /** @type {any} */ (window).axe.run({ runOnly, preload: false, resultTypes: ["violations"] });
+      return violations.flatMap((/** @type {any} */ it) => it.nodes.map((/** @type {any} */ node) => `${it.id}: ${node.html} ${node.failureSummary}`));
+    }, runOnly);
+    await save(colorScheme === "dark" ? "-dark" : "");
+    assert.deepEqual(findings, [], `${name}, ${colorScheme}`);
+  }
+  await page.setViewportSize({ width: 390, height: 780 });
+  await page.waitForFunction(() => document.documentElement.scrollWidth <= innerWidth && innerWidth === 390);
+  await save("-narrow");
+  await page.setViewportSize(size);
+}

@@ -1,0 +1,67 @@
+// Starts the UI, and shows the page that the address names.
+import { address, link, param, setParams } from "./core/address.js";
+import { put } from "./core/api.js";
+import { note } from "./core/dialog.js";
+import { Frame } from "./core/frame.js";
+import { Empty, Notice, Page } from "./core/parts.js";
+import { setToken } from "./core/session.js";
+import { html, render, signal, useErrorBoundary } from "./lib/core.js";
+import { findRoute } from "./routes.js";
+
+/** @import {ComponentChildren as Children} from "preact" */
+
+const NotFound = () => html`<${Page} title="Not found">
+  <${Empty} title="There is no page at this address"><a class="button" href=${link([])}>Go to the overview</a><//>
+<//>`;
+
+/** @param {{error: unknown}} props */
+function Broken({ error }) {
+  const reload = html`<button type="button" class="button" onClick=${() => location.reload()}>Reload</button>`;
+  return html`<${Page} title="This page cannot be shown">
+    <${Notice} tone="bad" title=${String(error)} actions=${reload}><p>If the agent was upgraded, a reload gets its new pages.</p><//>
+  <//>`;
+}
+
+/** @param {{children: Children}} props */
+function Guard({ children }) {
+  const [error] = useErrorBoundary(reportError);
+  return error ? html`<${Broken} error=${error} />` : children;
+}
+
+const page = signal(/** @type {Children} */ (null));
+let shownPath = "";
+
+/** The last page stays until the code of the next has arrived. */
+async function open() {
+  const path = location.pathname;
+  if (path === shownPath) return;
+  const isFirst = !shownPath;
+  shownPath = path;
+  const route = findRoute(address.peek().parts);
+  const content = await route?.load().then(
+    (module) => html`<${module.default} ...${route.params} />`,
+    (error) => html`<${Broken} error=${error} />`,
+  );
+  if (path !== shownPath) return;
+  page.value = html`<${Guard} key=${path}>${content ?? html`<${NotFound} />`}<//>`;
+  if (isFirst) return;
+  scrollTo(0, 0);
+  document.querySelector("main")?.focus({ preventScroll: true });
+}
+
+/** Exchanges the secret of `orch ui -authenticate`, after taking it out of the address. */
+async function exchangeOneTimeToken() {
+  const secret = param("ott");
+  if (!secret) return;
+  setParams({ ott: "" });
+  await put("/acl/token/onetime/exchange", { OneTimeSecretID: secret }).then(
+    (answer) => setToken(answer.Token.SecretID),
+    (error) => note(`The link cannot sign you in: ${error.message}`),
+  );
+}
+
+const App = () => html`<${Frame}>${page.value}<//>`;
+
+await exchangeOneTimeToken();
+address.subscribe(() => void open());
+render(html`<${App} />`, /** @type {HTMLElement} */ (document.getElementById("app")));

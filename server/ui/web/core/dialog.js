@@ -1,0 +1,99 @@
+// Dialogs before a change, and notes after it.
+import { html, signal, useLayoutEffect, useRef, useState } from "../lib/core.js";
+import { address } from "./address.js";
+import { Failure } from "./parts.js";
+
+/** @import {ComponentChildren as Children} from "preact" */
+
+/**
+ * @typedef {object} Question
+ * @property {string} title
+ * @property {Children} [body] What will happen, and named form fields.
+ * @property {string} [action] Text of the button. Without it, the dialog only informs.
+ * @property {boolean} [danger]
+ * @property {string} [typeName] A name that the user must type first.
+ * @property {(form: FormData) => Promise<string | void>} [run] Returns a note, such as "Stop requested". An error stays in the dialog.
+ */
+
+const question = signal(/** @type {Question | null} */ (null));
+const notes = signal(/** @type {{text: string}[]} */ ([]));
+const NOTE_MS = 6000;
+
+/** @param {Question} asked */
+export function ask(asked) {
+  question.value = asked;
+}
+
+/** @param {string} text */
+export function note(text) {
+  const added = { text };
+  notes.value = [...notes.value.slice(-2), added];
+  setTimeout(() => (notes.value = notes.value.filter((other) => other !== added)), NOTE_MS);
+}
+
+let page = "";
+address.subscribe(() => {
+  if (page !== location.pathname) question.value = null;
+  page = location.pathname;
+});
+
+/**
+ * A modal dialog that gives the focus back when it goes.
+ * @param {{label: string, kind?: string, onClose: () => void, children: Children}} props
+ */
+export function Modal({ label, kind, onClose, children }) {
+  const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
+  useLayoutEffect(() => {
+    const [dialog, opener] = [element.current, document.activeElement];
+    dialog?.showModal();
+    return () => {
+      dialog?.close();
+      if (opener instanceof HTMLElement) opener.focus();
+    };
+  }, []);
+  return html`<dialog ref=${element} class=${kind} aria-label=${label} onClose=${onClose}>${children}</dialog>`;
+}
+
+/** @param {{asked: Question}} props */
+function Dialog({ asked }) {
+  const [isBusy, setBusy] = useState(false);
+  const [error, setError] = useState(/** @type {unknown} */ (null));
+  const [typed, setTyped] = useState("");
+  const close = () => question.value === asked && (question.value = null);
+  /** @param {SubmitEvent} event */
+  const submit = async (event) => {
+    event.preventDefault();
+    if (isBusy) return;
+    setBusy(true);
+    try {
+      const text = await asked.run?.(new FormData(/** @type {HTMLFormElement} */ (event.target)));
+      if (text) note(text);
+      close();
+    } catch (failure) {
+      // The dialog may have been closed meanwhile.
+      if (question.value !== asked) note(`${asked.title} Failed: ${/** @type {Error} */ (failure).message}`);
+      setError(failure);
+    }
+    setBusy(false);
+  };
+  const isLocked = isBusy || (asked.typeName !== undefined && typed !== asked.typeName);
+  return html`<${Modal} label=${asked.title} onClose=${close}>
+    <form class="stack" onSubmit=${submit}>
+      <h2>${asked.title}</h2>
+      ${asked.body}
+      ${asked.typeName !== undefined &&
+      html`<label class="field">
+        <span>Type <code>${asked.typeName}</code> to confirm</span>
+        <input autocomplete="off" onInput=${(/** @type {any} */ event) => setTyped(event.target.value)} />
+      </label>`}
+      ${error && html`<${Failure} error=${error} />`}
+      <div class="row end">
+        <button type="button" class="button" autofocus onClick=${close}>${asked.action ? "Cancel" : "Close"}</button>
+        ${asked.action && html`<button class="button ${asked.danger ? "danger solid" : "primary"}" disabled=${isLocked}>${asked.action}</button>`}
+      </div>
+    </form>
+  <//>`;
+}
+
+export const Dialogs = () => html`${question.value && html`<${Dialog} key=${question.value} asked=${question.value} />`}
+  <div class="notes" role="status">${notes.value.map((it) => html`<p key=${it}>${it.text}</p>`)}</div>`;

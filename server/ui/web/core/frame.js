@@ -1,0 +1,95 @@
+// What surrounds every page: navigation, namespace, who is signed in, and the state of the connection.
+import { effect, html, useEffect, useState } from "../lib/core.js";
+import { address, chooseNamespace, externalLink, link, namespace, preference, settings } from "./address.js";
+import { Dialogs } from "./dialog.js";
+import { duration } from "./format.js";
+import { DESTINATIONS, isPaletteOpen, showKeys } from "./keys.js";
+import { Icon, Notice, State, now } from "./parts.js";
+import { hasLeader, useRead } from "./read.js";
+import { lostAt, token } from "./session.js";
+
+/** @import {Read} from "./read.js" */
+
+/** `light`, `dark`, or empty for the system's choice. */
+export const theme = preference("theme", "");
+effect(() => void (document.documentElement.style.colorScheme = theme.value));
+
+function Navigation() {
+  const here = address.value.parts[0] ?? "";
+  return html`<nav aria-label="Main">
+    ${DESTINATIONS.map(({ title, path, icon, also }) => {
+      const isCurrent = here === path || also?.includes(here);
+      return html`<a href=${link([path])} aria-current=${isCurrent ? "page" : undefined}><${Icon} name=${icon} />${title}</a>`;
+    })}
+    ${settings.links.map(([name, href]) => html`<a href=${externalLink(href)} target="_blank" rel="noopener noreferrer">${name} ↗</a>`)}
+  </nav>`;
+}
+
+function NamespaceChoice() {
+  /** @type {Read<{Name: string}[]>} */
+  const read = useRead("/namespaces", { watch: ["Namespace"] });
+  const names = new Set(["*", ...(read.data ?? []).map((it) => it.Name), namespace()]);
+  return html`<select aria-label="Namespace" value=${namespace()} onChange=${(/** @type {any} */ event) => chooseNamespace(event.target.value)}>
+    ${[...names].map((name) => html`<option value=${name}>${name === "*" ? "All namespaces" : name}</option>`)}
+  </select>`;
+}
+
+function Account() {
+  /** @type {Read<{AccessorID: string, Name: string}>} */
+  const { data, error } = useRead("/acl/token/self");
+  if (data?.AccessorID === "acls-disabled" || error?.status === 400 || !(data || error)) return null;
+  const name = token.value && data ? data.Name || "Your token" : "Sign in";
+  return html`<a class="button account" href=${link(["settings", "tokens"])}><${Icon} name="access" /><span>${name}</span></a>`;
+}
+
+function Outage() {
+  // Nothing announces that the leader is gone: without one, there are no events.
+  useRead("/namespace/default", { every: 5000 });
+  if (lostAt.value) {
+    const age = duration(Math.max(now.value - lostAt.value, 0));
+    return html`<${Notice} tone="warn" title="No connection to the agent"><p>What you see is ${age} old. The page keeps trying.</p><//>`;
+  }
+  const servers = html`<a class="button" href=${link(["servers"])}>Servers</a>`;
+  return hasLeader.value
+    ? null
+    : html`<${Notice} tone="bad" title="The cluster has no leader" actions=${servers}>
+        <p>Tasks keep running, but nothing can be changed, and what you see may be old.</p>
+      <//>`;
+}
+
+/** The palette's code is loaded after the first page. */
+function LazyPalette() {
+  const [module, setModule] = useState(/** @type {typeof import("./palette.js") | null} */ (null));
+  useEffect(() => void import("./palette.js").then(setModule), []);
+  return module && isPaletteOpen.value ? html`<${module.Palette} />` : null;
+}
+
+/** @param {{children: import("preact").ComponentChildren}} props */
+export function Frame({ children }) {
+  const [isMenuOpen, setMenuOpen] = useState(false);
+  useEffect(() => setMenuOpen(false), [address.value]);
+  const { text, background, color } = settings.label;
+  return html`<a class="skip button" href="#main">Skip to the page</a>
+    <header class="top">
+      <button type="button" class="icon-button menu" aria-label="Menu" aria-expanded=${isMenuOpen} onClick=${() => setMenuOpen(!isMenuOpen)}>
+        <${Icon} name="menu" />
+      </button>
+      <a class="brand" href=${link([])}><img src=${new URL("../icon.svg", import.meta.url)} alt="" width="24" height="24" /><span>orch</span></a>
+      ${text && html`<span class="label" style=${{ backgroundColor: background, color }}>${text}</span>`}
+      <button type="button" class="find" aria-label="Find anything Ctrl K" onClick=${() => (isPaletteOpen.value = true)}>
+        <${Icon} name="search" /><span>Find anything </span><kbd>Ctrl K</kbd>
+      </button>
+      <${NamespaceChoice} />
+      <${Account} />
+    </header>
+    <aside class="side ${isMenuOpen ? "open" : ""}">
+      <${Navigation} />
+      <div class="side-foot">
+        <${State} of=${lostAt.value ? "offline" : "live"} tone=${lostAt.value ? "warn" : "good"} />
+        <a href=${link(["settings", "user-settings"])}>Settings</a>
+        <button type="button" onClick=${showKeys}>Keys</button>
+      </div>
+    </aside>
+    <main id="main" tabindex="-1"><div class="outage" role="status"><${Outage} /></div>${children}</main>
+    <${Dialogs} /><${LazyPalette} />`;
+}

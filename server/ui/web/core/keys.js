@@ -1,0 +1,80 @@
+// Keys. None changes anything: they move the focus, open pages, or press what a page has marked with `data-key`.
+import { html, signal } from "../lib/core.js";
+import { link, navigate } from "./address.js";
+import { ask } from "./dialog.js";
+
+/** @typedef {{title: string, path: string, key: string, icon: import("./parts.js").IconName, also?: string[]}} Destination */
+
+/** @type {Destination[]} The main pages; `g` and then `key` opens one. */
+export const DESTINATIONS = [
+  { title: "Overview", path: "topology", key: "t", icon: "overview", also: [""] },
+  { title: "Jobs", path: "jobs", key: "j", icon: "jobs", also: ["allocations", "logs", "exec"] },
+  { title: "Services", path: "services", key: "i", icon: "services" },
+  { title: "Variables", path: "variables", key: "v", icon: "variables" },
+  { title: "Volumes", path: "storage", key: "r", icon: "storage", also: ["csi"] },
+  { title: "Nodes", path: "clients", key: "c", icon: "nodes" },
+  { title: "Servers", path: "servers", key: "s", icon: "servers" },
+  { title: "Evaluations", path: "evaluations", key: "e", icon: "evaluations" },
+  { title: "Access", path: "administration", key: "a", icon: "access" },
+];
+
+export const isPaletteOpen = signal(false);
+
+const HELP = [
+  ["Ctrl+K, /", "Find anything"],
+  ["j, k", "Next and previous row"],
+  ["Enter", "Open the row"],
+  ["l", "Log"],
+  ["e", "Shell"],
+  ["Shift+F", "Filter"],
+  ["[, ]", "Previous and next page"],
+  ["Esc", "Close, or leave a field"],
+  ...DESTINATIONS.map(({ key, title }) => [`g ${key}`, title]),
+  ["g p", "Your token"],
+];
+
+export function showKeys() {
+  ask({ title: "Keys", body: html`<dl class="keys">${HELP.map(([keys, text]) => html`<div><dt><kbd>${keys}</kbd></dt><dd>${text}</dd></div>`)}</dl>` });
+}
+
+const ROWS = "main tbody tr, main [data-row]";
+
+/** @param {number} step */
+function moveInRows(step) {
+  const rows = [...document.querySelectorAll(ROWS)].filter((row) => row.querySelector("a"));
+  const at = rows.findIndex((row) => row.contains(document.activeElement));
+  rows[Math.max(at + step, 0)]?.querySelector("a")?.focus();
+}
+
+/** @param {string} key Acts in the row that has the focus, else on the page. */
+function press(key) {
+  const marked = [...document.querySelectorAll(`main [data-key="${CSS.escape(key)}"]`)];
+  const row = document.activeElement?.closest(ROWS);
+  const target = marked.find((it) => row?.contains(it)) ?? marked.find((it) => !it.closest(ROWS));
+  if (target instanceof HTMLInputElement) target.focus();
+  else if (target instanceof HTMLElement) target.click();
+  return !!target;
+}
+
+let previous = "";
+
+addEventListener("keydown", (event) => {
+  const target = event.composedPath()[0];
+  if (!(target instanceof HTMLElement) || event.defaultPrevented || document.querySelector("dialog[open]")) return;
+  const isTyping = target.isContentEditable || target.matches("input:not([type=checkbox]), textarea, select");
+  const { key } = event;
+  const follows = previous;
+  previous = "";
+  if ((event.ctrlKey || event.metaKey) && key === "k") isPaletteOpen.value = true;
+  else if (key === "Escape" && target.matches("input, a")) return target.blur();
+  else if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
+  else if (follows === "g") {
+    const path = key === "p" ? "settings/tokens" : DESTINATIONS.find((it) => it.key === key)?.path;
+    if (path) navigate(link(path.split("/")));
+  } else if (key === "g") previous = key;
+  else if (key === "/") isPaletteOpen.value = true;
+  else if (key === "?") showKeys();
+  else if (key === "j" || key === "k") moveInRows(key === "j" ? 1 : -1);
+  else if (!press(key)) return;
+  event.preventDefault();
+});

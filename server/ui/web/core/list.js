@@ -1,0 +1,185 @@
+// Tables, and lists that the server filters and cuts into pages.
+import { html, useEffect, useRef, useState } from "../lib/core.js";
+import { param, setParams, settings } from "./address.js";
+import { quote } from "./api.js";
+import { number } from "./format.js";
+import { Action, Empty, Icon, loaded } from "./parts.js";
+import { useRead } from "./read.js";
+
+/** @import {ComponentChildren as Children} from "preact" */
+/** @import {Params} from "./address.js" */
+
+/**
+ * @template T
+ * @typedef {object} Column
+ * @property {string} title
+ * @property {(row: T) => Children} cell The first link of a row is the one that `j`, `k` and Enter use.
+ * @property {string} [kind] Classes: `number` aligns right, `wide` takes the free room, `minor` goes on a narrow screen, `actions`.
+ * @property {string} [sort] Value of the parameter `sort`.
+ */
+
+/**
+ * @template T
+ * @typedef {object} TableProps
+ * @property {string} label
+ * @property {Column<T>[]} columns
+ * @property {(row: T) => string} rowKey
+ * @property {(row: T) => string} [rowName] For the labels of tick boxes; default: the key.
+ * @property {{label: string, run: (rows: T[]) => unknown}[]} [bulk] What can be done to ticked rows.
+ */
+
+const PAGE_ROWS = 50;
+
+/**
+ * `rows` in the order in which they were last shown, while `isHeld`. New rows wait.
+ * @template T
+ * @param {T[]} rows
+ * @param {(row: T) => string} rowKey
+ * @param {boolean} isHeld
+ */
+function useSteadyOrder(rows, rowKey, isHeld) {
+  const order = useRef(/** @type {string[]} */ ([]));
+  const byKey = new Map(rows.map((row) => [rowKey(row), row]));
+  const kept = isHeld ? order.current.filter((key) => byKey.has(key)) : [];
+  order.current = kept.length ? kept : [...byKey.keys()];
+  return order.current.map((key) => /** @type {T} */ (byKey.get(key)));
+}
+
+/** @param {{column: Column<any>, defaultSort?: string}} props */
+function Heading({ column, defaultSort }) {
+  const { title, kind, sort } = column;
+  const [isSorted, isReversed] = [!!sort && (param("sort") || defaultSort) === sort, param("desc") === "true"];
+  const choose = () => setParams({ sort, desc: isSorted && !isReversed, nextToken: "" });
+  const text = kind?.includes("actions") ? html`<span class="unseen">${title}</span>` : title;
+  return html`<th scope="col" class=${kind} aria-sort=${isSorted ? (isReversed ? "descending" : "ascending") : undefined}>
+    ${sort ? html`<button type="button" onClick=${choose}>${text}</button>` : text}
+  </th>`;
+}
+
+/**
+ * @template T
+ * @param {TableProps<T> & {rows: T[], defaultSort?: string}} props
+ */
+export function Table({ label, columns, rows, rowKey, rowName = rowKey, bulk = [], defaultSort }) {
+  const [hasPointer, setPointer] = useState(false);
+  const [hasFocus, setFocus] = useState(false);
+  const [ticked, setTicked] = useState(/** @type {string[]} */ ([]));
+  const shown = useSteadyOrder(rows, rowKey, hasPointer || hasFocus);
+  const chosen = shown.filter((row) => ticked.includes(rowKey(row)));
+  const canTick = bulk.length > 0 && !settings.readOnly;
+  /** @type {(name: string, isOn: boolean, next: string[]) => Children} */
+  const box = (name, isOn, next) => html`<input type="checkbox" aria-label="Select ${name}" checked=${isOn} onChange=${() => setTicked(next)} />`;
+  /** @param {T} row */
+  const line = (row) => {
+    const key = rowKey(row);
+    const isTicked = ticked.includes(key);
+    return html`<tr key=${key}>
+      ${canTick && html`<td class="tick">${box(rowName(row), isTicked, isTicked ? ticked.filter((it) => it !== key) : [...ticked, key])}</td>`}
+      ${columns.map((column) => html`<td class=${column.kind}>${column.cell(row)}</td>`)}
+    </tr>`;
+  };
+  const areAllTicked = chosen.length === shown.length;
+  return html`<div class="table card" tabindex="0" role="group" aria-label=${label}>
+      <table aria-label=${label}>
+        <thead><tr>
+          ${canTick && html`<th class="tick">${box("all", areAllTicked, areAllTicked ? [] : shown.map(rowKey))}</th>`}
+          ${columns.map((column) => html`<${Heading} column=${column} defaultSort=${defaultSort} />`)}
+        </tr></thead>
+        <tbody onPointerEnter=${() => setPointer(true)} onPointerLeave=${() => setPointer(false)}
+          onFocusIn=${(/** @type {any} */ event) => setFocus(event.target.matches("a:focus-visible"))} onFocusOut=${() => setFocus(false)}>
+          ${shown.map(line)}
+        </tbody>
+      </table>
+    </div>
+    ${rows.length > shown.length && html`<p class="muted">${rows.length - shown.length} newer, shown when you leave the list</p>`}
+    ${chosen.length > 0 &&
+    html`<div class="bulk row card">
+      <strong>${chosen.length} selected</strong>
+      ${bulk.map((it) => html`<${Action} onClick=${() => it.run(chosen)}>${it.label}<//>`)}
+      <button type="button" class="button" onClick=${() => setTicked([])}>Clear</button>
+    </div>`}`;
+}
+
+/**
+ * The filter line of a list, which is the parameter `search` of the address.
+ * @param {{label: string, hint?: string, children?: Children}} props
+ */
+export function FilterLine({ label, hint, children }) {
+  const timer = useRef(0);
+  const [typed, setTyped] = useState(/** @type {string | null} */ (null));
+  useEffect(() => () => clearTimeout(timer.current), []);
+  /** @param {{target: HTMLInputElement}} event */
+  const onInput = ({ target: { value } }) => {
+    setTyped(value);
+    clearTimeout(timer.current);
+    timer.current = window.setTimeout(() => (setParams({ search: value, filter: "", nextToken: "" }), setTyped(null)), 120);
+  };
+  return html`<div class="row toolbar">
+    <label class="search">
+      <${Icon} name="search" />
+      <input type="search" data-key="F" aria-label=${label} placeholder=${hint ?? label} value=${typed ?? searchText()} onInput=${onInput} />
+    </label>
+    ${children}
+  </div>`;
+}
+
+/** The text of the filter line. Nomad's addresses have it in `filter`. */
+export const searchText = () => param("search") || param("filter");
+
+/**
+ * A filter expression: each word of `text` is in one of `fields`, in any case.
+ * @param {string} text
+ * @param {string[]} fields
+ */
+export function wordsIn(text, fields) {
+  const patterns = text.split(/\s+/).filter(Boolean).map((word) => quote(`(?i)${word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")}`));
+  return patterns.map((pattern) => `(${fields.map((field) => `${field} matches ${pattern}`).join(" or ")})`).join(" and ");
+}
+
+/**
+ * @template T
+ * @typedef {object} ListProps
+ * @property {string} route
+ * @property {Params} [params] A `filter` in them is combined with the user's.
+ * @property {string[]} watch
+ * @property {(text: string) => Params} [search] Parameters for the words of the filter line. Without it, there is no such line.
+ * @property {string} [hint] Examples for the filter line.
+ * @property {string} [defaultSort]
+ * @property {Children} [tools] Controls beside the filter line.
+ * @property {Children} empty Shown if nothing exists.
+ */
+
+/**
+ * A list with its filter, order and page in the address, so a page has at most one.
+ * @template T
+ * @param {TableProps<T> & ListProps<T>} props
+ */
+export function List({ route, params = {}, watch, search, hint, tools, empty, ...table }) {
+  const [text, start] = [searchText().trim(), param("nextToken")];
+  const isExpression = /[=!]=|\S (not )?(contains|matches) ["`]|["`] (not )?in \S|\S is (not )?empty/.test(text);
+  const searched = isExpression ? { filter: text } : text && search ? search(text) : {};
+  const filter = [params.filter, searched.filter].filter(Boolean).map((it) => `(${it})`).join(" and ");
+  const order = table.defaultSort ? { sort: param("sort") || table.defaultSort, reverse: param("desc") === "true" } : {};
+  const asked = { ...params, ...searched, ...order, filter, per_page: PAGE_ROWS, next_token: start };
+  /** @type {import("./read.js").Read<T[]>} */
+  const read = useRead(route, { params: asked, watch, keep: true });
+  const earlier = useRef(/** @type {string[]} */ ([]));
+  if (!start) earlier.current = [];
+  const [next, total] = [read.headers?.get("X-Nomad-NextToken"), read.headers?.get("X-Orch-Total")];
+  const forward = () => (earlier.current.push(start), setParams({ nextToken: next }));
+  const what = table.label.toLowerCase();
+  const isEmpty = read.data?.length === 0 && !text && !start;
+
+  /** @param {T[]} rows */
+  const page = (rows) => html`${rows.length
+      ? html`<${Table} ...${table} rows=${rows} />`
+      : html`<${Empty} title=${text ? `The filter hides all ${what}` : `No more ${what}`} />`}
+    ${(start || next) &&
+    html`<nav class="row end" aria-label="Pages of ${what}">
+      ${total && html`<span class="muted">${rows.length} of ${number(Number(total))}</span>`}
+      <button type="button" class="button" data-key="[" disabled=${!start} onClick=${() => setParams({ nextToken: earlier.current.pop() })}>Previous</button>
+      <button type="button" class="button" data-key="]" disabled=${!next} onClick=${forward}>Next</button>
+    </nav>`}`;
+  return html`${search && (!isEmpty || tools) && html`<${FilterLine} label="Filter ${what}" hint=${hint}>${tools}<//>`}
+    ${isEmpty ? empty : loaded(read, what, page)}`;
+}

@@ -1,0 +1,190 @@
+// The pieces that pages are made of.
+import { html, signal, useEffect, useId, useState } from "../lib/core.js";
+import { address, link, settings } from "./address.js";
+import { duration, millis, short } from "./format.js";
+import { isTokenKnown, token } from "./session.js";
+
+/** @import {ComponentChildren as Children} from "preact" */
+/** @import {Read} from "./read.js" */
+
+/** Strokes on a grid of 16. */
+const ICONS = {
+  good: "M8 1.5a6.5 6.5 0 1 0 0 13 6.5 6.5 0 0 0 0-13M5.2 8.2l2 2 3.6-4",
+  busy: "M8 1.5a6.5 6.5 0 1 0 0 13 6.5 6.5 0 0 0 0-13M8 4.5V8l2.3 1.5",
+  warn: "M8 2 1.5 13.5h13zM8 6.5v3M8 11.5v.1",
+  bad: "M5.3 1.5h5.4l3.8 3.8v5.4l-3.8 3.8H5.3l-3.8-3.8V5.3zM5.8 5.8l4.4 4.4M10.2 5.8l-4.4 4.4",
+  idle: "M8 1.5a6.5 6.5 0 1 0 0 13 6.5 6.5 0 0 0 0-13M5.5 8h5",
+  overview: "M2 2h5v7H2zM9.5 2H14v4H9.5zM2 11.5h5V14H2zM9.5 8.5H14V14H9.5z",
+  jobs: "M8 1.5 14 5v6l-6 3.5L2 11V5zM2 5l6 3.5L14 5M8 8.5v6",
+  services: "M8 1.5a6.5 6.5 0 1 0 0 13 6.5 6.5 0 0 0 0-13M1.5 8h13M8 1.5c-3.5 3.5-3.5 9.5 0 13 3.5-3.5 3.5-9.5 0-13",
+  nodes: "M4 4h8v8H4zM6.5 1.5V4M9.5 1.5V4M6.5 12v2.5M9.5 12v2.5M1.5 6.5H4M1.5 9.5H4M12 6.5h2.5M12 9.5h2.5",
+  servers: "M2 2.5h12V7H2zM2 9h12v4.5H2zM4.5 4.75h.1M4.5 11.25h.1",
+  evaluations: "M4 2v8a2 2 0 0 0 2 2h7M4 4a2 2 0 0 0 2 2h7M11 4l2 2-2 2M11 10l2 2-2 2",
+  variables: "M3.5 7h9v7h-9zM5.5 7V4.5a2.5 2.5 0 0 1 5 0V7",
+  storage: "M2.5 4c0 3 11 3 11 0s-11-3-11 0v8c0 3 11 3 11 0V4M2.5 8c0 3 11 3 11 0",
+  access: "M8 2a3 3 0 1 0 0 6 3 3 0 0 0 0-6M2.5 14.5c0-5.5 11-5.5 11 0",
+  search: "M7 2a5 5 0 1 0 0 10A5 5 0 0 0 7 2M10.7 10.7 14 14",
+  copy: "M5.5 5.5h8v8h-8zM3 10.5h-.5v-8h8V3",
+  menu: "M2 4h12M2 8h12M2 12h12",
+};
+
+/** @typedef {keyof typeof ICONS} IconName */
+
+/** @param {{name: IconName}} props */
+export const Icon = ({ name }) => html`<svg class="icon" viewBox="0 0 16 16" aria-hidden="true"><path d=${ICONS[name]} /></svg>`;
+
+/** @typedef {"good" | "busy" | "warn" | "bad" | "idle"} Tone */
+
+/** @type {[Tone, string][]} */
+const STATES = [
+  ["good", "healthy running ready alive successful success passing leader valid"],
+  ["busy", "starting deploying pending initializing draining"],
+  ["warn", "waiting degraded blocked paused unknown disconnected full ineligible unplaced"],
+  ["bad", "failing failed failure lost down unhealthy critical expired"],
+];
+
+/** @type {(state: string) => Tone} */
+export const toneOf = (state) => STATES.find(([, words]) => words.split(" ").includes(state))?.[0] ?? "idle";
+
+/**
+ * A state as a word, a colour and a shape.
+ * @param {{of: string, tone?: Tone}} props
+ */
+export const State = ({ of, tone = toneOf(of) }) =>
+  html`<span class="state ${tone}"><${Icon} name=${tone} />${of === "scaled_to_zero" ? "scaled to 0" : of}</span>`;
+
+/** The present time, to the second. */
+export const now = signal(Date.now());
+setInterval(() => document.hidden || (now.value = Date.now()), 1000);
+
+/** @param {{at: number | string | null | undefined}} props Nanoseconds since 1970, or RFC 3339. */
+export function Time({ at }) {
+  const ms = millis(at);
+  if (!ms) return html`<span class="muted">–</span>`;
+  const age = Math.max(now.value, Date.now()) - ms;
+  const text = Math.abs(age) < 2000 ? "now" : age > 0 ? `${duration(age)} ago` : `in ${duration(age)}`;
+  return html`<time datetime=${new Date(ms).toISOString()} title=${new Date(ms).toLocaleString()}>${text}</time>`;
+}
+
+/** @param {{text: string, what: string}} props */
+export function Copy({ text, what }) {
+  const [isCopied, setCopied] = useState(false);
+  const copy = () => {
+    // `navigator.clipboard` exists only on HTTPS and localhost.
+    document.addEventListener("copy", (event) => (event.preventDefault(), event.clipboardData?.setData("text/plain", text)), { once: true });
+    setCopied(document.execCommand("copy"));
+  };
+  return html`<button type="button" class="icon-button" aria-label="Copy ${what}" title="Copy" onClick=${copy} onBlur=${() => setCopied(false)}>
+    <${Icon} name=${isCopied ? "good" : "copy"} />
+  </button>`;
+}
+
+/** @param {{id: string, href?: string}} props */
+export const Id = ({ id, href }) =>
+  href
+    ? html`<a class="mono" href=${href} title=${id}>${short(id)}</a>`
+    : html`<span class="mono id" title=${id}>${short(id)}<${Copy} text=${id} what="the ID" /></span>`;
+
+/** @param {{text: string}} props A command to type. */
+export const Command = ({ text }) => html`<span class="command"><code>${text}</code><${Copy} text=${text} what="the command" /></span>`;
+
+/**
+ * A bar, and its figures as text beside it.
+ * @param {{value: number, max: number, tone?: Tone, children: Children}} props
+ */
+export const Bar = ({ value, max, tone, children }) => html`<span class="bar">
+  <span class="track"><span class="fill ${tone ?? ""}" style=${{ width: `${Math.min((100 * value) / (max || 1), 100)}%` }} /></span>${children}
+</span>`;
+
+/**
+ * A button that changes something, or opens the dialog for that. A read-only UI has none.
+ * @param {{onClick: () => unknown, kind?: "primary" | "danger", small?: boolean, label?: string, children: Children}} props
+ */
+export const Action = ({ onClick, kind, small, label, children }) =>
+  !settings.readOnly &&
+  html`<button type="button" class="button ${kind ?? ""} ${small ? "small" : ""}" aria-label=${label} onClick=${onClick}>${children}</button>`;
+
+/** @typedef {[text: string, href: string]} Link */
+
+/** @param {{tabs: Link[]}} props */
+function Tabs({ tabs }) {
+  const here = `${link(address.value.parts)}/`;
+  const current = tabs.filter(([, href]) => here.startsWith(`${href.split("?")[0]}/`)).sort((a, b) => b[1].length - a[1].length)[0] ?? tabs[0];
+  return html`<nav class="tabs" aria-label="Sections">
+    ${tabs.map((tab) => html`<a href=${tab[1]} aria-current=${tab === current ? "page" : undefined}>${tab[0]}</a>`)}
+  </nav>`;
+}
+
+/**
+ * The heading of a page, and the page. `state` also stands in the title of the browser's tab.
+ * @param {{title: string, state?: string, crumbs?: Link[], note?: Children, actions?: Children, tabs?: Link[], children?: Children}} props
+ */
+export function Page({ title, state, crumbs, note, actions, tabs, children }) {
+  useEffect(() => {
+    document.title = [title, state?.replaceAll("_", " "), settings.label.text || "orch"].filter(Boolean).join(" · ");
+  }, [title, state]);
+  return html`<header class="page-head">
+      <div class="page-title">
+        ${crumbs && html`<nav class="crumbs" aria-label="Path">${crumbs.map(([text, href]) => html`<a href=${href}>${text}</a>`)}</nav>`}
+        <div class="row"><h1>${title}</h1>${state && html`<${State} of=${state} />`}</div>
+        ${note && html`<div class="muted">${note}</div>`}
+      </div>
+      ${actions && html`<div class="row">${actions}</div>`}
+    </header>
+    ${tabs && html`<${Tabs} tabs=${tabs} />`}${children}`;
+}
+
+/** @param {{title: string, aside?: Children, children: Children}} props */
+export function Section({ title, aside, children }) {
+  const id = useId();
+  return html`<section aria-labelledby=${id}>
+    <div class="section-head"><h2 id=${id}>${title}</h2>${aside && html`<div class="row">${aside}</div>`}</div>
+    ${children}
+  </section>`;
+}
+
+/** @param {{facts: [name: string, value: Children][]}} props Facts without a value are left out. */
+export const Facts = ({ facts }) => html`<dl class="facts card">
+  ${facts.map(([name, value]) => (value || value === 0) && html`<div key=${name}><dt>${name}</dt><dd>${value}</dd></div>`).filter(Boolean)}
+</dl>`;
+
+/** @param {{tone: Tone, title: Children, actions?: Children, children?: Children}} props */
+export const Notice = ({ tone, title, actions, children }) => html`<div class="notice ${tone}">
+  <${Icon} name=${tone} />
+  <div class="notice-text"><strong>${title}</strong>${children}</div>
+  ${actions && html`<div class="row">${actions}</div>`}
+</div>`;
+
+/** @param {{title: string, children?: Children}} props Says why there is nothing, and what to do. */
+export const Empty = ({ title, children }) => html`<div class="empty card"><strong>${title}</strong>${children}</div>`;
+
+/** @param {{error: unknown, what?: string}} props `what` is the thing that could not be read. */
+export function Failure({ error, what }) {
+  const { status, message } = /** @type {{status?: number, message: string}} */ (error);
+  if (status === 404 && what) return html`<${Empty} title="Cannot find ${what}"><p>It may have been removed. The agent says: ${message}</p><//>`;
+  if (status !== 403 || !/^(Permission denied|ACL token)/.test(message)) return html`<div role="alert"><${Notice} tone="bad" title=${message} /></div>`;
+  if (!isTokenKnown.value) return null;
+  const title = token.value && message.startsWith("Permission") ? `Your token may not ${what ? `read ${what}` : "do this"}` : "This needs a valid token";
+  const signIn = html`<a class="button" href=${link(["settings", "tokens"], { back: location.pathname + location.search })}>Sign in</a>`;
+  return html`<div role="alert"><${Notice} tone="warn" title=${title} actions=${signIn}><p>The agent says: ${message}</p><//></div>`;
+}
+
+/**
+ * `render` of the data, or why there is none.
+ * @template T
+ * @param {Read<T>} read
+ * @param {string} what Such as "the job".
+ * @param {(data: T) => Children} render
+ * @returns {Children}
+ */
+export function loaded(read, what, render) {
+  if (read.data !== undefined) return render(read.data);
+  return read.error ? html`<${Failure} error=${read.error} what=${what} />` : html`<p class="loading muted">Loading ${what}…</p>`;
+}
+
+/**
+ * Loads the style sheet of a page: `await loadStyle(new URL("job.css", import.meta.url))` at the top of its module.
+ * @param {URL} url
+ */
+export const loadStyle = (url) =>
+  new Promise((onload, onerror) => document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href: url, onload, onerror })));

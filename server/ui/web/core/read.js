@@ -1,0 +1,108 @@
+// Data that stays current: read once, and again after each change that concerns it.
+import { signal, useEffect, useState } from "../lib/core.js";
+import { ApiError, apiUrl, json, request } from "./api.js";
+import { listeners, token } from "./session.js";
+
+/** @import {Params} from "./address.js" */
+/** @import {Change} from "./hub.js" */
+
+/**
+ * @template T
+ * @typedef {object} Read
+ * @property {T | undefined} data The last answer. It stays while the agent fails, and goes with the object or the right to it.
+ * @property {Headers | undefined} headers
+ * @property {ApiError | undefined} error
+ * @property {() => void} reload
+ */
+
+/**
+ * @typedef {object} ReadOptions
+ * @property {Params} [params]
+ * @property {string[]} [watch] Topics of the event stream, as `Job` or `Allocation:KEY`; a key is an object's ID or its job's.
+ * @property {number} [every] Milliseconds between reads, for what has no events.
+ * @property {boolean} [keep] Whether the last answer stays until one with new parameters arrives.
+ */
+
+/** Whether the agent knew a leader when it last answered. */
+export const hasLeader = signal(true);
+
+const CACHED_ANSWERS = 40;
+/** @type {Map<string, {data: unknown, headers: Headers}>} Shown at once when a page is opened again. */
+const cache = new Map();
+token.subscribe(() => cache.clear());
+
+/** @type {(watched: string, change: Change) => boolean} */
+function matches(watched, change) {
+  if (watched === change.Topic) return true;
+  const key = watched.startsWith(`${change.Topic}:`) && watched.slice(change.Topic.length + 1);
+  return key !== false && (change.Key === "*" || change.Key === key || !!change.FilterKeys?.includes(key));
+}
+
+/**
+ * Reads a route below `/v1`; nothing while `route` is `null`.
+ * @template T
+ * @param {string | null} route
+ * @param {ReadOptions} [options]
+ * @returns {Read<T>}
+ */
+export function useRead(route, { params = {}, watch = [], every, keep = false } = {}) {
+  const url = route === null ? "" : apiUrl(route, params);
+  const secret = token.value;
+  const [state, setState] = useState(/** @type {Partial<Read<T>> & {url?: string, secret?: string}} */ ({}));
+
+  useEffect(() => {
+    if (route === null) return;
+    const ended = new AbortController();
+    let [isReading, isOutdated] = [false, false];
+    const reload = async () => {
+      isOutdated = true;
+      if (isReading || document.hidden) return;
+      isReading = true;
+      while (isOutdated && !ended.signal.aborted) {
+        isOutdated = false;
+        const answer = await read(route, params, ended.signal);
+        if (ended.signal.aborted) return;
+        cache.delete(url);
+        if (answer.headers) cache.set(url, { data: answer.data, headers: answer.headers });
+        if (cache.size > CACHED_ANSWERS) cache.delete(cache.keys().next().value ?? "");
+        const isOutage = answer.error && (answer.error.status === 0 || answer.error.status >= 500);
+        setState((last) => ({ ...(isOutage && last.url === url && last.secret === secret ? last : {}), ...answer, url, secret, reload }));
+      }
+      isReading = false;
+    };
+    /** @param {Change[] | null} changes */
+    const listener = (changes) => {
+      if (!changes || changes.some((change) => watch.some((watched) => matches(watched, change)))) void reload();
+    };
+    listeners.add(listener);
+    const timer = every && setInterval(reload, every);
+    void reload();
+    return () => {
+      ended.abort();
+      listeners.delete(listener);
+      clearInterval(timer);
+    };
+  }, [url, secret, watch.join("\n"), every]);
+
+  const isCurrent = state.secret === secret && (state.url === url || (keep && !cache.has(url)));
+  const shown = /** @type {Partial<Read<T>>} */ (isCurrent ? state : (cache.get(url) ?? {}));
+  return { data: shown.data, headers: shown.headers, error: shown.error, reload: () => state.reload?.() };
+}
+
+/**
+ * @param {string} route
+ * @param {Params} params
+ * @param {AbortSignal} ended
+ * @returns {Promise<{data?: any, headers?: Headers, error?: ApiError}>}
+ */
+async function read(route, params, ended) {
+  try {
+    // A stale read comes from the state that sent the event, and works without a leader.
+    const response = await request(route, { params: { stale: true, ...params }, signal: ended });
+    const leader = response.headers.get("X-Nomad-KnownLeader");
+    if (leader) hasLeader.value = leader === "true";
+    return { data: await json(response), headers: response.headers };
+  } catch (error) {
+    return { error: error instanceof ApiError ? error : new ApiError(0, "The answer of the agent broke off") };
+  }
+}

@@ -1,0 +1,73 @@
+// This tab's side of the hub: the token, the state of the connection, and changes in the cluster.
+import { signal } from "../lib/core.js";
+import { settings } from "./address.js";
+
+/** @import {Change, FromHub, ToHub} from "./hub.js" */
+
+const REMEMBERED = "orch.token";
+
+/** The tab's own storage, which ends with it; `null` where the browser forbids it. */
+export const tabStorage = (() => {
+  try {
+    return sessionStorage;
+  } catch {
+    return null;
+  }
+})();
+
+export const token = signal(tabStorage?.getItem(REMEMBERED) ?? "");
+/** Whether the hub has said if another tab is signed in. */
+export const isTokenKnown = signal(false);
+/** When the agent stopped answering; 0 while it answers. */
+export const lostAt = signal(0);
+
+/** @type {Set<(changes: Change[] | null) => void>} Each gets `null` if anything may have changed. */
+export const listeners = new Set();
+
+/** @param {FromHub} message */
+function receive(message) {
+  if (message.token !== undefined) {
+    if (tabStorage?.getItem(REMEMBERED) !== message.token) tabStorage?.removeItem(REMEMBERED);
+    token.value = message.token;
+    isTokenKnown.value = true;
+  }
+  if (message.connected !== undefined) lostAt.value = message.connected ? 0 : lostAt.value || Date.now();
+  if (message.changes || message.gap) for (const listener of listeners) listener(message.changes ?? null);
+}
+
+/** @returns {MessagePort} */
+function connect() {
+  if ("SharedWorker" in globalThis) {
+    const url = new URL("../worker.js", import.meta.url).href;
+    // The policy makes only this one address, whatever it is asked for.
+    const policy = /** @type {any} */ (globalThis).trustedTypes?.createPolicy("orch", { createScriptURL: () => url });
+    return new SharedWorker(policy?.createScriptURL("") ?? url, { type: "module" }).port;
+  }
+  const { port1, port2 } = new MessageChannel();
+  void import("./hub.js").then(({ Hub }) => new Hub().add(port2));
+  return port1;
+}
+
+const hub = connect();
+hub.onmessage = ({ data }) => receive(data);
+/** @type {(message: ToHub) => void} */
+const send = (message) => hub.postMessage(message);
+
+send({ base: settings.base, visible: !document.hidden, token: token.value || undefined });
+document.addEventListener("visibilitychange", () => {
+  send({ visible: !document.hidden });
+  if (!document.hidden) receive({ gap: true });
+});
+addEventListener("pagehide", () => send({ leaves: true }));
+
+/**
+ * Signs all tabs in, or out if `secret` is empty.
+ * @param {string} secret
+ * @param {{remember?: boolean}} [options] `remember` keeps the token across reloads of this tab.
+ */
+export function setToken(secret, { remember = false } = {}) {
+  if (remember && secret) tabStorage?.setItem(REMEMBERED, secret);
+  else tabStorage?.removeItem(REMEMBERED);
+  token.value = secret;
+  send({ token: secret });
+}

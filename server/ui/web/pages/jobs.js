@@ -1,0 +1,104 @@
+// The list of jobs.
+import { jobLink, link, logsLink, namespace, param, setParams, settings } from "../core/address.js";
+import { number } from "../core/format.js";
+import { List } from "../core/list.js";
+import { Action, Bar, Command, Empty, Page, State, Time, toneOf } from "../core/parts.js";
+import { html } from "../lib/core.js";
+
+/** @import {Column} from "../core/list.js" */
+
+/**
+ * A row of `/v1/jobs/statuses?counts=true`.
+ * @typedef {object} JobStatus
+ * @property {string} ID
+ * @property {string} Namespace
+ * @property {string} Type
+ * @property {number} Version
+ * @property {number} SubmitTime
+ * @property {boolean} Stop
+ * @property {string} Health
+ * @property {string} Cause
+ * @property {number} Wanted
+ * @property {{Running: number}} Counts
+ * @property {string[] | null} Images
+ * @property {number} Restarts
+ */
+
+/** @type {(name: "stop" | "restart", jobs: JobStatus[]) => Promise<unknown>} */
+const act = async (name, jobs) => (await import("./job/actions.js"))[name](jobs);
+
+/** @param {JobStatus} job */
+function running({ Counts: { Running }, Wanted, Health }) {
+  if (!Wanted && !Running) return html`<span class="muted">–</span>`;
+  return html`<${Bar} value=${Running} max=${Wanted} tone=${toneOf(Health)}>${number(Running)} / ${number(Wanted)}<//>`;
+}
+
+/** @param {JobStatus} job The cause of its trouble, else what it runs. */
+function details({ Cause, Health, Images }) {
+  const isTroubled = ["warn", "bad", "busy"].includes(toneOf(Health));
+  const images = (Images ?? []).join(", ");
+  return Cause && isTroubled ? Cause : html`<span class="muted one-line" title=${images}>${images}</span>`;
+}
+
+/** @param {JobStatus} job */
+const actions = (job) => html`<a class="button small" data-key="l" href=${logsLink(job)} aria-label="Log of ${job.ID}">Log</a>
+  ${!job.Stop &&
+  html`<${Action} small label="Restart ${job.ID}" onClick=${() => act("restart", [job])}>Restart<//>
+    <${Action} small label="Stop ${job.ID}" onClick=${() => act("stop", [job])}>Stop<//>`}`;
+
+/** @type {Column<JobStatus>[]} */
+const COLUMNS = [
+  {
+    title: "Job",
+    sort: "name",
+    cell: (job) => html`<a href=${jobLink(job)} title=${job.ID}>${job.ID}</a> ${job.Namespace !== "default" && html`<span class="tag">${job.Namespace}</span>`}`,
+  },
+  { title: "Health", sort: "health", cell: (job) => html`<${State} of=${job.Health} />` },
+  { title: "Running", sort: "running", cell: running },
+  { title: "Cause, or what it runs", kind: "wide wrap", cell: details },
+  { title: "Type", kind: "minor", cell: (job) => job.Type },
+  { title: "Version", kind: "number minor", cell: (job) => job.Version },
+  { title: "Restarts, 1 h", kind: "number minor", sort: "restarts", cell: (job) => job.Restarts || html`<span class="muted">0</span>` },
+  { title: "Changed", kind: "minor", sort: "changed", cell: (job) => html`<${Time} at=${job.SubmitTime} />` },
+  { title: "Actions", kind: "actions", cell: actions },
+];
+
+/**
+ * A list of jobs, the worst first.
+ * @param {{params: import("../core/address.js").Params, empty: import("preact").ComponentChildren, tools?: import("preact").ComponentChildren}} props
+ */
+export const JobList = ({ params, empty, tools }) => html`<${List}
+  label="Jobs"
+  route="/jobs/statuses"
+  params=${{ counts: true, ...params }}
+  watch=${["Job", "Allocation", "Deployment", "Evaluation", "Service"]}
+  search=${(/** @type {string} */ search) => ({ search })}
+  hint="Filter by name, type or health: web failing"
+  defaultSort="health"
+  columns=${COLUMNS}
+  rowKey=${(/** @type {JobStatus} */ job) => `${job.ID}@${job.Namespace}`}
+  bulk=${[
+    { label: "Restart", run: (/** @type {JobStatus[]} */ jobs) => act("restart", jobs) },
+    { label: "Stop", run: (/** @type {JobStatus[]} */ jobs) => act("stop", jobs) },
+  ]}
+  tools=${tools}
+  empty=${empty}
+/>`;
+
+const runButton = (/** @type {string} */ text) => !settings.readOnly && html`<a class="button primary" href=${link(["jobs", "run"])}>${text}</a>`;
+
+export const NoJobs = () => html`<${Empty} title=${namespace() === "*" ? "No jobs yet" : `No jobs in the namespace ${namespace()}`}>
+  <p>A job says what to run and how many copies. Start from an example here, or in a terminal:</p>
+  ${runButton("Run a first job")}
+  <${Command} text="orch job init && orch job run example.nomad.hcl" />
+<//>`;
+
+export default function Jobs() {
+  const hasChildren = param("children") === "true";
+  const choice = html`<label class="choice">
+    <input type="checkbox" checked=${hasChildren} onChange=${() => setParams({ children: !hasChildren, nextToken: "" })} />Periodic and dispatched runs
+  </label>`;
+  return html`<${Page} title="Jobs" actions=${runButton("Run a job")}>
+    <${JobList} params=${{ namespace: namespace(), include_children: hasChildren }} tools=${choice} empty=${html`<${NoJobs} />`} />
+  <//>`;
+}

@@ -1,0 +1,80 @@
+// The first page: what needs a person, and where everything runs.
+import { jobLink, link, logsLink, namespace, nodeLink } from "../../core/address.js";
+import { count, mebibytes, megahertz, number } from "../../core/format.js";
+import { Bar, Command, Notice, Page, Section, State, loadStyle, loaded } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html } from "../../lib/core.js";
+import { NoJobs } from "../jobs.js";
+import { ClusterMap } from "./map.js";
+
+/** @import {NodeRow, Overview, Problem} from "./types.js" */
+
+await loadStyle(new URL("overview.css", import.meta.url));
+
+/** @param {{problem: Problem}} props */
+function ProblemRow({ problem }) {
+  const { Kind, ID, Name, Namespace, Text } = problem;
+  const isJob = Kind === "job" || Kind === "deployment";
+  const href = isJob ? jobLink(problem) : Kind === "node" ? nodeLink(ID) : link(["servers"]);
+  const name = isJob ? ID : Name || "Servers";
+  return html`<li data-row>
+    <${State} of=${problem.State} />
+    <div class="problem-text">
+      <div><a href=${href}>${name}</a> <span class="muted">${Kind}${isJob && Namespace !== "default" ? ` in ${Namespace}` : ""}</span></div>
+      <p>${Text}</p>
+    </div>
+    <div class="row">
+      ${problem.Command && html`<span class="minor"><${Command} text=${problem.Command} /></span>`}
+      ${isJob && problem.Allocation && html`<a class="button small" data-key="l" href=${logsLink(problem)} aria-label="Log of ${name}">Log</a>`}
+    </div>
+  </li>`;
+}
+
+/** @param {{overview: Overview}} props */
+function Problems({ overview: { Problems, MoreProblems } }) {
+  if (!Problems?.length) return html`<${Notice} tone="good" title="Nothing needs you" />`;
+  return html`<${Section} title="What needs you">
+    <ul class="problems card">${Problems.map((it) => html`<${ProblemRow} key="${it.Kind} ${it.ID}@${it.Namespace}" problem=${it} />`)}</ul>
+    ${MoreProblems > 0 && html`<p>${number(MoreProblems)} more: see the <a href=${link(["jobs"])}>jobs</a> and <a href=${link(["clients"])}>nodes</a>.</p>`}
+  <//>`;
+}
+
+/** @param {{title: string, figure: string, children: import("preact").ComponentChildren}} props */
+const Figure = ({ title, figure, children }) => html`<div class="card padded"><dt>${title}</dt><dd class="figure">${figure}</dd><dd class="row">${children}</dd></div>`;
+
+/** @param {{title: string, reserved: number, total: number, format: (amount: number) => string}} props */
+const Reserved = ({ title, reserved, total, format }) => html`<${Figure} title=${title} figure="${Math.round((100 * reserved) / (total || 1))} %">
+  <${Bar} value=${reserved} max=${total}>${format(reserved)} of ${format(total)}<//>
+<//>`;
+
+/** @param {{overview: Overview}} props */
+function Figures({ overview: { Jobs, Nodes, Allocations } }) {
+  const jobs = Object.entries(Jobs ?? {}).filter(([, amount]) => amount > 0);
+  const ready = (Nodes ?? []).filter((node) => node.Status === "ready");
+  /** @param {(node: NodeRow) => number} part */
+  const sum = (part) => ready.reduce((total, node) => total + part(node), 0);
+  return html`<dl class="figures">
+    <${Figure} title="Jobs" figure=${number(jobs.reduce((total, [, amount]) => total + amount, 0))}>
+      ${jobs.map(([health, amount]) => html`<a href=${link(["jobs"], { search: health })}>${number(amount)} ${health.replaceAll("_", " ")}</a>`)}
+    <//>
+    ${Nodes &&
+    html`<${Figure} title="Nodes ready" figure="${number(ready.length)} / ${number(Nodes.length)}">${count(Allocations, "allocation")} running<//>
+      <${Reserved} title="CPU reserved" reserved=${sum((it) => it.ReservedCPU)} total=${sum((it) => it.CPU)} format=${megahertz} />
+      <${Reserved} title="Memory reserved" reserved=${sum((it) => it.ReservedMemoryMB)} total=${sum((it) => it.MemoryMB)} format=${mebibytes} />`}
+  </dl>`;
+}
+
+/** @param {Overview} overview */
+function content(overview) {
+  const hasJobs = Object.values(overview.Jobs ?? {}).some(Boolean);
+  return html`${(hasJobs || !!overview.Problems?.length) && html`<${Problems} overview=${overview} />`}
+    ${hasJobs ? html`<${Figures} overview=${overview} />` : html`<${NoJobs} />`}
+    ${overview.Nodes && html`<${ClusterMap} nodes=${overview.Nodes} problems=${overview.Problems ?? []} />`}`;
+}
+
+export default function OverviewPage() {
+  const watch = ["Job", "Allocation", "Deployment", "Evaluation", "Service", "Node"];
+  /** @type {import("../../core/read.js").Read<Overview>} */
+  const read = useRead("/orch/overview", { params: { namespace: namespace() }, watch });
+  return html`<${Page} title="Overview">${loaded(read, "the overview", content)}<//>`;
+}

@@ -1,0 +1,17 @@
+// Choices that this browser remembers.
+import { theme } from "../core/frame.js";
+import { Page, Section } from "../core/parts.js";
+import { html } from "../lib/core.js";
+
+const THEMES = [["", "As the system"], ["light", "Light"], ["dark", "Dark"]];
+
+export default () => html`<${Page} title="Settings" note="They are kept in this browser.">
+  <${Section} title="Theme">
+    <div class="stack card padded" role="radiogroup" aria-label="Theme">
+      ${THEMES.map(([value = "", name]) => html`<label class="choice">
+        <input type="radio" name="theme" checked=${theme.value === value} onChange=${() => (theme.value = value)} />${name}
+      </label>`)}
+    </div>
+  <//>
+  <p><a href=${new URL("../licences.txt", import.meta.url)}>Licences of the libraries in these pages</a></p>
+<//>`;

@@ -1,0 +1,55 @@
+// Which page an address opens. Nomad's addresses lead to the page that answers the same question.
+
+/**
+ * A page's default export gets the parts that its pattern names. `*name` is the rest of the path, with its slashes.
+ * @typedef {() => Promise<{default: (params: any) => import("preact").ComponentChildren}>} Loader
+ */
+
+/** @type {[patterns: string, load: Loader][]} The first match counts. */
+const ROUTES = [
+  ["/ topology", () => import("./pages/overview/page.js")],
+  ["jobs", () => import("./pages/jobs.js")],
+  ["jobs/run/*rest", () => import("./pages/job/run.js")],
+  ["jobs/:job/*tab", () => import("./pages/job/page.js")],
+  ["logs/:job", () => import("./pages/logs/page.js")],
+  ["allocations/:id/*rest", () => import("./pages/allocation/page.js")],
+  ["exec/:job exec/:job/:group exec/:job/:group/:task", () => import("./pages/exec.js")],
+  ["clients", () => import("./pages/node/list.js")],
+  ["clients/:id/*tab", () => import("./pages/node/page.js")],
+  ["servers servers/:name/*tab", () => import("./pages/servers.js")],
+  ["evaluations", () => import("./pages/evaluations.js")],
+  ["services/*rest", () => import("./pages/services/page.js")],
+  ["variables/*rest", () => import("./pages/variables/page.js")],
+  ["storage/*rest csi/*rest", () => import("./pages/volumes.js")],
+  ["administration/*rest", () => import("./pages/access/page.js")],
+  ["settings/tokens", () => import("./pages/access/sign_in.js")],
+  ["settings settings/user-settings", () => import("./pages/settings.js")],
+];
+
+/**
+ * @param {string} pattern
+ * @param {string[]} parts
+ */
+function match(pattern, parts) {
+  /** @type {Record<string, string>} */
+  const params = {};
+  const wanted = pattern.split("/").filter(Boolean);
+  for (const [index, name] of wanted.entries()) {
+    const part = parts[index];
+    if (name.startsWith("*")) return { ...params, [name.slice(1)]: parts.slice(index).join("/") };
+    if (name.startsWith(":") && part !== undefined) params[name.slice(1)] = part;
+    else if (name !== part) return null;
+  }
+  return wanted.length === parts.length ? params : null;
+}
+
+/** @param {string[]} parts Of the path below `/ui/`. */
+export function findRoute(parts) {
+  for (const [patterns, load] of ROUTES) {
+    for (const pattern of patterns.split(" ")) {
+      const params = match(pattern, parts);
+      if (params) return { load, params };
+    }
+  }
+  return null;
+}
