@@ -49,6 +49,7 @@ const EXPECTED: &[&str] = &[
     "run",
     "plan",
     "stop",
+    "ui",
     "version",
 ];
 

@@ -8,7 +8,7 @@ use crate::acl::{
 };
 use crate::acl_login::{
     AclAuthMethod, AclAuthMethodListStub, AclBindingRule, AclLoginRequest, AclOidcAuthUrlRequest,
-    AclOidcAuthUrlResponse, AclOidcCompleteAuthRequest,
+    AclOidcAuthUrlResponse, AclOidcCompleteAuthRequest, OneTimeTokenResponse,
 };
 
 impl Client {
@@ -131,6 +131,11 @@ impl Client {
     /// Logs a program in.
     pub async fn acl_login(&self, request: &AclLoginRequest) -> Result<AclToken, Error> {
         self.write(Method::PUT, "/v1/acl/login", &[], Some(request)).await
+    }
+
+    /// Creates a secret that can be exchanged for the caller's token once.
+    pub async fn acl_one_time_token(&self) -> Result<OneTimeTokenResponse, Error> {
+        self.write(Method::PUT, "/v1/acl/token/onetime", &[], NO_BODY).await
     }
 
     /// Begins the login of a person.

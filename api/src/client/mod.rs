@@ -134,6 +134,12 @@ impl Client {
         &self.config
     }
 
+    /// Scheme, host and port of the agent, as a browser needs them; `None` for a Unix socket.
+    pub fn origin(&self) -> Option<String> {
+        let scheme = if self.tls.is_some() { "https" } else { "http" };
+        matches!(self.config.address, Address::Tcp { .. }).then(|| format!("{scheme}://{}", self.config.address.host()))
+    }
+
     /// The same client with another default namespace.
     #[must_use]
     pub fn in_namespace(&self, namespace: &str) -> Self {

@@ -25,6 +25,7 @@ mod spec_file;
 mod status;
 mod system;
 mod tls;
+mod ui;
 mod var;
 mod version;
 mod volume;
@@ -149,6 +150,8 @@ enum Command {
     },
     /// Show the status of any object by its ID, or list the jobs
     Status(status::StatusArgs),
+    /// Open the web UI in a browser
+    Ui(ui::UiArgs),
     /// Print a script that completes commands and flags in a shell
     Completion(completion::CompletionArgs),
     /// Print the version
@@ -258,6 +261,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Var { command } => var::run(context, command).await,
         Command::Volume { command } => volume::run(context, command).await,
         Command::Status(args) => status::run(context, args).await,
+        Command::Ui(args) => ui::run(context, args).await,
         Command::Run(args) => job::run::run(context, args).await,
         Command::Plan(args) => job::plan::run(context, args).await,
         Command::Stop(args) => job::stop::run(context, args).await,
