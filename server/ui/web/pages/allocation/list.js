@@ -1,0 +1,77 @@
+// A list of allocations, for the pages of jobs and nodes.
+import { allocationLink, jobLink, logsLink, nodeLink } from "../../core/address.js";
+import { short } from "../../core/format.js";
+import { List, wordsIn } from "../../core/list.js";
+import { Id, State, Time } from "../../core/parts.js";
+import { html } from "../../lib/core.js";
+import { restart, ShellLink, stop } from "./actions.js";
+import { failureOf, jobOf, stateOf } from "./state.js";
+
+/** @import {ComponentChildren as Children} from "preact" */
+/** @import {Column} from "../../core/list.js" */
+/** @import {AllocationStub} from "./types.d.ts" */
+
+/** @param {AllocationStub} alloc */
+const tasksOf = (alloc) => Object.values(alloc.TaskStates ?? {});
+
+/** @param {AllocationStub} alloc The cause of its trouble, else the latest that happened to it. */
+function details(alloc) {
+  const failure = tasksOf(alloc).map(failureOf).find(Boolean);
+  const latest = tasksOf(alloc).flatMap((task) => task.Events ?? []).sort((a, b) => b.Time - a.Time)[0];
+  const stopReason = alloc.DesiredStatus !== "run" && alloc.DesiredDescription;
+  const text = failure?.DisplayMessage || stopReason || latest?.DisplayMessage || alloc.ClientDescription;
+  return html`<span class=${failure ? "" : "muted"} title=${text}>${text}</span>`;
+}
+
+/** @param {AllocationStub} alloc */
+const state = (alloc) => html`<${State} of=${stateOf(alloc)} />
+  ${alloc.DeploymentStatus?.Canary && html`${" "}<span class="tag">canary</span>`}
+  ${alloc.DeploymentStatus?.Healthy === false && alloc.ClientStatus === "running" && html`${" "}<span class="tag">unhealthy</span>`}`;
+
+/** @param {AllocationStub} alloc */
+const links = (alloc) => html`<${ShellLink} small alloc=${alloc} />
+  <a class="button small" data-key="l" href=${logsLink(jobOf(alloc), { alloc: short(alloc.ID) })} aria-label="Log of ${short(alloc.ID)}">Log</a>`;
+
+/** @param {AllocationStub} alloc */
+const restarts = (alloc) => tasksOf(alloc).reduce((sum, task) => sum + task.Restarts, 0) || html`<span class="muted">0</span>`;
+
+/** @param {string} text The states "stopped" and "stopping" are the desired status `stop`. */
+const search = (text) => ({
+  filter: wordsIn(text.replace(/(?<!\S)stopp(ed|ing)(?!\S)/gi, "stop"), ["ID", "Name", "ClientStatus", "DesiredStatus", "NodeName"]),
+});
+
+/**
+ * @param {object} props
+ * @param {string} props.route One that answers with stubs, and knows `filter` and `per_page`.
+ * @param {import("../../core/address.js").Params} [props.params]
+ * @param {string[]} props.watch
+ * @param {boolean} [props.showJob]
+ * @param {boolean} [props.showNode]
+ * @param {Children} [props.tools] Controls beside the filter line.
+ * @param {Children} props.empty
+ */
+export function AllocationList({ showJob, showNode, ...list }) {
+  /** @type {(Column<AllocationStub> | false | undefined)[]} */
+  const columns = [
+    { title: "Allocation", cell: (alloc) => html`<${Id} id=${alloc.ID} href=${allocationLink(alloc.ID)} />` },
+    showJob && { title: "Job", cell: (alloc) => html`<a href=${jobLink(jobOf(alloc))} title="Namespace ${alloc.Namespace}">${alloc.JobID}</a>` },
+    { title: "Group", cell: (alloc) => html`${alloc.TaskGroup}<span class="muted">${/\[\d+\]$/.exec(alloc.Name)?.[0]}</span>` },
+    { title: "State", cell: state },
+    { title: "Cause, or last event", kind: "wide", cell: details },
+    showNode && { title: "Node", cell: (alloc) => html`<a href=${nodeLink(alloc.NodeID)}>${alloc.NodeName || short(alloc.NodeID)}</a>` },
+    { title: "Version", kind: "number minor", cell: (alloc) => alloc.JobVersion },
+    { title: "Restarts", kind: "number minor", cell: restarts },
+    { title: "Created", kind: "minor", cell: (alloc) => html`<${Time} at=${alloc.CreateTime} />` },
+    { title: "Actions", kind: "actions", cell: links },
+  ];
+  return html`<${List}
+    label="Allocations"
+    ...${list}
+    search=${search}
+    hint="Filter by ID, name, state or node: web failed"
+    columns=${columns.filter(Boolean)}
+    rowKey=${(/** @type {AllocationStub} */ alloc) => alloc.ID}
+    rowName=${(/** @type {AllocationStub} */ alloc) => short(alloc.ID)}
+    bulk=${[{ label: "Restart", run: restart }, { label: "Stop", run: stop }]}
+  />`;
+}

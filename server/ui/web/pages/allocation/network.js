@@ -1,0 +1,59 @@
+// Ports and health checks of an allocation.
+import { path } from "../../core/api.js";
+import { Table } from "../../core/list.js";
+import { Copy, Section, State, Time, toneOf } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html } from "../../lib/core.js";
+import { groupOf, hasEnded } from "./state.js";
+
+/** @import {Column} from "../../core/list.js" */
+/** @import {Allocation, Check, Port} from "./types.d.ts" */
+
+const CHECKS_EVERY_MS = 3000;
+const CHECK_STATES = { success: "passing", failure: "failing", pending: "pending" };
+
+/** @param {{alloc: Allocation}} props */
+export function Ports({ alloc }) {
+  const ports = alloc.AllocatedResources?.Shared.Ports;
+  // Another allocation may have the ports of one that has ended.
+  if (!ports?.length || hasEnded(alloc)) return null;
+  /** @param {Port} port */
+  const fact = ({ Label, HostIP = "", Value, To = 0 }) => {
+    const address = `${HostIP.includes(":") ? `[${HostIP}]` : HostIP}:${Value}`;
+    return html`<div key=${Label}>
+      <dt>${Label}${To > 0 && To !== Value && `, to port ${To}`}</dt>
+      <dd class="id">
+        <a class="mono" href="${/https/i.test(Label) ? "https" : "http"}://${address}" target="_blank" rel="noopener">${address}</a>
+        <${Copy} text=${address} what="the address of ${Label}" />
+      </dd>
+    </div>`;
+  };
+  return html`<${Section} title="Ports"><dl class="facts card">${ports.map(fact)}</dl><//>`;
+}
+
+/** @type {Column<Check>[]} */
+const CHECK_COLUMNS = [
+  { title: "Check", cell: (check) => check.Check },
+  { title: "Service", cell: (check) => check.Service },
+  { title: "State", cell: (check) => html`<${State} of=${CHECK_STATES[check.Status]} tone=${toneOf(check.Status)} />` },
+  {
+    title: "Output",
+    kind: "wide wrap",
+    cell: ({ StatusCode, Output }) =>
+      html`${!!StatusCode && html`<span class="tag">${StatusCode}</span> `}<code class="check-output">${Output}</code>`,
+  },
+  { title: "Checked", kind: "minor", cell: (check) => html`<${Time} at=${check.Timestamp * 1e9} />` },
+];
+
+/** @param {{alloc: Allocation, task?: string}} props A task shows its own checks and those of its group. */
+export function Checks({ alloc, task }) {
+  const group = groupOf(alloc);
+  const hasServices = !hasEnded(alloc) && [group, ...(group?.Tasks ?? [])].some((it) => it?.Services?.length);
+  /** @type {import("../../core/read.js").Read<Record<string, Check>>} */
+  const { data, error } = useRead(hasServices ? path`/client/allocation/${alloc.ID}/checks` : null, { every: CHECKS_EVERY_MS });
+  const checks = Object.values(data ?? {}).filter((check) => !task || !check.Task || check.Task === task);
+  checks.sort((a, b) => a.Service.localeCompare(b.Service) || a.Check.localeCompare(b.Check));
+  return checks.length > 0 && html`<${Section} title="Checks" aside=${error && html`<span class="muted">Outdated: ${error.message}</span>`}>
+    <${Table} label="All checks" columns=${CHECK_COLUMNS} rows=${checks} rowKey=${(/** @type {Check} */ check) => check.ID} />
+  <//>`;
+}

@@ -1,0 +1,130 @@
+// The first tab of an allocation or task: its state and the cause, its use of resources, its tasks and events.
+import { allocationLink, jobLink, link, nodeLink } from "../../core/address.js";
+import { path } from "../../core/api.js";
+import { bytes, megahertz, millis, short } from "../../core/format.js";
+import { Table } from "../../core/list.js";
+import { Bar, Facts, Id, Notice, Section, State, Time, toneOf } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html } from "../../lib/core.js";
+import { LiveChart } from "../charts.js";
+import { ShellLink } from "./actions.js";
+import { Events } from "./events.js";
+import { Checks, Ports } from "./network.js";
+import { groupOf, hasEnded, jobOf, memoryOf, reservedFor, runningTasks, taskStateOf } from "./state.js";
+
+/** @import {Column} from "../../core/list.js" */
+/** @import {Read} from "../../core/read.js" */
+/** @import {Allocation, Reason, Stats, Task, Why} from "./types.d.ts" */
+
+const STATS_EVERY_MS = 2000;
+
+/** @param {Reason} reason */
+const sentence = ({ Text, Until }) => html`${Text}${millis(Until) > Date.now() && html` (next change <${Time} at=${Until} />)`}`;
+
+/** @param {{alloc: Allocation}} props Says nothing about an allocation that simply runs. */
+function Cause({ alloc }) {
+  /** @type {Read<Why>} */
+  const { data: why } = useRead(path`/orch/allocation/${alloc.ID}/why`, { watch: [`Allocation:${alloc.ID}`, "Node", `Deployment:${alloc.JobID}`] });
+  if (!why || (!why.Cause && why.Summary.Text === "It runs")) return null;
+  const tone = alloc.ClientStatus === "running" ? (why.Cause ? "warn" : "busy") : why.Cause ? "bad" : toneOf(alloc.ClientStatus);
+  const next = alloc.NextAllocation;
+  // The facts below link to the replacement and to the evaluation.
+  const others = (why.Reasons ?? []).slice(1).filter(({ Text }) => !/^(It runs|It failed$|Its node was chosen|Allocation \S+ replaced)/.test(Text));
+  const actions = html`${why.Cause?.HasExited && html`<a class="button" href=${allocationLink(alloc.ID, why.Cause.Task, "logs")}>Read its log</a>`}
+    ${next && html`<a class="button" href=${allocationLink(next)}>Open the replacement</a>`}`;
+  return html`<${Notice} tone=${tone} title=${sentence(why.Summary)} actions=${(why.Cause?.HasExited || next) && actions}>
+    ${others.map((reason) => html`<p>${sentence(reason)}</p>`)}
+  <//>`;
+}
+
+/** @param {Task} task Its image, module or command. */
+function programOf({ Config }) {
+  const { image, module, command, args } = Config ?? {};
+  return String(image ?? module ?? [command, args].flat().filter(Boolean).join(" "));
+}
+
+/** @param {Task} task */
+const roleOf = ({ Lifecycle }) => Lifecycle && (Lifecycle.Sidecar ? `${Lifecycle.Hook} sidecar` : Lifecycle.Hook);
+
+/** @param {{alloc: Allocation, task?: Task}} props */
+function Details({ alloc, task }) {
+  /** @param {string | undefined} id */
+  const other = (id) => id && html`<${Id} id=${id} href=${allocationLink(id)} />`;
+  const node = ["Node", html`<a href=${nodeLink(alloc.NodeID)}>${alloc.NodeName || short(alloc.NodeID)}</a>`];
+  const version = ["Job version", html`<a href=${jobLink(jobOf(alloc), "versions")}>${alloc.Job.Version}</a>`];
+  if (task) {
+    const state = alloc.TaskStates?.[task.Name];
+    /** @param {string | null | undefined} at */
+    const time = (at) => millis(at) > 0 && html`<${Time} at=${at} />`;
+    const program = programOf(task);
+    return html`<${Facts} facts=${[
+      ["Driver", task.Driver], ["Lifecycle", roleOf(task)], node, version,
+      ["Started", time(state?.StartedAt)], ["Ended", time(state?.FinishedAt)], ["Restarts", state?.Restarts],
+      ["Volumes", task.VolumeMounts?.map((it) => `${it.Volume} at ${it.Destination}${it.ReadOnly ? " (read-only)" : ""}`).join(", ")],
+      ["Runs", program && html`<code class="task-program" title=${program}>${program}</code>`],
+    ]} />`;
+  }
+  const { Healthy, Canary } = alloc.DeploymentStatus ?? {};
+  return html`<${Facts} facts=${[
+    ["ID", html`<${Id} id=${alloc.ID} />`],
+    ["Group", html`<a href=${jobLink(jobOf(alloc), alloc.TaskGroup)}>${alloc.TaskGroup}${/\[\d+\]$/.exec(alloc.Name)?.[0]}</a>`],
+    ["Namespace", alloc.Namespace !== "default" && alloc.Namespace], node, version,
+    ["In its deployment", [Canary && "canary", Healthy && "healthy", Healthy === false && "unhealthy"].filter(Boolean).join(", ")],
+    ["Created", html`<${Time} at=${alloc.CreateTime} />`],
+    ["Evaluation", alloc.EvalID && html`<${Id} id=${alloc.EvalID} href=${link(["evaluations"], { currentEval: alloc.EvalID })} />`],
+    ["Previous allocation", other(alloc.PreviousAllocation)], ["Next allocation", other(alloc.NextAllocation)],
+  ]} />`;
+}
+
+/** @param {{alloc: Allocation, tasks: Task[], stats?: Stats}} props */
+function Tasks({ alloc, tasks, stats }) {
+  /** @type {(task: Task, kind: "cpu" | "memory", format: (value: number) => string) => import("preact").ComponentChildren} */
+  const used = ({ Name }, kind, format) => {
+    const [usage, max] = [runningTasks(alloc).includes(Name) && stats?.Tasks?.[Name], reservedFor(alloc, [Name])[kind]];
+    if (!usage) return html`<span class="muted">– / ${format(max)}</span>`;
+    const value = kind === "cpu" ? usage.ResourceUsage.CpuStats.TotalTicks : memoryOf(usage);
+    return html`<${Bar} value=${value} max=${max} tone=${value > 0.9 * max ? "warn" : undefined}>${format(value)} / ${format(max)}<//>`;
+  };
+  /** @param {Task} task */
+  const name = (task) =>
+    html`<a href=${allocationLink(alloc.ID, task.Name)}>${task.Name}</a> ${roleOf(task) && html`<span class="tag">${roleOf(task)}</span>`}`;
+  /** @param {Task} task */
+  const links = ({ Name }) => html`<${ShellLink} small alloc=${alloc} task=${Name} />
+    <a class="button small" data-key="l" href=${allocationLink(alloc.ID, Name, "logs")} aria-label="Log of ${Name}">Log</a>`;
+  /** @type {Column<Task>[]} */
+  const columns = [
+    { title: "Task", cell: name },
+    { title: "State", cell: (task) => html`<${State} of=${alloc.ClientStatus === "lost" ? "lost" : taskStateOf(alloc.TaskStates?.[task.Name])} />` },
+    { title: "Runs", kind: "wide", cell: (task) => html`${task.Driver} <span class="muted" title=${programOf(task)}>${programOf(task)}</span>` },
+    { title: "CPU", kind: "minor", cell: (task) => used(task, "cpu", megahertz) },
+    { title: "Memory", kind: "minor", cell: (task) => used(task, "memory", bytes) },
+    { title: "Restarts", kind: "number", cell: (task) => alloc.TaskStates?.[task.Name]?.Restarts ?? 0 },
+    { title: "Actions", kind: "actions", cell: links },
+  ];
+  return html`<${Section} title="Tasks">
+    <${Table} label="All tasks" columns=${columns} rows=${tasks} rowKey=${(/** @type {Task} */ it) => it.Name} />
+  <//>`;
+}
+
+/** @param {{alloc: Allocation, task?: string}} props */
+export function Overview({ alloc, task }) {
+  const tasks = groupOf(alloc)?.Tasks.filter((it) => !task || it.Name === task) ?? [];
+  const names = tasks.map((it) => it.Name);
+  const running = hasEnded(alloc) ? [] : runningTasks(alloc).filter((name) => names.includes(name));
+  /** @type {Read<Stats>} */
+  const stats = useRead(running.length ? path`/client/allocation/${alloc.ID}/stats` : null, { every: STATS_EVERY_MS });
+  const usage = stats.error ? undefined : task ? stats.data?.Tasks?.[task] : stats.data;
+  const reserved = reservedFor(alloc, running);
+  return html`<${Cause} alloc=${alloc} />
+    <${Details} alloc=${alloc} task=${task && tasks[0]} />
+    ${stats.error && html`<${Notice} tone="warn" title="CPU and memory are not known"><p>${stats.error.message}</p><//>`}
+    ${running.length > 0 && html`<div class="columns usage">
+      <${LiveChart} title="CPU" value=${usage?.ResourceUsage.CpuStats.TotalTicks} limit=${reserved.cpu} limitName="reserved" format=${megahertz}
+        at=${usage} />
+      <${LiveChart} title="Memory" value=${usage && memoryOf(usage)} limit=${reserved.memory} limitName="reserved" format=${bytes} at=${usage} />
+    </div>`}
+    ${!task && html`<${Tasks} alloc=${alloc} tasks=${tasks} stats=${stats.error ? undefined : stats.data} />`}
+    <${Checks} alloc=${alloc} task=${task} />
+    <${Ports} alloc=${alloc} />
+    <${Events} alloc=${alloc} tasks=${names} />`;
+}

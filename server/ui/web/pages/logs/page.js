@@ -1,0 +1,35 @@
+// The output of all allocations of a job as one log. It needs no job: nodes keep the lines of collected ones.
+import { jobLink, link, splitNamespace } from "../../core/address.js";
+import { path } from "../../core/api.js";
+import { Action, Page, toneOf } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html } from "../../lib/core.js";
+import { LogView } from "./view.js";
+
+/** @import {Read} from "../../core/read.js" */
+
+/** @param {{job: string}} props */
+export default function Logs({ job: name }) {
+  const job = splitNamespace(name);
+  const params = { namespace: job.Namespace };
+  /** @type {Read<{Stop: boolean, TaskGroups: {Tasks: {Name: string}[]}[]}>} */
+  const { data, error } = useRead(path`/job/${job.ID}`, { params, watch: [`Job:${job.ID}`] });
+  const watch = ["Job", "Allocation", "Deployment", "Evaluation", "Service"].map((topic) => `${topic}:${job.ID}`);
+  /** @type {Read<{Health: string | null, Summary: {Text: string}}>} */
+  const { data: why } = useRead(path`/orch/job/${job.ID}/why`, { params, watch });
+  const isGone = error?.status === 404;
+  const cause = ["warn", "bad"].includes(toneOf(why?.Health ?? "")) && why?.Summary.Text;
+  /** @param {"stop" | "restart"} action */
+  const act = async (action) => (await import("../job/actions.js"))[action]([job]);
+  const actions = data && !data.Stop &&
+    html`<${Action} onClick=${() => act("restart")}>Restart job<//><${Action} kind="danger" onClick=${() => act("stop")}>Stop job<//>`;
+  return html`<${Page}
+    title="Log of ${job.ID}"
+    state=${why?.Health ?? undefined}
+    crumbs=${[["Jobs", link(["jobs"])], ...(isGone ? [] : [[job.ID, jobLink(job)]])]}
+    note=${isGone ? "The servers do not know this job. Nodes keep the last lines of a collected job for a while." : cause}
+    actions=${actions}
+  >
+    <${LogView} job=${job} tasks=${data?.TaskGroups.flatMap((group) => group.Tasks.map((task) => task.Name))} />
+  <//>`;
+}

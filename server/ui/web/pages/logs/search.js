@@ -1,0 +1,66 @@
+// The controls above a log, and the search that they describe. All of it stands in the address.
+import { param, setParams } from "../../core/address.js";
+import { FilterLine } from "../../core/list.js";
+import { html } from "../../lib/core.js";
+import { MAX_LINES } from "./feed.js";
+
+/** @import {Line} from "./feed.js" */
+/** @typedef {[value: string, text: string]} Option */
+
+/** @type {Option[]} */
+const RANGES = [["", "Last 1,000 lines"], ["15m", "Last 15 minutes"], ["1h", "Last hour"], ["24h", "Last 24 hours"], ["all", "All kept lines"]];
+
+/** @param {string} name Of a parameter with a text to look for. */
+const sourceOf = (name) => (param("regex") ? param(name) : param(name).replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"));
+
+/** The patterns of the search. Case is ignored. */
+export const patternSources = () => [sourceOf("search"), sourceOf("hide")];
+
+/**
+ * @param {string[]} sources
+ * @returns {{pattern?: RegExp, problem?: string, select: (lines: Line[]) => Line[]}}
+ */
+export function compileSearch(sources) {
+  try {
+    const [pattern, hidden] = sources.map((source) => (source ? new RegExp(source, "gi") : undefined));
+    // Each line is tested once, although the log is drawn ten times a second.
+    let [found, tested] = [/** @type {Line[]} */ ([]), -1];
+    /** @param {Line} line */
+    const isShown = ({ id, text }) => id > tested && (!pattern || text.search(pattern) >= 0) && (!hidden || text.search(hidden) < 0);
+    /** @param {Line[]} lines Those of the last call, without some at the start and with more at the end. */
+    const select = (lines) => {
+      const oldest = lines[0]?.id ?? Infinity;
+      found = found.filter((line) => line.id >= oldest).concat(lines.filter(isShown));
+      tested = lines.at(-1)?.id ?? tested;
+      return found;
+    };
+    return { pattern, select };
+  } catch (error) {
+    return { problem: /** @type {Error} */ (error).message, select: (lines) => lines.slice() };
+  }
+}
+
+/** @param {boolean} isValid With a range of time, the nodes search. Without one, the last lines are searched here. */
+export function rangeParams(isValid) {
+  const [since, source] = [param("since"), sourceOf("search")];
+  return since ? { since: since === "all" ? "" : since, tail: MAX_LINES, grep: isValid && source && `(?i)${source}` } : {};
+}
+
+/** @param {{name: string, label: string, options: Option[]}} props A choice that is a parameter of the address. */
+export function Choice({ name, label, options }) {
+  const value = param(name);
+  const all = options.some((option) => option[0] === value) ? options : [...options, [value, value]];
+  return html`<select aria-label=${label} value=${value} onChange=${(/** @type {any} */ event) => setParams({ [name]: event.target.value })}>
+    ${all.map(([value, text]) => html`<option key=${value} value=${value}>${text}</option>`)}
+  </select>`;
+}
+
+export function SearchLine() {
+  const isRegex = !!param("regex");
+  return html`<${FilterLine} label="Search the log">
+    <input type="search" class="log-hide" aria-label="Hide lines with" placeholder="Hide lines with" value=${param("hide")}
+      onInput=${(/** @type {any} */ event) => setParams({ hide: event.target.value })} />
+    <button type="button" class="button" aria-pressed=${isRegex} onClick=${() => setParams({ regex: !isRegex })}>Regex</button>
+    <${Choice} name="since" label="Range" options=${RANGES} />
+  <//>`;
+}

@@ -1,0 +1,127 @@
+// The log of a job, an allocation or a task, with its controls.
+import { param, preference, setParams } from "../../core/address.js";
+import { count, number, short } from "../../core/format.js";
+import { Failure, loadStyle, Notice, State } from "../../core/parts.js";
+import { token } from "../../core/session.js";
+import { html, useEffect, useMemo, useState } from "../../lib/core.js";
+import { LogFeed } from "./feed.js";
+import { saveFile } from "./save.js";
+import { Choice, compileSearch, patternSources, rangeParams, SearchLine } from "./search.js";
+import { LogWindow } from "./window.js";
+
+/** @import {Line} from "./feed.js" */
+
+await loadStyle(new URL("logs.css", import.meta.url));
+
+const wrapping = preference("wrap", "true");
+const MAX_CHOICES = 200;
+const MAX_REASONS = 3;
+/** @type {Record<string, import("../../core/parts.js").Tone>} */
+const TONES = { loading: "busy", live: "good", disconnected: "warn" };
+
+/** @param {Line} line */
+const asText = ({ time, alloc, task, stream, text }) =>
+  `${time ? new Date(time / 1000).toISOString() : "-"} ${short(alloc)} ${task} ${stream} ${text}\n`;
+
+/** @param {{missing: Map<string, string>}} props */
+function Missing({ missing }) {
+  const reasons = [...new Set(missing.values())];
+  return reasons.length > 0 && html`<${Notice} tone="warn" title="Some output is missing">
+    ${reasons.slice(0, MAX_REASONS).map((reason) => html`<p>${reason}</p>`)}
+    ${reasons.length > MAX_REASONS && html`<p class="muted">And ${count(reasons.length - MAX_REASONS, "other reason")}.</p>`}
+  <//>`;
+}
+
+/** @param {{feed: LogFeed, isFiltered: boolean}} props */
+function NoLines({ feed, isFiltered }) {
+  if (feed.state === "loading") return html`<p class="log-none loading muted">Asking the nodes…</p>`;
+  const [title, text] =
+    feed.error?.status === 404 ? ["No lines", "The servers do not know this job, and no node has kept matching lines of it."]
+    : feed.error ? ["The log cannot be read", ""]
+    : isFiltered ? ["No line matches", "New lines that match appear here."]
+    : [param("since") ? "No output in this range" : "No output yet", "Lines appear here when a task writes to stdout or stderr."];
+  return html`<div class="log-none empty"><strong>${title}</strong><p>${text}</p></div>`;
+}
+
+/** @param {Line[]} lines The sources and days that occur, which decide what the columns and choices show. */
+function survey(lines) {
+  const [allocs, tasks] = [new Set(/** @type {string[]} */ ([])), new Set(/** @type {string[]} */ ([]))];
+  for (const line of lines) {
+    allocs.add(line.alloc);
+    tasks.add(line.task);
+  }
+  const oldest = lines.find((line) => line.time)?.time ?? Infinity;
+  return { allocs: [...allocs].slice(-MAX_CHOICES).map(short).sort(), tasks: [...tasks], hasDays: oldest / 1000 < new Date().setHours(0, 0, 0, 0) };
+}
+
+/**
+ * @param {object} props
+ * @param {import("../../core/address.js").JobKey} props.job
+ * @param {string} [props.alloc] Without it, the user chooses.
+ * @param {string} [props.task] Without it, the user chooses.
+ * @param {string[]} [props.tasks] Names to choose from, beside those in the log.
+ */
+export function LogView({ job, alloc, task, tasks = [] }) {
+  const sources = patternSources();
+  const isValid = useMemo(() => !compileSearch(sources).problem, sources);
+  const chosen = { group: param("group"), alloc: alloc ?? param("alloc"), task: task ?? param("task"), type: param("type") };
+  const params = { job: job.ID, namespace: job.Namespace, ...chosen, ...rangeParams(isValid) };
+  const feed = useMemo(() => new LogFeed(params), [JSON.stringify(params), token.value]);
+  useEffect(() => feed.start(), [feed]);
+  const version = feed.version.value;
+
+  // A paused view keeps its lines, while the feed goes on.
+  const [lastPause, setPause] = useState(/** @type {{feed: LogFeed, lines: Line[], total: number} | null} */ (null));
+  const pause = lastPause?.feed === feed ? lastPause : null;
+  const held = useMemo(() => pause?.lines ?? feed.lines.slice(), [feed, pause ?? version]);
+  const search = useMemo(() => compileSearch(sources), [feed, ...sources]);
+  const lines = useMemo(() => search.select(held), [search, held]);
+  const seen = useMemo(() => survey(held), [held]);
+  const waiting = pause ? feed.total - pause.total : 0;
+  const togglePause = () => setPause(pause ? null : { feed, lines: held, total: (held.at(-1)?.id ?? -1) + 1 });
+  /** @param {boolean} isAtEnd */
+  const onMove = (isAtEnd) => (pause ? isAtEnd && !waiting : !isAtEnd) && togglePause();
+
+  const [isFiltered, wraps] = [sources.some(Boolean), wrapping.value === "true"];
+  const names = [...new Set([...tasks, ...seen.tasks])].sort();
+  /** @type {(name: string, label: string, all: string, values: string[]) => unknown} */
+  const choice = (name, label, all, values) =>
+    html`<${Choice} name=${name} label=${label} options=${[["", all], ...values.map((it) => [it, it])]} />`;
+  const state = feed.error?.status === 404 ? "not found" : pause && feed.state === "live" ? "paused" : feed.state;
+  const taskWidth = seen.tasks.length > 1 ? Math.min(Math.max(...seen.tasks.map((name) => name.length)), 16) : 0;
+  const download = () => saveFile(`${[job.ID, short(chosen.alloc), chosen.task].filter(Boolean).join("-")}.log`, [lines.map(asText).join("")]);
+
+  return html`<div class="log-tools">
+      <${SearchLine} />
+      <div class="row">
+        ${chosen.group && choice("group", "Group", "All groups", [])}
+        ${!alloc && choice("alloc", "Allocation", "All allocations", seen.allocs)}
+        ${!task && (names.length > 1 || chosen.task) && choice("task", "Task", "All tasks", names)}
+        ${choice("type", "Stream", "Both streams", ["stdout", "stderr"])}
+      </div>
+    </div>
+    ${search.problem && html`<div role="alert"><${Notice} tone="warn" title=${search.problem} /></div>`}
+    ${feed.error && ![0, 404].includes(feed.error.status) && html`<${Failure} error=${feed.error} what="the log" />`}
+    <${Missing} missing=${feed.missing} />
+    <div class="log card ${seen.hasDays ? "has-days" : ""} ${taskWidth ? "has-tasks" : ""}" style=${{ "--task": `${taskWidth}ch` }}>
+      <div class="log-head row">
+        <${State} of=${state} tone=${TONES[state] ?? "idle"} />
+        <span class="muted">
+          ${lines.length < held.length && `${number(lines.length)} of `}${feed.total > feed.lines.length && "the last "}${count(held.length, "line")}
+        </span>
+        ${sources[0] && !param("since") && html`<button type="button" class="button small" onClick=${() => setParams({ since: "all" })}>
+          Search all kept lines
+        </button>`}
+        <div class="row">
+          <button type="button" class="button small" data-key="p" onClick=${togglePause}>${pause ? "Follow" : "Pause"}</button>
+          <button type="button" class="button small" data-key="w" aria-pressed=${wraps} onClick=${() => (wrapping.value = String(!wraps))}>
+            Wrap
+          </button>
+          <button type="button" class="button small" disabled=${!lines.length} onClick=${download}>Download</button>
+        </div>
+      </div>
+      <${LogWindow} lines=${lines} pattern=${search.pattern} wraps=${wraps} follows=${!pause} onMove=${onMove} />
+      ${!lines.length && html`<${NoLines} feed=${feed} isFiltered=${isFiltered} />`}
+      ${waiting > 0 && html`<button type="button" class="button primary log-more" onClick=${togglePause}>${count(waiting, "new line")}</button>`}
+    </div>`;
+}
