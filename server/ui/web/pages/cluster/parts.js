@@ -1,0 +1,115 @@
+// Pieces that the pages about nodes, servers, services, variables, volumes and access share.
+import { jobLink, param, setParams } from "../../core/address.js";
+import { number } from "../../core/format.js";
+import { FilterLine, searchText, Table } from "../../core/list.js";
+import { Empty, loadStyle } from "../../core/parts.js";
+import { token } from "../../core/session.js";
+import { html, useEffect, useId, useState } from "../../lib/core.js";
+
+/** @import {ComponentChildren as Children} from "preact" */
+/** @import {Read} from "../../core/read.js" */
+
+await loadStyle(new URL("cluster.css", import.meta.url));
+
+export const none = html`<span class="muted">–</span>`;
+
+/** @param {string} name The default namespace goes without saying. */
+export const namespaceTag = (name) => name !== "default" && html`<span class="tag">${name}</span>`;
+
+/** @param {{JobID: string, Namespace: string}} owned */
+export const jobOf = ({ JobID, Namespace }) => html`<a href=${jobLink({ ID: JobID, Namespace })}>${JobID}</a>`;
+
+/** @param {string[] | null | undefined} texts */
+export const tags = (texts) =>
+  !!texts?.length && html`<span class="tag-list" title=${texts.join(", ")}>${texts.map((text) => html`<span class="tag">${text}</span>`)}</span>`;
+
+/**
+ * A labelled control: a `select` of `options`, a `textarea` if it has `rows`, else an `input`.
+ * @param {{label: string, hint?: string, options?: string[][], [attribute: string]: unknown}} props An option is a value and its text.
+ */
+export function Field({ label, hint, options, ...attributes }) {
+  const id = useId();
+  const tag = options ? "select" : attributes.rows ? "textarea" : "input";
+  return html`<div class="field">
+    <label for=${id}>${label}</label>
+    <${tag} id=${id} aria-describedby=${hint && `${id}-hint`} autocomplete="off" spellcheck=${false} ...${attributes}>
+      ${options?.map(([value, text]) => html`<option value=${value}>${text ?? value}</option>`)}
+    <//>
+    ${hint && html`<small id="${id}-hint">${hint}</small>`}
+  </div>`;
+}
+
+/** @type {(form: FormData, name: string) => string} */
+export const entered = (form, name) => String(form.get(name) ?? "").trim();
+
+/** @type {(use: (form: FormData) => unknown) => (event: SubmitEvent) => void} */
+export const submitted = (use) => (event) => {
+  event.preventDefault();
+  use(new FormData(/** @type {HTMLFormElement} */ (event.target)));
+};
+
+/**
+ * The result of `load`, which runs again only for another `key` or token. Unlike `useRead`, it keeps nothing after the page is left.
+ * @template T
+ * @param {() => Promise<T>} load
+ * @param {string} key
+ * @returns {Read<T>}
+ */
+export function useAnswer(load, key) {
+  const wanted = `${token.value} ${key}`;
+  const [state, setState] = useState(/** @type {Partial<Read<T>> & {wanted?: string}} */ ({}));
+  const [round, setRound] = useState(0);
+  useEffect(() => {
+    let isWanted = true;
+    load().then((data) => isWanted && setState({ wanted, data }), (error) => isWanted && setState({ wanted, error }));
+    return () => void (isWanted = false);
+  }, [wanted, round]);
+  const { data, error } = state.wanted === wanted ? state : {};
+  return { data, error, headers: undefined, reload: () => setRound(round + 1) };
+}
+
+/** @param {string} text Whether it has each word of the filter line. */
+export const isSearched = (text) => searchText().toLowerCase().split(/\s+/).every((word) => text.toLowerCase().includes(word));
+
+/**
+ * One page of rows that arrive all at once, and the buttons that turn it. `nextToken` is the number of rows before it.
+ * @template T
+ * @param {T[]} rows
+ * @param {string} what
+ * @returns {[T[], Children]}
+ */
+export function pageOf(rows, what, size = 50) {
+  const asked = Number(param("nextToken"));
+  const start = asked > 0 && asked < rows.length ? asked : 0;
+  const end = Math.min(start + size, rows.length);
+  /** @type {(text: string, key: string, to: number, isOff: boolean) => Children} */
+  const turn = (text, key, to, isOff) =>
+    html`<button type="button" class="button" data-key=${key} disabled=${isOff} onClick=${() => setParams({ nextToken: to || "" })}>${text}</button>`;
+  const pager = html`<nav class="row end" aria-label="Pages of ${what}">
+    <span class="muted">${number(start + 1)}–${number(end)} of ${number(rows.length)}</span>
+    ${turn("Previous", "[", Math.max(start - size, 0), !start)}${turn("Next", "]", end, end === rows.length)}
+  </nav>`;
+  return [rows.slice(start, end), rows.length > size ? pager : !rows.length && html`<${Empty} title="The filter hides all ${what}" />`];
+}
+
+/**
+ * Names and values, with a filter line.
+ * @param {{label: string, pairs: Record<string, string> | null, actions?: (name: string, value: string) => Children, tools?: Children}} props
+ */
+export function Pairs({ label, pairs, actions, tools }) {
+  const rows = Object.entries(pairs ?? {}).filter((pair) => isSearched(pair.join(" ")));
+  /** @type {import("../../core/list.js").Column<[string, string]>[]} */
+  const columns = [
+    { title: "Name", cell: ([name]) => html`<code title=${name}>${name}</code>` },
+    { title: "Value", kind: "wide wrap", cell: ([, value]) => value },
+  ];
+  if (actions) columns.push({ title: "Actions", kind: "actions", cell: (pair) => actions(...pair) });
+  const what = label.toLowerCase();
+  return html`<${FilterLine} label="Filter ${what}">${tools}<//>
+    ${rows.length
+      ? html`<${Table} label=${label} columns=${columns} rows=${rows} rowKey=${(/** @type {string[]} */ pair) => pair[0]} />`
+      : html`<${Empty} title=${searchText() ? `The filter hides all ${what}` : `No ${what}`} />`}`;
+}
+
+/** @param {{ID: string}} row */
+export const byId = (row) => row.ID;

@@ -1,0 +1,111 @@
+// Evaluations: each is one look of the scheduler at a job.
+import { jobLink, link, namespace, nodeLink, param, setParams } from "../core/address.js";
+import { path } from "../core/api.js";
+import { count, duration, millis, number, short } from "../core/format.js";
+import { List, Table, wordsIn } from "../core/list.js";
+import { Empty, Facts, Id, loaded, Notice, Page, Section, State, Time } from "../core/parts.js";
+import { useRead } from "../core/read.js";
+import { html } from "../lib/core.js";
+import { AllocationList } from "./allocation/list.js";
+import { byId, jobOf, namespaceTag } from "./cluster/parts.js";
+
+/** @import {Column} from "../core/list.js" */
+/** @import {Counts, Evaluation, PlacementFailure} from "./cluster/types.js" */
+
+const STATUSES = ["pending", "blocked", "complete", "failed", "canceled"];
+
+/** @param {Evaluation} it */
+function result({ FailedTGAllocs, StatusDescription }) {
+  const groups = Object.keys(FailedTGAllocs ?? {});
+  if (groups.length) return html`<span class="toned warn">Could not place ${groups.join(", ")}</span>`;
+  return html`<span class="muted" title=${StatusDescription}>${StatusDescription}</span>`;
+}
+
+/** @param {Evaluation} it From its creation to its end, with the time that it waited. */
+function took({ Status, CreateTime, ModifyTime }) {
+  const ms = millis(ModifyTime) - millis(CreateTime);
+  return Status === "pending" || Status === "blocked" ? "" : ms < 1000 ? `${Math.round(ms)} ms` : duration(ms);
+}
+
+/** @type {Column<Evaluation>[]} */
+const COLUMNS = [
+  { title: "Evaluation", cell: (it) => html`<${Id} id=${it.ID} href=${link(["evaluations"], { currentEval: it.ID })} />` },
+  { title: "Job", cell: (it) => html`${jobOf(it)} ${namespaceTag(it.Namespace)}` },
+  { title: "Trigger", cell: (it) => it.TriggeredBy },
+  { title: "Status", cell: (it) => html`<${State} of=${it.Status} />` },
+  { title: "Result", kind: "wide", cell: result },
+  { title: "Took", kind: "number minor", cell: took },
+  { title: "Created", kind: "minor", cell: (it) => html`<${Time} at=${it.CreateTime} />` },
+];
+
+/** @param {PlacementFailure} failure */
+function reasons({ NodesEvaluated, NodePool, ClassFiltered, ConstraintFiltered, DimensionExhausted, QuotaExhausted }) {
+  /** @type {(counts: Counts, text: string) => string[]} */
+  const lines = (counts, text) => Object.entries(counts ?? {}).map(([reason, nodes]) => `${count(nodes, "node")} ${text}: ${reason}`);
+  return [
+    ...(NodesEvaluated ? [] : [`No node is ready and eligible in the job's datacenters and the pool ${NodePool || "default"}`]),
+    ...lines(ConstraintFiltered, "left out"),
+    ...lines(ClassFiltered, "left out, of the class"),
+    ...lines(DimensionExhausted, "without room"),
+    ...(QuotaExhausted ?? []).map((reason) => `The quota is used up: ${reason}`),
+  ];
+}
+
+/** @param {{evaluation: Evaluation}} props */
+function Details({ evaluation: it }) {
+  const related = (it.RelatedEvals ?? []).toSorted((a, b) => a.CreateIndex - b.CreateIndex);
+  /** @param {Evaluation} other */
+  const relation = ({ ID, Status, CreateIndex }) =>
+    Status === "blocked" ? "waits for room" : ID === it.PreviousEval ? "led to this" : CreateIndex < it.CreateIndex ? "earlier" : "later";
+  const explain = html`<a class="button" href=${jobLink({ ID: it.JobID, Namespace: it.Namespace })}>The job as it is now</a>`;
+  return html`${Object.entries(it.FailedTGAllocs ?? {}).map(([group, failure]) => html`
+      <${Notice} tone="warn" title="Could not place ${count(failure.CoalescedFailures + 1, "allocation")} of group ${group}" actions=${explain}>
+        <ul class="plain-list">${reasons(failure).map((reason) => html`<li>${reason}</li>`)}</ul>
+      <//>`)}
+    <${Facts} facts=${[
+      ["ID", html`<${Id} id=${it.ID} />`],
+      ["Job", html`${jobOf(it)} ${namespaceTag(it.Namespace)}`],
+      ["Trigger", it.TriggeredBy],
+      ["Node", it.NodeID && html`<${Id} id=${it.NodeID} href=${nodeLink(it.NodeID)} />`],
+      ["Scheduler", it.Type],
+      ["Priority", number(it.Priority)],
+      ["Created", html`<${Time} at=${it.CreateTime} />`],
+      ["Not before", millis(it.WaitUntil) > 0 && html`<${Time} at=${it.WaitUntil} />`],
+      ["Took", took(it)],
+    ]} />
+    ${related.length > 0 &&
+    html`<${Section} title="Related evaluations">
+      <${Table} label="Related evaluations" columns=${COLUMNS.with(1, { title: "Relation", cell: relation })} rows=${related} rowKey=${byId} />
+    <//>`}
+    <${Section} title="Placed allocations">
+      <${AllocationList} route=${path`/evaluation/${it.ID}/allocations`} params=${{ namespace: it.Namespace }} watch=${[`Allocation:${it.JobID}`]}
+        showNode empty=${html`<p class="muted">No allocation comes from this evaluation.</p>`} />
+    <//>`;
+}
+
+/** @param {{id: string}} props */
+function One({ id }) {
+  /** @type {import("../core/read.js").Read<Evaluation>} */
+  const read = useRead(path`/evaluation/${id}`, { params: { related: true }, watch: ["Evaluation"] });
+  const crumbs = [["Evaluations", link(["evaluations"])]];
+  return html`<${Page} title="Evaluation ${short(id)}" state=${read.data?.Status} note=${read.data?.StatusDescription} crumbs=${crumbs}>
+    ${loaded(read, "the evaluation", (evaluation) => html`<${Details} evaluation=${evaluation} />`)}
+  <//>`;
+}
+
+export default function Evaluations() {
+  if (param("currentEval")) return html`<${One} id=${param("currentEval")} />`;
+  const status = param("status");
+  const choose = (/** @type {{target: HTMLSelectElement}} */ event) => setParams({ status: event.target.value, nextToken: "" });
+  const tools = html`<select aria-label="Status" value=${status} onChange=${choose}>
+    <option value="">Any status</option>${STATUSES.map((it) => html`<option>${it}</option>`)}
+  </select>`;
+  const search = (/** @type {string} */ text) => ({ filter: wordsIn(text, ["JobID", "TriggeredBy", "Status", "ID"]) });
+  const empty = html`<${Empty} title="No ${status} evaluations">
+    <p>Each change of a job, and each failure of its allocations or nodes, makes the scheduler evaluate the job. Old evaluations are removed.</p>
+  <//>`;
+  return html`<${Page} title="Evaluations">
+    <${List} label="Evaluations" route="/evaluations" params=${{ namespace: namespace(), status, reverse: true }} watch=${["Evaluation"]}
+      search=${search} hint="Filter by job, trigger or ID" tools=${tools} columns=${COLUMNS} rowKey=${byId} empty=${empty} />
+  <//>`;
+}

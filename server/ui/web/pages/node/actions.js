@@ -1,0 +1,124 @@
+// The dialogs that change nodes.
+import { get, path, put } from "../../core/api.js";
+import { ask } from "../../core/dialog.js";
+import { count } from "../../core/format.js";
+import { Table } from "../../core/list.js";
+import { Command, loaded, Notice, State, Time } from "../../core/parts.js";
+import { html, useState } from "../../lib/core.js";
+import { entered, Field, namespaceTag, useAnswer } from "../cluster/parts.js";
+
+/** @import {Column} from "../../core/list.js" */
+/** @import {Tone} from "../../core/parts.js" */
+/** @import {DrainMove, NodeKey} from "../cluster/types.js" */
+
+/** In seconds. The API takes 0 for none, and a negative one for at once. */
+const DEADLINES = [["3600", "1 hour"], ["600", "10 minutes"], ["14400", "4 hours"], ["86400", "1 day"], ["0", "None"], ["-1", "Stop all at once"]];
+const PREVIEWED_NODES = 10;
+/** @type {Record<string, Tone>} */
+const OUTCOMES = { moves: "good", stops: "warn", runs_until_deadline: "busy", no_room: "bad" };
+
+/** @param {NodeKey[]} nodes */
+const named = (nodes) => (nodes.length === 1 ? nodes[0].Name : count(nodes.length, "node"));
+
+/** @param {NodeKey[]} nodes */
+const names = (nodes) => nodes.length > 1 && html`<p class="muted">${nodes.map((node) => node.Name).join(", ")}</p>`;
+
+/** @type {(seconds: string, keepsSystemJobs: boolean) => object} */
+const drainBody = (seconds, keepsSystemJobs) => ({ DrainSpec: { Deadline: Number(seconds) * 1e9, IgnoreSystemJobs: keepsSystemJobs } });
+
+/**
+ * Sends `body` to a route of each node. The error names the nodes that refused.
+ * @type {(nodes: NodeKey[], route: string, body: object) => Promise<void>}
+ */
+async function putEach(nodes, route, body) {
+  const results = await Promise.allSettled(nodes.map((node) => put(path`/node/${node.ID}/${route}`, body)));
+  const failed = results.flatMap((it, index) => (it.status === "rejected" ? [{ error: it.reason, name: nodes[index].Name }] : []));
+  if (failed.length === nodes.length) throw failed[0].error;
+  if (failed.length) throw new Error(`Done, except for:\n${failed.map(({ error, name }) => `${name}: ${error.message}`).join("\n")}`);
+}
+
+/** @type {Column<DrainMove>[]} */
+const MOVES = [
+  { title: "Job and group", cell: (it) => html`${it.JobID} <span class="muted">${it.Group}</span> ${namespaceTag(it.Namespace)}` },
+  { title: "Count", kind: "number", cell: (it) => it.Count },
+  { title: "Outcome", cell: (it) => html`<${State} of=${it.Outcome.replaceAll("_", " ")} tone=${OUTCOMES[it.Outcome] ?? "idle"} />` },
+  { title: "Details", kind: "wide wrap", cell: (it) => it.Text },
+];
+
+/** @param {{node: NodeKey, body: object, all: NodeKey[]}} props `all` are the nodes to drain. */
+function Preview({ node, body, all }) {
+  /** @type {import("../../core/read.js").Read<{Moves: DrainMove[] | null}>} */
+  const read = useAnswer(() => put(path`/orch/node/${node.ID}/drain-preview`, body), JSON.stringify(body));
+  return html`${all.length > 1 && html`<h3>${node.Name}</h3>`}${loaded(read, "the preview", ({ Moves }) => {
+    if (!Moves?.length) return html`<p class="muted">No allocation that you may read runs on ${node.Name}.</p>`;
+    const stuck = Moves.reduce((sum, it) => sum + (it.Outcome === "no_room" ? it.Count : 0), 0);
+    const closing = all.filter(({ Name }) => Name !== node.Name && Moves.some((it) => it.Nodes?.includes(Name)));
+    return html`${closing.length > 0 && html`<${Notice} tone="bad" title="This counts on ${named(closing)}, which you also drain" />`}
+      ${stuck > 0 && html`<${Notice} tone="bad" title="No other node has room for ${count(stuck, "allocation")}" />`}
+      <${Table} label="Allocations of ${node.Name}" columns=${MOVES} rows=${Moves} rowKey=${JSON.stringify} />`;
+  })}`;
+}
+
+/** @param {{nodes: NodeKey[]}} props */
+function DrainForm({ nodes }) {
+  const [seconds, setSeconds] = useState(DEADLINES[0][0]);
+  const [keeps, setKeeps] = useState(false);
+  const choose = (/** @type {{target: HTMLSelectElement}} */ event) => setSeconds(event.target.value);
+  return html`<p>A draining node takes no new allocations, and those that it has move to other nodes.</p>
+    ${names(nodes)}
+    <${Field} label="Deadline" name="deadline" options=${DEADLINES} value=${seconds} onChange=${choose} hint="What still runs then is stopped." />
+    <label class="choice"><input type="checkbox" name="keep" checked=${keeps} onChange=${() => setKeeps(!keeps)} />Keep system jobs running</label>
+    ${nodes.length > 1 &&
+    html`<${Notice} tone="warn" title="Each preview assumes that the other nodes stay">
+      <p>Together they may need more room.${nodes.length > PREVIEWED_NODES && ` Only the first ${PREVIEWED_NODES} are shown.`}</p>
+    <//>`}
+    ${nodes.slice(0, PREVIEWED_NODES).map((node) =>
+      html`<${Preview} node=${node} body=${drainBody(seconds, keeps)} all=${nodes} />`)}`;
+}
+
+/** @param {NodeKey[]} nodes */
+export const drain = (nodes) => ask({
+  title: `Drain ${named(nodes)}?`,
+  body: html`<${DrainForm} nodes=${nodes} />`,
+  action: "Drain",
+  danger: true,
+  run: (form) => putEach(nodes, "drain", drainBody(entered(form, "deadline"), form.has("keep"))).then(() => "Drain requested"),
+});
+
+/** @param {NodeKey} node */
+export const cancelDrain = (node) => ask({
+  title: `Cancel the drain of ${node.Name}?`,
+  body: html`<p>Allocations that are still there stay. Those that have moved do not return.</p>
+    <label class="choice"><input type="checkbox" name="eligible" defaultChecked />Take new allocations again</label>`,
+  action: "End the drain",
+  run: (form) => putEach([node], "drain", { DrainSpec: null, MarkEligible: form.has("eligible") }).then(() => "Drain cancelled"),
+});
+
+/** @type {(nodes: NodeKey[], Eligibility: "eligible" | "ineligible") => void} */
+export const setEligibility = (nodes, Eligibility) => ask({
+  title: `Make ${named(nodes)} ${Eligibility}?`,
+  body: html`<p>${Eligibility === "eligible" ? "New allocations may be placed there." : "No new allocations are placed there. Running ones stay."}</p>
+    ${names(nodes)}`,
+  action: `Make ${Eligibility}`,
+  run: () => putEach(nodes, "eligibility", { Eligibility }).then(() => `Made ${named(nodes)} ${Eligibility}`),
+});
+
+export const addNode = () => ask({
+  title: "Add a node",
+  body: html`<p>A machine joins with a token, which is valid for an hour. You get the command to run there.</p>
+    <${Field} label="Number of machines" name="uses" type="number" min="1" max="10000" defaultValue="1" required />`,
+  action: "Create a join token",
+  run: async (form) => {
+    /** @type {string[]} */
+    const servers = await get("/status/peers");
+    /** @type {{Token: string, ExpirationTime: string}} */
+    const { Token, ExpirationTime } = await put("/orch/join-token", { Uses: Number(form.get("uses")) });
+    const isLocal = servers.every((it) => /^(127\.|\[::1\])/.test(it));
+    ask({
+      title: "Run this on the new machine",
+      body: html`<${Command} text="ORCH_JOIN_TOKEN=${Token} orch agent -client -data-dir=/var/lib/orch -servers=${servers.join(",")}" />
+        <p>Run it as root. The token is shown only now, and expires <${Time} at=${ExpirationTime} />.</p>
+        ${isLocal && html`<${Notice} tone="warn" title="The servers have loopback addresses, which other machines cannot reach" />`}`,
+    });
+  },
+});

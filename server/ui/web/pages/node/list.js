@@ -1,0 +1,92 @@
+// The list of nodes.
+import { nodeLink, param } from "../../core/address.js";
+import { quote } from "../../core/api.js";
+import { count, number, short } from "../../core/format.js";
+import { FilterLine, Table } from "../../core/list.js";
+import { Action, Empty, Failure, loaded, Page, State } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html } from "../../lib/core.js";
+import { byId, isSearched, pageOf } from "../cluster/parts.js";
+import { addNode, cancelDrain, drain, setEligibility } from "./actions.js";
+import { reservedCpu, reservedMemory, stateOf, useNodes } from "./room.js";
+
+/** @import {NodeRow, NodeStub} from "../cluster/types.js" */
+
+const WORST_FIRST = ["down", "disconnected", "draining", "initializing", "ineligible", "ready"];
+
+/** @type {Record<string, (node: NodeRow) => number>} Nodes arrive by name, which decides between equals. */
+const RANKS = {
+  name: () => 0,
+  state: (node) => WORST_FIRST.indexOf(stateOf(node)),
+  cpu: (node) => -node.ReservedCPU / (node.CPU || 1),
+  memory: (node) => -node.ReservedMemoryMB / (node.MemoryMB || 1),
+  allocations: (node) => -node.Allocations,
+};
+
+/** @param {NodeStub | undefined} node */
+function drivers(node) {
+  const found = Object.entries(node?.Drivers ?? {}).filter(([, driver]) => driver.Detected);
+  const healthy = found.filter(([, driver]) => driver.Healthy).map(([name]) => name).join(", ");
+  return html`${found.map(([name, it]) => !it.Healthy && html`<span title=${it.HealthDescription}><${State} of=${name} tone="bad" /></span> `)}
+    <span class="muted" title=${healthy}>${healthy}</span>`;
+}
+
+/** @param {NodeRow} node */
+const place = (node) => html`${node.Datacenter} ${node.NodePool !== "default" && html`<span class="tag">${node.NodePool}</span>`}`;
+
+/** @param {NodeRow} node */
+const action = (node) =>
+  node.Draining
+    ? html`<${Action} small label="Cancel drain of ${node.Name}" onClick=${() => cancelDrain(node)}>Cancel drain<//>`
+    : html`<${Action} small label="Drain ${node.Name}" onClick=${() => drain([node])}>Drain<//>`;
+
+/** @param {{nodes: NodeRow[]}} props */
+function NodeTable({ nodes }) {
+  const rank = Object.hasOwn(RANKS, param("sort")) ? RANKS[param("sort")] : RANKS.state;
+  const found = nodes.filter((it) => isSearched([it.Name, short(it.ID), stateOf(it), it.Datacenter, it.NodePool, it.Version, it.Address].join(" ")));
+  found.sort((a, b) => rank(a) - rank(b));
+  const [rows, pager] = pageOf(param("desc") === "true" ? found.toReversed() : found, "nodes");
+  // Drivers are asked for the visible rows only.
+  const filter = `ID matches ${quote(`^(${rows.map((it) => short(it.ID)).sort().join("|")})`)}`;
+  /** @type {import("../../core/read.js").Read<NodeStub[]>} */
+  const stubs = useRead(rows.length ? "/nodes" : null, { params: { filter }, watch: ["Node"], keep: true });
+  /** @type {import("../../core/list.js").Column<NodeRow>[]} */
+  const columns = [
+    { title: "Node", sort: "name", cell: (it) => html`<a href=${nodeLink(it.ID)} title=${it.Address}>${it.Name}</a>` },
+    { title: "State", sort: "state", cell: (it) => html`<${State} of=${stateOf(it)} />` },
+    { title: "Allocations", sort: "allocations", kind: "number", cell: (it) => `${number(it.Allocations)}${it.Draining ? " left" : ""}` },
+    { title: "CPU reserved", sort: "cpu", cell: reservedCpu },
+    { title: "Memory reserved", sort: "memory", cell: reservedMemory },
+    { title: "Place", kind: "minor", cell: place },
+    { title: "Drivers", kind: "minor node-drivers", cell: (it) => drivers(stubs.data?.find((stub) => stub.ID === it.ID)) },
+    { title: "Version", kind: "minor", cell: (it) => it.Version },
+    { title: "Actions", kind: "actions", cell: action },
+  ];
+  /** @type {{label: string, run: (nodes: NodeRow[]) => void}[]} */
+  const bulk = [
+    { label: "Drain", run: drain },
+    { label: "Make ineligible", run: (ticked) => setEligibility(ticked, "ineligible") },
+    { label: "Make eligible", run: (ticked) => setEligibility(ticked, "eligible") },
+  ];
+  const rowName = (/** @type {NodeRow} */ it) => it.Name;
+  return html`<${FilterLine} label="Filter nodes" hint="Filter by name, state, datacenter, pool or version" />
+    ${rows.length > 0 &&
+    html`<${Table} label="Nodes" columns=${columns} rows=${rows} rowKey=${byId} rowName=${rowName} bulk=${bulk} defaultSort="state" />`}
+    ${pager}`;
+}
+
+export default function Nodes() {
+  const read = useNodes();
+  const states = read.data?.Nodes?.map(stateOf) ?? [];
+  const counts = WORST_FIRST.filter((state) => states.includes(state)).map((state) => `${states.filter((it) => it === state).length} ${state}`);
+  const note = states.length > 0 && `${count(states.length, "node")}: ${counts.join(", ")}`;
+  return html`<${Page} title="Nodes" note=${note} actions=${html`<${Action} kind="primary" onClick=${addNode}>Add a node<//>`}>
+    ${loaded(read, "nodes", ({ Nodes: nodes }) => {
+      if (!nodes) return html`<${Failure} error=${{ status: 403, message: "Permission denied" }} what="nodes" />`;
+      if (nodes.length) return html`<${NodeTable} nodes=${nodes} />`;
+      return html`<${Empty} title="No nodes yet">
+        <p>Nodes are the machines that run tasks. “Add a node” gives the command with which one joins.</p>
+      <//>`;
+    })}
+  <//>`;
+}

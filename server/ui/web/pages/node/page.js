@@ -1,0 +1,126 @@
+// One node.
+import { link, nodeLink } from "../../core/address.js";
+import { path, quote } from "../../core/api.js";
+import { bytes, count, duration, megahertz, millis } from "../../core/format.js";
+import { Table } from "../../core/list.js";
+import { Action, Empty, Facts, Id, loaded, Notice, Page, Section, State, Time } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html } from "../../lib/core.js";
+import { AllocationList } from "../allocation/list.js";
+import { LiveChart } from "../charts.js";
+import { AgentLog } from "../cluster/agent_log.js";
+import { Pairs } from "../cluster/parts.js";
+import { cancelDrain, drain, setEligibility } from "./actions.js";
+import { Metadata } from "./metadata.js";
+import { reservedCpu, reservedMemory, share, stateOf, useNodes } from "./room.js";
+
+/** @import {Column} from "../../core/list.js" */
+/** @import {Read} from "../../core/read.js" */
+/** @import {ClusterNode, Driver, HostStats, NodeEvent, NodeVolume} from "../cluster/types.js" */
+
+/** @param {{node: ClusterNode, left?: number}} props */
+function Trouble({ node: { Status, StatusDescription, DrainStrategy: draining, Events }, left }) {
+  const deadline = millis(draining?.ForceDeadline)
+    ? html`What still runs is stopped <${Time} at=${draining?.ForceDeadline} />.`
+    : "It has no deadline.";
+  return html`${["down", "disconnected"].includes(Status) &&
+    html`<${Notice} tone=${Status === "down" ? "bad" : "warn"} title="The node is ${Status}">
+      <p>${StatusDescription || Events?.at(-1)?.Message}</p>
+    <//>`}
+    ${draining &&
+    html`<${Notice} tone="busy" title=${left === undefined ? "Draining" : `Draining: ${count(left, "allocation")} left`}>
+      <p>The drain began <${Time} at=${draining.StartedAt} />. ${deadline} ${draining.IgnoreSystemJobs && "System jobs stay."}</p>
+    <//>`}`;
+}
+
+/** @param {{node: ClusterNode}} props */
+function Summary({ node }) {
+  const room = useNodes().data?.Nodes?.find((it) => it.ID === node.ID);
+  /** @type {Read<HostStats>} */
+  const read = useRead(node.Status === "ready" ? "/client/stats" : null, { params: { node_id: node.ID }, every: 2000 });
+  const stats = read.error ? undefined : read.data;
+  const { LastDrain: last, NodeResources: resources } = node;
+  return html`<${Trouble} node=${node} left=${room?.Allocations} />
+    <${Facts} facts=${[
+      ["ID", html`<${Id} id=${node.ID} />`],
+      ["Address", node.HTTPAddr],
+      ["Datacenter", node.Datacenter],
+      ["Pool", node.NodePool],
+      ["Class", node.NodeClass],
+      ["Version", room?.Version],
+      ["Up for", stats && duration(stats.Uptime * 1000)],
+      ["Last drain", last && !node.DrainStrategy && html`${last.Status} <${Time} at=${last.UpdatedAt} />`],
+      ["CPU reserved", room && reservedCpu(room)],
+      ["Memory reserved", room && reservedMemory(room)],
+    ]} />
+    ${read.error && html`<${Notice} tone="warn" title="The node does not say what it uses"><p>${read.error.message}</p><//>`}
+    ${stats &&
+    html`<${Section} title="Usage of the machine" aside=${html`Disk ${share(stats.AllocDirStats.Used, stats.AllocDirStats.Size, bytes)}`}><div class="columns">
+      <${LiveChart} title="CPU" value=${stats.CPUTicksConsumed} limit=${resources?.Cpu.CpuShares} limitName="total"
+        format=${megahertz} at=${stats.Timestamp} />
+      <${LiveChart} title="Memory" value=${stats.Memory.Used} limit=${stats.Memory.Total} limitName="total" format=${bytes} at=${stats.Timestamp} />
+    </div><//>`}
+    <${Section} title="Allocations">
+      <${AllocationList} route="/allocations" params=${{ namespace: "*", filter: `NodeID == ${quote(node.ID)}` }} watch=${["Allocation"]} showJob
+        showNode=${false} empty=${html`<${Empty} title="No allocations"><p>The scheduler has placed nothing here that you may read.</p><//>`} />
+    <//>`;
+}
+
+/** @type {Column<NodeEvent>[]} */
+const EVENTS = [
+  { title: "Time", cell: (it) => html`<${Time} at=${it.Timestamp} />` },
+  { title: "Subsystem", cell: (it) => it.Subsystem },
+  { title: "Event", kind: "wide wrap", cell: (it) => html`${it.Message} <span class="muted">${Object.values(it.Details ?? {}).join(", ")}</span>` },
+];
+
+/** @type {Column<[string, Driver]>[]} */
+const DRIVERS = [
+  { title: "Driver", cell: ([name]) => name },
+  { title: "State", cell: ([, it]) => html`<${State} of=${it.Detected ? (it.Healthy ? "healthy" : "unhealthy") : "not detected"} />` },
+  { title: "Details", kind: "wide wrap", cell: ([, it]) => it.HealthDescription },
+];
+
+/** @type {Column<NodeVolume>[]} */
+const VOLUMES = [
+  { title: "Volume", cell: (it) => (it.ID ? html`<a href=${link(["storage"], { search: it.ID, namespace: "*" })}>${it.Name}</a>` : it.Name) },
+  { title: "Kind", cell: (it) => (it.ID ? "dynamic" : "configured") },
+  { title: "Access", cell: (it) => (it.ReadOnly ? "read only" : "read and write") },
+  { title: "Path", kind: "wide wrap", cell: (it) => html`<code>${it.Path}</code>` },
+];
+
+/** @type {<T>(label: string, columns: Column<T>[], rows: T[], hint: string) => unknown} */
+const table = (label, columns, rows, hint) =>
+  rows.length
+    ? html`<${Table} label=${label} columns=${columns} rows=${rows} rowKey=${JSON.stringify} />`
+    : html`<${Empty} title="No ${label.toLowerCase()}"><p>${hint}</p><//>`;
+
+/** @type {[path: string, title: string, content: (node: ClusterNode) => unknown][]} */
+const TABS = [
+  ["", "Overview", (node) => html`<${Summary} node=${node} />`],
+  ["events", "Events", (node) => table("Events", EVENTS, node.Events?.toReversed() ?? [], "Drains and missed heartbeats appear here.")],
+  ["drivers", "Drivers", (node) => table("Drivers", DRIVERS, Object.entries(node.Drivers ?? {}), "The node's configuration turns all off.")],
+  ["volumes", "Volumes", (node) => table("Volumes", VOLUMES, Object.values(node.HostVolumes ?? {}), "Create one on the page Volumes.")],
+  ["attributes", "Attributes", (node) => html`<${Pairs} label="Attributes" pairs=${node.Attributes} />`],
+  ["metadata", "Metadata", (node) => html`<${Metadata} node=${node} />`],
+  ["monitor", "Agent log", (node) => html`<${AgentLog} target=${{ node_id: node.ID }} />`],
+];
+
+/** @param {{id: string, tab: string}} props */
+export default function NodePage({ id, tab }) {
+  /** @type {Read<ClusterNode>} */
+  const read = useRead(path`/node/${id}`, { watch: [`Node:${id}`] });
+  const node = read.data;
+  const crumbs = [["Nodes", link(["clients"])]];
+  if (!node) return html`<${Page} title="Node" crumbs=${crumbs}>${loaded(read, "the node", () => null)}<//>`;
+  const [Draining, Eligible] = [!!node.DrainStrategy, node.SchedulingEligibility === "eligible"];
+  const other = Eligible ? "ineligible" : "eligible";
+  const actions = Draining
+    ? html`<${Action} onClick=${() => cancelDrain(node)}>Cancel drain<//>`
+    : html`<${Action} onClick=${() => setEligibility([node], other)}>Make ${other}<//>
+        <${Action} kind="danger" onClick=${() => drain([node])}>Drain<//>`;
+  const tabs = TABS.map(([part, title]) => [title, part ? nodeLink(id, part) : nodeLink(id)]);
+  const state = stateOf({ Status: node.Status, Draining, Eligible });
+  return html`<${Page} title=${node.Name} state=${state} crumbs=${crumbs} actions=${actions} tabs=${tabs}>
+    ${(TABS.find(([part]) => part === tab) ?? TABS[0])[2](node)}
+  <//>`;
+}

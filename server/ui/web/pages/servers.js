@@ -1,0 +1,148 @@
+// The servers: who leads, how far the others lag, and the brake.
+import { link, nodeLink } from "../core/address.js";
+import { put, request } from "../core/api.js";
+import { ask } from "../core/dialog.js";
+import { count, duration, number } from "../core/format.js";
+import { Table } from "../core/list.js";
+import { Action, Empty, Facts, loaded, Notice, Page, Section, State, Time } from "../core/parts.js";
+import { useRead } from "../core/read.js";
+import { html } from "../lib/core.js";
+import { AgentLog } from "./cluster/agent_log.js";
+import { byId, none, Pairs } from "./cluster/parts.js";
+
+/** @import {Column} from "../core/list.js" */
+/** @import {Read} from "../core/read.js" */
+/** @import {AutopilotHealth, Brake, HeldNode, Member, ServerHealth} from "./cluster/types.js" */
+
+/** @typedef {Member & {address: string, isLeader: boolean, health?: ServerHealth, lag: number}} Server */
+
+/** Nothing about servers is in the event stream. */
+const POLLED = { every: 2000 };
+
+/** Any server lists the members, also without a leader. Only the leader knows their health. */
+function useServers() {
+  /** @type {Read<{Members: Member[]}>} */
+  const members = useRead("/agent/members", POLLED);
+  /** @type {Read<string>} */
+  const leader = useRead("/status/leader", POLLED);
+  /** @type {Read<AutopilotHealth>} */
+  const { data, error } = useRead("/operator/autopilot/health", POLLED);
+  // An unhealthy cluster answers with status 429 and the usual body.
+  /** @type {AutopilotHealth | undefined} */
+  const cluster = !error ? data : error.status === 429 && error.message.startsWith("{") ? JSON.parse(error.message) : undefined;
+  const newest = cluster?.Servers.find((it) => it.Leader)?.LastIndex ?? 0;
+  const servers = (members.data?.Members ?? []).toSorted((a, b) => a.Name.localeCompare(b.Name)).map((member) => {
+    const address = `${member.Addr.includes(":") ? `[${member.Addr}]` : member.Addr}:${member.Tags?.port ?? member.Port}`;
+    const health = cluster?.Servers.find((it) => it.Name === member.Name);
+    return { ...member, address, health, isLeader: health?.Leader ?? leader.data === address, lag: Math.max(newest - (health?.LastIndex ?? 0), 0) };
+  });
+  return { members, servers, cluster, error: cluster ? undefined : error };
+}
+
+/** @param {Server} it */
+const stateOf = ({ Status, health }) => (Status !== "alive" || !health ? Status : health.Healthy ? "healthy" : "unhealthy");
+/** @param {Server} it */
+const roleOf = ({ isLeader, health }) => (isLeader ? html`<strong>leader</strong>` : !health ? none : health.Voter ? "voter" : "non-voter");
+
+/** @param {Server} server */
+const transfer = ({ Name, health }) => ask({
+  title: `Make ${Name} the leader?`,
+  body: html`<p>Changes wait for a moment while the servers elect it. Tasks keep running.</p>`,
+  action: "Transfer leadership",
+  run: () => put("/operator/raft/transfer-leadership", undefined, { id: health?.ID }).then(() => "Leadership transferred"),
+});
+
+/** @param {Server} it */
+const transferButton = (it) =>
+  !it.isLeader && it.health?.Voter && it.health.Healthy &&
+  html`<${Action} small label="Make leader: ${it.Name}" onClick=${() => transfer(it)}>Make leader<//>`;
+
+const backUp = () => ask({
+  title: "Download a backup?",
+  body: html`<p>It holds the whole state of the cluster, so keep it as you keep a secret. <code>orch operator snapshot restore</code> reads it.</p>`,
+  action: "Download",
+  run: async () => {
+    const href = URL.createObjectURL(await (await request("/operator/snapshot")).blob());
+    const download = `orch-${new Date().toISOString().slice(0, 19).replaceAll(":", "")}.snap`;
+    Object.assign(document.createElement("a"), { href, download }).click();
+    // The browser reads the blob after the click has returned.
+    setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  },
+});
+
+/** @type {Column<Server>[]} */
+const COLUMNS = [
+  { title: "Server", cell: (it) => html`<a href=${link(["servers", it.Name])}>${it.Name}</a>` },
+  { title: "State", cell: (it) => html`<${State} of=${stateOf(it)} />` },
+  { title: "Role", cell: roleOf },
+  { title: "Entries behind", kind: "number", cell: (it) => (it.health && !it.isLeader ? number(it.lag) : none) },
+  { title: "Last contact", kind: "number", cell: (it) => (it.health && !it.isLeader ? it.health.LastContact.replace(/\.\d+/, "") : none) },
+  { title: "Address", kind: "minor", cell: (it) => html`<code>${it.address}</code>` },
+  { title: "Datacenter", kind: "minor", cell: (it) => it.Tags?.dc },
+  { title: "Version", kind: "minor", cell: (it) => it.health?.Version ?? it.Tags?.build },
+  {
+    title: "Actions",
+    kind: "actions",
+    cell: (it) => html`${transferButton(it)}<a class="button small" data-key="l" href=${link(["servers", it.Name, "monitor"])}>Log</a>`,
+  },
+];
+
+/** @type {Column<HeldNode>[]} */
+const HELD = [
+  { title: "Node", kind: "wide", cell: (it) => html`<a href=${nodeLink(it.ID)}>${it.Name}</a>` },
+  { title: "Held since", cell: (it) => html`<${Time} at=${it.Since} />` },
+];
+
+function BrakeSection() {
+  /** @type {Read<Brake>} */
+  const { data, error, reload } = useRead("/operator/brake", POLLED);
+  if (!data || error) return null;
+  const held = data.Held ?? [];
+  const release = () => ask({
+    title: "Release the brake?",
+    body: html`<p>Marks ${count(held.length, "node")} as down now. Their allocations are lost, and replaced on other nodes.</p>`,
+    action: "Release",
+    danger: true,
+    run: () => put("/operator/brake/release").then(reload),
+  });
+  return html`<${Section} title="Brake" aside=${held.length > 0 && html`<${Action} kind="danger" onClick=${release}>Release the brake<//>`}>
+    <p class="muted">When many nodes fall silent at once, the network is the likely cause. The brake limits how many are marked down.</p>
+    <${Facts} facts=${[
+      ["State", html`<${State} of=${held.length ? `holds ${count(held.length, "node")}` : "holds no node"} tone=${held.length ? "warn" : "good"} />`],
+      ["May be marked down now", `${Math.floor(data.Tokens)} of ${number(data.Capacity)}`],
+      ["Holds a node at most", duration(data.Hold / 1e6)],
+    ]} />
+    ${held.length > 0 && html`<${Table} label="Held nodes" columns=${HELD} rows=${held} rowKey=${byId} />`}
+  <//>`;
+}
+
+/** @param {{cluster: AutopilotHealth}} props */
+function Quorum({ cluster: { Healthy, FailureTolerance, Servers } }) {
+  const subject = !Healthy ? "Not all servers are" : Servers.length === 1 ? "The only server is" : `All ${Servers.length} servers are`;
+  const text = FailureTolerance
+    ? `The cluster keeps a leader if ${count(FailureTolerance, "more server fails", "more servers fail")}.`
+    : "If one more voter fails, nothing can be changed until it returns. Three healthy servers survive the loss of one.";
+  return html`<${Notice} tone=${!Healthy ? "warn" : FailureTolerance ? "good" : "idle"} title="${subject} healthy"><p>${text}</p><//>`;
+}
+
+/** @param {{name?: string, tab?: string}} props */
+export default function Servers({ name, tab }) {
+  const { members, servers, cluster, error } = useServers();
+  if (!name) {
+    return html`<${Page} title="Servers" actions=${html`<button type="button" class="button" onClick=${backUp}>Download a backup</button>`}>
+      ${loaded(members, "the servers", () => html`${cluster && html`<${Quorum} cluster=${cluster} />`}
+        ${error && html`<${Notice} tone="idle" title="Health and lag are not known"><p>The agent says: ${error.message}</p><//>`}
+        <${Table} label="Servers" columns=${COLUMNS} rows=${servers} rowKey=${(/** @type {Server} */ it) => it.Name} />
+        <${BrakeSection} />`)}
+    <//>`;
+  }
+  const server = servers.find((it) => it.Name === name);
+  const tabs = [["Overview", link(["servers", name])], ["Agent log", link(["servers", name, "monitor"])]];
+  const details = () => server
+    ? html`<${Facts} facts=${[["Role", roleOf(server)], ["Address", server.address], ["Raft index", server.health?.LastIndex]]} />
+        <${Pairs} label="Tags" pairs=${server.Tags} />`
+    : html`<${Empty} title="No server has this name" />`;
+  return html`<${Page} title=${name} state=${server && stateOf(server)} crumbs=${[["Servers", link(["servers"])]]} tabs=${tabs}>
+    ${tab === "monitor" ? html`<${AgentLog} target=${{ server_id: name }} />` : loaded(members, "the server", details)}
+  <//>`;
+}

@@ -1,0 +1,57 @@
+// The certificates of the ingress, which are kept in variables.
+import { get } from "../../core/api.js";
+import { count } from "../../core/format.js";
+import { Table } from "../../core/list.js";
+import { Command, Empty, loaded, State } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html } from "../../lib/core.js";
+import { pageOf, useAnswer } from "../cluster/parts.js";
+import { variableLink, variableRoute } from "../variables/shared.js";
+import { readCertificate } from "./x509.js";
+
+/** @import {Variable} from "../cluster/types.js" */
+
+/** @typedef {{variable: Variable, found?: ReturnType<typeof readCertificate>, problem: string}} Row */
+
+const FOLDER = "ingress/certificates/";
+const DAY_MS = 86_400_000;
+
+/** @param {Variable} variable The answer also has the private key, which is dropped here. */
+const open = (variable) => get(variableRoute(variable.Path), { stale: true }).then(
+  (/** @type {Variable} */ { Items }) => ({ variable, found: readCertificate(Items?.certificate ?? ""), problem: "It has no certificate in PEM" }),
+  (/** @type {Error} */ error) => ({ variable, problem: error.message }),
+);
+
+/** @param {Row} row */
+function timeLeft({ found }) {
+  if (!found) return html`<${State} of="unknown" />`;
+  const [left, lifetime] = [Date.parse(found.ends) - Date.now(), Date.parse(found.ends) - Date.parse(found.begins)];
+  if (left < 0) return html`<${State} of="expired" />`;
+  // ACME renews when a third is left, so a sixth means that renewals fail.
+  return html`<${State} of=${count(Math.floor(left / DAY_MS), "day")} tone=${left < Math.min(lifetime / 6, 30 * DAY_MS) ? "warn" : "good"} />`;
+}
+
+/** @type {import("../../core/list.js").Column<Row>[]} */
+const COLUMNS = [
+  { title: "Variable", cell: ({ variable }) => html`<a href=${variableLink(variable)}>${variable.Path.slice(FOLDER.length)}</a>` },
+  { title: "Time left", cell: timeLeft },
+  { title: "Names", kind: "wide wrap", cell: ({ found, problem }) => found?.names.join(", ") ?? html`<span class="muted">${problem}</span>` },
+  { title: "Issuer", kind: "minor", cell: ({ found }) => found?.issuer },
+  { title: "Expires", kind: "minor", cell: ({ found }) => found?.ends.slice(0, 10) },
+];
+
+export function Certificates() {
+  /** @type {import("../../core/read.js").Read<Variable[]>} */
+  const listed = useRead("/vars", { params: { prefix: FOLDER }, watch: ["Variable"] });
+  const [shown, pager] = pageOf(listed.data ?? [], "certificates");
+  const opened = useAnswer(() => Promise.all(shown.map(open)), shown.map((it) => `${it.Path} ${it.ModifyIndex}`).join());
+  return loaded(listed, "the variables with certificates", () =>
+    shown.length
+      ? loaded(opened, "certificates", (rows) => html`
+          <${Table} label="Certificates" columns=${COLUMNS} rows=${rows} rowKey=${(/** @type {Row} */ it) => it.variable.Path} />${pager}
+          <p class="muted">Certificates in files of nodes are not listed.</p>`)
+      : html`<${Empty} title="No certificates">
+          <p>None exists that your token may list. The servers order them if they have an <code>acme</code> block. Or store your own:</p>
+          <${Command} text="orch var put ${FOLDER}example_com certificate=@example.com.pem key=@example.com.key" />
+        <//>`);
+}

@@ -1,0 +1,140 @@
+// Variables: their paths as folders, and one variable.
+import { jobLink, link, namespace, navigate, param, settings, splitNamespace } from "../../core/address.js";
+import { get, remove } from "../../core/api.js";
+import { ask } from "../../core/dialog.js";
+import { count } from "../../core/format.js";
+import { FilterLine, searchText, Table, wordsIn } from "../../core/list.js";
+import { Action, Command, Copy, Empty, Facts, loaded, Page, Section, Time } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html, useState } from "../../lib/core.js";
+import { namespaceTag, pageOf, useAnswer } from "../cluster/parts.js";
+import { Editor } from "./editor.js";
+import { concealed, crumbsOf, folderLink, showButton, variableLink, variableRoute } from "./shared.js";
+
+/** @import {Column} from "../../core/list.js" */
+/** @import {Read} from "../../core/read.js" */
+/** @import {Variable} from "../cluster/types.js" */
+/** @import {VariableKey} from "./shared.js" */
+
+/** @typedef {{name: string, href: string, changed: number, variable?: Variable, size: number}} Entry A variable, or a folder of `size` variables. */
+
+const LISTED_VARIABLES = 2000;
+
+/** @type {(variables: Variable[], prefix: string, isFlat: boolean) => Entry[]} Folders come first. */
+function entriesOf(variables, prefix, isFlat) {
+  /** @type {Map<string, Entry>} */
+  const folders = new Map();
+  const leaves = [];
+  for (const variable of variables) {
+    const name = variable.Path.slice(prefix.length);
+    const folder = isFlat ? "" : name.slice(0, Math.max(name.indexOf("/"), 0));
+    if (folder) {
+      const { size = 0, changed = 0 } = folders.get(folder) ?? {};
+      const href = folderLink(prefix + folder, param("namespace"));
+      folders.set(folder, { name: `${folder}/`, href, size: size + 1, changed: Math.max(changed, variable.ModifyTime) });
+    } else {
+      leaves.push({ name: name || variable.Path, href: variableLink(variable), size: 1, changed: variable.ModifyTime, variable });
+    }
+  }
+  return [...[...folders.values()].sort((a, b) => a.name.localeCompare(b.name)), ...leaves];
+}
+
+/** @type {Column<Entry>[]} */
+const ENTRIES = [
+  { title: "Path", kind: "wide", cell: (it) => html`<a href=${it.href}>${it.name}</a> ${it.variable && namespaceTag(it.variable.Namespace)}` },
+  { title: "Holds", cell: (it) => html`<span class="muted">${it.variable ? it.variable.Lock && "a lock" : count(it.size, "variable")}</span>` },
+  { title: "Changed", cell: (it) => html`<${Time} at=${it.changed} />` },
+];
+
+/** @param {{folder: string}} props */
+function Folder({ folder }) {
+  const [prefix, text] = [folder && `${folder}/`, searchText().trim()];
+  const params = { namespace: namespace(), prefix, filter: wordsIn(text, ["Path"]), per_page: LISTED_VARIABLES };
+  /** @type {Read<Variable[]>} */
+  const read = useRead("/vars", { params, watch: ["Variable"], keep: true });
+  const create = link(["variables", "new"], { path: prefix, namespace: param("namespace") });
+  const actions = !settings.readOnly && html`<a class="button primary" href=${create}>Create a variable</a>`;
+  const [rows, pager] = pageOf(entriesOf(read.data ?? [], prefix, !!text), "variables");
+  const list = () => html`${rows.length > 0 &&
+    html`<${Table} label="Variables" columns=${ENTRIES} rows=${rows} rowKey=${(/** @type {Entry} */ it) => it.href} />`}${pager}
+    ${read.headers?.get("X-Nomad-NextToken") && html`<p class="muted">These are the first 2,000 variables. Type a path to find the others.</p>`}`;
+  const title = folder ? `${folder.split("/").at(-1)}/` : "Variables";
+  return html`<${Page} title=${title} crumbs=${folder ? crumbsOf(folder) : undefined} actions=${actions}>
+    ${read.data?.length === 0 && !text
+      ? html`<${Empty} title="No variables here">
+          <p>Variables hold secrets and settings, encrypted, for the templates of tasks. None exists here that your token may list.</p>
+          <${Command} text="orch var put ${prefix || "nomad/jobs/"}web password=secret" />
+        <//>`
+      : html`<${FilterLine} label="Find variables" hint="Find by any part of the path" />${loaded(read, "variables", list)}`}
+  <//>`;
+}
+
+/** @param {Variable} variable */
+const destroy = ({ Path, Namespace, ModifyIndex }) => ask({
+  title: `Delete ${Path}?`,
+  body: html`<p>Its values cannot be restored. Tasks whose templates need it cannot start without it.</p>`,
+  action: "Delete",
+  danger: true,
+  run: async () => {
+    await remove(variableRoute(Path), { namespace: Namespace, cas: ModifyIndex }).catch((error) => {
+      throw error.status === 409 ? new Error("The variable is locked, or was changed meanwhile: look at it again") : error;
+    });
+    navigate(folderLink(Path.split("/").slice(0, -1).join("/")));
+    return `Deleted ${Path}`;
+  },
+});
+
+/** @param {{variable: Variable}} props */
+function Items({ variable: { Path, Namespace, Items: items, Lock, CreateTime, ModifyTime } }) {
+  const [isShown, setShown] = useState(false);
+  const job = /^nomad\/jobs\/([^/]+)/.exec(Path)?.[1];
+  const rows = Object.entries(items ?? {});
+  /** @type {Column<[string, string]>[]} */
+  const columns = [
+    { title: "Key", cell: ([name]) => html`<code title=${name}>${name}</code>` },
+    { title: "Value", kind: "wide wrap", cell: ([, value]) => concealed(value, isShown) },
+    { title: "Actions", kind: "actions", cell: ([name, value]) => html`<${Copy} text=${value} what="the value of ${name}" />` },
+  ];
+  return html`<${Facts} facts=${[
+      ["Path", html`<span class="id">${Path}<${Copy} text=${Path} what="the path" /></span>`],
+      ["Namespace", Namespace],
+      ["For the job", job && html`<a href=${jobLink({ ID: job, Namespace })}>${job}</a>`],
+      ["Lock", Lock && "held"],
+      ["Created", html`<${Time} at=${CreateTime} />`],
+      ["Changed", html`<${Time} at=${ModifyTime} />`],
+    ]} />
+    ${rows.length > 0 &&
+    html`<${Section} title="Items" aside=${showButton(isShown, setShown)}>
+      <${Table} label="Items" columns=${columns} rows=${rows} rowKey=${(/** @type {string[]} */ it) => it[0]} />
+    <//>`}`;
+}
+
+/** @param {VariableKey} props */
+function One({ Path, Namespace }) {
+  /** @type {Read<Variable>} */
+  const read = useRead(variableRoute(Path), { params: { namespace: Namespace }, watch: [`Variable:${Path}`] });
+  const { data } = read;
+  const actions = data && !settings.readOnly &&
+    html`<a class="button" href=${variableLink(data, "edit")}>Edit</a><${Action} kind="danger" onClick=${() => destroy(data)}>Delete<//>`;
+  return html`<${Page} title=${Path.split("/").at(-1)} crumbs=${crumbsOf(Path)} actions=${actions}>
+    ${loaded(read, "the variable", (variable) => html`<${Items} variable=${variable} />`)}
+  <//>`;
+}
+
+/** @param {VariableKey} props */
+function Edit({ Path, Namespace }) {
+  /** @type {Read<Variable>} */
+  const read = useAnswer(() => get(variableRoute(Path), { namespace: Namespace }), `${Path}@${Namespace}`);
+  return html`<${Page} title="Edit ${Path.split("/").at(-1)}" crumbs=${crumbsOf(Path)} note="In the namespace ${Namespace}">
+    ${loaded(read, "the variable", (stored) => html`<${Editor} stored=${stored} />`)}
+  <//>`;
+}
+
+/** @param {{rest: string}} props `path/FOLDER`, `new`, `var/PATH@NAMESPACE`, or that with `/edit`. */
+export default function Variables({ rest }) {
+  if (rest === "new" && !settings.readOnly) return html`<${Page} title="Create a variable" crumbs=${crumbsOf("")}><${Editor} /><//>`;
+  if (!rest.startsWith("var/")) return html`<${Folder} folder=${rest.startsWith("path/") ? rest.slice("path/".length) : ""} />`;
+  const edited = /^var\/(.*@[^/]*)\/edit$/.exec(rest)?.[1];
+  const { ID, Namespace } = splitNamespace(edited ?? rest.slice("var/".length));
+  return html`<${edited && !settings.readOnly ? Edit : One} Path=${ID} Namespace=${Namespace} />`;
+}

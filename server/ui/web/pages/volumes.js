@@ -1,0 +1,173 @@
+// Host volumes, and the claims of groups on them.
+import { allocationLink, link, namespace, navigate, nodeLink, splitNamespace } from "../core/address.js";
+import { path, put, quote, remove } from "../core/api.js";
+import { ask } from "../core/dialog.js";
+import { bytes } from "../core/format.js";
+import { List, Table, wordsIn } from "../core/list.js";
+import { Action, Command, Empty, Facts, Id, loaded, Page, Section, State, Time } from "../core/parts.js";
+import { useRead } from "../core/read.js";
+import { html } from "../lib/core.js";
+import { byId, entered, Field, jobOf, namespaceTag, tags } from "./cluster/parts.js";
+
+/** @import {Column} from "../core/list.js" */
+/** @import {Read} from "../core/read.js" */
+/** @import {Claim, Named, NodeKey, Volume, VolumeUser} from "./cluster/types.js" */
+
+const ACCESS_MODES = [
+  ["single-node-writer", "Any number of writers"],
+  ["single-node-single-writer", "One writer, as for a database"],
+  ["single-node-reader-only", "Readers only"],
+];
+
+/** @type {(ID: string, Namespace: string) => string} */
+const volumeLink = (ID, Namespace) => link(["storage", "volumes", "dynamic", `${ID}@${Namespace}`]);
+/** @param {Volume} it */
+const capacity = (it) => (it.CapacityBytes ? bytes(it.CapacityBytes) : "not limited");
+
+/** The names of nodes, where the token may read them. */
+function useNodeNames() {
+  /** @type {Read<NodeKey[]>} */
+  const { data = [] } = useRead("/nodes", { params: { per_page: 200 } });
+  const nodeOf = (/** @type {Volume} */ { NodeID }) => {
+    const name = data.find((node) => node.ID === NodeID)?.Name;
+    return name ? html`<a href=${nodeLink(NodeID)}>${name}</a>` : html`<${Id} id=${NodeID} href=${nodeLink(NodeID)} />`;
+  };
+  return { nodes: data, nodeOf };
+}
+
+function VolumeFields() {
+  /** @type {Read<Named[]>} */
+  const { data = [] } = useRead("/namespaces");
+  const namespaces = new Set([namespace() === "*" ? "default" : namespace(), ...data.map((it) => it.Name)]);
+  const nodes = useNodeNames().nodes.map((it) => [it.ID, it.Name]).sort((a, b) => a[1].localeCompare(b[1]));
+  return html`<p>Makes a directory on one node. Groups that ask for it by its name run only there.</p>
+    <${Field} label="Name" name="name" required />
+    <div class="field-pair">
+      <${Field} label="Namespace" name="namespace" options=${[...namespaces].map((name) => [name])} />
+      <${Field} label="Node" name="node" options=${[["", "Any"], ...nodes]} />
+    </div>
+    <${Field} label="Access" name="mode" options=${ACCESS_MODES} />
+    <${Field} label="Owner's user ID" name="uid" type="number" min="0" hint="Default: the agent's user. Tasks of the driver exec run as 65534." />`;
+}
+
+const create = () => ask({
+  title: "Create a volume",
+  body: html`<${VolumeFields} />`,
+  action: "Create",
+  run: async (form) => {
+    const [Name, Namespace, NodeID, AccessMode, uid] = ["name", "namespace", "node", "mode", "uid"].map((name) => entered(form, name));
+    const RequestedCapabilities = [{ AccessMode, AttachmentMode: "file-system" }];
+    const wanted = { Name, Namespace, NodeID, PluginID: "mkdir", RequestedCapabilities, Parameters: uid ? { uid } : {} };
+    /** @type {{Volume: Volume}} */
+    const answer = await put("/volume/host/create", { Volume: wanted }, { namespace: Namespace });
+    navigate(volumeLink(answer.Volume.ID, Namespace));
+  },
+});
+
+/** @param {Volume} volume */
+const destroy = ({ ID, Name, Namespace, PluginID, HostPath }) => ask({
+  title: `Delete ${Name}?`,
+  body: html`<p>${PluginID ? "Deletes all data in" : "The cluster forgets the volume. The data stays in"} <code>${HostPath}</code>.</p>`,
+  action: "Delete",
+  danger: true,
+  typeName: Name,
+  run: async () => {
+    await remove(path`/volume/host/${ID}`, { namespace: Namespace });
+    navigate(link(["storage"]));
+    return `Deleted ${Name}`;
+  },
+});
+
+/** @param {Claim} claim */
+const free = ({ ID, Namespace, JobID, VolumeName }) => ask({
+  title: `Free the claim of ${JobID} on ${VolumeName}?`,
+  body: html`<p>The next allocation of this instance may get another volume of that name, with other data. Nothing is deleted.</p>`,
+  action: "Free",
+  danger: true,
+  run: () => remove(path`/volumes/claim/${ID}`, { namespace: Namespace }).then(() => "Claim freed"),
+});
+
+/** @type {Column<Claim>[]} */
+const CLAIMS = [
+  { title: "Volume", cell: (it) => html`<a href=${volumeLink(it.VolumeID, it.Namespace)}>${it.VolumeName}</a> ${namespaceTag(it.Namespace)}` },
+  { title: "Job and group", kind: "wide", cell: (it) => html`${jobOf(it)} <span class="muted">${it.TaskGroupName}</span>` },
+  { title: "Last allocation", cell: (it) => html`<${Id} id=${it.AllocID} href=${allocationLink(it.AllocID)} />` },
+  {
+    title: "Actions",
+    kind: "actions",
+    cell: (it) => html`<${Action} small label="Free the claim of ${it.JobID}" onClick=${() => free(it)}>Free<//>`,
+  },
+];
+
+/** @type {Column<VolumeUser>[]} */
+const USERS = [
+  { title: "Allocation", cell: (it) => html`<${Id} id=${it.ID} href=${allocationLink(it.ID)} />` },
+  { title: "State", cell: (it) => html`<${State} of=${it.ClientStatus} />` },
+  { title: "Job and group", kind: "wide", cell: (it) => html`${jobOf(it)} <span class="muted">${it.TaskGroup}</span>` },
+];
+
+/** @param {{ID: string, Namespace: string}} props */
+function One({ ID, Namespace }) {
+  /** @type {Read<Volume>} */
+  const read = useRead(path`/volume/host/${ID}`, { params: { namespace: Namespace }, watch: [`HostVolume:${ID}`, "Allocation"] });
+  /** @type {Read<Claim[]>} */
+  const claims = useRead("/volumes/claims", { params: { namespace: Namespace, filter: `VolumeID == ${quote(ID)}` }, watch: [`VolumeClaim:${ID}`] });
+  const { nodeOf } = useNodeNames();
+  const { data } = read;
+  const actions = data && html`<${Action} kind="danger" onClick=${() => destroy(data)}>Delete<//>`;
+  return html`<${Page} title=${data?.Name ?? "Volume"} state=${data?.State} crumbs=${[["Volumes", link(["storage"])]]} actions=${actions}>
+    ${loaded(read, "the volume", (it) => html`<${Facts} facts=${[
+        ["ID", html`<${Id} id=${it.ID} />`],
+        ["Namespace", it.Namespace],
+        ["Node", nodeOf(it)],
+        ["Capacity", capacity(it)],
+        ["Requested", !!it.RequestedCapacityMinBytes && bytes(it.RequestedCapacityMinBytes)],
+        ["Access", tags(it.RequestedCapabilities?.map((mode) => mode.AccessMode))],
+        ["Created", html`<${Time} at=${it.CreateTime} />`],
+        ["Directory", it.HostPath && html`<code>${it.HostPath}</code>`],
+      ]} />
+      <${Section} title="Allocations">
+        ${it.Allocations?.length
+          ? html`<${Table} label="Allocations" columns=${USERS} rows=${it.Allocations} rowKey=${byId} />`
+          : html`<p class="muted">No allocation uses it. A group asks for it with a <code>volume</code> block whose source is ${it.Name}.</p>`}
+      <//>
+      ${!!claims.data?.length &&
+      html`<${Section} title="Claims"><${Table} label="Claims" columns=${CLAIMS} rows=${claims.data} rowKey=${byId} /><//>`}`)}
+  <//>`;
+}
+
+function VolumeList() {
+  const { nodeOf } = useNodeNames();
+  /** @type {Column<Volume>[]} */
+  const columns = [
+    { title: "Volume", kind: "wide", cell: (it) => html`<a href=${volumeLink(it.ID, it.Namespace)}>${it.Name}</a> ${namespaceTag(it.Namespace)}` },
+    { title: "State", cell: (it) => html`<${State} of=${it.State} tone=${it.State === "unavailable" ? "bad" : undefined} />` },
+    { title: "Node", cell: nodeOf },
+    { title: "Capacity", cell: capacity },
+    { title: "Plugin", kind: "minor", cell: (it) => it.PluginID || "registered" },
+    { title: "Created", kind: "minor", cell: (it) => html`<${Time} at=${it.CreateTime} />` },
+  ];
+  const empty = html`<${Empty} title="No volumes">
+    <p>A volume is a directory of a node whose data outlives allocations. Those in a node's configuration are on the page of that node.</p>
+    <${Command} text="orch volume init" />
+  <//>`;
+  return html`<${List} label="Volumes" route="/volumes" params=${{ namespace: namespace(), type: "host" }} watch=${["HostVolume", "Node"]}
+    search=${(/** @type {string} */ text) => ({ filter: wordsIn(text, ["Name", "State", "ID"]) })}
+    columns=${columns} rowKey=${byId} empty=${empty} />`;
+}
+
+const ClaimList = () => html`<${List} label="Claims" route="/volumes/claims" params=${{ namespace: namespace() }} watch=${["VolumeClaim"]}
+  search=${(/** @type {string} */ text) => ({ filter: wordsIn(text, ["VolumeName", "JobID", "TaskGroupName"]) })} columns=${CLAIMS} rowKey=${byId}
+  empty=${html`<${Empty} title="No claims">
+    <p>With <code>sticky = true</code>, each instance of a group claims the volume that it used first.</p>
+  <//>`} />`;
+
+/** @param {{rest: string}} props `claims` or `volumes/dynamic/ID@NAMESPACE`. Nomad's addresses for CSI open the list. */
+export default function Volumes({ rest }) {
+  const id = /^volumes\/dynamic\/(.+)/.exec(rest)?.[1];
+  if (id) return html`<${One} ...${splitNamespace(id)} />`;
+  const tabs = [["Volumes", link(["storage"])], ["Claims", link(["storage", "claims"])]];
+  return html`<${Page} title="Volumes" tabs=${tabs} actions=${html`<${Action} kind="primary" onClick=${create}>Create a volume<//>`}>
+    <${rest === "claims" ? ClaimList : VolumeList} />
+  <//>`;
+}
