@@ -1,0 +1,222 @@
+// The pages about nodes, servers, services, variables, volumes and evaluations, on an agent without access control.
+import assert from "node:assert/strict";
+import { X509Certificate } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { createServer } from "node:net";
+import { api, browse, eventually, inspect, runJob } from "./harness.js";
+
+/** @import {Page} from "playwright-core" */
+
+const CERTIFICATE = `-----BEGIN CERTIFICATE-----
+MIIBrTCCAVOgAwIBAgIUWHuHMxHhGW/888kY/JKJ8EO1K5owCgYIKoZIzj0EAwIw
+FTETMBEGA1UEAwwKRXhhbXBsZS1DQTAgFw0yNjEyMjcwNDM4NTlaGA8yMTI2MTIw
+MzA0Mzg1OVowFTETMBEGA1UEAwwKRXhhbXBsZS1DQTBZMBMGByqGSM49AgEGCCqG
+SM49AwEHA0IABEGKBmzu524BmdiO4oQQSWrMlEC6TXwHUj7JSxQqf5P35pqm2bfG
+ZhMkb6HeyXRoQvnkDvl0zlOp2nsY96kfItCjfzB9MB0GA1UdDgQWBBRvAKUF0O1C
+6xnPKXKgYB6xGmt8+TAfBgNVHSMEGDAWgBRvAKUF0O1C6xnPKXKgYB6xGmt8+TAP
+BgNVHRMBAf8EBTADAQH/MCoGA1UdEQQjMCGCEHNob3AuZXhhbXBsZS5jb22CDSou
+ZXhhbXBsZS5vcmcwCgYIKoZIzj0EAwIDSAAwRQIhAN2fmf7RcRoTxTcz4wDzOsyS
+qKf0HXSnQfzeGISVM+FDAiAGJy4HvhNg/POpq056huYCmc3monzdFhrr55/nuvjC
+Yg==
+-----END CERTIFICATE-----`;
+
+/** @type {(name: string, group: string, memory?: number) => string} */
+const job = (name, group, memory = 32) => `job "${name}" {
+  group "main" {
+    ${group}
+    task "main" {
+      driver = "mock_driver"
+      config { run_for = "1h" }
+      resources { memory = ${memory} }
+    }
+  }
+}`;
+
+/** @type {(page: Page, name: string) => Promise<void>} */
+const press = (page, name) => page.getByRole("main").getByRole("button", { name, exact: true }).click();
+/** @type {(page: Page, name: string) => Promise<void>} */
+const follow = (page, name) => page.getByRole("main").getByRole("link", { name, exact: true }).click();
+/** @type {(page: Page, text: string | RegExp) => import("playwright-core").Locator} */
+const row = (page, text) => page.getByRole("row").filter({ hasText: text });
+
+/** @type {(page: Page, name: string) => Promise<void>} */
+async function confirm(page, name) {
+  await page.getByRole("dialog").getByRole("button", { name, exact: true }).click();
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+}
+
+const node = await eventually("the node is ready", async () =>
+  (await api("/nodes")).find((/** @type {{Status: string}} */ it) => it.Status === "ready"));
+await runJob(job("shop", `count = 2
+    network {
+      port "http" {}
+    }
+    service {
+      name     = "shop"
+      provider = "nomad"
+      port     = "http"
+      tags     = ["public", "traefik.http.routers.shop.rule=Host(\`shop.example.com\`)", "traefik.http.routers.shop.tls=true"]
+    }`));
+await runJob(job("huge", "", 10_000_000));
+
+browse("services show their instances, routes and certificates", async (page) => {
+  await api("/var/ingress/certificates/shop", { body: { Items: { certificate: CERTIFICATE } } });
+  await api("/var/ingress/certificates/broken", { body: { Items: { certificate: "-----BEGIN CERTIFICATE-----\nMIIB" } } });
+  await page.goto("services");
+  await row(page, "0 of 2").waitFor();
+  // An instance without checks is ready once its port accepts connections.
+  const [ready, other] = await api("/service/shop");
+  createServer((connection) => connection.destroy()).listen(ready.Port, ready.Address).unref();
+  await row(page, "1 of 2").getByText(`:${ready.Port}`).waitFor();
+  await inspect(page, "services");
+  await follow(page, "Routes");
+  await row(page, "Host(`shop.example.com`)").getByRole("cell", { name: "https" }).waitFor();
+  await follow(page, "shop");
+  await row(page, `:${ready.Port}`).getByText("passing").waitFor();
+  await row(page, `:${other.Port}`).getByText("starting").waitFor();
+  await follow(page, "Services");
+  await follow(page, "Certificates");
+  const expires = new Date(new X509Certificate(CERTIFICATE).validTo).toISOString().slice(0, 10);
+  await row(page, "shop.example.com, *.example.org").filter({ hasText: /days.*Example-CA/ }).getByText(expires).waitFor();
+  await row(page, "broken").getByText("It has no certificate in PEM").waitFor();
+});
+
+browse("a variable is created, hides its values, and is not written over a newer one", async (page) => {
+  const stored = async () => (await api("/var/apps/shop/db")).Items;
+  await page.goto("variables");
+  await follow(page, "Create a variable");
+  await page.getByLabel("Path").and(page.getByRole("textbox")).fill("apps/shop/db");
+  await page.getByLabel("Key 1", { exact: true }).fill("password");
+  await page.getByLabel("Value 1").fill("first\nsecret");
+  await press(page, "Save");
+  await confirm(page, "Save");
+  await row(page, "password").getByRole("img", { name: "hidden" }).waitFor();
+  assert.deepEqual(await stored(), { password: "first\nsecret" });
+  assert(!(await page.content()).includes("first\nsecret"));
+  await press(page, "Show values");
+  await page.getByText("first secret").waitFor();
+
+  await follow(page, "Edit");
+  await page.getByLabel("Value 1").fill("mine");
+  await api("/var/apps/shop/db", { body: { Items: { password: "theirs", user: "ann" } } });
+  await press(page, "Save");
+  await confirm(page, "Save");
+  await page.getByText("The variable was changed meanwhile").waitFor();
+  await press(page, "Show values");
+  await row(page, /password.*theirs.*mine/).waitFor();
+  await inspect(page, "variable-conflict");
+  assert.deepEqual(await stored(), { password: "theirs", user: "ann" });
+  await press(page, "Write mine");
+  await page.getByRole("dialog").getByText("Removes user").waitFor();
+  await confirm(page, "Save");
+  assert.deepEqual(await stored(), { password: "mine" });
+
+  await follow(page, "Variables");
+  await row(page, "apps/").getByText("1 variable").waitFor();
+  await page.getByRole("searchbox").fill("SHOP db");
+  await follow(page, "apps/shop/db");
+  await press(page, "Delete");
+  await confirm(page, "Delete");
+  assert.deepEqual(await api("/vars?prefix=apps"), []);
+});
+
+browse("an evaluation says what it could not place, and leads to the one that waits", async (page) => {
+  await page.goto("evaluations?search=huge");
+  await row(page, "Could not place main").filter({ hasText: "job-register" }).getByRole("link").first().click();
+  await page.getByText("1 node without room: memory").waitFor();
+  await inspect(page, "evaluation");
+  await row(page, "waits for room").getByRole("link").click();
+  await row(page, "led to this").waitFor();
+  await follow(page, "Evaluations");
+  await page.getByRole("combobox", { name: "Status" }).selectOption("blocked");
+  await row(page, "job-register").first().waitFor({ state: "detached" });
+  await row(page, "huge").getByText("blocked", { exact: true }).waitFor();
+});
+
+browse("a volume is created, freed of its claim, and deleted", async (page) => {
+  await page.goto("storage");
+  await press(page, "Create a volume");
+  await page.getByLabel("Name", { exact: true }).fill("notes");
+  await confirm(page, "Create");
+  await page.getByRole("heading", { name: "notes" }).waitFor();
+  await runJob(job("notes", `volume "data" {
+      type   = "host"
+      source = "notes"
+      sticky = true
+    }`));
+  await row(page, "running").waitFor();
+  await page.getByRole("table", { name: "Claims" }).waitFor();
+  await inspect(page, "volume");
+  await api("/job/notes", { method: "DELETE" });
+  await page.getByText("No allocation uses it").waitFor();
+  await press(page, "Free the claim of notes");
+  await confirm(page, "Free");
+  assert.deepEqual(await api("/volumes/claims"), []);
+  await follow(page, "Volumes");
+  await row(page, node.Name).getByRole("link", { name: "notes" }).click();
+  await press(page, "Delete");
+  await page.getByLabel("to confirm").fill("notes");
+  await confirm(page, "Delete");
+  assert.deepEqual(await api("/volumes?type=host"), []);
+});
+
+browse("servers show their leader and log, and give a backup", async (page) => {
+  await page.goto("servers");
+  await row(page, "leader").getByText("healthy").waitFor();
+  await page.getByText("holds no node").waitFor();
+  await inspect(page, "servers");
+  await press(page, "Download a backup");
+  const [download] = await Promise.all([page.waitForEvent("download"), confirm(page, "Download")]);
+  assert.equal(readFileSync(await download.path()).readUInt16BE(), 0x1f8b, "a backup is gzipped");
+  await follow(page, "Log");
+  await page.getByRole("log").getByText("Following at level info").waitFor();
+  await api("/client/metadata", { body: { Meta: { room: "cellar" } } });
+  await page.getByRole("log").getByText("node metadata changed").waitFor();
+  await page.goto("settings/tokens");
+  await page.getByText("Access control is off").waitFor();
+});
+
+browse("a node shows its use, takes metadata, and is drained after a preview", async (page) => {
+  const stored = () => api(`/node/${node.ID}`);
+  await page.goto("clients");
+  await follow(page, node.Name);
+  await page.getByRole("figure", { name: "Memory" }).waitFor();
+  await row(page, "shop").first().waitFor();
+  await inspect(page, "node");
+  await follow(page, "Metadata");
+  await press(page, "Add metadata");
+  await page.getByLabel("Name", { exact: true }).fill("rack");
+  await page.getByLabel("Value").fill("<b>r1</b>");
+  await confirm(page, "Save");
+  await row(page, "<b>r1</b>").waitFor();
+  assert.equal((await api("/client/metadata")).Meta.rack, "<b>r1</b>");
+  await press(page, "Remove rack");
+  await confirm(page, "Remove");
+  await row(page, "rack").waitFor({ state: "detached" });
+  await press(page, "Make ineligible");
+  await confirm(page, "Make ineligible");
+  assert.equal((await stored()).SchedulingEligibility, "ineligible");
+  await press(page, "Make eligible");
+  await confirm(page, "Make eligible");
+
+  await follow(page, "Nodes");
+  await row(page, "mock_driver").waitFor();
+  await inspect(page, "nodes");
+  await page.getByRole("checkbox", { name: `Select ${node.Name}` }).check();
+  await press(page, "Drain");
+  await page.getByRole("dialog").getByRole("row").filter({ hasText: "shop" }).getByText("no room", { exact: true }).waitFor();
+  await inspect(page, "drain");
+  assert.equal((await stored()).DrainStrategy, null);
+  await page.getByLabel("Deadline").selectOption("4 hours");
+  await confirm(page, "Drain");
+  // The shop has nowhere to go, so the drain lasts.
+  assert.equal((await stored()).DrainStrategy.Deadline, 4 * 3600e9);
+  await press(page, `Cancel drain of ${node.Name}`);
+  await confirm(page, "End the drain");
+  const { DrainStrategy, SchedulingEligibility } = await stored();
+  assert.deepEqual([DrainStrategy, SchedulingEligibility], [null, "eligible"]);
+
+  await press(page, "Add a node");
+  await page.getByRole("button", { name: "Create a join token" }).click();
+  await page.getByText(/^ORCH_JOIN_TOKEN=orch1\.\S+ orch agent -client .* -servers=\S+:\d+$/).waitFor();
+});

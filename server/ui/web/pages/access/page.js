@@ -1,0 +1,128 @@
+// Access control: policies, roles, tokens, namespaces and quotas.
+import { link, navigate, param, settings } from "../../core/address.js";
+import { get, path, remove } from "../../core/api.js";
+import { ask } from "../../core/dialog.js";
+import { mebibytes, megahertz, short } from "../../core/format.js";
+import { List, wordsIn } from "../../core/list.js";
+import { Action, Command, Copy, Empty, loaded, Page } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html } from "../../lib/core.js";
+import { submitted, useAnswer } from "../cluster/parts.js";
+import { share } from "../node/room.js";
+import { AclsOff } from "./acls_off.js";
+import { KINDS } from "./kinds.js";
+
+/** @import {Named, Quota, QuotaUsage, Token} from "../cluster/types.js" */
+/** @import {Kind} from "./kinds.js" */
+
+/** @typedef {{part: string, kind: Kind<Named>}} Place */
+
+const listLink = (/** @type {string} */ part) => link(["administration", part]);
+/** @type {(kind: Kind<Named>, item: Named) => string} */
+const nameOf = (kind, item) => item.Name || short(kind.id(item));
+
+/** @param {Token} token */
+const showSecret = ({ SecretID }) => ask({
+  title: "The token's secret",
+  body: html`<p>Copy it now: these pages do not show it again.</p>
+    <span class="command"><code>${SecretID}</code><${Copy} text=${SecretID} what="the secret" /></span>`,
+});
+
+/** @param {Place & {item?: Named}} props */
+function Form({ part, kind, item }) {
+  const submit = submitted((form) => ask({
+    title: `${item ? "Save" : "Create"} the ${kind.noun}${form.get("name") && ` ${form.get("name")}`}?`,
+    body: html`<p>${kind.afterChange}</p>`,
+    action: item ? "Save" : "Create",
+    run: async () => {
+      const created = await kind.save(form, item);
+      navigate(listLink(part));
+      if (created) showSecret(created);
+      return `${item ? "Saved" : "Created"} the ${kind.noun}`;
+    },
+  }));
+  return html`<form class="form card padded" onSubmit=${submit}><fieldset class="stack" disabled=${settings.readOnly}>
+    <${kind.Fields} item=${item} />
+    ${!settings.readOnly &&
+    html`<div class="row end">
+      <a class="button" href=${listLink(part)}>Cancel</a>
+      <button class="button primary">${item ? "Save" : "Create"}</button>
+    </div>`}
+  </fieldset></form>`;
+}
+
+/** @param {Place & {id: string}} props */
+function One({ part, kind, id }) {
+  const route = kind.route + path`/${id}`;
+  /** @type {import("../../core/read.js").Read<Named>} */
+  const read = useAnswer(() => get(route), route);
+  const name = read.data ? nameOf(kind, read.data) : id;
+  const destroy = () => ask({
+    title: `Delete the ${kind.noun} ${name}?`,
+    body: html`<p>${kind.afterDelete}</p>`,
+    action: "Delete",
+    danger: true,
+    run: async () => {
+      await remove(route);
+      navigate(listLink(part));
+      return `Deleted the ${kind.noun}`;
+    },
+  });
+  const actions = read.data && html`<${Action} kind="danger" onClick=${destroy}>Delete<//>`;
+  return html`<${Page} title=${name} crumbs=${[[kind.title, listLink(part)]]} actions=${actions}>
+    ${loaded(read, `the ${kind.noun}`, (item) => html`<${Form} part=${part} kind=${kind} item=${item} />`)}
+  <//>`;
+}
+
+/** @param {Place} props */
+function KindList({ part, kind }) {
+  /** @param {Named} item The address of the form for new objects needs a parameter to mean one that is named `new`. */
+  const name = (item) =>
+    html`<a href=${link(["administration", part, kind.id(item)], { stored: kind.id(item) === "new" })}>${nameOf(kind, item)}</a>`;
+  return html`<${List} label=${kind.title} route=${kind.listRoute} watch=${[kind.topic]} columns=${[{ title: "Name", cell: name }, ...kind.columns]}
+    search=${(/** @type {string} */ text) => ({ filter: wordsIn(text, kind.searched) })} rowKey=${kind.id}
+    empty=${html`<${Empty} title="No ${kind.title.toLowerCase()}"><p>${kind.purpose}</p><//>`} />`;
+}
+
+function Quotas() {
+  /** @type {import("../../core/read.js").Read<QuotaUsage[]>} */
+  const usages = useRead("/quota-usages", { every: 5000 });
+  /** @type {(resource: "CPU" | "MemoryMB", format: (amount: number) => string) => (quota: Quota) => unknown} */
+  const use = (resource, format) => (quota) => {
+    // Only the limit of the cluster's own region has a usage.
+    const used = usages.data?.find((it) => it.Name === quota.Name)?.Used ?? {};
+    const limit = quota.Limits?.find((it) => used[it.Hash]);
+    if (!limit) return null;
+    const [amount, max] = [used[limit.Hash].RegionLimit?.[resource] ?? 0, limit.RegionLimit?.[resource] ?? 0];
+    return max > 0 ? share(amount, max, format) : max < 0 ? "forbidden" : html`${format(amount)} <span class="muted">without a limit</span>`;
+  };
+  const columns = [
+    { title: "Name", cell: (/** @type {Quota} */ it) => it.Name },
+    { title: "Description", kind: "wide", cell: (/** @type {Quota} */ it) => html`<span class="muted">${it.Description}</span>` },
+    { title: "CPU", cell: use("CPU", megahertz) },
+    { title: "Memory", cell: use("MemoryMB", mebibytes) },
+  ];
+  const empty = html`<${Empty} title="No quotas">
+    <p>A quota limits what the jobs of its namespaces reserve.</p><${Command} text="orch quota init" />
+  <//>`;
+  return html`<${List} label="Quotas" route="/quotas" watch=${["Namespace"]} columns=${columns}
+    rowKey=${(/** @type {Quota} */ it) => it.Name} empty=${empty} />`;
+}
+
+/** @param {{rest: string}} props `KIND`, `KIND/new` or `KIND/ID`. */
+export default function Access({ rest }) {
+  const [asked, id] = rest.split("/");
+  const part = KINDS.has(asked) || asked === "quotas" ? asked : "policies";
+  const kind = KINDS.get(part);
+  const rights = useRead("/orch/acl/permissions");
+  const isOff = !!kind?.route.startsWith("/acl/") && rights.error?.status === 400;
+  if (kind && id && !isOff) {
+    if (id !== "new" || param("stored")) return html`<${One} part=${part} kind=${kind} id=${id} />`;
+    return html`<${Page} title="Create a ${kind.noun}" crumbs=${[[kind.title, listLink(part)]]}><${Form} part=${part} kind=${kind} /><//>`;
+  }
+  const tabs = [...[...KINDS].map(([name, it]) => [it.title, listLink(name)]), ["Quotas", listLink("quotas")]];
+  const create = kind && !isOff && !settings.readOnly &&
+    html`<a class="button primary" href=${link(["administration", part, "new"])}>Create a ${kind.noun}</a>`;
+  const content = isOff ? html`<${AclsOff} />` : kind ? html`<${KindList} part=${part} kind=${kind} />` : html`<${Quotas} />`;
+  return html`<${Page} title="Access" tabs=${tabs} actions=${create}>${(rights.data || rights.error) && content}<//>`;
+}

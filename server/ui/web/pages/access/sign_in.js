@@ -1,0 +1,137 @@
+// Signing in with a token, a JWT or OpenID Connect, and what the token permits.
+import { externalLink, link, navigate, param, setParams } from "../../core/address.js";
+import { json, request } from "../../core/api.js";
+import { millis } from "../../core/format.js";
+import { Command, Facts, Id, loaded, Notice, Page, Section, Time } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { isTokenKnown, setToken, tabStorage, token } from "../../core/session.js";
+import { html, signal, useState } from "../../lib/core.js";
+import { entered, Field, submitted, tags, useAnswer } from "../cluster/parts.js";
+import { AclsOff } from "./acls_off.js";
+
+/** @import {Read} from "../../core/read.js" */
+/** @import {AuthMethod, Policy, Token} from "../cluster/types.js" */
+
+const BEGUN_LOGIN = "orch.oidc";
+const RedirectURI = location.origin + link(["settings", "tokens"]);
+const attempt = signal(/** @type {{isBusy?: boolean, error?: Error}} */ ({}));
+
+/**
+ * A request without the present token, which may have expired.
+ * @type {(route: string, body?: object) => Promise<any>}
+ */
+const anonymously = (route, body) => request(route, { method: body ? "PUT" : "GET", body, secret: "" }).then(json);
+
+/** @param {() => Promise<unknown>} steps */
+async function signIn(steps) {
+  attempt.value = { isBusy: true };
+  attempt.value = await steps().then(() => ({}), (error) => ({ error }));
+}
+
+/** @type {(secret: string, remember: boolean, back: string) => void} */
+function enter(secret, remember, back) {
+  setToken(secret, { remember });
+  // Parsing resolves `..`, which could lead out of the UI.
+  const to = back.startsWith(link([])) && new URL(back, location.origin);
+  if (to && to.pathname.startsWith(link([]))) navigate(to.pathname + to.search);
+}
+
+/** @type {(AuthMethodName: string, remember: boolean) => Promise<void>} */
+async function leaveForProvider(AuthMethodName, remember) {
+  if (!tabStorage) throw new Error("This browser lets the page store nothing, which a login with OIDC needs");
+  const ClientNonce = crypto.getRandomValues(new Uint32Array(6)).join("-");
+  const { AuthURL } = await anonymously("/acl/oidc/auth-url", { AuthMethodName, ClientNonce, RedirectURI });
+  if (!externalLink(AuthURL)) throw new Error("The provider's address is not one of HTTP");
+  tabStorage.setItem(BEGUN_LOGIN, JSON.stringify({ AuthMethodName, ClientNonce, remember, back: param("back") }));
+  location.assign(AuthURL);
+}
+
+async function returnFromProvider() {
+  const [Code, State, Iss, refusal] = [param("code"), param("state"), param("iss"), param("error_description") || param("error")];
+  setParams({ code: "", state: "", iss: "", session_state: "", error: "", error_description: "" });
+  const begun = JSON.parse(tabStorage?.getItem(BEGUN_LOGIN) ?? "null");
+  tabStorage?.removeItem(BEGUN_LOGIN);
+  if (!begun) throw new Error("This tab has not begun that login: sign in again");
+  if (refusal) throw new Error(`The provider says: ${refusal}`);
+  const { AuthMethodName, ClientNonce, remember, back } = begun;
+  const granted = await anonymously("/acl/oidc/complete-auth", { AuthMethodName, ClientNonce, RedirectURI, Code, State, Iss });
+  enter(granted.SecretID, remember, back);
+}
+
+// The provider's redirect loads the UI anew, so this runs before the page is drawn.
+if (param("code") || param("state") || param("error")) void signIn(returnFromProvider);
+
+function Forms() {
+  /** @type {Read<AuthMethod[]>} */
+  const { data } = useAnswer(() => anonymously("/acl/auth-methods"), "");
+  const [remember, setRemember] = useState(false);
+  const isFirst = (/** @type {AuthMethod} */ it) => Number(it.Name === param("jwtAuthMethod")) * 2 + Number(it.Default);
+  const methods = (/** @type {string} */ type) => (data ?? []).filter((it) => it.Type === type).sort((a, b) => isFirst(b) - isFirst(a));
+  const { isBusy, error } = attempt.value;
+  const withToken = submitted((form) => signIn(async () => {
+    const secret = entered(form, "secret");
+    if (!/^[!-~]+$/.test(secret)) throw new Error("A token has no spaces or accents: paste its secret ID");
+    await request("/acl/token/self", { secret });
+    enter(secret, remember, param("back"));
+  }));
+  const withJwt = submitted((form) => signIn(async () => {
+    const granted = await anonymously("/acl/login", { AuthMethodName: entered(form, "method"), LoginToken: entered(form, "jwt") });
+    enter(granted.SecretID, remember, param("back"));
+  }));
+  return html`<div class="sign-in stack card padded">
+    ${error && html`<div role="alert"><${Notice} tone="bad" title="You are not signed in"><p>${error.message}</p><//></div>`}
+    ${methods("OIDC").map(({ Name }) => html`<form class="stack" onSubmit=${submitted(() => signIn(() => leaveForProvider(Name, remember)))}>
+      <button class="button primary" disabled=${isBusy}>Sign in with ${Name}</button>
+    </form>`)}
+    <form class="stack" onSubmit=${withToken}>
+      <${Field} label="Secret ID of a token" name="secret" type="password" required />
+      <button class="button ${methods("OIDC").length ? "" : "primary"}" disabled=${isBusy}>Sign in with the token</button>
+    </form>
+    ${methods("JWT").length > 0 &&
+    html`<form class="stack" onSubmit=${withJwt}>
+      <div class="field-pair">
+        <${Field} label="JWT" name="jwt" type="password" required />
+        <${Field} label="Auth method" name="method" options=${methods("JWT").map((it) => [it.Name])} />
+      </div>
+      <button class="button" disabled=${isBusy}>Sign in with the JWT</button>
+    </form>`}
+    <label class="choice"><input type="checkbox" checked=${remember} onChange=${() => setRemember(!remember)} />Remember in this tab</label>
+    <p class="muted">Otherwise a reload of the only tab signs you out. From a terminal that has a token:</p>
+    <${Command} text="orch ui -authenticate" />
+  </div>`;
+}
+
+/** @param {{own: Token, policies: Policy[]}} props */
+const Account = ({ own, policies }) => html`<${Facts} facts=${[
+    ["Name", own.Name],
+    ["Type", own.Type],
+    ["Accessor ID", html`<${Id} id=${own.AccessorID} />`],
+    ["Roles", tags(own.Roles?.map((role) => role.Name))],
+    ["Created", html`<${Time} at=${own.CreateTime} />`],
+    ["Expires", millis(own.ExpirationTime) ? html`<${Time} at=${own.ExpirationTime} />` : "never"],
+  ]} />
+  ${own.Type === "management"
+    ? html`<${Notice} tone="warn" title="This token may do everything"><p>For daily work, create one with policies.</p><//>`
+    : policies.length
+      ? policies.map((it) => html`<${Section} title="Policy ${it.Name}"><pre class="card">${it.Rules}</pre><//>`)
+      : html`<${Notice} tone="warn" title="This token has no policy that exists, and permits nothing" />`}`;
+
+export default function SignIn() {
+  /** @type {Read<{Policies: Policy[] | null}>} */
+  const rights = useRead("/orch/acl/permissions", { every: 30_000 });
+  /** @type {Read<Token>} */
+  const own = useRead(token.value ? "/acl/token/self" : null, { every: 30_000 });
+  const signOut = token.value && html`<button type="button" class="button" onClick=${() => setToken("")}>Sign out</button>`;
+  if (rights.error?.status === 400) return html`<${Page} title="Sign in" actions=${signOut}><${AclsOff} /><//>`;
+  const isRefused = own.error?.status === 403 || own.error?.status === 404;
+  if (!token.value || isRefused) {
+    return html`<${Page} title="Sign in" actions=${signOut}>
+      ${isRefused && html`<${Notice} tone="warn" title="Your token is not valid any more"><p>The agent says: ${own.error?.message}</p><//>`}
+      ${isTokenKnown.value && (rights.data || rights.error) && html`<${Forms} />`}
+    <//>`;
+  }
+  return html`<${Page} title="Your token" actions=${signOut}>
+    ${loaded(own, "your token", (it) => loaded(rights, "your policies", ({ Policies }) => html`<${Account} own=${it} policies=${Policies ?? []} />`))}
+    ${param("back") && html`<${Section} title="Use another token"><${Forms} /><//>`}
+  <//>`;
+}
