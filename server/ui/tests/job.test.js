@@ -1,0 +1,256 @@
+// The pages of a job, and the page that runs one.
+import assert from "node:assert/strict";
+import { api, browse, eventually, inspect, orch, runJob } from "./harness.js";
+
+/** @import {Page} from "playwright-core" */
+
+const SLEEPS = 'driver = "mock_driver"\n      config { run_for = "1h" }';
+
+/** @type {(name: string, options?: {job?: string, group?: string, task?: string, memory?: number}) => string} */
+const spec = (name, { job = "", group = "", task = SLEEPS, memory = 16 } = {}) => `job "${name}" {
+  ${job}
+  update { min_healthy_time = "10ms" }
+
+  group "app" {
+    ${group}
+
+    task "main" {
+      ${task}
+      resources {
+        cpu    = 10
+        memory = ${memory}
+      }
+    }
+  }
+}
+`;
+
+/** @type {(page: Page, name: string) => Promise<void>} */
+const press = (page, name) => page.getByRole("main").getByRole("button", { name, exact: true }).click();
+/** @type {(page: Page, name: string) => Promise<void>} */
+const openTab = (page, name) => page.getByRole("navigation", { name: "Sections" }).getByRole("link", { name }).click();
+/** @type {(page: Page, text: string | RegExp) => Promise<void>} */
+const sees = (page, text) => page.getByText(text).filter({ visible: true }).first().waitFor();
+
+/** @type {(page: Page, name: string, says?: string) => Promise<void>} */
+async function confirm(page, name, says) {
+  const dialog = page.getByRole("dialog");
+  if (says) await dialog.getByText(says).waitFor();
+  await dialog.getByRole("button", { name, exact: true }).click();
+  await dialog.waitFor({ state: "detached" });
+}
+
+/** @type {(job: string, version: number, status?: string) => Promise<unknown>} */
+const deployed = (job, version, status = "successful") =>
+  eventually(`version ${version} of ${job} is ${status}`, async () => {
+    const latest = await api(`/job/${job}/deployment`);
+    return latest?.JobVersion === version && latest.Status === status;
+  });
+
+browse("a job is restarted one by one, scaled, stopped, started as it was, and purged", async (page) => {
+  const job = `ui {
+    description = "Sells <b>shoes</b>"
+    link {
+      label = "Runbook"
+      url   = "https://example.com/runbook"
+    }
+    link {
+      label = "Trap"
+      url   = "javascript:alert(1)"
+    }
+  }`;
+  await runJob(spec("shop", { job, group: 'count = 2\n service { name = "shop" }' }));
+  await deployed("shop", 0);
+  await page.goto("jobs/shop@default");
+  await page.getByRole("link", { name: /^shop.app\[1\] on .*: running$/ }).waitFor();
+  await sees(page, "Sells <b>shoes</b>");
+  assert.equal(await page.getByRole("link", { name: "Runbook" }).getAttribute("href"), "https://example.com/runbook");
+  assert.equal(await page.getByRole("link", { name: "Trap" }).count(), 0);
+  await inspect(page, "job");
+
+  await press(page, "Restart");
+  await confirm(page, "Restart", "2 allocations on 1 node");
+  /** @type {{Name: string, TaskStates: {main: {Restarts: number, StartedAt: string, LastRestart: string}}}[]} */
+  const allocations = await api("/job/shop/allocations");
+  const [first, second] = allocations.sort((a, b) => a.Name.localeCompare(b.Name)).map((it) => it.TaskStates.main);
+  assert.deepEqual([first.Restarts, second.Restarts], [1, 1]);
+  assert(Date.parse(first.StartedAt) <= Date.parse(second.LastRestart));
+
+  await openTab(page, "Services");
+  await page.getByRole("table", { name: "Service instances" }).getByText("passing").nth(1).waitFor();
+  await openTab(page, "Overview");
+  await page.getByRole("link", { name: "app", exact: true }).click();
+  await press(page, "Scale app");
+  await page.getByRole("spinbutton", { name: "Count" }).fill("3");
+  await confirm(page, "Scale", "This adds 1 allocation.");
+  await page.getByRole("table", { name: "Scaling events" }).getByText("2 → 3").waitFor();
+  await sees(page, "3 / 3 running");
+  await inspect(page, "job-group");
+
+  await press(page, "Stop");
+  await confirm(page, "Stop", "This stops 3 allocations on 1 node.");
+  await press(page, "Start");
+  await confirm(page, "Start", "3 × app");
+  const started = await api("/job/shop");
+  assert.deepEqual([started.Stop, started.Version, started.TaskGroups[0].Count], [false, 3, 3]);
+  assert.match((await api("/job/shop/submission?version=3")).Source, /count = 2/);
+
+  await orch(["job", "stop", "-detach", "shop"]);
+  await press(page, "Purge");
+  assert(await page.getByRole("dialog").getByRole("button", { name: "Purge" }).isDisabled());
+  await page.getByLabel("Type shop to confirm").fill("shop");
+  await confirm(page, "Purge");
+  await assert.rejects(api("/job/shop"), /404/);
+});
+
+browse("a job in trouble says why, and is tried again", async (page) => {
+  const group = 'restart {\n attempts = 0\n mode = "fail"\n}\n reschedule {\n attempts = 0\n unlimited = false\n}';
+  const batch = 'type = "batch"';
+  const fails = spec("crash", { job: batch, group, task: 'driver = "mock_driver"\n config {\n run_for = "1ms"\n exit_code = 3\n}' });
+  await Promise.all([runJob(fails.replace(/update .*/, "")), runJob(spec("huge", { group: "count = 600", memory: 4_000_000 }))]);
+  await page.goto("jobs/crash");
+  assert.match((await page.getByRole("link", { name: "Log of main" }).getAttribute("href")) ?? "", /logs\/crash@default\?alloc=.+&task=main/);
+  await page.getByRole("link", { name: /: failed$/ }).waitFor();
+  await inspect(page, "job-failing");
+  await press(page, "Try again now");
+  await confirm(page, "Try again");
+  await eventually("the allocation is replaced", async () => (await api("/job/crash/allocations")).length === 2);
+
+  await page.goto("jobs/huge");
+  await page.getByRole("region", { name: "Why app is not placed" }).getByText("Nearest miss").waitFor();
+  await sees(page, "600 not placed");
+  assert.equal(await page.locator(".job-cells").count(), 0);
+  await inspect(page, "job-not-placed");
+  await openTab(page, "Evaluations");
+  await page.getByRole("table", { name: "Evaluations" }).getByText("Not placed: app").first().waitFor();
+  await openTab(page, "Variables");
+  await api("/var/nomad/jobs/huge/app", { body: { Items: { key: "value" } } });
+  await page.getByRole("link", { name: "nomad/jobs/huge/app" }).waitFor();
+});
+
+browse("a deployment is paused, promoted and failed, and versions are compared, tagged and reverted", async (page) => {
+  /** @param {string} colour */
+  const canary = (colour) => spec("api", { group: "count = 2\n    update { canary = 1 }", task: `${SLEEPS}\n      env { COLOUR = "${colour}" }` });
+  await runJob(canary("blue"));
+  await deployed("api", 0);
+  await runJob(canary("green"));
+  await page.goto("jobs/api");
+  await sees(page, "wait for the promotion");
+  await page.getByRole("link", { name: /running, canary$/ }).waitFor();
+  await inspect(page, "job-deployment");
+  for (const [action, status] of [["Pause", "paused"], ["Resume", "running"], ["Promote", "successful"]]) {
+    await press(page, action);
+    await confirm(page, action);
+    await deployed("api", 1, status);
+  }
+  await runJob(canary("red"));
+  await page.getByRole("heading", { name: "Deployment of version 2" }).waitFor();
+  await press(page, "Fail");
+  await confirm(page, "Fail", "Nothing is reverted.");
+  await openTab(page, "Deployments");
+  await page.getByRole("row", { name: /Version 2 failed/ }).getByRole("link").click();
+
+  await page.getByRole("group", { name: "Changes of the job" }).getByText("Env[COLOUR]: green → red").waitFor();
+  await page.getByRole("combobox", { name: "From" }).selectOption("0");
+  await page.getByRole("group", { name: "Changes of the text" }).getByText('COLOUR = "blue"').waitFor();
+  await press(page, "Tag version 1");
+  await page.getByRole("textbox", { name: "Name" }).fill("good");
+  await confirm(page, "Tag");
+  await page.getByRole("row", { name: /Version 1 .*good/ }).waitFor();
+  await inspect(page, "job-versions");
+  await press(page, "Untag version 1");
+  await confirm(page, "Remove");
+  await press(page, "Revert to version 1");
+  await confirm(page, "Revert", "updates 2 allocations in place");
+  const { Versions } = await api("/job/api/versions");
+  assert.deepEqual([Versions[0].TaskGroups[0].Tasks[0].Env.COLOUR, Versions[2].VersionTag], ["green", null]);
+
+  await page.goto(`jobs/api@default/allocations?version=${encodeURIComponent("[0]")}`);
+  await page.getByRole("table").waitFor();
+  assert.equal(await page.locator("tbody tr").count(), 2);
+});
+
+browse("a job is edited with its variables, and a version that changed meanwhile is not overwritten", async (page) => {
+  const declared = 'variable "word" { type = string }\nvariable "list" { type = list(string) }\n';
+  const source = declared + spec("notes", { task: `${SLEEPS}\n      env { TEXT = join(var.word, var.list) }` });
+  /** @type {(text: string) => Promise<unknown>} */
+  const submit = (input) => orch(["job", "run", "-detach", "-var", "word=${x}", "-var", 'list=["a","b"]', "-"], { input });
+  await submit(source);
+  await deployed("notes", 0);
+  await page.goto("jobs/notes/definition");
+  await sees(page, 'word = "$${x}"');
+  await press(page, "Edit");
+  await page.getByRole("button", { name: "Plan" }).waitFor();
+  assert.equal(await page.getByRole("navigation", { name: "Sections" }).locator("[aria-current]").innerText(), "Definition");
+  /** @param {string} text */
+  const write = async (text) => {
+    await page.getByRole("textbox", { name: "Job text" }).press("Control+a");
+    await page.keyboard.insertText(text);
+  };
+  await write(source.replace("cpu ", "cpuu"));
+  await page.getByRole("alert").getByText(/Line 15, column 9: .*cpu/).waitFor();
+  assert.equal(await page.locator(".cm-lintRange-error").innerText(), "cpuu");
+  await inspect(page, "job-edit");
+
+  await write(source.replace("memory = 16", "memory = 24"));
+  await press(page, "Plan");
+  await sees(page, "MemoryMB: 16 → 24");
+  await sees(page, "replaces 1 allocation");
+  await inspect(page, "job-plan");
+  await submit(source.replace("cpu    = 10", "cpu    = 11"));
+  await press(page, "Run");
+  await confirm(page, "Run");
+  await sees(page, "CPU: 10 → 11");
+  assert.equal((await api("/job/notes")).Version, 1);
+
+  await submit(source.replace("cpu    = 10", "cpu    = 12"));
+  await press(page, "Plan");
+  await sees(page, "CPU: 10 → 12");
+  await press(page, "Plan");
+  await sees(page, "CPU: 12 → 10");
+  await press(page, "Run");
+  await confirm(page, "Run");
+  const [task] = (await api("/job/notes")).TaskGroups[0].Tasks;
+  assert.deepEqual([task.Resources.MemoryMB, task.Env.TEXT], [24, "a${x}b"]);
+  assert.match((await api("/job/notes/submission?version=3")).Source, /memory = 24/);
+});
+
+browse("the first example runs, a periodic job runs now, and an uploaded one is dispatched", async (page) => {
+  await page.goto("jobs/run");
+  await page.getByRole("button", { name: "Program", pressed: true }).waitFor();
+  await inspect(page, "job-run");
+  const run = async () => {
+    await press(page, "Plan");
+    await press(page, "Run");
+    await confirm(page, "Run");
+  };
+  await press(page, "Container");
+  await press(page, "Plan");
+  await sees(page, "1 allocation of web would wait for a node");
+  await press(page, "Back to the text");
+  await press(page, "Program");
+  await run();
+  await sees(page, "1 / 1 running");
+  await api("/job/hello", { method: "DELETE" });
+
+  await page.goto("jobs/run");
+  await press(page, "Periodic job");
+  await run();
+  await press(page, "Run now");
+  await confirm(page, "Run now");
+  await page.getByRole("link", { name: /^hello-periodic\/periodic-/ }).first().waitFor();
+  await inspect(page, "job-periodic");
+
+  await page.goto("jobs/run");
+  const job = 'type = "batch"\n parameterized {\n payload = "required"\n meta_required = ["file"]\n meta_optional = ["size"]\n}';
+  const file = { name: "convert.hcl", mimeType: "text/plain", buffer: Buffer.from(spec("convert", { job }).replace(/update .*/, "")) };
+  await page.locator("input[type=file]").setInputFiles(file);
+  await sees(page, "meta_required");
+  await run();
+  await press(page, "Dispatch");
+  await page.getByRole("textbox", { name: "file" }).fill("cat.png");
+  await page.getByRole("textbox", { name: "Payload" }).fill("grüß");
+  await confirm(page, "Dispatch");
+  const child = await api(`/job/${await page.getByRole("heading", { name: /^convert\/dispatch-/ }).innerText()}`);
+  assert.deepEqual([child.Meta, Buffer.from(child.Payload, "base64").toString()], [{ file: "cat.png" }, "grüß"]);
+});

@@ -1,0 +1,274 @@
+// The dialogs that change a job or its deployment.
+import { jobLink, link, navigate } from "../../core/address.js";
+import { get, json, path, put, remove, request } from "../../core/api.js";
+import { ask } from "../../core/dialog.js";
+import { count, short } from "../../core/format.js";
+import { Bar, Command, Failure } from "../../core/parts.js";
+import { html, signal, useEffect, useState } from "../../lib/core.js";
+import { byName, exactJob, getJob, putJob, route, sourceOf } from "./api.js";
+
+/** @import {Question} from "../../core/dialog.js" */
+/** @import {Allocation, Deployment, Group, Job, Key, Scale} from "./types.js" */
+
+const MAX_READ = 500;
+const RESTART_TIMEOUT_MS = 300_000;
+/** A task that cannot run any more ends soon after its start. */
+const SETTLE_MS = 1000;
+
+/** @type {(jobs: Key[]) => string} */
+const named = (jobs) => (jobs.length === 1 && jobs[0] ? jobs[0].ID : count(jobs.length, "job"));
+/** @type {(jobs: Key[]) => unknown} */
+const listed = (jobs) => jobs.length > 1 && html`<p class="muted">${jobs.map((it) => `${it.ID}@${it.Namespace}`).join(", ")}</p>`;
+
+/**
+ * Asks a question about the allocations of `jobs`. Of a large job, only the first are read.
+ * @param {string} title
+ * @param {Key[]} jobs
+ * @param {string} statuses A pattern.
+ * @param {(text: string, found: [Key, Allocation][], isCut: boolean) => Omit<Question, "title">} question `text` is empty if there are none.
+ */
+async function askAbout(title, jobs, statuses, question) {
+  const params = { filter: `DesiredStatus == "run" and ClientStatus matches "${statuses}"`, task_states: "false", per_page: MAX_READ + 1 };
+  /** @type {[Key, Allocation][]} */
+  const found = [];
+  let unread = 0;
+  let isCut = false;
+  try {
+    for (const job of jobs) {
+      /** @type {Allocation[]} */
+      const allocations = await getJob(job, "/allocations", params);
+      for (const it of allocations.sort(byName)) found.push([job, it]);
+      if (allocations.length <= MAX_READ) continue;
+      /** @type {Scale} */
+      const { TaskGroups } = await getJob(job, "/scale");
+      unread += Object.values(TaskGroups).reduce((sum, it) => sum + it.Placed, -allocations.length);
+      isCut = true;
+    }
+  } catch (error) {
+    return ask({ title, body: html`<${Failure} error=${error} />` });
+  }
+  const nodes = count(new Set(found.map(([, it]) => it.NodeID)).size, "node");
+  const text = found.length ? `${count(found.length + unread, "allocation")} on ${isCut ? "at least " : ""}${nodes}` : "";
+  ask({ title, ...question(text, found, isCut) });
+}
+
+/** @param {Key[]} jobs */
+export const stop = (jobs) =>
+  askAbout(`Stop ${named(jobs)}?`, jobs, "running|pending|unknown", (text) => ({
+    body: html`<p>${text ? `This stops ${text}.` : "No allocation runs now. Runs that were already launched or dispatched go on."}</p>
+      <p>A stopped job keeps its versions, and can be started again.</p>${listed(jobs)}`,
+    action: "Stop",
+    danger: true,
+    run: async () => {
+      for (const [done, job] of jobs.entries()) {
+        await remove(route(job), { namespace: job.Namespace }).catch((error) => {
+          throw done ? new Error(`Stop requested for ${named(jobs.slice(0, done))}, but not for ${job.ID}: ${error.message}`) : error;
+        });
+      }
+      return `Stop requested for ${named(jobs)}`;
+    },
+  }));
+
+/** @param {Key} job */
+export const purge = (job) =>
+  askAbout(`Purge ${job.ID}?`, [job], "running|pending|unknown", (text) => ({
+    body: html`<p>This ${text && `stops ${text}, and `}removes the job with all its versions. It cannot be undone.</p>`,
+    action: "Purge",
+    danger: true,
+    typeName: job.ID,
+    run: async () => {
+      await remove(route(job), { namespace: job.Namespace, purge: true });
+      navigate(link(["jobs"]));
+      return `${job.ID} was purged`;
+    },
+  }));
+
+/** @param {Job} job */
+export const start = (job) =>
+  ask({
+    title: `Start ${job.ID}?`,
+    body: html`<p>This runs the job as it was when it was stopped: ${job.TaskGroups.map((it) => `${it.Count} × ${it.Name}`).join(", ")}.</p>`,
+    action: "Start",
+    run: async () => {
+      // The stored job, not its text: that would lose later scaling, and variables from the environment.
+      const [stored, Submission] = await Promise.all([exactJob(job), sourceOf(job, job.Version)]);
+      await putJob(job, "", { Job: { ...stored, Stop: false }, Submission, EnforceIndex: true, JobModifyIndex: job.JobModifyIndex });
+      return `Start requested for ${job.ID}`;
+    },
+  });
+
+/** @type {(job: Key, id: string) => Promise<boolean>} Waits until it runs again; false if it had ended before. */
+async function restartAllocation(job, id) {
+  const [own, params] = [path`/allocation/${id}`, { namespace: job.Namespace }];
+  if ((await getJob(job, "/deployment"))?.Status === "running") throw new Error(`${job.ID} has a running deployment: wait for its end, or fail it`);
+  /** @type {Allocation} */
+  const before = await get(own, params);
+  if (before.ClientStatus !== "running" || before.DesiredStatus !== "run") return false;
+  await put(`/client${own}/restart`, {}, params);
+  let [index, hasSettled] = ["", false];
+  for (const deadline = Date.now() + RESTART_TIMEOUT_MS; Date.now() < deadline; ) {
+    const response = await request(own, { params: { ...params, index, wait: "10s" } });
+    /** @type {Allocation} */
+    const { ClientStatus, TaskStates } = await json(response);
+    if (/failed|complete|lost/.test(ClientStatus)) throw new Error(`${before.Name} (${short(id)}) is ${ClientStatus} after its restart`);
+    const tasks = Object.entries(TaskStates ?? {});
+    const isNew = tasks.some(([name, it]) => it.State === "running" && it.StartedAt !== before.TaskStates?.[name]?.StartedAt);
+    const runs = isNew && tasks.every(([name, it]) => it.State !== "pending" || before.TaskStates?.[name]?.State !== "running");
+    if (runs && hasSettled) return true;
+    if (runs) await new Promise((done) => setTimeout(done, SETTLE_MS));
+    [index, hasSettled] = [runs ? "" : (response.headers.get("X-Nomad-Index") ?? ""), runs];
+  }
+  throw new Error(`${before.Name} (${short(id)}) does not run again after 5 minutes`);
+}
+
+/** @param {Key[]} jobs */
+export const restart = (jobs) =>
+  askAbout(`Restart ${named(jobs)}?`, jobs, "running", (text, found, isCut) => {
+    if (!text) return { body: html`<p>No allocation runs, so there is nothing to restart.</p>` };
+    if (isCut) {
+      const command = `orch job restart -batch-size=5% ${jobs.length === 1 ? `-namespace=${jobs[0]?.Namespace} ${named(jobs)}` : "JOB"}`;
+      return { body: html`<p>${text} are too many to restart one by one. Restart them in batches:</p><${Command} text=${command} />` };
+    }
+    const current = signal("");
+    let [next, restarted, isClosed] = [0, 0, false];
+    const Progress = () => {
+      useEffect(() => () => void (isClosed = true), []);
+      return html`<p role="status">${current.value && html`<${Bar} value=${next} max=${found.length}>${current.value}<//>`}</p>`;
+    };
+    return {
+      body: html`<p>This restarts the tasks of ${text}. Each allocation must run again before the next is restarted.</p>
+        <p>Keep this dialog open: closing it leaves the remaining allocations as they are.</p>${listed(jobs)}<${Progress} />`,
+      action: "Restart",
+      run: async () => {
+        for (const [job, { ID, Name }] of found.slice(next)) {
+          if (isClosed) break;
+          current.value = `${next + 1} of ${found.length}: ${Name}`;
+          if (await restartAllocation(job, ID)) restarted++;
+          next++;
+        }
+        return `Restarted ${restarted} of ${count(found.length, "allocation")}`;
+      },
+    };
+  });
+
+/** @type {(title: string, text: string, action: string, send: () => Promise<unknown>, done: string, danger?: boolean) => void} */
+const confirm = (title, text, action, send, done, danger) =>
+  ask({ title, body: html`<p>${text}</p>`, action, danger, run: () => send().then(() => done) });
+
+/** @type {(label: string, attributes: object) => unknown} */
+const field = (label, attributes) => html`<label class="field"><span>${label}</span><input autocomplete="off" ...${attributes} /></label>`;
+
+/** @param {{job: Job, group: Group}} props */
+function Count({ job, group: { Count, Scaling } }) {
+  const [more, setMore] = useState(0);
+  const isPerNode = job.Type.startsWith("sys");
+  const onInput = (/** @type {{target: HTMLInputElement}} */ { target }) => setMore(target.value ? target.valueAsNumber - Count : 0);
+  const limits = { min: Scaling?.Min ?? 0, max: isPerNode ? 1 : Scaling?.Max };
+  const effect = `This ${more > 0 ? "adds" : "stops"} ${count(Math.abs(more), "allocation")}${isPerNode ? " on each node" : ""}.`;
+  return html`${field("Count", { name: "count", type: "number", required: true, defaultValue: Count, onInput, ...limits })}
+    <p role="status">The count is ${Count} now. ${more !== 0 && effect}</p>`;
+}
+
+/** @type {(job: Job, group: Group) => void} */
+export const scale = (job, group) =>
+  ask({
+    title: `Scale ${group.Name}`,
+    body: html`<${Count} job=${job} group=${group} />`,
+    action: "Scale",
+    run: async (form) => {
+      await putJob(job, "/scale", { Count: Number(form.get("count")), Target: { Group: group.Name }, Message: "Scaled in the web UI" });
+      return `Scaling to ${form.get("count")} requested`;
+    },
+  });
+
+/** @param {Job} job */
+export function tryAgain(job) {
+  const send = () => putJob(job, "/evaluate", { EvalOptions: { ForceReschedule: true } });
+  const text = "This replaces failed allocations without their delay, also after the last attempt, and looks for room again. Running ones stay.";
+  confirm(`Try ${job.ID} again now?`, text, "Try again", send, "Evaluation requested");
+}
+
+/** @param {Job} job */
+export function runNow(job) {
+  const text = "This launches a run now, also beside one that still runs. The schedule stays as it is.";
+  confirm(`Run ${job.ID} now?`, text, "Run now", () => putJob(job, "/periodic/force"), "Launch requested");
+}
+
+/** @param {Job} job */
+export function dispatch(job) {
+  const { MetaRequired, MetaOptional, Payload } = job.ParameterizedJob ?? {};
+  const names = [...(MetaRequired ?? []), ...(MetaOptional ?? [])];
+  /** @type {(name: string) => unknown} */
+  const meta = (name) => {
+    const required = !!MetaRequired?.includes(name);
+    return field(required ? name : `${name} (optional)`, { name: `meta.${name}`, required, placeholder: job.Meta?.[name] });
+  };
+  const required = Payload === "required";
+  ask({
+    title: `Dispatch ${job.ID}`,
+    body: html`<p>This creates one run of the job.</p>${names.map(meta)}
+      ${Payload !== "forbidden" &&
+      html`<label class="field"><span>Payload${!required && " (optional)"}</span><textarea name="payload" rows="5" required=${required} /></label>`}`,
+    action: "Dispatch",
+    run: async (form) => {
+      const Meta = Object.fromEntries(names.map((name) => [name, form.get(`meta.${name}`)]).filter(([, value]) => value));
+      const bytes = new TextEncoder().encode(String(form.get("payload") ?? ""));
+      const answer = await putJob(job, "/dispatch", { Meta, Payload: btoa(Array.from(bytes, (it) => String.fromCharCode(it)).join("")) });
+      navigate(jobLink({ ID: answer.DispatchedJobID, Namespace: job.Namespace }));
+    },
+  });
+}
+
+/** @type {(deployment: Deployment, verb: string, body?: object) => () => Promise<unknown>} */
+const steer = (it, verb, body) => () => put(path`/deployment/${verb}/${it.ID}`, { DeploymentID: it.ID, ...body }, { namespace: it.Namespace });
+
+/** @param {Deployment} it */
+export function promote(it) {
+  const rest = Object.values(it.TaskGroups).reduce((sum, group) => sum + Math.max(group.DesiredTotal - group.PlacedAllocs, 0), 0);
+  const text = `The canaries take the place of old allocations${rest ? `, and the deployment goes on with ${rest} more` : ""}.`;
+  confirm(`Promote version ${it.JobVersion}?`, text, "Promote", steer(it, "promote", { All: true }), "Promotion requested");
+}
+
+/** @param {Deployment} it Resumes a paused one. */
+export function pause(it) {
+  const Pause = it.Status !== "paused";
+  const [verb, text] = Pause ? ["Pause", "No more allocations are replaced until you resume it."] : ["Resume", "Allocations are replaced again."];
+  confirm(`${verb} the deployment?`, text, verb, steer(it, "pause", { Pause }), `The deployment was ${verb.toLowerCase()}d`);
+}
+
+/** @param {Deployment} it */
+export function fail(it) {
+  const reverts = Object.values(it.TaskGroups).some((group) => group.AutoRevert);
+  const then = reverts ? "The job returns to its last stable version, if it has one." : "Nothing is reverted.";
+  const text = `Version ${it.JobVersion} replaces no more allocations. ${then}`;
+  confirm("Fail the deployment?", text, "Fail", steer(it, "fail"), "The deployment was failed", true);
+}
+
+/** @type {(job: Job, to: Job, effect: unknown) => void} */
+export const revert = (job, to, effect) =>
+  ask({
+    title: `Revert ${job.ID} to version ${to.Version}?`,
+    body: html`<p>This makes a new version that equals version ${to.Version}.</p>${effect}`,
+    action: "Revert",
+    run: () => putJob(job, "/revert", { JobVersion: to.Version, EnforcePriorVersion: job.Version }).then(() => "Revert requested"),
+  });
+
+/** @type {(version: Job, reload: () => void) => void} No event announces the tag of an earlier version. */
+export const tag = (version, reload) =>
+  ask({
+    title: `Tag version ${version.Version}`,
+    body: html`<p>A version with a tag is kept, however many follow it.</p>
+      ${field("Name", { name: "name", required: true })}${field("Description (optional)", { name: "description" })}`,
+    action: "Tag",
+    run: async (form) => {
+      await putJob(version, path`/versions/${String(form.get("name"))}/tag`, { Version: version.Version, Description: form.get("description") });
+      reload();
+    },
+  });
+
+/** @type {(version: Job, reload: () => void) => void} */
+export function untag(version, reload) {
+  const name = version.VersionTag?.Name ?? "";
+  const send = () => remove(route(version, path`/versions/${name}/tag`), { namespace: version.Namespace }).then(reload);
+  confirm(`Remove the tag ${name}?`, `Without it, the version is dropped like other old ones.`, "Remove", send, "The tag was removed");
+}

@@ -1,0 +1,66 @@
+// Requests about one job.
+import { get, path, put, request } from "../../core/api.js";
+import { useRead } from "../../core/read.js";
+
+/** @import {Params} from "../../core/address.js" */
+/** @import {Job, Key, Submission, Versions} from "./types.js" */
+
+/** @type {(job: Key, rest?: string) => string} */
+export const route = (job, rest = "") => path`/job/${job.ID}` + rest;
+/** @type {(job: Key, rest: string, params?: Params) => Promise<any>} */
+export const getJob = (job, rest, params) => get(route(job, rest), { namespace: job.Namespace, ...params });
+/** @type {(job: Key, rest: string, body?: unknown) => Promise<any>} */
+export const putJob = (job, rest, body) => put(route(job, rest), body, { namespace: job.Namespace });
+/** @type {(job: Key, topics: string) => string[]} */
+export const watching = (job, topics) => topics.split(" ").map((topic) => `${topic}:${job.ID}`);
+
+/** @type {<T>(job: Key, rest: string | null, topics: string, params?: Params) => import("../../core/read.js").Read<T>} */
+export const useJob = (job, rest, topics, params) =>
+  useRead(rest === null ? null : route(job, rest), { params: { namespace: job.Namespace, ...params }, watch: watching(job, topics) });
+
+/** @type {(job: Job) => boolean} Whether it runs only through its children. */
+export const isTemplate = (job) => !!job.Periodic || (!!job.ParameterizedJob && !job.Dispatched);
+
+/** @type {(a: {Name: string}, b: {Name: string}) => number} */
+export const byName = (a, b) => a.Name.localeCompare(b.Name, "en", { numeric: true });
+
+/** @type {(text: string) => any} Parses a job that is sent back: integers above 2^53 keep their digits. */
+export const parseExactly = (text) =>
+  JSON.parse(text, (_, value, /** @type {{source: string} | undefined} */ context = undefined) =>
+    typeof value === "number" && context && String(value) !== context.source ? /** @type {any} */ (JSON).rawJSON(context.source) : value,
+  );
+
+/** @type {(job: Key) => Promise<Job>} */
+export const exactJob = async (job) => parseExactly(await (await request(route(job), { params: { namespace: job.Namespace } })).text());
+
+const BOOKKEEPING = /^(Stop|Stable|Status|StatusDescription|Version|VersionTag|SubmitTime|(Job)?ModifyIndex)$/;
+/** @type {(job: Job) => string} */
+const specification = (job) => JSON.stringify(Object.entries(job).filter(([name]) => !BOOKKEEPING.test(name)));
+
+/**
+ * The submitted text of a version. Stop and start make versions without one, so that of an equal earlier version counts.
+ * @type {(job: Key, version: number) => Promise<Submission | null>}
+ */
+export async function sourceOf(job, version) {
+  /** @type {Versions} */
+  const { Versions } = await getJob(job, "/versions");
+  const wanted = Versions.find((it) => it.Version === version);
+  for (const it of Versions.filter((it) => wanted && it.Version <= version && specification(it) === specification(wanted))) {
+    const found = await getJob(job, "/submission", { version: it.Version }).catch((error) => (error.status === 404 ? null : Promise.reject(error)));
+    if (found?.Source) return found;
+  }
+  return null;
+}
+
+/** @type {(submission: Submission) => string} Its variable files and `-var` flags as one file, which is all that the API parses. */
+export function variablesOf({ Source, Variables, VariableFlags }) {
+  let lines = Variables.split("\n");
+  for (const [name, value] of Object.entries(VariableFlags ?? {})) {
+    const declaration = Source.split(/^\s*variable\s+/m).find((it) => it.startsWith(`"${name}"`)) ?? "";
+    const isCollection = !declaration || /\btype\s*=\s*(list|set|map|object|tuple)/.test(declaration.split("\n}")[0] ?? "");
+    const isExpression = isCollection && /^\s*[[{]/.test(value);
+    lines = lines.filter((line) => line.split("=")[0]?.trimEnd() !== name);
+    lines.push(`${name} = ${isExpression ? value : JSON.stringify(value).replace(/([$%])\{/g, "$1$1{")}`);
+  }
+  return lines.join("\n").trim();
+}

@@ -1,0 +1,187 @@
+// The text of a job: read, edit, plan, run.
+import { jobLink, namespace, navigate, param, setParams, settings } from "../../core/address.js";
+import { request } from "../../core/api.js";
+import { ask } from "../../core/dialog.js";
+import { Action, Copy, Failure, Notice, Section, loaded } from "../../core/parts.js";
+import { html, useEffect, useLayoutEffect, useRef, useState } from "../../lib/core.js";
+import { exactJob, parseExactly, putJob, sourceOf, useJob, variablesOf } from "./api.js";
+import { Comparison, PlanView, effectOf } from "./diff.js";
+import { Editor } from "./editor.js";
+
+/** @import {Draft, Job, Key, Plan, Problem, Versions} from "./types.js" */
+
+const PARSE_DELAY_MS = 500;
+
+/** @type {Map<string, Draft>} Edited texts by job, "" for a new one. They outlast a look at other pages. */
+export const drafts = new Map();
+addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
+
+/** @type {(source: string) => boolean} */
+const isJson = (source) => source.trimStart().startsWith("{");
+
+/** @type {(draft: Draft, fallback: string) => Promise<Job>} `fallback` is the namespace of a job that names none. */
+async function parse({ source, variables }, fallback) {
+  const options = { method: "PUT", params: { namespace: fallback }, body: { JobHCL: source, Variables: variables, Canonicalize: true } };
+  const parsed = parseExactly(isJson(source) ? source : await (await request("/jobs/parse", options)).text());
+  const job = parsed.Job ?? parsed;
+  if (!job.ID) throw new Error("The job has no ID");
+  return { ...job, Namespace: job.Namespace || fallback };
+}
+
+/** Below it stand the line, carets, and hints. */
+const PARSER_ERROR = /(input\.hcl|variables):(\d+):(\d+): error: (.*)((?:\n {2}.*)*)/g;
+
+/** @type {(error: Error | null) => Problem[]} */
+const problemsIn = (error) =>
+  [...(error?.message ?? "").matchAll(PARSER_ERROR)].map(([, file = "", line, column, text, more = ""]) => ({
+    file,
+    line: Number(line),
+    column: Number(column),
+    length: /^\s*(\^+)$/m.exec(more)?.[1]?.length ?? 1,
+    text: [text, ...(more.match(/(?<=^ {2}(help|note): ).*/gm) ?? [])].join("; "),
+  }));
+
+/** @param {{job: Key, index: number}} props What others have done since the version with that index. */
+function Conflict({ job, index }) {
+  /** @type {import("../../core/read.js").Read<Versions>} */
+  const read = useJob(job, "/versions", "Job");
+  return html`<div role="alert"><${Notice} tone="warn" title="${job.ID} has changed meanwhile, so nothing was run">
+      <p>Your text does not contain the changes below. Add them to it, or plan it as it is to undo them.</p>
+    <//></div>
+    ${loaded(read, "the job", ({ Versions }) => {
+      const [from, to] = [(Versions.find((it) => it.JobModifyIndex <= index) ?? Versions.at(-1))?.Version, Versions[0]?.Version];
+      return html`<${Section} title="From version ${from} to version ${to}"><${Comparison} key=${to} job=${job} from=${from} to=${to} /><//>`;
+    })}`;
+}
+
+/** @param {{draft: Draft, setDraft: (draft: Draft) => void, edited?: Job, tools?: unknown}} props `edited` is the job that the text came from. */
+export function Submit({ draft, setDraft, edited, tools }) {
+  const [error, setError] = useState(/** @type {Error | null} */ (null));
+  const [planned, setPlanned] = useState(/** @type {{job: Job, plan: Plan} | null} */ (null));
+  const [conflict, setConflict] = useState(/** @type {{job: Key, index: number} | null} */ (null));
+  const [keepsCounts, setKeepsCounts] = useState(false);
+  /** Counts edits and plans, so that a late answer about an earlier text is dropped. */
+  const turn = useRef(0);
+  const fallback = edited?.Namespace ?? namespace().replace("*", "default");
+  useLayoutEffect(() => {
+    const own = ++turn.current;
+    const timer = setTimeout(async () => {
+      const failure = draft.source.trim() ? await parse(draft, fallback).then(() => null, (it) => it) : null;
+      if (own === turn.current) setError(failure);
+    }, PARSE_DELAY_MS);
+    setPlanned(null);
+    return () => clearTimeout(timer);
+  }, [draft.source, draft.variables]);
+
+  const makePlan = async () => {
+    const own = ++turn.current;
+    try {
+      const job = await parse(draft, fallback);
+      const isEdited = job.ID === edited?.ID && job.Namespace === edited.Namespace;
+      const counts = new Map(isEdited && keepsCounts ? edited.TaskGroups.map((it) => [it.Name, it.Count]) : []);
+      for (const group of job.TaskGroups ?? []) group.Count = counts.get(group.Name) ?? group.Count;
+      /** @type {Plan} */
+      const plan = await putJob(job, "/plan", { Job: job, Diff: true });
+      if (own !== turn.current) return;
+      const isOutdated = isEdited && draft.index !== plan.JobModifyIndex;
+      setError(null);
+      setConflict(isOutdated ? { job, index: draft.index ?? 0 } : null);
+      if (isOutdated) setDraft({ ...draft, index: plan.JobModifyIndex });
+      else setPlanned({ job, plan });
+      scrollTo(0, 0);
+    } catch (failure) {
+      if (own === turn.current) setError(/** @type {Error} */ (failure));
+    }
+  };
+
+  /** @type {(job: Job, plan: Plan) => Promise<string | void>} */
+  const register = async (job, { JobModifyIndex }) => {
+    const Submission = { Source: draft.source, Format: isJson(draft.source) ? "json" : "hcl2", Variables: draft.variables };
+    try {
+      await putJob(job, "", { Job: job, Submission, EnforceIndex: true, JobModifyIndex });
+    } catch (failure) {
+      if (!String(failure).includes("Enforcing job modify index")) throw failure;
+      setPlanned(null);
+      return setConflict({ job, index: JobModifyIndex });
+    }
+    drafts.delete(edited ? jobLink(edited) : "");
+    navigate(jobLink(job));
+    return `${job.ID} was submitted`;
+  };
+
+  const problems = problemsIn(error);
+  /** @type {(label: string, file: string, field: "source" | "variables") => unknown} */
+  const editor = (label, file, field) => html`<${Editor} label=${label} text=${draft[field]} problems=${problems.filter((it) => it.file === file)}
+    onChange=${(/** @type {string} */ text) => setDraft({ ...draft, [field]: text })} />`;
+  /** @type {(job: Job, plan: Plan) => unknown} */
+  const review = (job, plan) => {
+    const title = `${plan.Diff.Type === "Added" ? "the new job" : "the existing job"} ${job.ID} in ${job.Namespace}`;
+    const run = () => ask({ title: `Run ${job.ID}?`, body: html`<p>${effectOf(plan)}</p>`, action: "Run", run: () => register(job, plan) });
+    const aside = html`<button type="button" class="button" onClick=${() => setPlanned(null)}>Back to the text</button>
+      <${Action} kind="primary" onClick=${run}>Run<//>`;
+    return html`<${Section} title="Plan for ${title}" aside=${aside}><${PlanView} plan=${plan} /><//>`;
+  };
+  return html`${conflict && html`<${Conflict} ...${conflict} />`}${planned && review(planned.job, planned.plan)}
+    <div class="stack job-draft" hidden=${!!planned}>
+      <div class="section-head">
+        <div class="row">${tools}</div>
+        <div class="row">
+          ${edited &&
+          html`<label class="choice"><input type="checkbox" onChange=${() => setKeepsCounts(!keepsCounts)} />Keep the current counts</label>`}
+          <${Action} kind="primary" onClick=${makePlan}>Plan<//>
+        </div>
+      </div>
+      ${editor("Job text", "input.hcl", "source")}
+      ${problems.length
+        ? html`<div role="alert"><${Notice} tone="bad" title="The job cannot be parsed">
+            ${problems.map((it) => html`<p>${it.file === "variables" ? "Variables, line" : "Line"} ${it.line}, column ${it.column}: ${it.text}</p>`)}
+          <//></div>`
+        : error && html`<${Failure} error=${error} />`}
+      ${(draft.variables || /^\s*variables?\s+["{]/m.test(draft.source)) &&
+      html`<${Section} title="Variables" aside=${html`<span class="muted">One on each line: <code>name = "value"</code></span>`}>
+        ${editor("Values of variables", "variables", "variables")}
+      <//>`}
+    </div>`;
+}
+
+/** @param {{job: Job, initial: Draft}} props */
+function Edit({ job, initial }) {
+  const [draft, setDraft] = useState(drafts.get(jobLink(job)) ?? initial);
+  const discard = () => (drafts.delete(jobLink(job)), setParams({ isEditing: "" }));
+  return html`<${Submit} edited=${job} draft=${draft} setDraft=${(/** @type {Draft} */ it) => (drafts.set(jobLink(job), it), setDraft(it))}
+    tools=${html`<button type="button" class="button" onClick=${discard}>Discard changes</button>`} />`;
+}
+
+/** @param {{job: Job}} props */
+export default function Definition({ job }) {
+  const [texts, setTexts] = useState(/** @type {{json: Draft, written: Draft | null} | null} */ (null));
+  const [error, setError] = useState(null);
+  useEffect(() => {
+    let isCurrent = true;
+    const load = async () => {
+      const stored = await exactJob(job);
+      const [submission, index] = [await sourceOf(job, stored.Version), stored.JobModifyIndex];
+      const written = submission && { source: submission.Source, variables: variablesOf(submission), index };
+      if (isCurrent) setTexts({ json: { source: JSON.stringify(stored, null, 2), variables: "", index }, written });
+    };
+    load().catch(setError);
+    return () => void (isCurrent = false);
+  }, [job.JobModifyIndex]);
+  if (!texts) return error && html`<${Failure} error=${error} what="the definition" />`;
+
+  const shown = (param("view") !== "full-definition" && texts.written) || texts.json;
+  if (!settings.readOnly && (param("isEditing") === "true" || drafts.has(jobLink(job)))) return html`<${Edit} job=${job} initial=${shown} />`;
+  /** @type {(text: string, view: string, draft: Draft) => unknown} */
+  const choice = (text, view, draft) =>
+    html`<button type="button" class="button" aria-pressed=${shown === draft} onClick=${() => setParams({ view })}>${text}</button>`;
+  return html`<div class="section-head">
+      ${texts.written
+        ? html`<div class="row">${choice("As written", "", texts.written)}${choice("Full JSON", "full-definition", texts.json)}</div>`
+        : html`<p class="muted">This version was submitted without its text, so here is the stored job.</p>`}
+      <div class="row">
+        <${Copy} text=${shown.source} what="the text" /><${Action} kind="primary" onClick=${() => setParams({ isEditing: true })}>Edit<//>
+      </div>
+    </div>
+    <${Editor} label="Job text" text=${shown.source} />
+    ${shown.variables && html`<${Section} title="Variables"><${Editor} label="Values of variables" text=${shown.variables} /><//>`}`;
+}

@@ -1,0 +1,143 @@
+// Differences: between two versions of a job, between their texts, and those that a plan predicts.
+import { count } from "../../core/format.js";
+import { Notice, Time, loaded } from "../../core/parts.js";
+import { html, useEffect, useMemo, useState } from "../../lib/core.js";
+import { structuredPatch } from "../../lib/diff.js";
+import { sourceOf, useJob, variablesOf } from "./api.js";
+
+/** @import {Read} from "../../core/read.js" */
+/** @import {Diff, FieldDiff, Key, Metric, Plan, Submission, Updates, Versions} from "./types.js" */
+
+/** @typedef {[mark: string, depth: number, text: unknown]} Line */
+
+/** @type {Record<string, string>} */
+const MARKS = { Added: "+", Deleted: "-", Edited: "~" };
+/** @type {Record<string, string>} */
+const TONES = { "+": "good", "-": "bad", "@": "muted" };
+/** @type {[string, number][]} */
+const UNITS = [["h", 3600e9], ["m", 60e9], ["s", 1e9], ["ms", 1e6]];
+
+/** @type {(old: string, now: string, depth?: number) => Line[]} */
+function textLines(old, now, depth = 0) {
+  const patch = structuredPatch("", "", `${old.trimEnd()}\n`, `${now.trimEnd()}\n`, "", "", { context: 3, timeout: 1000 });
+  if (!patch) return [["@", depth, "The texts differ too much to compare them"]];
+  /** @type {(line: string) => Line} */
+  const split = (line) => [line.charAt(0), depth, line.slice(1)];
+  return patch.hunks.flatMap((hunk) => [`@line ${hunk.newStart}`, ...hunk.lines].map(split));
+}
+
+/** @type {(name: string, value: string) => string} The API gives durations in nanoseconds. */
+function shown(name, value) {
+  const isDuration = /^\w*(Time|Timeout|Deadline|Delay|Interval|Splay|Grace|Duration|TTL|After)$/.test(name) && +value > 0;
+  const unit = isDuration && UNITS.find(([, size]) => +value % size === 0);
+  return unit ? +value / unit[1] + unit[0] : value || '""';
+}
+
+/** @type {(notes?: string[] | null) => unknown} */
+const notes = (notes) => notes?.map((it) => html` <span class="tag">${it}</span>`);
+
+/** @type {(field: FieldDiff, depth: number) => Line[]} */
+function fieldLines({ Type, Name, Old, New, Annotations }, depth) {
+  const mark = MARKS[Type];
+  if (!mark) return [];
+  if (Old.includes("\n") || New.includes("\n")) return [[mark, depth, Name], ...textLines(Old, New, depth + 1)];
+  const value = mark === "~" ? html`<del>${shown(Name, Old)}</del> → <ins>${shown(Name, New)}</ins>` : shown(Name, Old || New);
+  return [[mark, depth, html`${Name}: ${value}${notes(Annotations)}`]];
+}
+
+/** @type {(diff: Diff, depth: number) => Line[]} */
+function jobLines(diff, depth) {
+  /** @type {(parts: Diff[] | null | undefined, kind?: string) => Line[]} */
+  const blocks = (parts, kind) =>
+    (parts ?? []).filter((it) => MARKS[it.Type]).flatMap((it) => {
+      /** @type {Line} */
+      const head = [MARKS[it.Type] ?? "", depth, html`<b>${kind ? `${kind} "${it.Name}"` : it.Name}</b>${notes(it.Annotations)}`];
+      return [head, ...jobLines(it, depth + 1)];
+    });
+  const fields = (diff.Fields ?? []).flatMap((it) => fieldLines(it, depth));
+  return [...fields, ...blocks(diff.Objects), ...blocks(diff.TaskGroups, "group"), ...blocks(diff.Tasks, "task")];
+}
+
+/** @type {(title: string, lines: Line[], none: string) => unknown} */
+const card = (title, lines, none) => html`<div class="card job-diff" role="group" aria-label=${title}>
+  <h3>${title}</h3>
+  ${lines.map(([mark, depth, text]) => html`<div class="mono ${TONES[mark] ?? ""}"><span>${mark !== "@" && mark}</span>
+    <span style=${{ paddingLeft: `${2 * depth}ch` }}>${text}</span></div>`)}
+  ${!lines.length && html`<p class="muted">${none}</p>`}
+</div>`;
+
+/** @param {{diff: Diff}} props */
+const JobDiff = ({ diff }) => card("Changes of the job", jobLines(diff, 0), diff.Type === "None" ? "None" : "Only in other fields");
+
+/** @param {{job: Key, from: number, to: number}} props */
+export function Comparison({ job, from, to }) {
+  /** @type {Read<Versions>} */
+  const read = useJob(job, "/versions", "Job", { diffs: true, diff_version: from });
+  const [sources, setSources] = useState(/** @type {(Submission | null)[]} */ ([]));
+  // Without the texts, the changes of the job still answer the question.
+  useEffect(() => void Promise.all([sourceOf(job, from), sourceOf(job, to)]).then(setSources, () => {}), []);
+  const text = useMemo(() => {
+    const [old, now] = sources;
+    return old && now && [...textLines(old.Source, now.Source), ...fieldLines(variablesDiff(old, now), 0)];
+  }, [sources]);
+  return loaded(read, "the version", ({ Versions, Diffs }) => {
+    const diff = Diffs?.[Versions.findIndex((it) => it.Version === to)];
+    return html`<div class="columns">${diff && html`<${JobDiff} diff=${diff} />`}${text && card("Changes of the text", text, "None")}</div>`;
+  });
+}
+
+/** @type {(old: Submission, now: Submission) => FieldDiff} */
+function variablesDiff(old, now) {
+  const [Old, New] = [`${variablesOf(old)}\n`, `${variablesOf(now)}\n`];
+  return { Type: Old === New ? "None" : "Edited", Name: "Variables", Old, New, Annotations: null };
+}
+
+/** @type {[keyof Updates, string][]} */
+const PHRASES = [
+  ["Place", "starts #"],
+  ["Canary", "starts # for a canary test"],
+  ["DestructiveUpdate", "replaces #"],
+  ["InPlaceUpdate", "updates # in place"],
+  ["Migrate", "moves #"],
+  ["Stop", "stops #"],
+];
+
+/** @param {Updates[]} groups */
+function effectOn(groups) {
+  const sum = (/** @type {keyof Updates} */ kind) => groups.reduce((all, it) => all + it[kind], 0);
+  const phrases = PHRASES.flatMap(([kind, phrase]) => (sum(kind) ? phrase.replace("#", count(sum(kind), "allocation")) : []));
+  if (!phrases.length) return "No allocation starts or stops now.";
+  return `This ${new Intl.ListFormat("en").format(phrases)}${sum("Ignore") ? `, and leaves ${sum("Ignore")} alone for now` : ""}.`;
+}
+
+/** @param {Plan} plan */
+export const effectOf = ({ Annotations: { DesiredTGUpdates, PreemptedAllocs: evicted } }) =>
+  effectOn(Object.values(DesiredTGUpdates ?? {})) + (evicted?.length ? ` It evicts ${count(evicted.length, "allocation")} of other jobs.` : "");
+
+/** @type {(metric: Metric) => string[]} */
+const obstacles = (metric) => [
+  ...(metric.NodesEvaluated ? [] : ["No node is ready in its node pool and datacenters"]),
+  ...Object.entries(metric.ConstraintFiltered ?? {}).map(([reason, nodes]) => `${count(nodes, "node")} excluded: ${reason}`),
+  ...Object.entries(metric.DimensionExhausted ?? {}).map(([reason, nodes]) => `${count(nodes, "node")} without room: ${reason}`),
+  ...(metric.QuotaExhausted ?? []).map((reason) => `Quota: ${reason}`),
+];
+
+/** @param {{plan: Plan}} props */
+export function PlanView({ plan }) {
+  const { Annotations, Diff, FailedTGAllocs, NextPeriodicLaunch, Warnings } = plan;
+  const groups = Object.entries(Annotations.DesiredTGUpdates ?? {});
+  const diff = html`<${JobDiff} diff=${Diff} />`;
+  return html`<${Notice} tone="busy" title=${effectOf(plan)}>
+      ${Diff.Type === "None" && html`<p>The job equals its current version, so no version is made, and the stored text stays.</p>`}
+      ${NextPeriodicLaunch && html`<p>Next launch <${Time} at=${NextPeriodicLaunch} /></p>`}
+      ${groups.length > 1 && groups.map(([name, it]) => html`<p>Group ${name}: ${effectOn([it])}</p>`)}
+      ${[...new Set(Annotations.PreemptedAllocs?.map((it) => it.JobID))].map((id) => html`<p>Evicted: allocations of ${id}</p>`)}
+    <//>
+    ${Object.entries(FailedTGAllocs ?? {}).map(
+      ([name, it]) => html`<${Notice} tone="warn" title="${count(it.CoalescedFailures + 1, "allocation")} of ${name} would wait for a node">
+        ${obstacles(it).map((text) => html`<p>${text}</p>`)}
+      <//>`,
+    )}
+    ${Warnings && html`<${Notice} tone="warn" title="Warnings"><p class="job-text">${Warnings.replace(/^\d+ warnings?:/, "").trim()}</p><//>`}
+    ${Diff.Type === "Added" ? html`<details><summary>The new job, with all defaults</summary>${diff}</details>` : Diff.Type !== "None" && diff}`;
+}

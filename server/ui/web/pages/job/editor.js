@@ -1,0 +1,105 @@
+// An editor for HCL and JSON.
+import { html, useLayoutEffect, useRef } from "../../lib/core.js";
+import * as cm from "../../lib/editor.js";
+
+/** @import {StreamParser} from "@codemirror/language" */
+/** @import {Problem} from "./types.js" */
+
+/** @type {StreamParser<{depth: number, end: string}>} `end` closes the present heredoc or comment. */
+const HCL = {
+  startState: () => ({ depth: 0, end: "" }),
+  token(stream, state) {
+    if (state.end === "*/" || (!state.end && stream.match("/*"))) {
+      state.end = stream.match(/^.*?\*\//) ? "" : (stream.skipToEnd(), "*/");
+      return "comment";
+    }
+    if (state.end) {
+      if (stream.string.trim() === state.end) state.end = "";
+      stream.skipToEnd();
+      return "string";
+    }
+    if (stream.match(/^(#|\/\/).*/)) return "comment";
+    if (stream.match(/^<<-?[\w-]+$/)) state.end = stream.current().replace(/^<<-?/, "");
+    if (state.end || stream.match(/^"(\\.|\$\{[^{}]*\}|[^"\\])*"?/)) return "string";
+    if (stream.match(/^(\d[\d.]*|true|false|null)\b/)) return "number";
+    if (stream.match(/^[\w-]+(?=(\s+"[^"]*")*\s*\{)/)) return "keyword";
+    if (stream.match(/^[\w-]+/)) return null;
+    const mark = stream.next() ?? " ";
+    state.depth += Number("{[".includes(mark)) - Number("}]".includes(mark));
+    return null;
+  },
+  indent: (state, after) => (state.end ? null : 2 * Math.max(state.depth - Number(/^[}\]]/.test(after)), 0)),
+  languageData: { commentTokens: { line: "#" }, indentOnInput: /^\s*[}\]]$/ },
+};
+
+const SURFACE = { background: "var(--raised)", color: "var(--text)", borderColor: "var(--edge)", fontSize: "13px" };
+
+const EXTENSIONS = [
+  cm.lineNumbers(),
+  cm.history(),
+  cm.bracketMatching(),
+  cm.indentOnInput(),
+  cm.keymap.of([...cm.defaultKeymap, ...cm.historyKeymap, ...cm.searchKeymap]),
+  cm.StreamLanguage.define(HCL),
+  cm.EditorView.domEventHandlers({
+    // Chrome keeps the colour of replaced text in an inline style, which the content security policy refuses.
+    beforeinput({ inputType, data }, view) {
+      if (inputType !== "insertText" || !data || view.state.readOnly || view.state.selection.main.empty) return false;
+      view.dispatch(view.state.replaceSelection(data), { userEvent: "input.type", scrollIntoView: true });
+      return true;
+    },
+  }),
+  cm.syntaxHighlighting(
+    cm.HighlightStyle.define([
+      { tag: cm.tags.comment, color: "var(--muted)" },
+      { tag: cm.tags.string, color: "var(--good)" },
+      { tag: cm.tags.number, color: "var(--warn)" },
+      { tag: cm.tags.keyword, color: "var(--accent)" },
+    ]),
+  ),
+  cm.EditorView.theme({
+    "&": { maxHeight: "max(100dvh - 340px, 240px)", fontSize: "13px" },
+    "&.cm-focused": { outline: "none" },
+    ".cm-scroller": { fontFamily: "var(--mono)", lineHeight: 1.55 },
+    ".cm-content": { padding: "8px 0", caretColor: "var(--text)" },
+    ".cm-gutters": { padding: "0 8px", border: 0, background: "var(--surface)", color: "var(--muted)" },
+    ".cm-panels, .cm-tooltip, .cm-button, .cm-textfield": SURFACE,
+    ".cm-lintRange-error": { background: "none", textDecoration: "underline wavy var(--bad)", textDecorationSkipInk: "none" },
+  }),
+];
+
+/** @type {(doc: cm.EditorState["doc"], problem: Problem) => import("@codemirror/lint").Diagnostic} */
+function diagnostic(doc, { line, column, length, text }) {
+  const found = doc.line(Math.min(line, doc.lines));
+  // The parser counts characters, the editor UTF-16 units.
+  const at = (/** @type {number} */ characters) => found.from + Array.from(found.text).slice(0, characters).join("").length;
+  return { from: at(column - 1), to: at(column - 1 + length), severity: "error", message: text };
+}
+
+/** @param {{label: string, text: string, problems?: Problem[], onChange?: (text: string) => void}} props Read-only without `onChange`. */
+export function Editor({ label, text, problems = [], onChange }) {
+  const host = useRef(/** @type {HTMLElement | null} */ (null));
+  const view = useRef(/** @type {cm.EditorView | null} */ (null));
+  const latest = useRef({ onChange, text });
+  latest.current.onChange = onChange;
+  useLayoutEffect(() => {
+    // In a shadow root, CodeMirror needs no `style` element, which the content security policy forbids.
+    const root = host.current?.attachShadow({ mode: "open" });
+    const extensions = [
+      EXTENSIONS,
+      cm.EditorState.readOnly.of(!onChange),
+      cm.EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
+      cm.EditorView.updateListener.of((it) => it.docChanged && latest.current.onChange?.((latest.current.text = it.state.doc.toString()))),
+    ];
+    view.current = new cm.EditorView({ doc: text, root, parent: root, extensions });
+    return () => view.current?.destroy();
+  }, []);
+  useLayoutEffect(() => {
+    if (text !== latest.current.text) view.current?.dispatch({ changes: { from: 0, to: view.current.state.doc.length, insert: text } });
+  }, [text]);
+  useLayoutEffect(() => {
+    const state = view.current?.state;
+    if (state) view.current?.dispatch(cm.setDiagnostics(state, problems.map((it) => diagnostic(state.doc, it))));
+  }, [JSON.stringify(problems)]);
+  return html`<div class="card job-editor" ref=${host} />`;
+}

@@ -1,0 +1,110 @@
+// The tabs of a job that are lists.
+import { allocationLink, jobLink, link, nodeLink, param, queryOf } from "../../core/address.js";
+import { quote } from "../../core/api.js";
+import { List, wordsIn } from "../../core/list.js";
+import { Command, Copy, Empty, Id, State, Time } from "../../core/parts.js";
+import { html } from "../../lib/core.js";
+import { AllocationList } from "../allocation/list.js";
+import { route, watching } from "./api.js";
+
+/** @import {Column} from "../../core/list.js" */
+/** @import {Deployment, Evaluation, Instance, Job, Rollout} from "./types.js" */
+
+/** @type {(row: {ID: string}) => string} */
+const byId = (row) => row.ID;
+/** @type {(title: string, text: string, next?: unknown) => unknown} */
+const empty = (title, text, next) => html`<${Empty} title=${title}><p>${text}</p>${next}<//>`;
+
+/** Parameters of Nomad's addresses, which hold one value or a JSON list, and their fields. */
+const FACETS = Object.entries({ status: "ClientStatus", client: "NodeID", taskGroup: "TaskGroup", version: "Job.Version" });
+
+/** @type {(name: string) => string[]} */
+function chosen(name) {
+  try {
+    return [JSON.parse(param(name))].flat().map(String);
+  } catch {
+    return param(name) ? [param(name)] : [];
+  }
+}
+
+/** @param {{job: Job, only?: string}} props */
+export function Allocations({ job, only }) {
+  const facets = FACETS.filter(([name]) => chosen(name).length);
+  /** @type {(field: string, value: string) => string} */
+  const test = (field, value) => (field === "NodeID" ? `NodeID contains ${quote(value)}` : `${field} == ${quote(value)}`);
+  const tests = facets.map(([name, field]) => `(${chosen(name).map((it) => test(field, it)).join(" or ")})`);
+  const filter = [only, ...tests].filter(Boolean).join(" and ");
+  const none = empty("No allocations", "Ended allocations are removed after a while. The overview says why none runs.");
+  const tools = html`${facets.map(([name]) => html`<span class="tag">${name}: ${chosen(name).join(", ")}</span>`)}
+    <a href=${location.pathname + queryOf({ namespace: param("namespace"), status: !facets.length && "running" })}>
+      ${facets.length ? "Show all" : "Only running"}
+    </a>`;
+  return html`<${AllocationList} route=${route(job, "/allocations")} params=${{ namespace: job.Namespace, filter }}
+    watch=${watching(job, "Allocation")} showNode tools=${tools} empty=${none} />`;
+}
+
+/** @param {{job: Job}} props */
+export function Deployments({ job }) {
+  /** @type {(it: Deployment, field: keyof Rollout) => number} */
+  const sum = (it, field) => Object.values(it.TaskGroups).reduce((all, group) => all + Number(group[field]), 0);
+  /** @type {Column<Deployment>[]} */
+  const columns = [
+    { title: "Version", cell: (it) => html`<a href=${jobLink(job, "versions") + queryOf({ version: it.JobVersion })}>Version ${it.JobVersion}</a>` },
+    { title: "Status", cell: (it) => html`<${State} of=${it.Status} tone=${it.Status === "running" ? "busy" : undefined} />` },
+    { title: "Healthy", cell: (it) => `${sum(it, "HealthyAllocs")} / ${sum(it, "DesiredTotal")}` },
+    { title: "Description", kind: "wide wrap", cell: (it) => it.StatusDescription },
+    { title: "Started", cell: (it) => html`<${Time} at=${it.CreateTime} />` },
+    { title: "ID", kind: "minor", cell: (it) => html`<${Id} id=${it.ID} />` },
+  ];
+  return html`<${List} label="Deployments" route=${route(job, "/deployments")} params=${{ namespace: job.Namespace, reverse: true }}
+    watch=${watching(job, "Deployment")} columns=${columns} rowKey=${byId}
+    empty=${empty("No deployments", "A new version of a job starts one. Ended deployments are removed after a while.")} />`;
+}
+
+/** @type {Column<Evaluation>[]} */
+const EVALUATIONS = [
+  { title: "Evaluation", cell: (it) => html`<${Id} id=${it.ID} href=${link(["evaluations"], { currentEval: it.ID })} />` },
+  { title: "Status", cell: (it) => html`<${State} of=${it.Status} />` },
+  { title: "Trigger", cell: (it) => it.TriggeredBy },
+  { title: "Result", kind: "wide", cell: (it) => (it.FailedTGAllocs ? `Not placed: ${Object.keys(it.FailedTGAllocs)}` : it.StatusDescription) },
+  { title: "Created", cell: (it) => html`<${Time} at=${it.CreateTime} />` },
+];
+
+/** @param {{job: Job}} props */
+export const Evaluations = ({ job }) => html`<${List} label="Evaluations" route="/evaluations"
+  params=${{ namespace: job.Namespace, job: job.ID, reverse: true }} watch=${watching(job, "Evaluation")} columns=${EVALUATIONS} rowKey=${byId}
+  empty=${empty("No evaluations", "Each change of the job or its nodes creates one. Ended evaluations are removed after a while.")} />`;
+
+/** @type {(it: Instance) => string} */
+const addressOf = ({ Address, Port }) => (Port ? `${Address.includes(":") ? `[${Address}]` : Address}:${Port}` : Address);
+
+/** @type {Column<Instance>[]} */
+const INSTANCES = [
+  { title: "Service", cell: (it) => it.ServiceName },
+  { title: "Checks", cell: (it) => html`<${State} of=${it.Status} />` },
+  { title: "Address", cell: (it) => html`<span class="mono id">${addressOf(it)}<${Copy} text=${addressOf(it)} what="the address" /></span>` },
+  { title: "Allocation", cell: (it) => html`<${Id} id=${it.AllocID} href=${allocationLink(it.AllocID)} />` },
+  { title: "Node", cell: (it) => html`<a href=${nodeLink(it.NodeID)}>${it.NodeName}</a>` },
+  { title: "Tags", kind: "wide muted", cell: (it) => it.Tags?.join(", ") },
+];
+
+/** @param {{job: Job, rest: string}} props `rest` names one service. */
+export const Services = ({ job, rest }) => html`<${List} label="Service instances" route=${route(job, "/services")}
+  params=${{ namespace: job.Namespace, filter: rest && `ServiceName == ${quote(rest)}` }} watch=${watching(job, "Service")}
+  search=${(/** @type {string} */ text) => ({ filter: wordsIn(text, ["ServiceName", "Status", "NodeName"]) })} columns=${INSTANCES} rowKey=${byId}
+  empty=${empty(`No instances ${rest && `of ${rest}`}`, "A service block of the job has an instance for each running allocation.")} />`;
+
+/** @param {{job: Job}} props */
+export function Variables({ job: { ID, ParentID, Namespace } }) {
+  const own = `nomad/jobs/${ParentID || ID}`;
+  const filter = `Path == "nomad/jobs" or Path == ${quote(own)} or Path contains ${quote(`${own}/`)}`;
+  /** @type {Column<{Path: string, ModifyTime: number}>[]} */
+  const columns = [
+    { title: "Path", kind: "wide", cell: (it) => html`<a href=${link(`variables/var/${it.Path}@${Namespace}`.split("/"))}>${it.Path}</a>` },
+    { title: "Changed", cell: (it) => html`<${Time} at=${it.ModifyTime} />` },
+  ];
+  const command = html`<${Command} text="orch var put -namespace=${Namespace} ${own} KEY=VALUE" />`;
+  return html`<${List} label="Variables" route="/vars" params=${{ namespace: Namespace, prefix: "nomad/jobs", filter }} watch=${["Variable"]}
+    columns=${columns} rowKey=${(/** @type {{Path: string}} */ it) => it.Path}
+    empty=${empty("No variables that you may list", `Its tasks may read ${own}, and their own paths below it.`, command)} />`;
+}

@@ -1,0 +1,213 @@
+// The state of a job and its cause, the deployment in progress, and groups with their allocations as cells.
+import { allocationLink, externalLink, jobLink, link, logsLink, queryOf, settings } from "../../core/address.js";
+import { quote } from "../../core/api.js";
+import { count, mebibytes, megahertz, number, short } from "../../core/format.js";
+import { Table } from "../../core/list.js";
+import { Action, Bar, Command, Empty, Facts, Notice, Section, State, Time, toneOf } from "../../core/parts.js";
+import { html, useEffect } from "../../lib/core.js";
+import { JobList } from "../jobs.js";
+import { dispatch, fail, pause, promote, scale, tryAgain } from "./actions.js";
+import { byName, isTemplate, useJob } from "./api.js";
+import { Allocations } from "./lists.js";
+
+/** @import {Column} from "../../core/list.js" */
+/** @import {Read} from "../../core/read.js" */
+/** @import {Allocation, Deployment, Group, GroupReasons, Job, Rollout, Scale, ScalingEvent, Task, Why} from "./types.js" */
+
+/** @param {{job: Job, why: Why}} props */
+function Summary({ job, why: { Summary, Cause, Health } }) {
+  const tone = toneOf(Health ?? "");
+  const command = Summary.Command || Cause?.Command;
+  const actions = html`${Cause &&
+    html`${Cause.Task && html`<a class="button" href=${logsLink(job, { alloc: Cause.Allocation, task: Cause.Task })}>Log of ${Cause.Task}</a>`}
+      <a class="button" href=${allocationLink(Cause.Allocation)}>Allocation ${short(Cause.Allocation)}</a>`}
+    <${Action} onClick=${() => tryAgain(job)}>Try again now<//>`;
+  return html`<${Notice} tone=${tone} title=${sentence(Summary.Text)} actions=${(Cause || tone === "warn" || tone === "bad") && actions}>
+    ${Cause && !Summary.Text.includes(Cause.Text) && html`<p>${Cause.Text}</p>`}
+    ${Summary.Until && html`<p>${isTemplate(job) ? "Next launch" : "Changes at the latest"} <${Time} at=${Summary.Until} /></p>`}
+    ${command && html`<${Command} text=${command} />`}
+  <//>`;
+}
+
+/** @param {{group: GroupReasons}} props */
+function NotPlaced({ group: { Name, Excluded, NearMisses } }) {
+  const all = (Excluded ?? []).reduce((sum, it) => sum + it.Nodes, 0);
+  return html`<${Section} title="Why ${Name} is not placed" aside=${html`<a href=${link(["clients"])}>Nodes</a>`}>
+    <div class="card padded stack">
+      ${Excluded?.map(
+        (it) => html`<p class="job-reason"><${Bar} value=${it.Nodes} max=${all} tone="warn">${count(it.Nodes, "node")}<//>${it.Reason}</p>`,
+      )}
+      ${NearMisses?.map((it) => html`<p><strong>Nearest miss:</strong> it would fit on ${count(it.Nodes, "node")} ${it.Change}.</p>`)}
+    </div>
+  <//>`;
+}
+
+/** @type {(group: Rollout) => boolean} */
+const hasCanaries = (group) => group.DesiredCanaries > 0 && !group.Promoted;
+
+/** @type {Column<[string, Rollout]>[]} */
+const ROLLOUT = [
+  { title: "Group", cell: ([name]) => name },
+  {
+    title: "Healthy",
+    cell: ([, it]) => html`<${Bar} value=${it.HealthyAllocs} max=${it.DesiredTotal} tone="good">${it.HealthyAllocs} / ${it.DesiredTotal}<//>`,
+  },
+  { title: "Placed", cell: ([, it]) => it.PlacedAllocs },
+  { title: "Unhealthy", cell: ([, it]) => html`<span class=${it.UnhealthyAllocs ? "toned bad" : "muted"}>${it.UnhealthyAllocs}</span>` },
+  {
+    title: "Canaries",
+    cell: ([, it]) => (hasCanaries(it) ? `${it.PlacedCanaries?.length ?? 0} of ${it.DesiredCanaries}` : it.DesiredCanaries ? "promoted" : "none"),
+  },
+  {
+    title: "Deadline",
+    cell: ([, it]) => html`<${Time} at=${it.HealthyAllocs < (hasCanaries(it) ? it.DesiredCanaries : it.DesiredTotal) ? it.RequireProgressBy : 0} />`,
+  },
+  { title: "On failure", kind: "minor", cell: ([, it]) => (it.AutoRevert ? "reverts" : "stays") },
+];
+
+/** @param {{job: Job, why?: Why}} props The latest deployment, while it is active or has left the job failed. */
+function Rollouts({ job, why }) {
+  /** @type {import("../../core/read.js").Read<Deployment | null>} */
+  const { data: it } = useJob(job, "/deployment", "Deployment");
+  if (!it || it.JobVersion !== job.Version || !/running|paused|failed/.test(it.Status)) return null;
+  const aside = html`<${State} of=${it.Status} tone=${it.Status === "running" ? "busy" : undefined} />
+    ${it.Status === "failed"
+      ? job.Version > 0 && html`<a class="button" href=${jobLink(job, "versions")}>Earlier versions</a>`
+      : html`${Object.values(it.TaskGroups).some(hasCanaries) && html`<${Action} kind="primary" onClick=${() => promote(it)}>Promote<//>`}
+          <${Action} onClick=${() => pause(it)}>${it.Status === "paused" ? "Resume" : "Pause"}<//>
+          <${Action} kind="danger" onClick=${() => fail(it)}>Fail<//>`}`;
+  return html`<${Section} title="Deployment of version ${it.JobVersion}" aside=${aside}>
+    <${Table} label="Progress by group" columns=${ROLLOUT} rows=${Object.entries(it.TaskGroups)} rowKey=${(/** @type {[string]} */ [name]) => name} />
+    ${why?.FailingDeployment && html`<p class="muted">${why.FailingDeployment.Text}.</p>`}
+  <//>`;
+}
+
+/** @param {{job: Job}} props */
+function About({ job: { UI, Name, ID, Periodic, NodePool, Datacenters, Priority, Meta } }) {
+  const links = UI?.Links?.map(({ Label, Url }) =>
+    externalLink(Url) ? html`<a href=${Url} target="_blank" rel="noopener noreferrer">${Label} ↗</a>` : html`<span>${Label}: ${Url}</span>`,
+  );
+  const schedule = Periodic && `${(Periodic.Specs?.length ? Periodic.Specs : [Periodic.Spec]).join(", ")} (${Periodic.TimeZone || "UTC"})`;
+  const facts = { Name: Name !== ID && Name, Schedule: schedule, "Node pool": NodePool, Datacenters: Datacenters?.join(", "), Priority };
+  return html`<${Section} title="About" aside=${links}>
+    ${UI?.Description && html`<p class="job-text">${UI.Description.trim()}</p>`}
+    <${Facts} facts=${[...Object.entries(facts), ...Object.entries(Meta ?? {}).map(([name, value]) => [`meta.${name}`, value])]} />
+  <//>`;
+}
+
+/** @param {{job: Job, why?: Why, tab: string}} props */
+export function Overview({ job, why, tab }) {
+  useEffect(() => void (tab === "dispatch" && job.ParameterizedJob && isTemplate(job) && !settings.readOnly && dispatch(job)), []);
+  const command = `orch job ${job.Periodic ? "periodic force" : "dispatch"} -namespace=${job.Namespace} ${job.ID}`;
+  const noRuns = html`<${Empty} title="No runs"><p>Ended runs are removed after a while. To start one:</p><${Command} text=${command} /><//>`;
+  return html`${why?.Summary.Text && html`<${Summary} job=${job} why=${why} />`}
+    ${why?.Groups?.map((group) => !!group.Excluded?.length && html`<${NotPlaced} key=${group.Name} group=${group} />`)}
+    ${isTemplate(job)
+      ? html`<${Section} title="Runs">
+          <div class="stack job-runs"><${JobList} params=${{ namespace: job.Namespace, parent: job.ID }} empty=${noRuns} /></div>
+        <//>`
+      : html`<${Rollouts} job=${job} why=${why} />
+          ${why && html`<${Section} title="Groups"><${Groups} job=${job} why=${why} groups=${job.TaskGroups} /><//>`}`}
+    <${About} job=${job} />`;
+}
+
+const MAX_CELLS = 500;
+/** Tabs hide the pages of groups with these names. */
+const TAB_NAMES = /^(dispatch|allocations|clients|definition|versions|deployments|evaluations|services|variables)(\/|$)/;
+
+/** @type {(text: string) => string} A reason with short IDs. */
+const sentence = (text) => text.replace(/(?<=[dD]eployment \w{8})-[\w-]{27}/, "");
+
+/** @type {(task: Task) => string} */
+const program = ({ Config }) => String(Config?.image ?? Config?.module ?? Config?.command ?? "");
+
+/** @type {(it: Allocation, job: Job) => [classes: string, words: string]} */
+function look({ ClientStatus, DeploymentStatus, JobVersion }, job) {
+  const state = ClientStatus === "running" && DeploymentStatus?.Healthy === false ? "unhealthy" : ClientStatus;
+  const [mark, words] = DeploymentStatus?.Canary ? ["canary", ", canary"] : JobVersion < job.Version ? ["old", `, version ${JobVersion}`] : ["", ""];
+  return [`${toneOf(state)} ${mark}`, state + words];
+}
+
+/** @param {{job: Job, why: Why, group: Group, allocations?: Allocation[], scaling?: Scale}} props One of the last two. */
+function GroupCard({ job, why, group, allocations, scaling }) {
+  const { Desired = 0, Running = 0, Unplaced = 0, Reasons } = why.Groups?.find((it) => it.Name === group.Name) ?? {};
+  const own = (allocations ?? []).filter((it) => it.TaskGroup === group.Name).sort(byName);
+  /** @type {Map<string, [classes: string, amount: number]>} */
+  const legend = new Map();
+  const cells = own.map((it) => {
+    const [classes, words] = look(it, job);
+    legend.set(words, [classes, (legend.get(words)?.[1] ?? 0) + 1]);
+    const label = `${it.Name} on ${it.NodeName}: ${words}`;
+    // The keyboard reaches allocations through the group's list, and need not pass hundreds of cells.
+    return html`<a key=${it.ID} class="job-cell ${classes}" href=${allocationLink(it.ID)} tabindex="-1" title=${label} aria-label=${label} />`;
+  });
+  const counts = scaling?.TaskGroups[group.Name];
+  if (counts) legend.set("running", ["good", counts.Running]).set("pending or unknown", ["busy", counts.Placed - counts.Running]);
+  if (allocations) cells.push(...Array.from({ length: Unplaced }, () => html`<span class="job-cell warn unplaced" title="Not placed" />`));
+  legend.set("not placed", ["warn unplaced", Unplaced]);
+  const entries = [...legend].filter(([, [, amount]]) => amount);
+  const href = TAB_NAMES.test(group.Name) ? jobLink(job, "allocations") + queryOf({ taskGroup: group.Name }) : jobLink(job, group.Name);
+  const others = Reasons?.filter(({ Text }) => !why.Summary.Text.endsWith(Text) && !/^\d+ of \d+ allocations? runs?$/.test(Text));
+  return html`<div class="card padded stack" data-row>
+    <div class="job-group">
+      <h3><a href=${href}>${group.Name}</a></h3>
+      <span class="muted">${group.Tasks.map((task) => `${task.Name} (${program(task) || task.Driver})`).join(", ")}</span>
+      ${Desired > 0 && html`<${Bar} value=${Running} max=${Desired} tone="good">${number(Running)} / ${number(Desired)} running<//>`}
+      ${!job.Stop && !job.ParentID && html`<${Action} small label="Scale ${group.Name}" onClick=${() => scale(job, group)}>Scale<//>`}
+    </div>
+    ${cells.length > 0 && html`<div class="job-cells">${cells}</div>`}
+    ${entries.length > 0 &&
+    html`<p class="job-legend muted">
+      ${entries.map(([words, [classes, amount]]) => html`<span><i class="job-cell ${classes}" />${number(amount)} ${words}</span>`)}
+    </p>`}
+    ${others?.map((it) => html`<p>${sentence(it.Text)}</p>`)}
+  </div>`;
+}
+
+/** @param {{job: Job, why: Why, groups: Group[]}} props */
+function Groups({ job, why, groups }) {
+  const isLarge = (why.Groups ?? []).reduce((sum, it) => sum + Math.max(it.Desired, it.Running), 0) > MAX_CELLS;
+  const current = job.Type.endsWith("batch") ? `Job.Version == ${job.Version} or ClientStatus == "running"` : `ClientStatus != "complete"`;
+  // After a stop, what has yet to end. Else twice the cells, because each allocation may have a canary beside it.
+  const filter = job.Stop ? `ClientStatus == "running"` : `DesiredStatus == "run" and NextAllocation == "" and (${current})`;
+  /** @type {Read<Allocation[]>} */
+  const allocations = useJob(job, isLarge ? null : "/allocations", "Allocation", { filter, task_states: "false", per_page: 2 * MAX_CELLS });
+  /** @type {Read<Scale>} */
+  const scaling = useJob(job, isLarge ? "/scale" : null, "Allocation");
+  const shared = { job, why, allocations: allocations.data, scaling: scaling.data };
+  return groups.map((it) => html`<${GroupCard} key=${it.Name} group=${it} ...${shared} />`);
+}
+
+/** @type {Column<Task>[]} */
+const TASKS = [
+  { title: "Task", cell: (it) => html`${it.Name} ${it.Lifecycle && html`<span class="tag">${it.Lifecycle.Hook}</span>`}` },
+  { title: "Driver", cell: (it) => it.Driver },
+  { title: "Runs", kind: "wide", cell: program },
+  { title: "CPU", kind: "number", cell: ({ Resources }) => (Resources.Cores ? `${Resources.Cores} cores` : megahertz(Resources.CPU)) },
+  { title: "Memory", kind: "number", cell: (it) => mebibytes(it.Resources.MemoryMB) },
+];
+
+/** @type {Column<ScalingEvent>[]} */
+const EVENTS = [
+  { title: "When", cell: (it) => html`<${Time} at=${it.Time} />` },
+  { title: "Count", cell: (it) => it.Count !== null && `${it.PreviousCount} → ${it.Count}` },
+  { title: "Message", kind: "wide", cell: (it) => it.Message },
+];
+
+/** @param {{job: Job, why?: Why, group: Group}} props */
+export function GroupPage({ job, why, group }) {
+  /** @type {Read<Scale>} */
+  const { data } = useJob(job, "/scale", "Job");
+  const events = data?.TaskGroups[group.Name]?.Events;
+  const volumes = Object.entries(group.Volumes ?? {}).map(([name, it]) => [name, it.Source + (it.ReadOnly ? ", read-only" : "")]);
+  return html`<${Section} title="Group ${group.Name}">
+      ${why && html`<${Groups} job=${job} why=${why} groups=${[group]} />`}
+      <${Table} label="Tasks" columns=${TASKS} rows=${group.Tasks} rowKey=${(/** @type {Task} */ it) => it.Name} />
+    <//>
+    ${!isTemplate(job) && html`<${Section} title="Allocations"><${Allocations} job=${job} only="TaskGroup == ${quote(group.Name)}" /><//>`}
+    ${volumes.length > 0 && html`<${Section} title="Volumes"><${Facts} facts=${volumes} /><//>`}
+    ${!!events?.length &&
+    html`<${Section} title="Scaling">
+      <${Table} label="Scaling events" columns=${EVENTS} rows=${events} rowKey=${(/** @type {ScalingEvent} */ it) => it.CreateIndex} />
+    <//>`}`;
+}

@@ -1,0 +1,91 @@
+// The page of a job: its heading, and the tab that the address names.
+import { jobLink, link, logsLink, param, splitNamespace } from "../../core/address.js";
+import { path } from "../../core/api.js";
+import { Action, Empty, Page, Time, loadStyle, loaded } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html, useEffect, useState } from "../../lib/core.js";
+import { dispatch, purge, restart, runNow, start, stop } from "./actions.js";
+import { isTemplate, useJob, watching } from "./api.js";
+import { GroupPage, Overview } from "./overview.js";
+import { Allocations, Deployments, Evaluations, Services, Variables } from "./lists.js";
+
+/** @import {Read} from "../../core/read.js" */
+/** @import {Job, Why} from "./types.js" */
+
+await loadStyle(new URL("job.css", import.meta.url));
+
+/** @type {(load: () => Promise<{default: unknown}>) => (props: object) => unknown} For tabs with large libraries. */
+const lazy = (load) => (props) => {
+  const [{ module, error }, setResult] = useState(/** @type {{module?: {default: unknown}, error?: unknown}} */ ({}));
+  useEffect(() => void load().then((module) => setResult({ module }), (error) => setResult({ error })), []);
+  if (error) throw error;
+  return module && html`<${module.default} ...${props} />`;
+};
+
+const TABS = new Map(
+  Object.entries({
+    "": Overview,
+    dispatch: Overview,
+    allocations: Allocations,
+    clients: Allocations,
+    definition: lazy(() => import("./definition.js")),
+    versions: lazy(() => import("./versions.js")),
+    deployments: Deployments,
+    evaluations: Evaluations,
+    services: Services,
+    variables: Variables,
+  }),
+);
+
+/** @type {(job: Job, name: string) => string[][]} `name` is the job in the present address. */
+function tabsOf(job, name) {
+  const hasServices = job.TaskGroups.some((group) => [group, ...group.Tasks].some((it) => it.Services?.length));
+  const runs = !isTemplate(job);
+  const deploys = runs && !job.Type.endsWith("batch");
+  const shown = { Allocations: runs, Definition: 1, Versions: 1, Deployments: deploys, Evaluations: runs, Services: hasServices, Variables: 1 };
+  const to = (/** @type {string[]} */ ...tab) => link(["jobs", name, ...tab], { namespace: param("namespace") });
+  return [["Overview", to()], ...Object.entries(shown).flatMap(([title, isShown]) => (isShown ? [[title, to(title.toLowerCase())]] : []))];
+}
+
+/** @type {(job: Job, why?: Why) => unknown} */
+function actions(job, why) {
+  const runs = why?.Groups?.some((it) => it.Running);
+  return html`${!isTemplate(job) && html`<a class="button" data-key="l" href=${logsLink(job)}>Log</a>`}
+    ${runs &&
+    html`<a class="button" data-key="e" href=${link(["exec", job.ID], { namespace: job.Namespace })}>Shell</a>
+      <${Action} onClick=${() => restart([job])}>Restart<//>`}
+    ${job.Stop
+      ? html`<${Action} kind="primary" onClick=${() => start(job)}>Start<//>`
+      : isTemplate(job) &&
+        (job.ParameterizedJob && !job.Dispatched
+          ? html`<${Action} kind="primary" onClick=${() => dispatch(job)}>Dispatch<//>`
+          : html`<${Action} kind="primary" onClick=${() => runNow(job)}>Run now<//>`)}
+    ${job.Stop || job.Status === "dead"
+      ? html`<${Action} kind="danger" onClick=${() => purge(job)}>Purge<//>`
+      : html`<${Action} kind="danger" onClick=${() => stop([job])}>Stop<//>`}`;
+}
+
+/** @param {{job: string, tab: string}} props */
+export default function JobPage({ job: name, tab }) {
+  const key = splitNamespace(name);
+  /** @type {Read<Job>} */
+  const read = useJob(key, "", "Job");
+  const watch = watching(key, "Job Allocation Deployment Evaluation Service");
+  /** @type {Read<Why>} */
+  const { data: why } = useRead(path`/orch/job/${key.ID}/why`, { params: { namespace: key.Namespace }, watch });
+  const job = read.data;
+  const crumbs = [["Jobs", link(["jobs"])], ...(job?.ParentID ? [[job.ParentID, jobLink({ ...key, ID: job.ParentID })]] : [])];
+  if (!job) return html`<${Page} title=${key.ID} crumbs=${crumbs}>${loaded(read, "the job", () => null)}<//>`;
+
+  const [first = "", ...rest] = tab.split("/");
+  const group = job.TaskGroups.find((it) => it.Name === tab);
+  const Tab = TABS.get(first) ?? (group && GroupPage);
+  const kind = [job.Periodic && "periodic", job.ParameterizedJob && !job.Dispatched && "parameterized", job.Type].filter(Boolean).join(" ");
+  const note = html`${kind} job in ${job.Namespace} · version ${job.Version}, submitted <${Time} at=${job.SubmitTime} />`;
+  return html`<${Page} title=${job.ID} state=${why?.Health ?? undefined} crumbs=${crumbs} note=${note}
+    actions=${actions(job, why)} tabs=${tabsOf(job, name)}>
+    ${Tab
+      ? html`<${Tab} job=${job} why=${why} group=${group} tab=${first} rest=${rest.join("/")} />`
+      : html`<${Empty} title="The job has no group ${tab}"><a class="button" href=${jobLink(job)}>Show its groups</a><//>`}
+  <//>`;
+}

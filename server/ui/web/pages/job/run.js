@@ -1,0 +1,109 @@
+// The page that runs a new job, starting from an example or a file.
+import { link, param, settings } from "../../core/address.js";
+import { note } from "../../core/dialog.js";
+import { Command, Empty, Page, loadStyle } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html, useRef, useState } from "../../lib/core.js";
+import { Submit, drafts } from "./definition.js";
+
+/** @import {Draft} from "./types.js" */
+
+await loadStyle(new URL("job.css", import.meta.url));
+
+const MAX_FILE_BYTES = 1024 * 1024;
+
+/** @type {(driver: string, script: string, more?: string) => string} The rest of an example, from its task on. */
+const shell = (driver, script, more = "") => `    task "main" {
+      driver = "${driver}"
+
+      config {
+        command = "/bin/sh"
+        args    = ["-c", "${script}"]${driver === "docker" ? `\n        image   = "busybox:1.36"\n        init    = true${more}` : ""}
+      }
+
+      resources {
+        cpu    = 50 # MHz
+        memory = 32 # MiB
+      }
+    }
+  }
+}
+`;
+
+/** @type {(driver: string) => Record<string, string>} `driver` runs the programs. */
+const examples = (driver) => ({
+  Container: `# A web server in a container, on a port that the cluster picks.
+job "hello-web" {
+  group "web" {
+    count = 1
+
+    network {
+      port "http" { to = 80 }
+    }
+
+    service {
+      name = "hello-web"
+      port = "http"
+    }
+
+${shell("docker", "echo hello > index.html; exec httpd -f -v", '\n        ports   = ["http"]')}`,
+  Program: `# A program that is kept running.
+job "hello" {
+  group "hello" {
+    count = 1
+
+${shell(driver, "while true; do echo hello; sleep 5; done")}`,
+  "Periodic job": `# A program that runs every five minutes.
+job "hello-periodic" {
+  type = "batch"
+
+  periodic {
+    crons            = ["*/5 * * * *"]
+    prohibit_overlap = true
+  }
+
+  group "hello" {
+${shell(driver, "date")}`,
+});
+
+export default function Run() {
+  /** @type {import("../../core/read.js").Read<{Status: string, Drivers: Record<string, {Healthy: boolean}> | null}[]>} */
+  const nodes = useRead("/nodes", { params: { per_page: 50, filter: 'Status == "ready"' } });
+  const given = param("sourceString");
+  const [own, setOwn] = useState(given ? { source: given, variables: "" } : drafts.get(""));
+  const [picked, setPicked] = useState("");
+  const file = useRef(/** @type {HTMLInputElement | null} */ (null));
+  const has = (/** @type {string} */ driver) => nodes.data?.some((it) => it.Drivers?.[driver]?.Healthy);
+  const driver = ["exec", "raw_exec", "docker"].find(has);
+  const sources = examples(driver ?? "exec");
+  const name = picked || (has("docker") || !driver ? "Container" : "Program");
+  const draft = own ?? { source: sources[name] ?? "", variables: "" };
+
+  /** @param {Draft} it */
+  const setDraft = (it) => {
+    const example = Object.keys(sources).find((other) => sources[other] === it.source);
+    if (example) drafts.delete("");
+    else drafts.set("", it);
+    setPicked(example ?? picked);
+    setOwn(example ? undefined : it);
+  };
+  /** @param {{target: HTMLInputElement}} event */
+  const upload = async ({ target }) => {
+    const chosen = target.files?.[0];
+    if (chosen && chosen.size > MAX_FILE_BYTES) note(`${chosen.name} is larger than 1 MiB`);
+    else if (chosen) setDraft({ ...draft, source: await chosen.text() });
+    target.value = "";
+  };
+  const tools = html`<span class="muted">Start from</span>
+    ${Object.entries(sources).map(
+      ([it, source]) => html`<button type="button" class="button" aria-pressed=${!own && it === name}
+        onClick=${() => setDraft({ source, variables: "" })}>${it}</button>`,
+    )}
+    <button type="button" class="button" onClick=${() => file.current?.click()}>Upload a file</button>
+    <input type="file" hidden ref=${file} onChange=${upload} />`;
+  return html`<${Page} title="Run a job" crumbs=${[["Jobs", link(["jobs"])]]} note="HCL or JSON. The plan shows what would happen.">
+    ${settings.readOnly
+      ? html`<${Empty} title="This UI is read-only"><${Command} text="orch job run FILE" /><//>`
+      : (nodes.data || nodes.error) && html`<${Submit} draft=${draft} setDraft=${setDraft} tools=${tools} />`}
+  <//>`;
+}
