@@ -25,6 +25,7 @@ pub mod fs;
 pub mod identity;
 pub mod ingress;
 pub mod job;
+pub mod job_statuses;
 pub mod metrics;
 pub mod namespace;
 pub mod node;

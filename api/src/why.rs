@@ -48,6 +48,21 @@ pub enum JobHealth {
     Failing,
 }
 
+impl JobHealth {
+    /// All states, the worst last.
+    pub const ALL: [Self; 9] = [
+        Self::Stopped,
+        Self::ScaledToZero,
+        Self::Complete,
+        Self::Healthy,
+        Self::Starting,
+        Self::Deploying,
+        Self::Waiting,
+        Self::Degraded,
+        Self::Failing,
+    ];
+}
+
 impl fmt::Display for JobHealth {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

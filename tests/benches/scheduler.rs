@@ -183,7 +183,7 @@ fn why() -> Result<()> {
     cluster.run(job);
     let key = JobKey::new(&"default".into(), &cluster.newest().as_str().into());
     let mut found = Vec::new();
-    let elapsed = repeat(|| found = unplaced(&cluster.state, &key, Timestamp(1), Seed::new(1)))?;
+    let elapsed = repeat(|| found = unplaced(&cluster.state, &key, Timestamp(1), Seed::new(1), &mut Memo::new()))?;
     anyhow::ensure!(found[0].near_misses[0].nodes > 0, "{found:?}");
     report::figure("why a job has no room on 10000 nodes", &report::ms(elapsed), "≤ 50 ms");
     Ok(())

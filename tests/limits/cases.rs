@@ -135,6 +135,9 @@ pub(crate) const TABLE: &[Row] = table! {
                 it.get(&format!("/v1/jobs?filter={}", nested("(", "ID==a", ")", n)), "")
             }),
         ],
+        "`search` in the statuses of jobs": "1 KiB" => [
+            exact("search for jobs", KIB, "longer than 1024", |it, n| it.get(&format!("/v1/jobs/statuses?search={}", letters(n)), "")),
+        ],
         "Writes that wait on one server": "2,048; more get status 429" => [
             exact("waiting writes", 2048, "2048 pending writes", connections::waiting_writes).on(Setup::Pair),
         ],

@@ -119,6 +119,11 @@ impl Call {
         self.permit_target(&Target::in_namespace(namespace))
     }
 
+    /// Fails unless the caller has what the route requires in some namespace. The handler must check each item.
+    pub(crate) fn permit_some_namespace(&self) -> Result<(), Error> {
+        self.permit_target(&Target::default())
+    }
+
     /// Fails if `command` is about another namespace or node pool than the caller was authorised for.
     pub(crate) fn permit_command(&self, command: &Command) -> Result<(), Error> {
         access::target_of(command).map_or(Ok(()), |target| self.permit_target(&target))

@@ -36,6 +36,8 @@ pub(crate) const FILTER_DEPTH: usize = 32;
 pub(crate) const FILTER_REGEX_BYTES: usize = 256 * 1024;
 /// Maximum matches of a search, per context.
 pub(crate) const SEARCH_MATCHES: usize = 20;
+/// Bytes of the words that the list of jobs is searched for.
+pub(crate) const JOB_SEARCH_BYTES: usize = 1024;
 /// Heartbeat interval of frame streams.
 pub(crate) const FRAME_HEARTBEAT: Duration = Duration::from_secs(1);
 /// Maximum concurrent blocking queries; further ones get status 429.

@@ -13,13 +13,13 @@ use crate::schedule::{NearMisses, decide};
 /// Schedules a job without carrying out the plan, and reports the groups that lack nodes.
 ///
 /// So the answer describes the cluster as it is now, not as it was at the last evaluation.
-pub fn unplaced(state: &State, job: &JobKey, now: Timestamp, mut seed: Seed) -> Vec<Unplaced> {
+pub fn unplaced(state: &State, job: &JobKey, now: Timestamp, mut seed: Seed, memo: &mut Memo) -> Vec<Unplaced> {
     let Some(stored) = state.job(job) else { return Vec::new() };
     let Some(kind) = stored.kind() else { return Vec::new() };
     let id = EvalId::from_uuid(seed.uuid());
     let eval = Evaluation::new(id, job, stored.priority.try_into().unwrap_or_default(), kind, Trigger::JobRegister);
-    let (overlay, mut memo, mut near_misses) = (Overlay::default(), Memo::new(), NearMisses::new());
-    let request = Request { state, overlay: &overlay, eval: &eval, now, seed, memo: &mut memo };
+    let (overlay, mut near_misses) = (Overlay::default(), NearMisses::new());
+    let request = Request { state, overlay: &overlay, eval: &eval, now, seed, memo };
     let decision = decide(request, Some(&mut near_misses));
     let outcome = decision.eval.outcome.unwrap_or_default();
     let report = |(group, explanation): (&String, &_)| Unplaced {

@@ -24,9 +24,10 @@ impl JobPlanning for ServerControlPlane {
             .map_err(|rejection| rejected(&rejection))
     }
 
-    async fn unplaced(&self, state: Arc<State>, job: JobKey) -> HttpResult<Vec<Unplaced>> {
+    async fn unplaced(&self, state: Arc<State>, jobs: Vec<JobKey>) -> HttpResult<Vec<Vec<Unplaced>>> {
         tokio::task::spawn_blocking(move || {
-            orch_scheduler::unplaced(&state, &job, state.now(), Seed::new(random_seed()))
+            let (seed, mut memo) = (Seed::new(random_seed()), Memo::new());
+            jobs.iter().map(|job| orch_scheduler::unplaced(&state, job, state.now(), seed, &mut memo)).collect()
         })
         .await
         .map_err(|error| orch_http::Error::internal(error.to_string()))

@@ -16,6 +16,6 @@ pub trait JobPlanning {
     /// Plans the registration of a job that admission has accepted, without storing anything.
     async fn plan_job(&self, job: Arc<Job>) -> Result<DryRun, Error>;
 
-    /// The groups of a job that lack nodes in `state`, and why.
-    async fn unplaced(&self, state: Arc<State>, job: JobKey) -> Result<Vec<Unplaced>, Error>;
+    /// For each of `jobs`, the groups that lack nodes in `state`, and why.
+    async fn unplaced(&self, state: Arc<State>, jobs: Vec<JobKey>) -> Result<Vec<Vec<Unplaced>>, Error>;
 }

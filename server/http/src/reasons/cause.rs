@@ -217,9 +217,12 @@ fn check_problem(alloc: &Allocation) -> Option<Problem> {
 }
 
 fn missed_deadline(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Problem> {
+    if !alloc.is_unhealthy() || alloc.is_ready() {
+        return None;
+    }
     let reason = state.events.iter().rev().find(|event| matches!(event.kind, EventKind::AllocUnhealthy(_)))?;
     let text = format!("Task {:?}: {}", task.name, one_line(&reason.kind.message()));
-    (alloc.is_unhealthy() && !alloc.is_ready()).then(|| unready(alloc, Some(task), text, "alloc status"))
+    Some(unready(alloc, Some(task), text, "alloc status"))
 }
 
 fn unready(alloc: &Allocation, task: Option<&Task>, text: String, verb: &str) -> Problem {

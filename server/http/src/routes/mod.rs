@@ -25,6 +25,7 @@ mod identities;
 mod ingress;
 mod interactive;
 mod job;
+mod job_statuses;
 mod jobs;
 mod keyring;
 mod metrics;
@@ -58,6 +59,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
             "Jobs",
             vec![
                 jobs::routes(),
+                job_statuses::routes(),
                 job::routes(),
                 dispatch::routes(),
                 versions::routes(),

@@ -1,13 +1,16 @@
 //! Why jobs and allocations are in their present state.
 
+use std::collections::BTreeMap;
+
 use orch_api::why::{AllocReasons, JobReasons};
-use orch_model::AllocId;
 use orch_model::evaluation::EvalStatus;
+use orch_model::{AllocId, JobKey};
+use orch_state::JobRow;
 
 use super::{allocations, jobs};
 use crate::Response;
 use crate::call::Call;
-use crate::control::{Scope, Table};
+use crate::control::{Scope, Table, View};
 use crate::error::Error;
 use crate::route::{Access, Route};
 use crate::write::now;
@@ -32,15 +35,28 @@ async fn job(call: Call, id: String) -> Result<Response, Error> {
     let scopes = [Table::Jobs, Table::Allocs, Table::Evals].map(|table| Scope::Job(table, key.clone()));
     let (view, meta) = query::view(&call, &scopes).await?;
     let row = view.job_row(&key).ok_or_else(jobs::not_found)?;
-    // Allocations have no node only while an evaluation is blocked.
-    let unplaced = if view.evals_of_job(&key).any(|eval| eval.status == EvalStatus::Blocked) {
-        call.agent.control()?.unplaced(view.state.clone(), key).await?
-    } else {
-        Vec::new()
-    };
-    let mut response = call.answer(&reasons::explain_job(&view, row, &unplaced, now()))?;
+    let explained = explain_jobs(&call, &view, &[row]).await?.pop().ok_or_else(jobs::not_found)?;
+    let mut response = call.answer(&explained)?;
     meta.write_to(response.headers_mut());
     Ok(response)
+}
+
+/// The health and the reasons of each of `rows`.
+pub(super) async fn explain_jobs(call: &Call, view: &View, rows: &[&JobRow]) -> Result<Vec<JobReasons>, Error> {
+    // Allocations have no node only while an evaluation is blocked.
+    let is_blocked = |key: &JobKey| view.evals_of_job(key).any(|eval| eval.status == EvalStatus::Blocked);
+    let blocked: Vec<_> =
+        rows.iter().filter(|row| row.live_evals > 0).map(|row| row.job.key()).filter(is_blocked).collect();
+    let mut unplaced = BTreeMap::new();
+    if !blocked.is_empty() {
+        let groups = call.agent.control()?.unplaced(view.state.clone(), blocked.clone()).await?;
+        unplaced.extend(blocked.into_iter().zip(groups));
+    }
+    let now = now();
+    let explain = |row: &&JobRow| {
+        reasons::explain_job(view, row, unplaced.get(&row.job.key()).map(Vec::as_slice).unwrap_or_default(), now)
+    };
+    Ok(rows.iter().map(explain).collect())
 }
 
 async fn alloc(call: Call, id: String) -> Result<Response, Error> {

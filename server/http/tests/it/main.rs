@@ -16,6 +16,7 @@ mod description;
 mod events;
 mod identities;
 mod interactive;
+mod job_statuses;
 mod logins;
 mod malformed;
 mod namespaces_and_pools;

@@ -289,14 +289,15 @@ impl JobPlanning for Servers {
             created_evals: Vec::new(),
         })
     }
-    async fn unplaced(&self, _: Arc<State>, job: JobKey) -> Result<Vec<Unplaced>, Error> {
+    async fn unplaced(&self, _: Arc<State>, jobs: Vec<JobKey>) -> Result<Vec<Vec<Unplaced>>, Error> {
         let explanation = Explanation {
             nodes_evaluated: 3,
             dimension_exhausted: BTreeMap::from([("memory".into(), 3)]),
             ..Explanation::default()
         };
         let near_misses = vec![NearMiss { change: "with 120 MiB less memory".into(), nodes: 2 }];
-        Ok(vec![Unplaced { group: job.job_id.to_string(), count: 2, explanation, near_misses }])
+        let group = Unplaced { group: "web".into(), count: 2, explanation, near_misses };
+        Ok(vec![vec![group]; jobs.len()])
     }
 }
 

@@ -78,7 +78,7 @@ pub(crate) fn devices(world: &World) -> Vec<String> {
 pub(crate) fn unplaced(world: &World, job: &JobKey) -> Vec<String> {
     let mut lines = Vec::new();
     for Unplaced { group, count, explanation: _, near_misses } in
-        orch_scheduler::unplaced(&world.state, job, world.now, Seed::new(1))
+        orch_scheduler::unplaced(&world.state, job, world.now, Seed::new(1), &mut orch_scheduler::Memo::new())
     {
         lines.push(format!("{group} is short of {count}; it would fit"));
         lines.extend(near_misses.iter().map(|near_miss| format!("  on {} {}", near_miss.nodes, near_miss.change)));
