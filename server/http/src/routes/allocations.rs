@@ -15,10 +15,10 @@ use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
 use crate::ids;
 use crate::lenient::field_names;
-use crate::list::{Order, Page, Rows, created_range, page, to_value};
+use crate::list::{Key, Order, Page, Rows, created_range, page, sorted, to_value};
 use crate::params::Read;
 use crate::query;
-use crate::route::{Access, Capability, Param, Route, flag};
+use crate::route::{Access, Capability, Param, Route, flag, text};
 use crate::write::{EvalsWritten, new_eval_id, new_seed};
 
 pub(crate) const MISSING: &str = "alloc not found";
@@ -39,7 +39,8 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/allocations", Access::READ_JOB, "List allocations", all)
             .lists::<AllocListStub>()
-            .params(&PARTS),
+            .params(&PARTS)
+            .params(&[text("sort", "`modified`: the allocation that changed last comes first")]),
         Route::get("/v1/allocation/{alloc_id}", READ, "Read an allocation", read_allocation).reads::<AllocationShape>(),
         Route::put("/v1/allocation/{alloc_id}/stop", LIFECYCLE, "Stop an allocation, so that it is replaced", stop)
             .params(&[
@@ -52,21 +53,41 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn all(call: Call) -> Result<Response, Error> {
     let parts = parts(&call)?;
+    let is_by_change = match call.params.get("sort") {
+        "" => false,
+        "modified" => true,
+        other => return Err(Error::invalid(format!("Invalid sort {other:?}: use modified"))),
+    };
     let scope = match call.read()?.namespace {
         Some(namespace) => Scope::Namespace(Table::Allocs, namespace),
         None => Scope::Table(Table::Allocs),
     };
     query::list::<AllocListStub>(&call, &[scope], |view, read| {
         let is_wanted = |alloc: &&Arc<Allocation>| read.is_in(&alloc.job.namespace);
-        if read.prefix.is_empty() {
+        if read.prefix.is_empty() && !is_by_change {
             let allocs = view.allocs_by_creation(created_range(read, AllocId::from_uuid));
             return stubs(view, read, Order::Created, allocs.filter(is_wanted).cloned(), parts);
         }
         let (first, last) = ids::range(&read.prefix)?;
         let allocs = view.allocs_between(AllocId::from_uuid(first), AllocId::from_uuid(last));
+        if is_by_change {
+            return latest_changes(view, read, allocs.filter(is_wanted), parts);
+        }
         stubs(view, read, Order::Id, allocs.filter(is_wanted).cloned(), parts)
     })
     .await
+}
+
+/// A page of `allocs`, the one that changed last first.
+fn latest_changes<'a>(
+    view: &View,
+    read: &Read,
+    allocs: impl Iterator<Item = &'a Arc<Allocation>>,
+    parts: AllocListParts,
+) -> Result<Page<AllocListStub>, Error> {
+    let allocs = sorted(allocs, |alloc| (alloc.modify_index, alloc.id));
+    let read = Read { reverse: !read.reverse, ..read.clone() };
+    stubs_by(view, &read, &|alloc| Key::Created(alloc.modify_index.0, alloc.id.to_string()), allocs, parts)
 }
 
 /// The optional parts that a list of allocations includes.
@@ -85,11 +106,22 @@ pub(crate) fn stubs(
     allocs: impl IntoIterator<Item = Arc<Allocation>, IntoIter: DoubleEndedIterator>,
     parts: AllocListParts,
 ) -> Result<Page<AllocListStub>, Error> {
+    stubs_by(view, read, &|alloc| order.key(alloc.create_index, alloc.id), allocs, parts)
+}
+
+/// A page of `allocs`, which must be sorted by `key`.
+fn stubs_by(
+    view: &View,
+    read: &Read,
+    key: &dyn Fn(&Arc<Allocation>) -> Key,
+    allocs: impl IntoIterator<Item = Arc<Allocation>, IntoIter: DoubleEndedIterator>,
+    parts: AllocListParts,
+) -> Result<Page<AllocListStub>, Error> {
     page(
         read,
         allocs,
         &Rows {
-            key: &|alloc: &Arc<Allocation>| order.key(alloc.create_index, alloc.id),
+            key,
             full: &|alloc| to_value(&full(view, alloc)),
             fields: field_names::<AllocationShape>(),
             row: &|alloc| AllocListStub::of(alloc, &node_name(view, alloc.node_id), parts),

@@ -1,4 +1,4 @@
-//! `/v1/jobs/statuses`.
+//! `/v1/jobs/statuses`, and allocations in the order of their changes.
 
 use std::sync::Arc;
 
@@ -249,4 +249,16 @@ async fn rows_and_total_cover_the_namespaces_that_the_token_may_read() {
             assert_eq!(ask(&router, method, &uri, &token, "").await.status, 403);
         }
     }
+}
+
+#[tokio::test]
+async fn allocations_are_paged_by_their_last_change() {
+    let servers = mixed_cluster();
+    servers.report(11, ClientStatus::Failed, None);
+    let router = router(Some(servers), None);
+    let mut expected = [11, 41, 40, 21, 20, 10].map(|number| uuid(number).to_string());
+    assert_eq!(paged(&router, "/v1/allocations?sort=modified").await, expected);
+    expected.reverse();
+    assert_eq!(paged(&router, "/v1/allocations?sort=modified&reverse=true").await, expected);
+    assert_eq!(get(&router, "/v1/allocations?sort=size").await.status, 400);
 }
