@@ -30,6 +30,7 @@ pub mod metrics;
 pub mod namespace;
 pub mod node;
 pub mod operator;
+pub mod overview;
 pub mod quota;
 pub mod scaling;
 pub mod search;

@@ -271,8 +271,7 @@ impl Group<'_> {
                 );
             }
             DeploymentStatus::Running if rollout.needs_promotion() && !rollout.auto_promote => {
-                let text = format!("The canaries are healthy and wait for the promotion of deployment {id}");
-                reasons.push(Weight::Stuck, stuck_until(text, "deployment promote"));
+                reasons.push(Weight::Stuck, promotion_reason(deployment));
             }
             DeploymentStatus::Running | DeploymentStatus::Successful | DeploymentStatus::Cancelled => {}
         }
@@ -321,6 +320,15 @@ impl Group<'_> {
             return;
         };
         reasons.add(Weight::Normal, text, Timestamp::NONE);
+    }
+}
+
+/// The reason of a deployment whose canaries wait for a user.
+pub(super) fn promotion_reason(deployment: &Deployment) -> Reason {
+    Reason {
+        text: format!("The canaries are healthy and wait for the promotion of deployment {}", deployment.id),
+        command: command("deployment promote", &deployment.job_key().namespace, &[&short_id(&deployment.id)]),
+        ..Reason::default()
     }
 }
 

@@ -16,9 +16,11 @@ mod failures;
 mod group;
 mod job;
 mod nodes;
+mod problems;
 
 pub(crate) use alloc::explain_alloc;
 pub(crate) use job::explain_job;
+pub(crate) use problems::{NodeLoad, job_problem, leader_problem, node_problem};
 
 /// How important a reason is. The lowest weight comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

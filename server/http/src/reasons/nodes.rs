@@ -88,6 +88,6 @@ pub(super) fn unavailability(node: &Node) -> &'static str {
     }
 }
 
-fn status_command(node: &Node) -> String {
+pub(super) fn status_command(node: &Node) -> String {
     format!("orch node status {}", short_id(&node.id))
 }

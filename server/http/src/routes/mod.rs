@@ -32,6 +32,7 @@ mod metrics;
 mod namespaces;
 mod nodes;
 mod operator;
+mod overview;
 mod pools;
 mod quotas;
 mod scaling;
@@ -90,7 +91,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Events", vec![events::routes()]),
         section("Volumes", vec![volumes::routes()]),
         section("Agents and servers", vec![agent::routes(), metrics::routes(), status::routes()]),
-        section("Operation", vec![operator::routes(), keyring::routes(), certificates::routes()]),
+        section("Operation", vec![overview::routes(), operator::routes(), keyring::routes(), certificates::routes()]),
         section("Search and description", vec![search::routes(), description::routes()]),
     ]
 });

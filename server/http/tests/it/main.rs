@@ -22,6 +22,7 @@ mod malformed;
 mod namespaces_and_pools;
 mod older_servers;
 mod operator;
+mod overview;
 mod reads;
 mod route_claims;
 mod routing;

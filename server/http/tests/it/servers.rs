@@ -50,6 +50,7 @@ pub struct Servers {
     state: Arc<watch::Sender<Arc<State>>>,
     /// Where the leader is, if this is a follower. It lacks the keys, as one does that has just joined.
     leader: Option<SocketAddr>,
+    pub knows_leader: Mutex<bool>,
     /// Number of waits that have ended.
     pub woken: Mutex<usize>,
     /// Requests to the servers beside their state.
@@ -71,6 +72,7 @@ impl Servers {
         let servers = Self {
             state: Arc::new(watch::Sender::new(Arc::default())),
             leader: None,
+            knows_leader: Mutex::new(true),
             woken: Mutex::new(0),
             asked: Mutex::default(),
             agents: Mutex::default(),
@@ -91,6 +93,7 @@ impl Servers {
         Arc::new(Self {
             state: Arc::clone(&self.state),
             leader: Some(leader),
+            knows_leader: Mutex::new(true),
             woken: Mutex::new(0),
             asked: Mutex::default(),
             agents: Mutex::default(),
@@ -201,8 +204,11 @@ impl ControlPlane for Servers {}
 
 #[async_trait]
 impl StateAccess for Servers {
-    async fn view(&self, _: Consistency) -> Result<View, Error> {
-        Ok(View { state: self.state(), known_leader: true, last_contact: Duration::ZERO })
+    async fn view(&self, consistency: Consistency) -> Result<View, Error> {
+        if consistency == Consistency::Linearizable && !*self.knows_leader.lock() {
+            return Err(Error::no_leader());
+        }
+        Ok(View { state: self.state(), known_leader: *self.knows_leader.lock(), last_contact: Duration::ZERO })
     }
     async fn wait(&self, scopes: &[Scope], after: StateIndex, deadline: Instant) {
         let mut changes = self.state.subscribe();

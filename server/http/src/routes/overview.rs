@@ -1,0 +1,168 @@
+//! The state of a cluster at a glance.
+
+use std::collections::{BTreeMap, HashMap};
+
+use orch_api::overview::{AllocTile, NodeOverview, Overview};
+use orch_model::allocation::ClientStatus;
+use orch_model::job::JobStatus;
+use orch_model::node::Eligibility;
+use orch_model::{Allocation, Namespace, Node, NodeId};
+use orch_state::JobRow;
+
+use super::why;
+use crate::call::Call;
+use crate::control::{Scope, Table, View};
+use crate::error::Error;
+use crate::params::Read;
+use crate::reasons::{self, NodeLoad};
+use crate::route::{Access, Level, Route, flag};
+use crate::{Response, query};
+
+const MAX_PROBLEMS: usize = 50;
+
+/// Number of allocations up to which nodes list them.
+const MAX_TILES: usize = 2000;
+
+/// Number of unfinished children of one job that are examined. A queue of dispatched jobs can be very long.
+const MAX_LIVE_CHILDREN: usize = 10;
+
+pub(crate) fn routes() -> Vec<Route> {
+    const READ: Access = Access::Any(&[Access::READ_JOB, Access::Node(Level::Read)]);
+    vec![
+        Route::get("/v1/orch/overview", READ, "Read the problems of jobs and nodes, and how full nodes are", overview)
+            .reads::<Overview>()
+            .params(&[flag("nodes", "Include the nodes; default: true")]),
+    ]
+}
+
+async fn overview(call: Call) -> Result<Response, Error> {
+    let lists_nodes = call.params.flag("nodes")?.unwrap_or(true);
+    let (view, meta) = query::view(&call, &scopes(&call.read()?)).await?;
+    // After the wait, because permissions may have changed during it.
+    let (read, may_read_nodes) = (call.read()?, call.acl().allows_node(Level::Read));
+    let mut problems: Vec<_> = (!view.known_leader).then(reasons::leader_problem).into_iter().collect();
+    let rows = examined_jobs(&view, &read);
+    let mut jobs = BTreeMap::new();
+    for (row, explained) in rows.iter().zip(why::explain_jobs(&call, &view, &rows).await?) {
+        problems.extend(reasons::job_problem(&view, &row.job, &explained));
+        if let Some(health) = explained.health.filter(|_| row.job.parent_id.is_empty()) {
+            *jobs.entry(health).or_default() += 1;
+        }
+    }
+    let (nodes, allocations) = occupied_nodes(&view, &read);
+    if may_read_nodes {
+        problems.extend(nodes.iter().filter_map(|it| reasons::node_problem(it.node, it.load)));
+    }
+    problems.sort_by_key(|(severity, _)| *severity);
+    let has_tiles = nodes.iter().map(|node| node.allocs.len()).sum::<usize>() <= MAX_TILES;
+    let mut response = call.answer(&Overview {
+        more_problems: problems.len().saturating_sub(MAX_PROBLEMS) as u64,
+        problems: problems.into_iter().take(MAX_PROBLEMS).map(|(_, problem)| problem).collect(),
+        jobs,
+        allocations,
+        nodes: (lists_nodes && may_read_nodes).then(|| nodes.iter().map(|node| node.row(has_tiles)).collect()),
+    })?;
+    meta.write_to(response.headers_mut());
+    Ok(response)
+}
+
+fn scopes(read: &Read) -> Vec<Scope> {
+    let of_jobs = [Table::Jobs, Table::Evals, Table::Deployments].map(|table| match &read.namespace {
+        Some(namespace) => Scope::Namespace(table, namespace.clone()),
+        None => Scope::Table(table),
+    });
+    // The allocations of all namespaces fill the nodes.
+    of_jobs.into_iter().chain([Scope::Table(Table::Allocs), Scope::Table(Table::Nodes)]).collect()
+}
+
+/// All jobs that users have submitted, and of the children of each the newest and the oldest unfinished ones.
+///
+/// So a launch that has failed is a problem until the next one.
+fn examined_jobs<'v>(view: &'v View, read: &Read) -> Vec<&'v JobRow> {
+    let mut rows = Vec::new();
+    let mut families: BTreeMap<(&Namespace, &str), Vec<&JobRow>> = BTreeMap::new();
+    for row in view.jobs().filter(|row| read.is_in(&row.job.namespace)) {
+        match row.job.parent_id.as_str() {
+            "" => rows.push(&**row),
+            parent => families.entry((&row.job.namespace, parent)).or_default().push(row),
+        }
+    }
+    for mut children in families.into_values() {
+        children.sort_by_key(|row| row.job.create_index);
+        let newest = children.pop();
+        let live = children.into_iter().filter(|row| row.status != JobStatus::Dead);
+        rows.extend(live.take(MAX_LIVE_CHILDREN).chain(newest));
+    }
+    rows
+}
+
+/// A node with the allocations on it that the caller may read.
+struct OccupiedNode<'v> {
+    node: &'v Node,
+    load: NodeLoad,
+    /// The allocations in the namespace of the request that hold resources.
+    allocs: Vec<&'v Allocation>,
+}
+
+/// All nodes by name, and the number of running allocations in the namespace of the request.
+fn occupied_nodes<'v>(view: &'v View, read: &Read) -> (Vec<OccupiedNode<'v>>, u64) {
+    let mut nodes: HashMap<NodeId, OccupiedNode<'v>> = HashMap::new();
+    for node in view.nodes() {
+        nodes.insert(node.id, OccupiedNode { node, load: NodeLoad::default(), allocs: Vec::new() });
+    }
+    // Policies are matched once for each namespace.
+    let mut visible: BTreeMap<&Namespace, bool> = BTreeMap::new();
+    let mut running = 0;
+    for alloc in view.allocs() {
+        let namespace = &alloc.job.namespace;
+        if !*visible.entry(namespace).or_insert_with(|| read.visible.includes(namespace)) {
+            continue;
+        }
+        let is_asked_for = read.namespace.as_ref().is_none_or(|asked| asked == namespace);
+        running += u64::from(is_asked_for && alloc.client_status == ClientStatus::Running);
+        let Some(OccupiedNode { node, load, allocs }) = nodes.get_mut(&alloc.node_id) else { continue };
+        let is_lost = alloc.client_status == ClientStatus::Lost && alloc.modify_time >= node.status_updated_at;
+        load.lost += usize::from(is_lost);
+        load.live += usize::from(!alloc.is_client_terminal());
+        if alloc.holds_resources() {
+            load.reserved = load.reserved.saturating_add(alloc.usage);
+            allocs.extend(is_asked_for.then_some(&**alloc));
+        }
+    }
+    let mut nodes: Vec<_> = nodes.into_values().collect();
+    nodes.sort_by_key(|&OccupiedNode { node, .. }| (&node.described.name, node.id));
+    (nodes, running)
+}
+
+impl OccupiedNode<'_> {
+    fn row(&self, has_tiles: bool) -> NodeOverview {
+        let (node, described, capacity) = (self.node, &self.node.described, self.node.capacity());
+        NodeOverview {
+            id: node.id.to_string(),
+            name: described.name.clone(),
+            datacenter: described.datacenter.clone(),
+            node_pool: described.node_pool.clone(),
+            status: node.status,
+            draining: node.drain.is_some(),
+            eligible: node.eligibility == Eligibility::Eligible,
+            version: described.version.clone(),
+            address: described.http_addr.clone(),
+            cpu: capacity.cpu.0.into(),
+            memory_mb: capacity.memory.0,
+            reserved_cpu: self.load.reserved.cpu.0.into(),
+            reserved_memory_mb: self.load.reserved.memory.0,
+            allocations: self.allocs.len() as u64,
+            tiles: has_tiles.then(|| self.allocs.iter().copied().map(tile).collect()),
+        }
+    }
+}
+
+fn tile(alloc: &Allocation) -> AllocTile {
+    AllocTile {
+        id: alloc.id.to_string(),
+        job_id: alloc.job.id.to_string(),
+        namespace: alloc.job.namespace.to_string(),
+        status: alloc.client_status,
+        memory_mb: alloc.usage.memory.0,
+    }
+}

@@ -1,0 +1,160 @@
+//! `/v1/orch/overview`.
+
+use std::sync::Arc;
+
+use orch_model::allocation::{ClientStatus, StopReason};
+use orch_model::deployment::GroupRollout;
+use orch_model::evaluation::EvalStatus;
+use orch_model::job::ParameterizedJobConfig;
+use orch_model::node::NodeStatus;
+use orch_model::plan::{Placement, Plan, Stop};
+use orch_model::units::{MebiBytes, Usage};
+use orch_model::{Deployment, DeploymentId, Job, JobKey, StateIndex, testing};
+use orch_state::Command;
+use orch_state::commands::{NodeTransition, NodeTransitions};
+use serde_json::{Value, json};
+
+use super::access::{self, ask, token_for};
+use super::job_statuses::{add_hidden_job, mixed_cluster, put_eval};
+use super::servers::{Servers, alloc_id, placement};
+use super::{get, job, put, router, small_cluster, uuid};
+
+async fn overview(servers: &Arc<Servers>, query: &str) -> Value {
+    get(&router(Some(servers.clone()), None), &format!("/v1/orch/overview?{query}")).await.json()
+}
+
+/// Kind, name and state of each problem.
+fn problems(overview: &Value) -> Vec<String> {
+    let words = |problem: &Value| ["Kind", "Name", "State"].map(|field| problem[field].as_str().unwrap()).join(" ");
+    overview["Problems"].as_array().unwrap().iter().map(words).collect()
+}
+
+#[tokio::test]
+async fn a_cluster_without_problems_shows_its_nodes() {
+    let servers = small_cluster();
+    for number in [1, 2] {
+        servers.report(number, ClientStatus::Running, None);
+    }
+    let tile = |number| json!({ "ID": uuid(number), "JobID": "web", "Namespace": "default", "Status": "running", "MemoryMB": 100 });
+    let node = json!({
+        "ID": uuid(2), "Name": "node-1", "Datacenter": "dc1", "NodePool": "default", "Status": "ready",
+        "Draining": false, "Eligible": true, "Version": "0.1.0", "Address": "", "CPU": 4000, "MemoryMB": 8192,
+        "ReservedCPU": 200, "ReservedMemoryMB": 200, "Allocations": 2, "Tiles": [tile(1), tile(2)],
+    });
+    assert_eq!(
+        overview(&servers, "").await,
+        json!({ "Problems": [], "MoreProblems": 0, "Jobs": { "healthy": 1 }, "Allocations": 2, "Nodes": [node] })
+    );
+    assert_eq!(overview(&servers, "nodes=false").await["Nodes"], Value::Null);
+}
+
+#[tokio::test]
+async fn the_worst_problem_comes_first() {
+    let servers = mixed_cluster();
+    *servers.knows_leader.lock() = false;
+    let found = overview(&servers, "stale").await;
+    assert_eq!(problems(&found), ["cluster  no_leader", "job mail failing", "job cache degraded", "job db waiting"]);
+    assert_eq!(found["Jobs"], json!({ "healthy": 1, "waiting": 1, "degraded": 1, "failing": 1 }));
+    let waiting = &found["Problems"][3];
+    assert!(waiting["Text"].as_str().unwrap().starts_with("2 allocations have no node: not enough memory"));
+    assert_eq!(waiting["Command"], "orch job why db");
+}
+
+#[tokio::test]
+async fn problems_and_tiles_are_bounded() {
+    let servers = Servers::new();
+    for number in 0..52 {
+        servers.register(testing::job(&format!("job-{number}"), 1), 3000 + number);
+        put_eval(&servers, &format!("job-{number}"), 3000 + number, EvalStatus::Blocked);
+    }
+    let tiny = |number| Placement { usage: Usage::default(), ..placement(number) };
+    servers.commit(Plan { placements: (1..=2001).map(tiny).collect(), ..servers.plan(&job("job-0").key(), 3000) });
+    let found = overview(&servers, "").await;
+    assert_eq!((problems(&found).len(), &found["MoreProblems"]), (50, &json!(2)));
+    assert_eq!((&found["Nodes"][0]["Allocations"], &found["Nodes"][0]["Tiles"]), (&json!(2001), &Value::Null));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_node_says_since_when_and_how_many_allocations_it_had() {
+    let servers = small_cluster();
+    let query = format!("index={}", servers.state().last_index().0);
+    let loss = async {
+        tokio::task::yield_now().await;
+        let (node_id, status) = (testing::node(1).build().id, NodeStatus::Down);
+        let down = NodeTransition { node_id, epoch: 1, status, description: String::new(), left: false };
+        servers.write(Command::NodeTransitions(NodeTransitions { transitions: vec![down], seed: 4 }));
+    };
+    let (woken, ()) = tokio::join!(overview(&servers, &query), loss);
+    let expected = json!({
+        "Kind": "node", "Namespace": "", "ID": uuid(2), "Name": "node-1", "State": "down",
+        "Text": "Down since 2030-01-01T00:00:04Z; it had 2 allocations", "Command": "orch node status 00000000",
+        "Allocation": "", "Task": "",
+    });
+    assert_eq!(woken["Problems"][0], expected);
+    let lost =
+        |number| Stop { alloc_id: alloc_id(number), reason: StopReason::Lost, client_status: Some(ClientStatus::Lost) };
+    servers.commit(Plan { stops: vec![lost(1), lost(2)], ..servers.plan(&job("web").key(), 1000) });
+    assert_eq!(overview(&servers, "").await["Problems"][0], expected);
+}
+
+#[tokio::test]
+async fn a_node_is_a_problem_while_it_is_full_or_draining() {
+    let servers = small_cluster();
+    let large = Placement { usage: Usage { memory: MebiBytes(7800), ..Usage::default() }, ..placement(3) };
+    servers.commit(Plan { placements: vec![large], ..servers.plan(&job("web").key(), 1000) });
+    let found = overview(&servers, "").await;
+    assert_eq!(problems(&found), ["node node-1 full"]);
+    assert_eq!(found["Problems"][0]["Text"], "8000 of 8192 MiB of memory are reserved");
+    let drain = format!("/v1/node/{}/drain", uuid(2));
+    put(&router(Some(servers.clone()), None), &drain, r#"{"DrainSpec":{"Deadline":60000000000}}"#).await;
+    assert_eq!(
+        overview(&servers, "").await["Problems"][0]["Text"],
+        "Draining since 2030-01-01T00:00:05Z; 3 allocations are left, until 2030-01-01T00:01:05Z at the latest"
+    );
+}
+
+#[tokio::test]
+async fn healthy_canaries_wait_for_their_promotion() {
+    let servers = small_cluster();
+    let (id, plan) = (DeploymentId::from_uuid(uuid(500)), servers.plan(&job("web").key(), 1000));
+    let rollout = GroupRollout { desired_canaries: 1, desired_total: 2, ..GroupRollout::default() };
+    let deployment = Deployment::new(id, plan.job.clone(), StateIndex(0), 50, [("web".to_owned(), rollout)].into());
+    let canary = Placement { canary: true, deployment: Some(id), ..placement(3) };
+    servers.commit(Plan { placements: vec![canary], deployment: Some(deployment), ..plan });
+    assert_eq!(overview(&servers, "").await["Problems"], json!([]));
+    servers.report(3, ClientStatus::Running, Some(true));
+    let found = overview(&servers, "").await;
+    assert_eq!(problems(&found), ["deployment web starting"]);
+    assert_eq!(found["Problems"][0]["Command"], "orch deployment promote 00000000");
+}
+
+#[tokio::test]
+async fn a_dispatched_job_that_fails_is_a_problem_but_is_not_counted() {
+    let servers = Servers::new();
+    let parameterized_job = Some(ParameterizedJobConfig::default());
+    servers.register(Job { r#type: "batch".into(), parameterized_job, ..testing::job("work", 1) }, 1001);
+    let dispatched = put(&router(Some(servers.clone()), None), "/v1/job/work/dispatch", "{}").await.json();
+    let child = dispatched["DispatchedJobID"].as_str().unwrap();
+    let key = JobKey::new(&"default".into(), &child.into());
+    servers.commit(Plan { placements: vec![placement(1)], ..servers.plan(&key, 1001) });
+    servers.report(1, ClientStatus::Failed, None);
+    let found = overview(&servers, "").await;
+    assert_eq!((&found["Problems"][0]["ID"], &found["Jobs"]), (&json!(child), &json!({ "healthy": 1 })));
+}
+
+#[tokio::test]
+async fn a_token_sees_only_what_it_may_read() {
+    let servers = small_cluster();
+    add_hidden_job(&servers);
+    let router = access::router(&servers);
+    let seen = async |rules: &str| {
+        ask(&router, "GET", "/v1/orch/overview?namespace=*", &token_for(&servers, rules), "").await.json()
+    };
+    let jobs = seen(r#"namespace "other" { policy = "read" }"#).await;
+    assert_eq!((problems(&jobs), &jobs["Nodes"]), (vec!["job hidden degraded".to_owned()], &Value::Null));
+    let both = seen(r#"namespace "default" { policy = "read" } node { policy = "read" }"#).await;
+    assert!(!both.to_string().contains("hidden"), "{both}");
+    assert_eq!((&both["Allocations"], &both["Nodes"][0]["ReservedMemoryMB"]), (&json!(0), &json!(200)));
+    let nodes = seen(r#"node { policy = "read" }"#).await;
+    assert_eq!((&nodes["Jobs"], &nodes["Nodes"][0]["Tiles"]), (&json!({}), &json!([])));
+}
