@@ -18,6 +18,7 @@ pub mod agent;
 pub mod allocation;
 pub mod certificate;
 pub mod deployment;
+pub mod drain_preview;
 pub mod evaluation;
 pub mod event;
 pub mod exec;

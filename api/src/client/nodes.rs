@@ -7,6 +7,7 @@ use orch_model::node::Eligibility;
 
 use super::{Client, Error, NO_BODY, QueryMeta, QueryOptions, path};
 use crate::allocation::Allocation;
+use crate::drain_preview::DrainPreview;
 use crate::job::JobListStub;
 use crate::namespace::NodePool;
 use crate::node::{
@@ -50,6 +51,13 @@ impl Client {
         let request =
             NodeDrainRequest { node_id: id.to_owned(), drain_spec: Some(spec), meta, ..NodeDrainRequest::default() };
         self.write(Method::PUT, &path(["node", id, "drain"]), &[], Some(&request)).await
+    }
+
+    /// The effect that a drain would have now. Nothing is changed; servers that predate previews answer 404.
+    pub async fn preview_drain(&self, id: &str, spec: DrainSpec) -> Result<DrainPreview, Error> {
+        let request =
+            NodeDrainRequest { node_id: id.to_owned(), drain_spec: Some(spec), ..NodeDrainRequest::default() };
+        self.write(Method::PUT, &path(["orch", "node", id, "drain-preview"]), &[], Some(&request)).await
     }
 
     /// Cancels the drain of a node, and makes it eligible again if `mark_eligible` is set.

@@ -20,6 +20,7 @@ pub mod request;
 pub mod schedule;
 pub mod volume_node;
 
+mod drain_preview;
 mod every_node;
 mod explain;
 mod feasible;
@@ -31,6 +32,7 @@ mod rank;
 mod unplaced;
 
 pub use drain::DrainStep;
+pub use drain_preview::{DrainEffect, SimulatedDrain, simulate_drain};
 pub use launches::LaunchCalendar;
 pub use memo::Memo;
 pub use overlay::{Lease, Overlay};

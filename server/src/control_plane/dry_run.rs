@@ -1,4 +1,4 @@
-//! Runs the scheduler without storing its result: for `job plan`, and to explain unplaced groups.
+//! Runs the scheduler without storing its result: for `job plan`, to explain unplaced groups, and to preview drains.
 
 use std::sync::Arc;
 
@@ -6,8 +6,9 @@ use async_trait::async_trait;
 use orch_http::control::{DryRun, JobPlanning, rejected};
 use orch_model::evaluation::Unplaced;
 use orch_model::seed::Seed;
-use orch_model::{EvalId, Job, JobKey};
-use orch_scheduler::{Memo, Overlay, Request, schedule};
+use orch_model::{EvalId, Job, JobKey, NodeId};
+use orch_scheduler::{Memo, Overlay, Request, SimulatedDrain, schedule};
+use orch_state::commands::DrainRequest;
 use orch_state::{Command, Entry, RULES, Rejection, Reply, State, apply, commands};
 
 use super::{HttpResult, ServerControlPlane, random_seed, to_http_error};
@@ -31,6 +32,13 @@ impl JobPlanning for ServerControlPlane {
         })
         .await
         .map_err(|error| orch_http::Error::internal(error.to_string()))
+    }
+
+    async fn simulate_drain(&self, state: Arc<State>, node: NodeId, drain: DrainRequest) -> HttpResult<SimulatedDrain> {
+        let seed = Seed::new(random_seed());
+        tokio::task::spawn_blocking(move || orch_scheduler::simulate_drain(&state, node, drain, seed))
+            .await
+            .map_err(|error| orch_http::Error::internal(error.to_string()))
     }
 }
 

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use anyhow::bail;
+use orch_api::drain_preview::DrainMove;
 use orch_api::node::DrainSpec;
 use orch_model::Nanos;
 
 use crate::commands::key_value;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
+use crate::output::Table;
 use crate::{monitor, resolve, retry, terminal};
 
 #[derive(Debug, clap::Args)]
@@ -36,6 +38,9 @@ pub(crate) struct NodeDrainArgs {
     /// With -disable: place no new allocations on the node
     #[arg(long, conflicts_with = "enable")]
     keep_ineligible: bool,
+    /// Show where a drain would move the allocations, and change nothing; -enable may be left out
+    #[arg(long, conflicts_with_all = ["disable", "keep_ineligible", "detach", "monitor"])]
+    dry_run: bool,
     /// Return immediately instead of monitoring the drain
     #[arg(long)]
     detach: bool,
@@ -57,7 +62,7 @@ pub(crate) struct NodeDrainArgs {
 }
 
 pub(crate) async fn run(context: &Context, args: NodeDrainArgs) -> CommandResult {
-    if !args.enable && !args.disable && !args.monitor {
+    if !args.enable && !args.disable && !args.monitor && !args.dry_run {
         bail!("Exactly one of -enable and -disable must be given, or -monitor");
     }
     let id = match (&args.node, args.own) {
@@ -72,10 +77,13 @@ pub(crate) async fn run(context: &Context, args: NodeDrainArgs) -> CommandResult
         terminal::line(format!("Node \"{id}\" drain strategy unset"));
         return Ok(SUCCESS);
     }
+    if (args.enable || args.dry_run) && args.deadline.0 <= 0 {
+        bail!("-deadline must be positive: use -force to stop allocations now, or -no-deadline to wait for all");
+    }
+    if args.dry_run {
+        return preview(context, &id, args.spec()).await;
+    }
     if args.enable {
-        if args.deadline.0 <= 0 {
-            bail!("-deadline must be positive: use -force to stop allocations now, or -no-deadline to wait for all");
-        }
         let meta = args.meta("message")?;
         retry::idempotent_write(async || context.client.drain_node(&id, args.spec(), meta.clone()).await).await?;
         if args.detach {
@@ -84,6 +92,37 @@ pub(crate) async fn run(context: &Context, args: NodeDrainArgs) -> CommandResult
         }
     }
     monitor::drain(context, &id, args.enable).await
+}
+
+async fn preview(context: &Context, id: &str, spec: DrainSpec) -> CommandResult {
+    let moves = match retry::read(async || context.client.preview_drain(id, spec.clone()).await).await {
+        Ok(preview) => preview.moves,
+        // The node was found a moment ago, so it is the route that is missing.
+        Err(error) if error.is_not_found() => bail!("The server is too old to preview a drain; nothing was changed"),
+        Err(error) => return Err(error.into()),
+    };
+    let mut table = Table::new(["Job ID", "Namespace", "Task Group", "Outcome", "Nodes", "Description"]);
+    for DrainMove { namespace, job_id, group, outcome, nodes, text, count: _ } in moves {
+        table.row([job_id, namespace, group, outcome.to_string(), node_names(&nodes.unwrap_or_default()), text]);
+    }
+    if !table.is_empty() {
+        terminal::line(table.render(context.style));
+    } else if context.has_token {
+        terminal::line("The node has no allocations that this token may read");
+    } else {
+        terminal::line("The node has no allocations");
+    }
+    terminal::line(format!("Node \"{id}\" was not changed"));
+    Ok(SUCCESS)
+}
+
+/// The first few names, and the number of the others.
+fn node_names(names: &[String]) -> String {
+    const SHOWN: usize = 3;
+    match names.split_at_checked(SHOWN) {
+        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
+        Some(_) | None => names.join(", "),
+    }
 }
 
 impl NodeDrainArgs {

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orch_model::evaluation::Unplaced;
-use orch_model::{Job, JobKey};
+use orch_model::{Job, JobKey, NodeId};
+use orch_scheduler::SimulatedDrain;
 use orch_state::State;
+use orch_state::commands::DrainRequest;
 
 use super::DryRun;
 use crate::error::Error;
@@ -18,4 +20,12 @@ pub trait JobPlanning {
 
     /// For each of `jobs`, the groups that lack nodes in `state`, and why.
     async fn unplaced(&self, state: Arc<State>, jobs: Vec<JobKey>) -> Result<Vec<Vec<Unplaced>>, Error>;
+
+    /// Drains a node on a copy of `state`.
+    async fn simulate_drain(
+        &self,
+        state: Arc<State>,
+        node: NodeId,
+        drain: DrainRequest,
+    ) -> Result<SimulatedDrain, Error>;
 }

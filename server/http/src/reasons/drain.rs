@@ -1,9 +1,10 @@
 //! What keeps the allocations of a group on a draining node.
 
-use orch_api::why::Reason;
+use orch_api::why::{ExcludedNodes, Reason};
 use orch_model::job::JobType;
 use orch_model::{Allocation, Timestamp};
 use orch_scheduler::drain::{AwaitedAlloc, awaited_by_drain};
+use orch_state::State;
 
 use super::cause::problem_of;
 use super::command::short_id;
@@ -33,7 +34,8 @@ impl Group<'_> {
         let staying: Vec<_> = leaving.into_iter().filter(|alloc| !alloc.desired.is_stop()).collect();
         if let Some(stuck) = staying.iter().find(|alloc| alloc.transition.migrate && self.unplaced.is_some()) {
             let then = if until.is_none() { "the drain has no deadline" } else { "it runs to the drain's deadline" };
-            let text = format!("Allocation {} cannot move: {}; {then}", short_id(&stuck.id), self.obstacle(stuck));
+            let cause = obstacle(self.state, stuck, &self.excluded);
+            let text = format!("Allocation {} cannot move: {cause}; {then}", short_id(&stuck.id));
             let command = cancel_command(stuck);
             return Some(Draining { weight: Weight::Stuck, reason: Reason { command, ..reason(text) }, is_held: true });
         }
@@ -72,19 +74,19 @@ impl Group<'_> {
             until: ends.min().unwrap_or(Timestamp::NONE).into(),
         }
     }
+}
 
-    /// Why no other node takes the allocation.
-    fn obstacle(&self, alloc: &Allocation) -> String {
-        let others = || self.state.nodes().filter(|node| node.id != alloc.node_id);
-        let is_elsewhere = |name: &str| others().any(|node| node.described.host_volumes.contains_key(name));
-        if let Some(volume) = alloc.host_volumes().find(|volume| !is_elsewhere(&volume.source)) {
-            return format!("volume {} is only on this node", volume.source);
-        }
-        let is_own = |reason: &str, nodes: u64| reason == "being drained" && nodes == 1;
-        match self.excluded.iter().find(|excluded| !is_own(&excluded.reason, excluded.nodes)) {
-            Some(most) => format!("{} on {}", most.reason, count(usize::try_from(most.nodes).unwrap_or(0), "node")),
-            None => "there is no other node".to_owned(),
-        }
+/// Why no other node takes an allocation of a draining node.
+pub(super) fn obstacle(state: &State, alloc: &Allocation, excluded: &[ExcludedNodes]) -> String {
+    let others = || state.nodes().filter(|node| node.id != alloc.node_id);
+    let is_elsewhere = |name: &str| others().any(|node| node.described.host_volumes.contains_key(name));
+    if let Some(volume) = alloc.host_volumes().find(|volume| !is_elsewhere(&volume.source)) {
+        return format!("volume {} is only on this node", volume.source);
+    }
+    let is_own = |reason: &str, nodes: u64| reason == "being drained" && nodes == 1;
+    match excluded.iter().find(|excluded| !is_own(&excluded.reason, excluded.nodes)) {
+        Some(most) => format!("{} on {}", most.reason, count(usize::try_from(most.nodes).unwrap_or(0), "node")),
+        None => "there is no other node".to_owned(),
     }
 }
 

@@ -87,7 +87,7 @@ fn allocs_of<'s>(state: &'s State, job: &Job, spec: &TaskGroup) -> Vec<&'s Arc<A
 }
 
 /// The nodes in the job's pool that take no allocations, by reason.
-fn unavailable_nodes(state: &State, job: &Job) -> BTreeMap<&'static str, u32> {
+pub(super) fn unavailable_nodes(state: &State, job: &Job) -> BTreeMap<&'static str, u32> {
     let mut unavailable = BTreeMap::new();
     let is_in_pool = |pool: &str| matches!(job.node_pool.as_str(), "" | "all") || job.node_pool == pool;
     for node in state.nodes().filter(|node| !node.is_ready() && is_in_pool(&node.described.node_pool)) {

@@ -15,11 +15,13 @@ mod drain;
 mod failures;
 mod group;
 mod job;
+mod moves;
 mod nodes;
 mod problems;
 
 pub(crate) use alloc::explain_alloc;
 pub(crate) use job::explain_job;
+pub(crate) use moves::explain_drain;
 pub(crate) use problems::{NodeLoad, job_problem, leader_problem, node_problem};
 
 /// How important a reason is. The lowest weight comes first.

@@ -17,6 +17,7 @@ mod client;
 mod deployments;
 mod description;
 mod dispatch;
+mod drain_preview;
 mod evaluations;
 mod events;
 mod files;
@@ -72,7 +73,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Allocations", vec![allocations::routes(), client::routes(), files::routes(), interactive::routes()]),
         section("Evaluations", vec![evaluations::routes()]),
         section("Deployments", vec![deployments::routes()]),
-        section("Nodes", vec![nodes::routes(), pools::routes()]),
+        section("Nodes", vec![nodes::routes(), drain_preview::routes(), pools::routes()]),
         section("Namespaces", vec![namespaces::routes(), quotas::routes()]),
         section(
             "Access control",

@@ -23,7 +23,7 @@ use crate::query;
 use crate::route::{Access, Capability, Level, Param, Route, flag};
 use crate::write::new_seed;
 
-const MISSING: &str = "node not found";
+pub(super) const MISSING: &str = "node not found";
 
 /// Parameters of each list of nodes.
 pub(crate) const PARTS: [Param; 2] =
@@ -153,11 +153,7 @@ async fn drain(mut call: Call, path_id: String) -> Result<Response, Error> {
     let NodeDrainRequest { node_id: named, drain_spec, mark_eligible, meta } = call.json().await?;
     must_match(&named, &path_id)?;
     call.need_rules(RULES_WITH_DRAINS).await?;
-    let request = |spec: DrainSpec| commands::DrainRequest {
-        deadline: DrainDeadline::from_nanos(spec.deadline),
-        ignore_system_jobs: spec.ignore_system_jobs,
-    };
-    let command = commands::SetDrain { node_id, drain: drain_spec.map(request), mark_eligible, meta };
+    let command = commands::SetDrain { node_id, drain: drain_spec.map(drain_request), mark_eligible, meta };
     let written = call.write_evals(Command::SetDrain(command)).await?;
     let response = NodeDrainResponse {
         node_modify_index: written.index.0,
@@ -168,8 +164,15 @@ async fn drain(mut call: Call, path_id: String) -> Result<Response, Error> {
     call.written(&response, written.index)
 }
 
+pub(super) fn drain_request(spec: DrainSpec) -> commands::DrainRequest {
+    commands::DrainRequest {
+        deadline: DrainDeadline::from_nanos(spec.deadline),
+        ignore_system_jobs: spec.ignore_system_jobs,
+    }
+}
+
 /// Checks that the ID in a body, if any, is the one in the path.
-fn must_match(body_id: &str, path_id: &str) -> Result<(), Error> {
+pub(super) fn must_match(body_id: &str, path_id: &str) -> Result<(), Error> {
     if body_id.is_empty() || body_id.eq_ignore_ascii_case(path_id) {
         return Ok(());
     }

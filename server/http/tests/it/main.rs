@@ -13,6 +13,7 @@ mod client;
 mod cross_site;
 mod deployments;
 mod description;
+mod drain_preview;
 mod events;
 mod identities;
 mod interactive;

@@ -22,12 +22,14 @@ use orch_model::ids::{PlanId, Secret};
 use orch_model::keyring::{RootKeyState, Sealed};
 use orch_model::node::NodeDescription;
 use orch_model::plan::{Placement, Plan, PlanResult};
+use orch_model::seed::Seed;
 use orch_model::volume::VolumeState;
 use orch_model::{
     AllocId, ClusterId, EvalId, HostVolume, Job, JobKey, NodeId, RaftId, RootKeyId, StateIndex, Timestamp, testing,
 };
+use orch_scheduler::SimulatedDrain;
 use orch_state::commands::{
-    ApplyPlans, ChangeRootKeys, DeleteHostVolume as DeleteCommand, DeleteStep, FormCluster, FormerKey,
+    ApplyPlans, ChangeRootKeys, DeleteHostVolume as DeleteCommand, DeleteStep, DrainRequest, FormCluster, FormerKey,
     PutHostVolume as PutCommand, RegisterJob, RegisterNode, UpdateAllocs,
 };
 use orch_state::{Command, Committed, Entry, RULES, Rejection, Reply, State, apply};
@@ -304,6 +306,14 @@ impl JobPlanning for Servers {
         let near_misses = vec![NearMiss { change: "with 120 MiB less memory".into(), nodes: 2 }];
         let group = Unplaced { group: "web".into(), count: 2, explanation, near_misses };
         Ok(vec![vec![group]; jobs.len()])
+    }
+    async fn simulate_drain(
+        &self,
+        state: Arc<State>,
+        node: NodeId,
+        drain: DrainRequest,
+    ) -> Result<SimulatedDrain, Error> {
+        Ok(orch_scheduler::simulate_drain(&state, node, drain, Seed::new(1)))
     }
 }
 

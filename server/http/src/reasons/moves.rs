@@ -1,0 +1,113 @@
+//! The effect that a drain would have on each group, in sentences.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orch_api::drain_preview::{DrainMove, DrainOutcome};
+use orch_model::job::JobType;
+use orch_model::node::DrainDeadline;
+use orch_model::{Allocation, JobKey, Namespace};
+use orch_scheduler::{DrainEffect, SimulatedDrain};
+use orch_state::State;
+
+use super::drain::obstacle;
+use super::job::unavailable_nodes;
+use super::{count, excluded, verb};
+
+/// Allocations of a group with the same kind of effect.
+struct Alike<'d> {
+    first: &'d Allocation,
+    effects: Vec<&'d DrainEffect>,
+}
+
+/// The allocations in the namespaces that `is_visible` accepts, by job, group and effect.
+pub(crate) fn explain_drain(
+    drain: &SimulatedDrain,
+    deadline: DrainDeadline,
+    is_visible: &dyn Fn(&Namespace) -> bool,
+) -> Vec<DrainMove> {
+    let mut groups: BTreeMap<(JobKey, &str, u8), Alike<'_>> = BTreeMap::new();
+    for (alloc, effect) in drain.allocs.iter().filter(|(alloc, _)| is_visible(&alloc.job.namespace)) {
+        let key = (alloc.job_key(), alloc.group_name(), position(effect));
+        groups.entry(key).or_insert_with(|| Alike { first: alloc, effects: Vec::new() }).effects.push(effect);
+    }
+    groups.values().filter_map(|alike| alike.explain(&drain.state, deadline)).collect()
+}
+
+/// The order of the effects within a group.
+const fn position(effect: &DrainEffect) -> u8 {
+    match effect {
+        DrainEffect::Moves { .. } => 0,
+        DrainEffect::NoRoom(_) => 1,
+        DrainEffect::Held => 2,
+        DrainEffect::Finishes => 3,
+        DrainEffect::Stops => 4,
+        DrainEffect::Stays => 5,
+    }
+}
+
+impl Alike<'_> {
+    fn explain(&self, state: &State, deadline: DrainDeadline) -> Option<DrainMove> {
+        let (job, number) = (&self.first.job, self.effects.len());
+        let (nodes, preempts) = self.destinations(state);
+        let word = |one, several| verb(number, one, several);
+        let meanwhile = match deadline {
+            DrainDeadline::Immediate => format!("{} at once", word("it stops", "they stop")),
+            DrainDeadline::After(time) => format!("{} at the deadline, after {time}", word("it stops", "they stop")),
+            DrainDeadline::Never => "the drain waits without a deadline".to_owned(),
+        };
+        let (outcome, text) = match self.effects.first()? {
+            DrainEffect::Moves { .. } => {
+                let evictions = if preempts { ", where less important allocations are evicted" } else { "" };
+                let to = match &nodes[..] {
+                    [node] => format!("node {node:?}"),
+                    several => count(several.len(), "node"),
+                };
+                (DrainOutcome::Moves, format!("{} to {to}{evictions}", word("moves", "move")))
+            }
+            DrainEffect::NoRoom(explanation) => {
+                let cause = obstacle(state, self.first, &excluded(explanation, &unavailable_nodes(state, job)));
+                (DrainOutcome::NoRoom, format!("cannot move: {cause}; {meanwhile}"))
+            }
+            DrainEffect::Held if deadline == DrainDeadline::Immediate => {
+                (DrainOutcome::Stops, format!("cannot move now; {meanwhile}"))
+            }
+            DrainEffect::Held => (DrainOutcome::RunsUntilDeadline, format!("cannot move now; {meanwhile}")),
+            DrainEffect::Finishes => {
+                let limit = if deadline == DrainDeadline::Never { meanwhile } else { format!("or else {meanwhile}") };
+                (DrainOutcome::RunsUntilDeadline, format!("{} until the work is done; {limit}", word("runs", "run")))
+            }
+            DrainEffect::Stops => {
+                let is_last = job.kind() == Some(JobType::System) && deadline != DrainDeadline::Immediate;
+                let when = if is_last { "when all others have left" } else { "without a replacement" };
+                (DrainOutcome::Stops, format!("{} {when}", word("stops", "stop")))
+            }
+            DrainEffect::Stays => {
+                (DrainOutcome::Stays, format!("{}, because the drain ignores system jobs", word("stays", "stay")))
+            }
+        };
+        Some(DrainMove {
+            namespace: job.namespace.to_string(),
+            job_id: job.id.to_string(),
+            group: self.first.group_name().to_owned(),
+            count: number as u64,
+            outcome,
+            nodes: Some(nodes),
+            text: format!("{} {text}", count(number, "allocation")),
+        })
+    }
+
+    /// The sorted names of the nodes that take the allocations, and whether others are evicted there.
+    fn destinations(&self, state: &State) -> (Vec<String>, bool) {
+        let (mut ids, mut any_preempts) = (BTreeSet::new(), false);
+        for effect in &self.effects {
+            if let DrainEffect::Moves { node, preempts } = effect {
+                ids.insert(node);
+                any_preempts |= *preempts;
+            }
+        }
+        let nodes = ids.into_iter().filter_map(|id| state.node(id));
+        let mut names: Vec<_> = nodes.map(|node| node.described.name.clone()).collect();
+        names.sort();
+        (names, any_preempts)
+    }
+}

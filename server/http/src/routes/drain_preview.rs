@@ -1,0 +1,49 @@
+//! The effect that the drain of a node would have.
+//!
+//! This is a route of its own because servers ignore parameters that they do not know: to an older one, a `dry_run`
+//! parameter of the drain's route would be a real drain.
+
+use orch_api::drain_preview::DrainPreview;
+use orch_api::node::NodeDrainRequest;
+use orch_model::NodeId;
+use orch_state::RULES_WITH_DRAINS;
+
+use super::nodes;
+use crate::call::Call;
+use crate::control::Consistency;
+use crate::error::Error;
+use crate::route::{Access, Capability, Level, Route};
+use crate::{Response, ids, reasons};
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::put(
+            "/v1/orch/node/{node_id}/drain-preview",
+            Access::Node(Level::Write),
+            "Show where a drain would move the allocations of a node, without changing anything",
+            preview,
+        )
+        .takes::<NodeDrainRequest>()
+        .answers::<DrainPreview>(),
+    ]
+}
+
+async fn preview(mut call: Call, path_id: String) -> Result<Response, Error> {
+    let node_id: NodeId = ids::parse(&path_id, nodes::MISSING)?;
+    let request: NodeDrainRequest = call.json().await?;
+    nodes::must_match(&request.node_id, &path_id)?;
+    let spec = request.drain_spec.ok_or_else(|| Error::invalid("DrainSpec is missing: send the drain to preview"))?;
+    let drain = nodes::drain_request(spec);
+    call.need_rules(RULES_WITH_DRAINS).await?;
+    let control = call.agent.control()?;
+    let view = control.view(Consistency::Linearizable).await?;
+    if view.node(&node_id).is_none() {
+        return Err(Error::not_found(nodes::MISSING));
+    }
+    let simulated = control.simulate_drain(view.state, node_id, drain).await?;
+    let acl = call.acl();
+    let moves = reasons::explain_drain(&simulated, drain.deadline, &|namespace| {
+        acl.allows(namespace.as_str(), &[Capability::ReadJob])
+    });
+    call.answer(&DrainPreview { moves })
+}
