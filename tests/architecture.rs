@@ -155,7 +155,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-http-client",
         ],
     ),
-    ("orch-driver", &["orch-failure", "orch-model"]),
+    // The time index of log files, which two drivers write and the client reads, is opened like the files themselves.
+    ("orch-driver", &["orch-failure", "orch-host", "orch-model"]),
     ("orch-host", &[]),
     ("orch-supervisor", &["orch-failure", "orch-driver", "orch-model", "orch-host"]),
     ("orch-driver-raw-exec", &["orch-failure", "orch-driver", "orch-model", "orch-host", "orch-supervisor"]),

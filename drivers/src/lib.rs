@@ -4,7 +4,7 @@
 //! the agent stores. Concrete drivers are crates of their own.
 //!
 //! Read in this order: [`spec`], [`handle`], [`capabilities`], [`exec`], [`driver`], [`error`], [`config`],
-//! [`resolver`], then `conformance`.
+//! [`resolver`], [`log_times`], then `conformance`.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
@@ -15,6 +15,7 @@ pub mod driver;
 pub mod error;
 pub mod exec;
 pub mod handle;
+pub mod log_times;
 pub mod resolver;
 pub mod spec;
 

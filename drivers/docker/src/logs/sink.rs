@@ -4,6 +4,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 
 use orch_driver::LogSpec;
+use orch_driver::log_times::TimeWriter;
 use orch_host::logs::{self, LogDir, Stream};
 use orch_model::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -58,6 +59,7 @@ struct StreamSink {
     file: Option<File>,
     /// Whether `file` ends with a complete line.
     ends_line: bool,
+    times: TimeWriter,
 }
 
 /// The last written record of a stream, and the end of the log files at that time.
@@ -101,6 +103,7 @@ impl LogSink {
                 None => sink.current_end(stream)?,
             };
             sink.stream(stream).position = position;
+            sink.stream(stream).times = TimeWriter::new(&sink.spec.dir, &sink.task, stream, sink.spec.max_files);
         }
         sink.rewind();
         // Before the first write: after a crash, a new container's output must be cut off where it began.
@@ -133,17 +136,19 @@ impl LogSink {
     pub(super) fn write(&mut self, records: &[LogRecord]) -> io::Result<()> {
         for stream in Stream::BOTH {
             let sink = self.stream(stream);
-            let mut text = Vec::new();
+            let (mut text, mut times) = (Vec::new(), Vec::new());
             for record in records.iter().filter(|record| record.stream == stream) {
+                let start = text.len();
                 match sink.check(record) {
                     Novelty::Written => continue,
                     Novelty::New => {}
                     Novelty::NewAfterGap => text.extend_from_slice(GAP),
                 }
                 text.extend_from_slice(&record.bytes);
+                times.extend(record.time.map(|time| (start, time)));
                 sink.position.advance(record.time);
             }
-            self.append(stream, &text)?;
+            self.append(stream, &text, &times)?;
         }
         Ok(())
     }
@@ -158,7 +163,7 @@ impl LogSink {
                 continue;
             }
             if !is_silent(self, stream) || all_silent && stream == Stream::Stdout {
-                self.append(stream, GAP)?;
+                self.append(stream, GAP, &self.last_time())?;
             }
         }
         Ok(())
@@ -166,8 +171,14 @@ impl LogSink {
 
     /// Marks in the log files that the rest of the output is missing.
     pub(super) fn mark_cut_off(&mut self) -> io::Result<()> {
-        self.append(Stream::Stdout, CUT_OFF)?;
+        self.append(Stream::Stdout, CUT_OFF, &self.last_time())?;
         self.save()
+    }
+
+    /// Dates a note like the last record, so that it does not look newer than the output after it.
+    fn last_time(&self) -> Vec<(usize, Timestamp)> {
+        let time = Timestamp(self.stdout.position.time.max(self.stderr.position.time));
+        Vec::from_iter((!time.is_none()).then_some((0, time)))
     }
 
     /// Saves the current position.
@@ -221,9 +232,9 @@ impl LogSink {
         Ok(StreamPosition { index, size, ..StreamPosition::default() })
     }
 
-    /// Appends `bytes`, and starts new files as they fill up.
-    fn append(&mut self, stream: Stream, mut bytes: &[u8]) -> io::Result<()> {
-        let limit = self.spec.max_file_bytes.max(1);
+    /// Appends `bytes`, and starts new files as they fill up. `times` date them, by ascending position in `bytes`.
+    fn append(&mut self, stream: Stream, mut bytes: &[u8], times: &[(usize, Timestamp)]) -> io::Result<()> {
+        let (limit, mut written) = (self.spec.max_file_bytes.max(1), 0);
         while !bytes.is_empty() {
             let StreamPosition { index, size, .. } = self.stream(stream).position;
             if size >= limit {
@@ -243,6 +254,12 @@ impl LogSink {
                 continue;
             };
             let (now, later) = bytes.split_at(length);
+            // From the record that the first byte belongs to, which may have begun in the previous file.
+            let first = times.partition_point(|(start, _)| *start <= written).saturating_sub(1);
+            for (start, time) in times[first..].iter().take_while(|(start, _)| *start < written + length) {
+                sink.times.mark(index, size + start.saturating_sub(written) as u64, *time);
+            }
+            written += length;
             file.write_all(now)?;
             sink.position.size += u64::try_from(length).unwrap_or(0);
             sink.ends_line = now.ends_with(b"\n");
@@ -474,6 +491,21 @@ mod tests {
         sink.write(&[out(4, "seven\n"), out(5, "longer than a file\n")]).unwrap();
         let last = (logs.read("web.stdout.3"), logs.read("web.stdout.4"));
         assert_eq!(last, ("longer tha".to_owned(), "n a file\n".to_owned()), "only a line longer than a file is split");
+    }
+
+    #[test]
+    fn lines_are_dated_by_the_engine_in_each_file() {
+        let root = tempfile::tempdir().unwrap();
+        let (dir, private) = (root.path().join("alloc/logs"), root.path().join("web/private"));
+        [&dir, &private].into_iter().for_each(|dir| std::fs::create_dir_all(dir).unwrap());
+        let spec = LogSpec { dir, max_files: 3, max_file_bytes: 10, disabled: false };
+        let mut sink = LogSink::open(spec, "web".to_owned(), "c1".to_owned()).unwrap();
+        sink.write(&[out(1, "one\n"), out(2, "two\n"), out(3, "longer than 10\n"), out(4, "4\n")]).unwrap();
+        let entries = |file| -> Vec<_> {
+            let index = orch_driver::log_times::TimeIndex::open(&private, "web", Stream::Stdout, file).unwrap();
+            index.entries(0, 10).unwrap().iter().map(|it| (it.offset, it.time.0 / 1_000_000_000)).collect()
+        };
+        assert_eq!([0, 1, 2].map(entries), [vec![(0, 1), (4, 2)], vec![(0, 3)], vec![(0, 3), (5, 4)]]);
     }
 
     #[test]

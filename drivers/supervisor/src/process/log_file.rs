@@ -1,8 +1,11 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::time::{SystemTime, UNIX_EPOCH};
 
+use orch_driver::log_times::TimeWriter;
 use orch_host::logs::{self, LogDir, Stream};
+use orch_model::Timestamp;
 
 use crate::spec::LogSpec;
 
@@ -16,6 +19,7 @@ pub(super) struct LogFile {
     stream: Stream,
     index: u64,
     open: Option<OpenLog>,
+    times: TimeWriter,
 }
 
 #[derive(Debug)]
@@ -39,7 +43,8 @@ pub(super) struct WritePosition<'a> {
 impl LogFile {
     /// Opens no file: that happens in the first call of [`Self::position`].
     pub(super) fn new(spec: LogSpec, stream: Stream) -> Self {
-        Self { spec, stream, index: 0, open: None }
+        let times = TimeWriter::new(&spec.dir, &spec.task, stream, spec.max_files);
+        Self { spec, stream, index: 0, open: None, times }
     }
 
     /// Opens or rotates the file if necessary, and returns the position of the next write.
@@ -96,6 +101,13 @@ impl LogFile {
     /// Whether the next bytes would open a file.
     pub(super) fn needs_file(&self) -> bool {
         self.open.as_ref().is_none_or(|open| open.offset >= self.spec.max_file_bytes.max(1))
+    }
+
+    /// Dates the bytes that are written next.
+    pub(super) fn mark_time(&mut self) {
+        if let (Some(open), Ok(now)) = (&self.open, SystemTime::now().duration_since(UNIX_EPOCH)) {
+            self.times.mark(self.index, open.offset, Timestamp(i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)));
+        }
     }
 
     /// Records a write of `bytes`, and whether they are known to end a line.

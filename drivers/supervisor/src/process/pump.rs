@@ -327,6 +327,7 @@ impl LogStream {
             Err(Errno::EAGAIN) => return Transfer::Empty,
             Err(_) => return drop_instead(&self.output, scratch),
         };
+        self.log.mark_time();
         if !self.copies {
             match self.splice_once(span) {
                 Err(Errno::EINVAL) => self.copies = true,
