@@ -91,5 +91,8 @@ pub const RULES_WITH_SERVICE_DETAILS: u16 = 9;
 /// A node that returns keeps the lost allocations that have not been replaced.
 pub(crate) const RULES_WITH_RECLAIM: u16 = 9;
 
+/// Purges of jobs are recorded, so that nodes delete the logs that they have kept.
+pub const RULES_WITH_PURGES: u16 = 9;
+
 /// Cron expressions with all of Nomad's syntax. An older leader could not parse them, and would never launch the job.
 pub const RULES_WITH_EXTENDED_CRON: u16 = 9;

@@ -44,6 +44,9 @@ pub struct State {
     pub(crate) routes: RouteIndex,
     pub(crate) versions: OrdMap<JobVersionKey, Arc<Job>>,
     pub(crate) submissions: OrdMap<JobVersionKey, Arc<Submission>>,
+    /// The index of the last purge of each job.
+    pub(crate) purges: OrdMap<JobKey, StateIndex>,
+    pub(crate) purges_by_index: OrdMap<StateIndex, JobKey>,
     pub(crate) evals: OrdMap<EvalId, Arc<Evaluation>>,
     pub(crate) evals_by_job: OrdMap<JobKey, OrdSet<EvalId>>,
     pub(crate) evals_by_creation: ByCreation<EvalId>,

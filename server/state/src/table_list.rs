@@ -170,4 +170,10 @@ tables! {
         records: [ServiceIndex = 60 => load_index],
         check: [check],
     }
+    purges {
+        tables: [],
+        digest: [Purge = 42],
+        records: [Purge = 42 => load],
+        save: 17,
+    }
 }

@@ -5,6 +5,7 @@ use orch_model::{EvalId, JobKey, StateIndex};
 use serde::{Deserialize, Serialize};
 
 use super::{Reply, requested_eval};
+use crate::rules::RULES_WITH_PURGES;
 use crate::tx::Tx;
 
 /// Stop a job, and remove it with `purge`. The new evaluation stops its allocations.
@@ -37,6 +38,9 @@ impl DeregisterJob {
         eval.job_modify_index = tx.index;
         if self.purge {
             tx.remove_job(&self.job);
+            if tx.rules >= RULES_WITH_PURGES {
+                tx.record_purge(&self.job);
+            }
         } else if !job.stop {
             let mut stopped = (*job).clone();
             stopped.stop = true;

@@ -43,6 +43,23 @@ fn registering_a_job_sets_its_indexes_and_creates_an_evaluation() {
 }
 
 #[test]
+fn a_purge_is_remembered_also_in_snapshots_once_all_servers_know_of_that() {
+    let mut log = Log::default();
+    for (eval, id) in (1..).zip(["early", "stopped", "web/dispatch-1"]) {
+        log.register(testing::job(id, 1), eval);
+    }
+    log.apply_under(8, deregister("early", true, 4));
+    log.apply(deregister("stopped", false, 5));
+    let index = log.apply(deregister("web/dispatch-1", true, 6)).index;
+    let mut saved = Vec::new();
+    crate::snapshot::write(&log.state, &mut saved).unwrap();
+    let state = crate::snapshot::read(&mut &saved[..]).unwrap();
+    assert_eq!(["early", "stopped", "web/dispatch-1"].map(|id| state.purge_index(&key(id)).0), [0, 0, index.0]);
+    assert_eq!(["we", "web"].map(|id| state.purged_children(&key(id)).count()), [0, 1]);
+    assert_eq!(state.last_purge(), index);
+}
+
+#[test]
 fn a_registration_delivered_twice_gets_the_same_reply_and_changes_nothing() {
     let mut log = Log::default();
     let first = log.register(testing::job("web", 2), 1);
