@@ -26,6 +26,7 @@ pub mod fs;
 pub mod identity;
 pub mod ingress;
 pub mod job;
+pub mod job_logs;
 pub mod job_statuses;
 pub mod metrics;
 pub mod namespace;

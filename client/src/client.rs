@@ -27,7 +27,9 @@ use crate::config::Config;
 use crate::context::Context;
 use crate::error::Error;
 use crate::event_loop::{EventLoop, LoopChannels};
+use crate::job_logs::retention;
 use crate::local_node::{Handle, HandleChannels};
+use crate::log_archive::LogArchive;
 use crate::metrics;
 use crate::networks::Networks;
 use crate::node::consul::ConsulWorkloads;
@@ -118,6 +120,7 @@ impl Client {
             cores: Cores::new(fingerprint::online_cores()),
             devices,
             volumes,
+            log_archive: Arc::new(LogArchive::new(&config.state_dir, config.log_retention)),
             vaults: Arc::new(VaultClusters::open(&config.vaults)?),
             catalog: Arc::default(),
             networks,
@@ -209,6 +212,7 @@ impl Service {
         others.spawn(fingerprint::vault::watch(Arc::clone(&context.vaults), description.clone(), stop_others.clone()));
         others.spawn(catalogue::serve_dns(Arc::clone(&context), stop_others.clone()));
         others.spawn(until(&stop_others, catalogue::keep_on_disk(Arc::clone(&context))));
+        others.spawn(until(&stop_others, retention::enforce(Arc::clone(&context))));
         others.spawn(until(&stop_others, context.foreign_ports.clone().publish(description.clone())));
         others.spawn(until(&stop_others, consul::keep(Arc::clone(&context), description.clone())));
         let (keeper, stop) = (Arc::clone(&context), stop_others.clone());

@@ -138,6 +138,8 @@ pub struct Config {
     pub drain_on_shutdown: Option<ShutdownDrain>,
     /// Garbage collection of allocation directories.
     pub gc: GcConfig,
+    /// How long logs are kept after that.
+    pub log_retention: LogRetention,
     /// Periodic measurements.
     pub telemetry: TelemetryConfig,
     /// Development mode: the local state is not synced to disk.
@@ -257,6 +259,21 @@ impl Default for GcConfig {
             interval: Duration::from_secs(60),
             parallel_destroys: 2,
         }
+    }
+}
+
+/// The budget for logs of allocations whose directory was removed. The oldest go first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogRetention {
+    /// Time from the end of an allocation; 7 days by default.
+    pub max_age: Duration,
+    /// Disk space of all kept logs; 512 MiB by default.
+    pub max_bytes: u64,
+}
+
+impl Default for LogRetention {
+    fn default() -> Self {
+        Self { max_age: Duration::from_secs(7 * 24 * 3600), max_bytes: 512 << 20 }
     }
 }
 
@@ -388,6 +405,7 @@ impl Config {
             enforce_disk_limit: false,
             drain_on_shutdown: None,
             gc: GcConfig::default(),
+            log_retention: LogRetention::default(),
             telemetry: TelemetryConfig::default(),
             dev: false,
         }

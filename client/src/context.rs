@@ -17,6 +17,7 @@ use tonic::transport::Channel;
 
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::log_archive::LogArchive;
 use crate::networks::Networks;
 use crate::node::consul::ConsulWorkloads;
 use crate::node::cores::Cores;
@@ -39,6 +40,7 @@ pub(crate) struct Context {
     pub(crate) cores: Cores,
     pub(crate) devices: Devices,
     pub(crate) volumes: HostVolumes,
+    pub(crate) log_archive: Arc<LogArchive>,
     pub(crate) vaults: Arc<VaultClusters>,
     /// The services that this node follows.
     pub(crate) catalog: Arc<Catalog>,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use bytes::Bytes;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use orch_model::AllocId;
 
 use crate::context::Context;
@@ -34,7 +34,7 @@ pub(crate) async fn get(
     timeout: Duration,
 ) -> Result<(HeaderMap, Bytes), RequestError> {
     let path = format!("allocation/{alloc}/{what}?node_id={}&{query}", context.node_id);
-    send(context, &path, limit, timeout).await
+    send(context, &path, None, limit, timeout).await
 }
 
 /// Sends a GET request of the node itself.
@@ -46,12 +46,25 @@ pub(crate) async fn get_own(
     timeout: Duration,
 ) -> Result<Bytes, RequestError> {
     let path = format!("{what}?node_id={}&{query}", context.node_id);
-    send(context, &path, limit, timeout).await.map(|(_, body)| body)
+    send(context, &path, None, limit, timeout).await.map(|(_, body)| body)
+}
+
+/// Sends a PUT request of the node itself.
+pub(crate) async fn put_own(
+    context: &Context,
+    what: &str,
+    body: Vec<u8>,
+    limit: usize,
+    timeout: Duration,
+) -> Result<Bytes, RequestError> {
+    let path = format!("{what}?node_id={}", context.node_id);
+    send(context, &path, Some(body), limit, timeout).await.map(|(_, body)| body)
 }
 
 async fn send(
     context: &Context,
     path: &str,
+    body: Option<Vec<u8>>,
     limit: usize,
     timeout: Duration,
 ) -> Result<(HeaderMap, Bytes), RequestError> {
@@ -60,10 +73,11 @@ async fn send(
     let channel = channel.ok_or_else(|| failed("this client has no connection to a server"))?;
     let secret = context.description.borrow().secret_id.clone();
     let request = http::Request::builder()
+        .method(if body.is_some() { Method::PUT } else { Method::GET })
         .uri(format!("/v1/internal/{path}"))
         .header("host", "orch")
         .header("x-orch-node-secret", secret.reveal())
-        .body(Body::empty())
+        .body(body.map_or_else(Body::empty, Body::from))
         .map_err(failed)?;
     let answer = async {
         let (head, body) = tunnel(channel, request, &context.streams).await.map_err(failed)?.into_parts();

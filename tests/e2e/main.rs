@@ -27,6 +27,7 @@ mod https;
 mod identities;
 mod ingress;
 mod job_life;
+mod job_logs;
 mod leader_loss;
 mod manual;
 mod metrics;

@@ -68,6 +68,14 @@ const fn timeout(name: &'static str, seconds: usize, reason: &'static str, probe
     Case { is_timeout: true, ..between(name, (seconds * 5 / 6, seconds * 7 / 6), reason, probe) }
 }
 
+/// Asks for the log of a job that does not exist, which is noticed after the parameters were accepted.
+fn job_log(target: &Target, query: &str) -> Result<Outcome> {
+    Ok(match target.get(&format!("/v1/orch/job-logs?job=absent&{query}"), "")? {
+        Outcome::Refused(reason) if reason.contains("job not found") => Outcome::Accepted,
+        other => other,
+    })
+}
+
 /// Lets the rows stand below their input, as in the document.
 macro_rules! table {
     ($($input:literal { $($limit:literal: $value:literal => $cases:expr,)* })*) => {
@@ -137,6 +145,10 @@ pub(crate) const TABLE: &[Row] = table! {
         ],
         "`search` in the statuses of jobs": "1 KiB" => [
             exact("search for jobs", KIB, "longer than 1024", |it, n| it.get(&format!("/v1/jobs/statuses?search={}", letters(n)), "")),
+        ],
+        "`grep` and `tail` of a [job's log](logs.md#the-api)": "1 KiB; 100,000 lines" => [
+            exact("pattern for a log", KIB, "longer than 1024", |it, n| job_log(it, &format!("grep={}", letters(n)))),
+            exact("lines of a log", 100_000, "at most 100000", |it, n| job_log(it, &format!("tail={n}"))),
         ],
         "Writes that wait on one server": "2,048; more get status 429" => [
             exact("waiting writes", 2048, "2048 pending writes", connections::waiting_writes).on(Setup::Pair),

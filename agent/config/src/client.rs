@@ -75,6 +75,12 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
     config.drain_on_shutdown = drain_on_shutdown(merged);
     config.devices = devices::build(merged);
     config.gc = gc(merged, *dev);
+    if let Some(age) = merged.duration("client.log_retention") {
+        config.log_retention.max_age = age;
+    }
+    if let Some(mib) = merged.int::<u64>("client.log_retention_mb", 0, 1 << 20) {
+        config.log_retention.max_bytes = mib << 20;
+    }
     config.telemetry = telemetry(merged, *dev);
     config.host_env = host.env.clone();
     options(merged, &mut config);

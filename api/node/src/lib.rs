@@ -4,6 +4,7 @@
 //! doesn't belong here.
 
 pub mod error;
+pub mod job_logs;
 pub mod local;
 
 mod token;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::Stream;
+use orch_api::job_logs::NodeLogQuery;
 use orch_api::service::CheckResult;
 pub use orch_api::volume::{HostVolumeInfo, HostVolumeRequest};
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth, StreamFrame};
@@ -17,6 +18,7 @@ use orch_model::{AllocId, Allocation, HostVolumeId, NodeId};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::error::{Error, Kind};
+use crate::job_logs::{LineFilter, LogLineStream};
 use crate::{Request, Response};
 
 /// The contents of a file, in chunks.
@@ -63,6 +65,9 @@ pub trait LocalNode: Send + Sync + 'static {
     /// With `Origin::End`, the offset counts backwards from the end of the latest file. Without `follow`, the stream
     /// ends at the current end of the log; with it, once the task has ended and everything was read.
     async fn logs(&self, alloc: AllocId, request: LogRequest) -> Result<FrameStream, Error>;
+
+    /// Streams this node's part of the merged log of a job, kept logs included. `filter` stands for `query.grep`.
+    fn job_logs(&self, query: NodeLogQuery, filter: LineFilter) -> LogLineStream;
 
     /// Measures the resource usage of an allocation, or only that of `task`.
     async fn alloc_stats(&self, alloc: AllocId, task: Option<&str>) -> Result<AllocResourceUsage, Error>;

@@ -3,6 +3,7 @@
 use bytes::{Buf as _, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use serde::de::DeserializeOwned;
 
 use super::{Connection, Error};
 use crate::fs::StreamFrame;
@@ -34,6 +35,11 @@ impl Frames {
     ///
     /// It is cancel-safe.
     pub async fn next(&mut self) -> Result<Option<StreamFrame>, Error> {
+        self.next_value().await
+    }
+
+    /// The next JSON value of the stream.
+    pub(super) async fn next_value<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Error> {
         loop {
             if let Some(frame) = self.take_frame()? {
                 return Ok(Some(frame));
@@ -52,8 +58,8 @@ impl Frames {
     }
 
     /// Takes the first frame from the buffer, if it is complete.
-    fn take_frame(&mut self) -> Result<Option<StreamFrame>, Error> {
-        let mut frames = serde_json::Deserializer::from_slice(&self.unread).into_iter::<StreamFrame>();
+    fn take_frame<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Error> {
+        let mut frames = serde_json::Deserializer::from_slice(&self.unread).into_iter::<T>();
         match frames.next() {
             None => Ok(None),
             Some(Ok(frame)) => {
@@ -75,12 +81,13 @@ mod tests {
     fn frames_are_decoded_without_separators() {
         let mut frames = Frames::ended("x");
         frames.unread.extend_from_slice(br#"{"Offset":6,"Data":"aGVsbG8K","File":"a"}{}{"FileEvent":"file deleted"}"#);
-        let first = frames.take_frame().unwrap().unwrap();
+        let first: StreamFrame = frames.take_frame().unwrap().unwrap();
         assert_eq!((first.offset, &first.data.0[..], first.file.as_str()), (6, &b"hello\n"[..], "a"));
-        assert!(frames.take_frame().unwrap().unwrap().is_heartbeat());
-        assert_eq!(frames.take_frame().unwrap().unwrap().file_event, StreamFrame::DELETED);
-        assert_eq!(frames.take_frame().unwrap(), None);
+        assert!(frames.take_frame::<StreamFrame>().unwrap().unwrap().is_heartbeat());
+        assert_eq!(frames.take_frame::<StreamFrame>().unwrap().unwrap().file_event, StreamFrame::DELETED);
+        assert_eq!(frames.take_frame::<StreamFrame>().unwrap(), None);
         frames.unread.extend_from_slice(b"{\"Offset\":");
-        assert!(matches!(frames.take_frame(), Err(Error::Decode { .. })), "a stream must not end inside a frame");
+        let cut = frames.take_frame::<StreamFrame>();
+        assert!(matches!(cut, Err(Error::Decode { .. })), "a stream must not end inside a frame");
     }
 }

@@ -60,6 +60,10 @@ impl Registry {
         self.views.read().get(&id).cloned()
     }
 
+    pub(crate) fn all(&self) -> Vec<AllocView> {
+        self.views.read().values().cloned().collect()
+    }
+
     pub(crate) fn running(&self) -> Vec<AllocView> {
         let views = self.views.read();
         views.values().filter(|view| view.status == ClientStatus::Running && view.runner.is_some()).cloned().collect()

@@ -207,7 +207,7 @@ fn keeps_data(entry: &AllocEntry) -> bool {
     may_be_replaced && disk.is_some_and(|disk| disk.sticky || disk.migrate)
 }
 
-fn ended_at(entry: &AllocEntry) -> Timestamp {
+pub(super) fn ended_at(entry: &AllocEntry) -> Timestamp {
     let tasks = entry.update.as_ref().map_or(&entry.alloc.tasks, |update| &update.tasks);
     tasks.iter().map(|task| task.finished_at).max().unwrap_or_default()
 }

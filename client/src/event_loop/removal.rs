@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
 use super::EventLoop;
+use super::collection::ended_at;
 use crate::alloc::dir::AllocDir;
 use crate::alloc::runner::KillReason;
 use crate::metrics;
@@ -40,16 +41,28 @@ impl EventLoop {
         self.remove_dir(id);
     }
 
+    /// Removes the directory of an allocation, after archiving the end of its logs if the allocation is known.
     pub(super) fn remove_dir(&mut self, id: AllocId) {
         let dir = AllocDir::new(&self.context.config.alloc_dir, id);
         let limit = Arc::clone(&self.collection.parallel_removals);
         let context = Arc::clone(&self.context);
+        let now = context.clock.now();
+        let logs = self.allocs.get(&id).map(|entry| {
+            let ended = Some(ended_at(entry)).filter(|ended| !ended.is_none()).unwrap_or(now);
+            context.log_archive.announce((&*entry.alloc).into(), ended, dir.logs())
+        });
         self.cleanups.spawn(async move {
             context.networks.remove(&context.drivers, id).await;
             // An error is impossible: the semaphore is never closed.
             let _permit = limit.acquire().await;
             let began = Instant::now();
-            match spawn_blocking(move || dir.remove()).await {
+            let remove = move || {
+                if let Some(logs) = logs {
+                    context.log_archive.keep(&logs, now);
+                }
+                dir.remove()
+            };
+            match spawn_blocking(remove).await {
                 Ok(Ok(())) => metrics::dir_removed(began.elapsed()),
                 Ok(Err(error)) => {
                     warn!(alloc_id = %id, error = ErrorChain(&error).to_string(), "cannot remove an allocation directory");

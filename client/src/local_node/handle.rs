@@ -22,6 +22,7 @@ use crate::alloc::usage::TaskMeter;
 use crate::context::Context;
 use crate::error::Error;
 use crate::event_loop::LoopRequest;
+use crate::job_logs::NodeLogs;
 use crate::node::host_stats::HostMeter;
 
 /// How long the agent's loop may take to reply to a request.
@@ -39,6 +40,7 @@ pub struct Handle {
     pub(super) host_meter: Arc<HostMeter>,
     /// Limits the number of watched log directories.
     pub(super) dir_watches: Arc<Semaphore>,
+    pub(super) job_logs: NodeLogs,
 }
 
 /// Connects a handle with the agent's loop and its other tasks.
@@ -61,6 +63,7 @@ impl Handle {
     ) -> Self {
         let alloc_dir = context.config.alloc_dir.clone();
         Self {
+            job_logs: NodeLogs::new(alloc_dir.clone(), registry.clone(), Arc::clone(&context.log_archive)),
             task_meter: Arc::new(TaskMeter::new(Arc::clone(&context), registry.clone())),
             host_meter: Arc::new(HostMeter::new(context.clock, alloc_dir, context.description.clone())),
             dir_watches: Arc::new(Semaphore::new(MAX_WATCHES)),

@@ -6,11 +6,13 @@ use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use futures::TryStreamExt;
+use orch_api::job_logs::NodeLogQuery;
 use orch_api::service::CheckResult;
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth};
 use orch_model::allocation::{ClientStatus, ScheduleOverride, SchedulePause};
 use orch_model::node::NodeDescription;
 use orch_model::{AllocId, Allocation, HostVolumeId, NodeId};
+use orch_node_api::job_logs::{LineFilter, LogLineStream};
 use orch_node_api::local::{
     ByteStream, Connection, ExecRequest, ExecSession, FrameStream, HostVolumeInfo, HostVolumeRequest, LogRequest,
     PortRequest, Position, RestartTarget,
@@ -173,6 +175,10 @@ impl LocalNode for Handle {
 
     async fn logs(&self, alloc: AllocId, request: LogRequest) -> Result<FrameStream, Error> {
         Ok(self.open_log(alloc, request).await?)
+    }
+
+    fn job_logs(&self, query: NodeLogQuery, filter: LineFilter) -> LogLineStream {
+        self.job_logs.stream(query, filter)
     }
 
     async fn alloc_stats(&self, alloc: AllocId, task: Option<&str>) -> Result<AllocResourceUsage, Error> {

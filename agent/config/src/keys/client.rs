@@ -98,6 +98,13 @@ pub(super) const SECTIONS: &[Section] = &[
                 Kind::Int,
                 "Number of allocations on disk above which ended ones are removed; default `50`",
             ),
+            supported(
+                "log_retention",
+                Kind::Duration,
+                "Time from the end of an allocation for which the last MiB of each task's [log](logs.md) outlives its \
+                 directory; default `168h`",
+            ),
+            supported("log_retention_mb", Kind::Int, "Disk space for these logs; default `512`, and `0` keeps none"),
             ignored("gc_volumes_on_node_gc", Kind::Bool, "volumes of a removed node are kept until they are deleted"),
             redundant("no_host_uuid", Kind::Bool),
             supported("disable_remote_exec", Kind::Bool, "Refuse `orch alloc exec` on this node; default `false`"),

@@ -34,6 +34,14 @@ fn devices_are_listed_by_model_with_their_files() {
 }
 
 #[test]
+fn the_retention_of_logs_is_configurable() {
+    let default = client("").unwrap().log_retention;
+    assert_eq!((default.max_age, default.max_bytes), (Duration::from_secs(168 * 3600), 512 << 20));
+    let set = client("log_retention = \"2h\"\n log_retention_mb = 3").unwrap().log_retention;
+    assert_eq!((set.max_age, set.max_bytes), (Duration::from_secs(7200), 3 << 20));
+}
+
+#[test]
 fn garbage_collection_of_allocations_is_configurable() {
     let default = client("").unwrap().gc;
     assert_eq!((default.max_allocs, default.parallel_destroys, default.interval), (50, 2, Duration::from_secs(60)));

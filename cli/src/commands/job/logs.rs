@@ -1,8 +1,11 @@
 //! `orch job logs`.
 
 use anyhow::Context as _;
+use orch_api::client::{Error, JobLogLines, JobLogOptions};
+use orch_api::job_logs::MAX_TAIL;
 
 use super::children;
+use super::merged_log::{LogPrinter, PastLines};
 use crate::commands::alloc::follow::{Destination, Tail, until_interrupted};
 use crate::commands::alloc::logs::TaskLogs;
 use crate::commands::alloc::target;
@@ -13,31 +16,105 @@ use crate::{resolve, terminal};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct JobLogsArgs {
-    /// ID of the job, or a unique prefix of it; of a periodic or parameterized job, the newest child is shown
+    /// ID of the job, or a unique prefix of it; of a periodic or parameterized job, the newest child is shown, and
+    /// with -since or -grep all children
     job: String,
     /// Show only this task
     #[arg(long, value_name = "task")]
     task: Option<String>,
-    /// Choose an allocation of this group
+    /// Show only this group
     #[arg(long, value_name = "group")]
     group: Option<String>,
     /// Keep printing new output until interrupted
     #[arg(short = 'f')]
     follow: bool,
-    /// Number of lines to show from the end of each log
+    /// Number of lines to show from the end of the log
     #[arg(short = 'n', value_name = "lines")]
     lines: Option<u64>,
+    /// Show only lines since then: a duration such as 10m, or a time in RFC 3339
+    #[arg(long, value_name = "time")]
+    since: Option<String>,
+    /// Show only lines that this regular expression matches
+    #[arg(long, value_name = "pattern", allow_hyphen_values = true)]
+    grep: Option<String>,
+    /// Put the time before each line
+    #[arg(long)]
+    timestamps: bool,
+}
+
+impl JobLogsArgs {
+    fn is_search(&self) -> bool {
+        self.since.is_some() || self.grep.is_some()
+    }
+
+    fn options(&self) -> JobLogOptions {
+        let lines = self.lines.and_then(|lines| u32::try_from(lines).ok());
+        JobLogOptions {
+            group: self.group.clone().unwrap_or_default(),
+            task: self.task.clone().unwrap_or_default(),
+            since: self.since.clone().unwrap_or_default(),
+            grep: self.grep.clone().unwrap_or_default(),
+            tail: Some(lines.map_or(MAX_TAIL, |lines| lines.min(MAX_TAIL))),
+            follow: self.follow,
+            ..JobLogOptions::default()
+        }
+    }
 }
 
 pub(super) async fn run(context: &Context, args: JobLogsArgs) -> CommandResult {
-    let found = resolve::job(context, &args.job).await?;
+    until_interrupted(show(context, &args)).await?;
+    Ok(SUCCESS)
+}
+
+async fn show(context: &Context, args: &JobLogsArgs) -> anyhow::Result<()> {
+    let found = resolve::job(context, &args.job).await;
+    // Nodes keep logs of jobs that the servers have collected, and a token may read logs without listing jobs.
+    if !found.as_ref().is_ok_and(|found| found.id == args.job)
+        && let Ok(mut log) = context.client.job_logs(&args.job, &args.options()).await
+    {
+        return print(PastLines::read(&mut log).await?, log, args).await;
+    }
+    let found = found?;
     let context = context.in_namespace(&found.namespace);
-    let job = newest_descendant(&context, found.id).await?;
+    let job = if args.is_search() { found.id } else { newest_descendant(&context, found.id).await? };
+    let needs_merged_log = args.is_search() || args.timestamps;
+    let mut log = match context.client.job_logs(&job, &args.options()).await {
+        // Older servers do not know the route.
+        Err(error) if error.is_not_found() && !needs_merged_log => return show_one(&context, &job, args).await,
+        Err(Error::Status { message, .. }) if message == "Not Found" => {
+            anyhow::bail!("-since, -grep and -timestamps need a newer orch on the servers")
+        }
+        log => log?,
+    };
+    let past = PastLines::read(&mut log).await?;
+    // The log of one allocation can be read from older nodes too, and its errors say why there is no output.
+    if past.lines.is_empty() && !needs_merged_log && (!args.follow || !past.errors.is_empty()) {
+        drop(log);
+        return show_one(&context, &job, args).await;
+    }
+    print(past, log, args).await
+}
+
+async fn print(past: PastLines, mut log: JobLogLines, args: &JobLogsArgs) -> anyhow::Result<()> {
+    let mut printer = LogPrinter::new(args.timestamps);
+    printer.print_past(&past);
+    if u32::try_from(past.lines.len()) == Ok(MAX_TAIL) && args.lines != Some(MAX_TAIL.into()) {
+        terminal::err(format!("orch: these are the last {MAX_TAIL} lines; `orch alloc logs` prints all of one task"));
+    }
+    drop(past);
+    while let Some(line) = log.next().await? {
+        printer.print(&line);
+    }
+    Ok(())
+}
+
+/// Prints the logs of one allocation: one that has crashed, or else the newest.
+async fn show_one(context: &Context, job: &str, args: &JobLogsArgs) -> anyhow::Result<()> {
     // Servers of older releases do not explain.
-    let cause = context.client.job_reasons(&job).await.ok().and_then(|reasons| reasons.cause);
+    let cause = context.client.job_reasons(job).await.ok().and_then(|reasons| reasons.cause);
     let (context, alloc) = match cause.filter(|cause| cause.has_exited && args.group.is_none()) {
-        Some(cause) => target::allocation(&context, &cause.allocation, false, None).await?,
-        None => target::allocation(&context, &job, true, args.group.as_deref()).await?,
+        Some(cause) => target::allocation(context, &cause.allocation, false, None).await?,
+        None => target::allocation(context, job, true, args.group.as_deref()).await?,
     };
     let tasks = match &args.task {
         Some(task) => vec![target::task(&alloc, Some(task))?],
@@ -55,17 +132,13 @@ pub(super) async fn run(context: &Context, args: JobLogsArgs) -> CommandResult {
         let (stdout, stderr) = (logs.copy("stdout", Destination::Stdout), logs.copy("stderr", Destination::Stdout));
         if args.follow { tokio::try_join!(stdout, stderr).map(drop) } else { stdout.await.and(stderr.await) }
     };
-    until_interrupted(async {
-        if args.follow {
-            return futures::future::try_join_all(tasks.iter().map(show)).await.map(drop);
-        }
-        for task in &tasks {
-            show(task).await?;
-        }
-        Ok(())
-    })
-    .await?;
-    Ok(SUCCESS)
+    if args.follow {
+        return futures::future::try_join_all(tasks.iter().map(show)).await.map(drop);
+    }
+    for task in &tasks {
+        show(task).await?;
+    }
+    Ok(())
 }
 
 /// The job that was last launched or dispatched from `job` or from its children, or else `job` itself.

@@ -12,6 +12,7 @@ mod history;
 pub(crate) mod init;
 pub(crate) mod inspect;
 mod logs;
+mod merged_log;
 mod periodic;
 pub(crate) mod plan;
 mod promote;
@@ -46,7 +47,7 @@ pub(crate) enum JobCommand {
     Status(status::JobStatusArgs),
     /// Explain the state of a job: why tasks fail, what it waits for, and why allocations have no node
     Why(why::JobWhyArgs),
-    /// Show stdout and stderr of one allocation of a job: one that has crashed, or else the newest
+    /// Show or search stdout and stderr of all allocations of a job, merged by time
     Logs(logs::JobLogsArgs),
     /// Stop jobs
     Stop(stop::JobStopArgs),

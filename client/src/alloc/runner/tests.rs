@@ -90,6 +90,7 @@ impl Machine {
             cores: Cores::new(vec![0, 1]),
             devices: orch_devices::Devices::new(config.devices.clone()),
             volumes: HostVolumes::new(&config, state.clone(), BTreeMap::new()),
+            log_archive: Arc::new(crate::log_archive::LogArchive::new(&config.state_dir, config.log_retention)),
             vaults: Arc::default(),
             catalog: Arc::default(),
             networks: Networks::open(&config, state.clone(), &stored, false),

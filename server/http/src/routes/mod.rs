@@ -26,6 +26,7 @@ mod identities;
 mod ingress;
 mod interactive;
 mod job;
+mod job_logs;
 mod job_statuses;
 mod jobs;
 mod keyring;
@@ -68,6 +69,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
                 scaling::routes(),
                 scaling_policies::routes(),
                 why::routes(),
+                job_logs::routes(),
             ],
         ),
         section("Allocations", vec![allocations::routes(), client::routes(), files::routes(), interactive::routes()]),
@@ -104,6 +106,7 @@ pub(crate) static CLIENTS: LazyLock<Vec<Route>> = LazyLock::new(|| {
         identities::routes_for_clients(),
         services::routes_for_clients(),
         ingress::routes_for_clients(),
+        job_logs::routes_for_clients(),
     ]
     .into_iter()
     .flatten()
@@ -113,5 +116,7 @@ pub(crate) static CLIENTS: LazyLock<Vec<Route>> = LazyLock::new(|| {
 /// Internal routes, served only on connections between agents.
 ///
 /// Their requests are for the agent that gets them: a client must not forward them to a server.
-pub(crate) static SERVERS: LazyLock<Vec<Route>> =
-    LazyLock::new(|| volumes::routes_between_agents().into_iter().map(Route::of_every_agent).collect());
+pub(crate) static SERVERS: LazyLock<Vec<Route>> = LazyLock::new(|| {
+    let routes = [volumes::routes_between_agents(), job_logs::routes_between_agents()];
+    routes.into_iter().flatten().map(Route::of_every_agent).collect()
+});

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use hyper_util::rt::TokioIo;
+use orch_api::job_logs::NodeLogQuery;
 use orch_api::service::CheckResult;
 use orch_api::{AllocResourceUsage, Blob, FileInfo, HostStats, NodeMetadata, PartHealth, StreamFrame};
 use orch_http::local::{
@@ -17,6 +18,7 @@ use orch_http::local::{
 use orch_http::{Body, Error, Kind, LocalNode, Request, Response};
 use orch_model::allocation::{ScheduleOverride, SchedulePause};
 use orch_model::{AllocId, Allocation, NodeId};
+use orch_node_api::job_logs::{LineFilter, LogLineStream};
 
 use super::fake_task::FakeTask;
 
@@ -103,6 +105,9 @@ impl LocalNode for FakeNode {
             Ok(Self::frame())
         });
         Ok(first.chain(later).boxed())
+    }
+    fn job_logs(&self, query: NodeLogQuery, filter: LineFilter) -> LogLineStream {
+        super::job_logs::lines_of(self, &query, &filter)
     }
     async fn checks(&self, _: AllocId) -> Result<Vec<CheckResult>, Error> {
         let check = CheckResult { id: "c1".into(), status: "success".into(), ..CheckResult::default() };

@@ -17,6 +17,7 @@ mod drain_preview;
 mod events;
 mod identities;
 mod interactive;
+mod job_logs;
 mod job_statuses;
 mod logins;
 mod malformed;

@@ -1,0 +1,52 @@
+//! The merged log of a job, and logs that outlive their allocation.
+
+use anyhow::ensure;
+use orch_tests::{Cluster, jobs, wait_for};
+use serde_json::Value;
+
+use super::SOON;
+
+#[test]
+fn logs_are_searched_after_garbage_collection_and_go_with_a_purge_that_their_node_missed() {
+    let mut cluster = Cluster::builder().servers(1).clients(1).start();
+    let (api, cli) = (cluster.api(), cluster.cli());
+    let script = "echo started; echo warning $NOMAD_ALLOC_INDEX >&2; exec sleep 100000";
+    cluster.run_job(&jobs::shell("collected", 2, script, ""));
+    cluster.run_job(&jobs::shell("purged", 1, script, ""));
+    for (job, count) in [("collected", 4), ("purged", 2)] {
+        wait_for("the tasks have written", SOON, || {
+            let log = api.get_text(&format!("/v1/orch/job-logs?job={job}"))?;
+            ensure!(log.matches("\"Time\":\"").count() == count, "{log}");
+            Ok(())
+        });
+    }
+    let warnings = || cli.ok(["job", "logs", "-since", "1h", "-grep", "^warn", "collected"]);
+    let before = warnings();
+    assert_eq!((before.lines().count(), before.matches(" main | warning ").count()), (2, 2), "{before}");
+
+    let kept = cluster.clients[0].data_dir().join("client/kept-logs");
+    let wait_kept = |count: usize, collect: &dyn Fn() -> anyhow::Result<()>| {
+        wait_for(&format!("logs of {count} allocations are kept"), SOON, || {
+            collect()?;
+            let found = std::fs::read_dir(&kept)?.count();
+            ensure!(found == count, "{found}");
+            Ok(())
+        });
+    };
+    cli.ok(["job", "stop", "-detach", "collected"]);
+    wait_kept(2, &|| {
+        api.send("PUT", "/v1/system/gc", &Value::Null)?;
+        ensure!(!api.get_text("/v1/jobs")?.contains("collected"), "the job still exists");
+        Ok(())
+    });
+    let alloc = api.allocs("purged").unwrap().remove(0).id;
+    cli.ok(["job", "stop", "-detach", "purged"]);
+    wait_kept(3, &|| api.get_text(&format!("/v1/client/allocation/{alloc}/gc")).map(drop));
+    assert_eq!(cli.ok(["job", "logs", "-grep", "started", "purged"]), "started\n");
+
+    cluster.clients[0].terminate();
+    cli.ok(["job", "stop", "-detach", "-purge", "purged"]);
+    cluster.clients[0].start();
+    wait_kept(2, &|| Ok(()));
+    assert_eq!(warnings(), before);
+}
