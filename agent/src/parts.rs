@@ -360,6 +360,7 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
         }),
         acl: config.http.acl.clone(),
         oidc_issuer: config.http.oidc_issuer.clone(),
+        search: config.http.search.clone(),
         admission: Admission {
             default_priority: config.http.job_default_priority,
             max_priority: config.http.job_max_priority,

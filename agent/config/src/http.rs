@@ -39,6 +39,8 @@ pub struct HttpConfig {
     pub oidc_issuer: Option<String>,
     /// Whether to serve metrics in the Prometheus format.
     pub prometheus: bool,
+    /// Settings of the fuzzy search.
+    pub search: SearchSettings,
     /// Default priority of jobs.
     pub job_default_priority: i64,
     /// Maximum priority of jobs.
@@ -75,6 +77,18 @@ fn acl(merged: &MergedSettings) -> AclSettings {
         min_expiration: merged.duration("acl.token_min_expiration_ttl").unwrap_or(defaults.min_expiration),
         max_expiration: merged.duration("acl.token_max_expiration_ttl").unwrap_or(defaults.max_expiration),
         remote_bootstrap: merged.bool("acl.remote_bootstrap").unwrap_or(defaults.remote_bootstrap),
+    }
+}
+
+fn search(merged: &mut MergedSettings) -> SearchSettings {
+    let defaults = SearchSettings::default();
+    // Generated files write 0 for a default.
+    let mut number = |key: &str| merged.int::<usize>(key, 0, i64::MAX).filter(|number| *number > 0);
+    SearchSettings {
+        limit_query: number("server.search.limit_query").unwrap_or(defaults.limit_query),
+        limit_results: number("server.search.limit_results").unwrap_or(defaults.limit_results),
+        min_term_length: number("server.search.min_term_length").unwrap_or(defaults.min_term_length),
+        is_fuzzy_enabled: merged.bool("server.search.fuzzy_enabled").unwrap_or(defaults.is_fuzzy_enabled),
     }
 }
 
@@ -137,6 +151,7 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
         acl: acl(merged),
         oidc_issuer: oidc_issuer(merged),
         prometheus: merged.bool("telemetry.prometheus_metrics").unwrap_or(*dev),
+        search: search(merged),
         job_default_priority: default_priority,
         job_max_priority: max_priority,
         job_max_count: merged.int("server.job_max_count", 0, i64::MAX).unwrap_or(50_000),

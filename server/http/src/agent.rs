@@ -75,6 +75,8 @@ pub struct AgentInfo {
     pub acl: AclSettings,
     /// The issuer that workload identities name: the URL at which others reach this API.
     pub oidc_issuer: Option<String>,
+    /// Settings of the fuzzy search.
+    pub search: SearchSettings,
     /// Inputs of admission besides the job.
     pub admission: Admission,
     /// Names of the agent beside `localhost` and addresses; web pages of these hosts may change things.
@@ -109,6 +111,25 @@ impl Default for AclSettings {
             max_expiration: Duration::from_secs(24 * 60 * 60),
             remote_bootstrap: false,
         }
+    }
+}
+
+/// Settings of the fuzzy search.
+#[derive(Debug, Clone)]
+pub struct SearchSettings {
+    /// Whether it is served.
+    pub is_fuzzy_enabled: bool,
+    /// Maximum number of objects that are examined in each context.
+    pub limit_query: usize,
+    /// Maximum number of matches of each kind.
+    pub limit_results: usize,
+    /// Minimum length of the text, in bytes.
+    pub min_term_length: usize,
+}
+
+impl Default for SearchSettings {
+    fn default() -> Self {
+        Self { is_fuzzy_enabled: true, limit_query: usize::MAX, limit_results: 100, min_term_length: 2 }
     }
 }
 

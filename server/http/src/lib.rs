@@ -49,7 +49,7 @@ mod unread_body;
 mod upgrade;
 mod write;
 
-pub use agent::{AclSettings, Admission, Agent, AgentInfo, ParseJob};
+pub use agent::{AclSettings, Admission, Agent, AgentInfo, ParseJob, SearchSettings};
 pub use audit::{AuditFilter, AuditStage, AuditTrail};
 pub use control::{Consistency, ControlPlane, Scope, Table, View};
 pub use cross_site::AllowedHosts;

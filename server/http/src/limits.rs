@@ -38,6 +38,10 @@ pub(crate) const FILTER_REGEX_BYTES: usize = 256 * 1024;
 pub(crate) const SEARCH_MATCHES: usize = 20;
 /// Bytes of the words that the list of jobs is searched for.
 pub(crate) const JOB_SEARCH_BYTES: usize = 1024;
+/// Bytes of the text of a fuzzy search.
+pub(crate) const SEARCH_TEXT_BYTES: usize = 1024;
+/// Maximum events of a topic in a line of a stream with `every`; one event replaces more than that.
+pub(crate) const MERGED_EVENTS: usize = 200;
 /// Heartbeat interval of frame streams.
 pub(crate) const FRAME_HEARTBEAT: Duration = Duration::from_secs(1);
 /// Maximum concurrent blocking queries; further ones get status 429.

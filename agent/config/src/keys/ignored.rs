@@ -45,12 +45,6 @@ pub(super) const SECTIONS: &[Section] = &[
         &["enabled", "node_threshold", "node_window"],
     ),
     unbuilt(
-        "server.search",
-        BlockLabel::None,
-        "only prefix searches are supported",
-        &["fuzzy_enabled", "limit_query", "limit_results", "min_term_length"],
-    ),
-    unbuilt(
         "server.raft_logstore",
         BlockLabel::None,
         "the Raft log has its own format",

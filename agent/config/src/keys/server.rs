@@ -153,6 +153,15 @@ pub(super) const SECTIONS: &[Section] = &[
         ],
     ),
     keys(
+        "server.search",
+        &[
+            supported("fuzzy_enabled", Kind::Bool, "Serve `/v1/search/fuzzy`; default `true`"),
+            supported("limit_query", Kind::Int, "Objects that a fuzzy search examines in each context; default: all"),
+            supported("limit_results", Kind::Int, "Matches of each kind that it returns; default `100`"),
+            supported("min_term_length", Kind::Int, "Length of the shortest text that it accepts; default `2`"),
+        ],
+    ),
+    keys(
         "autopilot",
         &[
             supported(

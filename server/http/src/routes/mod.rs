@@ -22,6 +22,7 @@ mod evaluations;
 mod events;
 mod files;
 pub(crate) mod forward;
+mod fuzzy_search;
 mod identities;
 mod ingress;
 mod interactive;
@@ -95,7 +96,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Volumes", vec![volumes::routes()]),
         section("Agents and servers", vec![agent::routes(), metrics::routes(), status::routes()]),
         section("Operation", vec![overview::routes(), operator::routes(), keyring::routes(), certificates::routes()]),
-        section("Search and description", vec![search::routes(), description::routes()]),
+        section("Search and description", vec![search::routes(), fuzzy_search::routes(), description::routes()]),
     ]
 });
 

@@ -29,7 +29,7 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 /// The policies of the groups of all jobs that are not stopped, by ID.
-fn policies(view: &View, is_wanted: impl Fn(&orch_model::Job) -> bool) -> Vec<Arc<ScalingPolicy>> {
+pub(super) fn policies(view: &View, is_wanted: impl Fn(&orch_model::Job) -> bool) -> Vec<Arc<ScalingPolicy>> {
     let jobs = view.jobs().map(|row| &row.job).filter(|job| !job.stop && is_wanted(job));
     let of_job = |job: &Arc<orch_model::Job>| {
         let groups = job.task_groups.iter().filter_map(|group| Some((group, group.scaling.as_ref()?)));

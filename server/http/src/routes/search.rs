@@ -6,7 +6,7 @@ use orch_acl::Acl;
 use orch_api::search::{SearchRequest, SearchResponse};
 use orch_model::{AllocId, DeploymentId, EvalId, HostVolume, Namespace, NodeId};
 
-use super::{jobs, namespaces, pools};
+use super::{jobs, namespaces, pools, scaling_policies};
 use crate::Response;
 use crate::call::Call;
 use crate::control::{Scope, Table, View};
@@ -20,12 +20,25 @@ use crate::{ids, limits};
 const CONTEXTS: [&str; 8] =
     ["allocs", "deployment", "evals", "host_volumes", "jobs", "namespaces", "node_pools", "nodes"];
 
+/// The tables of the contexts.
+pub(super) const TABLES: [Table; 8] = [
+    Table::Jobs,
+    Table::Allocs,
+    Table::Evals,
+    Table::Deployments,
+    Table::HostVolumes,
+    Table::Nodes,
+    Table::Namespaces,
+    Table::NodePools,
+];
+
+pub(super) const ANYTHING: Access = Access::Any(&[
+    Access::Namespace(&[Capability::ListJobs, Capability::ReadJob, Capability::HostVolumeRead]),
+    Access::Node(Level::Read),
+    Access::NodePool(NodePoolCapability::Read),
+]);
+
 pub(crate) fn routes() -> Vec<Route> {
-    const ANYTHING: Access = Access::Any(&[
-        Access::Namespace(&[Capability::ListJobs, Capability::ReadJob, Capability::HostVolumeRead]),
-        Access::Node(Level::Read),
-        Access::NodePool(NodePoolCapability::Read),
-    ]);
     vec![
         Route::put("/v1/search", ANYTHING, "Find objects by the beginning of their ID", prefix)
             .takes::<SearchRequest>()
@@ -48,17 +61,7 @@ async fn prefix(mut call: Call) -> Result<Response, Error> {
         "*" => None,
         name => Some(Namespace::new(name)),
     };
-    let tables = [
-        Table::Jobs,
-        Table::Allocs,
-        Table::Evals,
-        Table::Deployments,
-        Table::HostVolumes,
-        Table::Nodes,
-        Table::Namespaces,
-        Table::NodePools,
-    ];
-    let scopes = tables.map(Scope::Table);
+    let scopes = TABLES.map(Scope::Table);
     query::enveloped(&call, &scopes, |view, meta| {
         let mut response = SearchResponse {
             index: meta.index.0,
@@ -82,22 +85,22 @@ async fn prefix(mut call: Call) -> Result<Response, Error> {
     .await
 }
 
-struct Search<'a> {
-    view: &'a View,
-    namespace: Option<&'a Namespace>,
-    prefix: &'a str,
+pub(super) struct Search<'a> {
+    pub(super) view: &'a View,
+    pub(super) namespace: Option<&'a Namespace>,
+    pub(super) prefix: &'a str,
     /// The result contains nothing that the caller could not list.
-    acl: &'a Acl,
+    pub(super) acl: &'a Acl,
 }
 
 impl Search<'_> {
     /// Whether the search includes a namespace, and the caller has one of `any` there.
-    fn is_in(&self, namespace: &Namespace, any: &[Capability]) -> bool {
+    pub(super) fn is_in(&self, namespace: &Namespace, any: &[Capability]) -> bool {
         self.namespace.is_none_or(|wanted| wanted == namespace) && self.acl.allows(namespace.as_str(), any)
     }
 
     /// Matching ids of one context, up to one more than the limit, to detect truncation.
-    fn matches(&self, context: &str) -> Vec<String> {
+    pub(super) fn matches(&self, context: &str) -> Vec<String> {
         let named = |names: Vec<String>| -> Vec<String> {
             names.into_iter().filter(|name| name.starts_with(self.prefix)).take(limits::SEARCH_MATCHES + 1).collect()
         };
@@ -114,6 +117,11 @@ impl Search<'_> {
             "node_pools" => {
                 let names = pools::collect_pools(self.view).into_iter().map(|pool| pool.name);
                 named(names.filter(|name| self.acl.allows_node_pool(name, NodePoolCapability::Read)).collect())
+            }
+            "scaling_policy" => {
+                let any = [Capability::ListScalingPolicies, Capability::ReadJob];
+                let policies = scaling_policies::policies(self.view, |job| self.is_in(&job.namespace, &any));
+                named(policies.iter().map(|policy| policy.id.clone()).collect())
             }
             _ => self.matches_of_uuids(context),
         }
