@@ -22,7 +22,7 @@ pub struct Event {
     pub topic: String,
     /// What has happened, such as `JobRegistered`.
     pub r#type: String,
-    /// ID or name of the object.
+    /// ID or name of the object; `*` for an event that stands for many.
     pub key: String,
     /// Its namespace; empty if it is in none.
     pub namespace: String,
@@ -30,7 +30,8 @@ pub struct Event {
     pub filter_keys: Vec<String>,
     /// Index of the change.
     pub index: u64,
-    /// The object as it is now, under the name of its kind.
+    /// The object as it is now, under the name of its kind. Left out with `payload=false`.
+    #[serde(skip_serializing_if = "Value::is_null")]
     pub payload: Value,
 }
 

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use orch_model::acl::{AclPolicy, AclRole, AclToken};
+use orch_model::namespace::NamespaceSpec;
 use orch_model::node_pool::NodePool;
 use orch_model::variable::Variable;
-use orch_model::{Allocation, Deployment, Evaluation, Namespace, Node};
+use orch_model::volume::VolumeClaim;
+use orch_model::{Allocation, Deployment, Evaluation, HostVolume, Namespace, Node};
 
 use crate::row::{JobRow, ServiceRow};
 use crate::state::State;
@@ -77,6 +79,21 @@ impl State {
     /// Node pools that differ from those in `old`.
     pub fn changed_node_pools<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, NodePool>> {
         between(&old.node_pools, &self.node_pools)
+    }
+
+    /// Namespaces that differ from those in `old`.
+    pub fn changed_namespaces<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, NamespaceSpec>> {
+        between(&old.namespaces, &self.namespaces)
+    }
+
+    /// Dynamic host volumes that differ from those in `old`.
+    pub fn changed_host_volumes<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, HostVolume>> {
+        between(&old.host_volumes, &self.host_volumes)
+    }
+
+    /// Claims on volumes that differ from those in `old`.
+    pub fn changed_volume_claims<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, VolumeClaim>> {
+        between(&old.volume_claims, &self.volume_claims)
     }
 
     /// Variables that differ from those in `old`.

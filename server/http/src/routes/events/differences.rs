@@ -1,18 +1,22 @@
 //! The topics of events, and how each finds its events between two states.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow::{self, Continue};
 use std::sync::Arc;
 
 use orch_acl::{Acl, Level, NamespaceCapability, NodePoolCapability, VariableCapability};
+use orch_api::acl::{AclPolicy, AclRole, AclToken};
 use orch_api::event::Event;
-use orch_api::{Allocation, Deployment, Evaluation, Node, Variable};
-use orch_model::StateIndex;
-use orch_model::service::ServiceRegistration;
+use orch_api::{Allocation, Deployment, Evaluation, HostVolume, Node, Variable};
+use orch_model::allocation::ServiceInstance;
 use orch_state::{State, Table};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-type Emit<'a> = &'a mut dyn FnMut(Event);
+use super::collector::Collector;
+
+/// Finds the events between two states that the caller may see. It is called only if the topic is permitted.
+type Collect = fn(&State, &State, &Acl, &mut Collector<'_>) -> ControlFlow<()>;
 
 /// A kind of objects with events.
 pub(super) struct Topic {
@@ -21,63 +25,70 @@ pub(super) struct Topic {
     pub(super) table: Table,
     /// Whether the caller can see any of its events.
     pub(super) is_permitted: fn(&Acl) -> bool,
-    /// Finds the events between two states that the caller may see.
-    pub(super) collect: fn(&State, &State, &Acl, Emit<'_>),
+    pub(super) collect: Collect,
+}
+
+const fn topic(name: &'static str, table: Table, is_permitted: fn(&Acl) -> bool, collect: Collect) -> Topic {
+    Topic { name, table, is_permitted, collect }
 }
 
 const READ_JOB: &[NamespaceCapability] = &[NamespaceCapability::ReadJob];
+const READ_VOLUME: &[NamespaceCapability] = &[NamespaceCapability::HostVolumeRead];
 
 fn reads_jobs(acl: &Acl) -> bool {
     acl.allows_somewhere(READ_JOB)
 }
 
+fn reads_volumes(acl: &Acl) -> bool {
+    acl.allows_somewhere(READ_VOLUME)
+}
+
+/// Nomad's topics.
 pub(super) const TOPICS: &[Topic] = &[
-    Topic { name: "Job", table: Table::Jobs, is_permitted: reads_jobs, collect: jobs },
-    Topic { name: "Evaluation", table: Table::Evals, is_permitted: reads_jobs, collect: evals },
-    Topic { name: "Allocation", table: Table::Allocs, is_permitted: reads_jobs, collect: allocs },
-    Topic { name: "Deployment", table: Table::Deployments, is_permitted: reads_jobs, collect: deployments },
-    Topic { name: "Service", table: Table::Services, is_permitted: reads_jobs, collect: services },
-    Topic { name: "Node", table: Table::Nodes, is_permitted: |acl| acl.allows_node(Level::Read), collect: nodes },
-    Topic {
-        name: "NodePool",
-        table: Table::NodePools,
-        is_permitted: |acl| acl.allows_some_node_pool(NodePoolCapability::Read),
-        collect: node_pools,
-    },
-    Topic {
-        name: "Variable",
-        table: Table::Variables,
-        is_permitted: |acl| acl.allows_some_variable(VariableCapability::List),
-        collect: variables,
-    },
-    Topic { name: "ACLPolicy", table: Table::AclPolicies, is_permitted: Acl::is_management, collect: acl_policies },
-    Topic { name: "ACLRole", table: Table::AclRoles, is_permitted: Acl::is_management, collect: acl_roles },
-    Topic { name: "ACLToken", table: Table::AclTokens, is_permitted: Acl::is_management, collect: acl_tokens },
+    topic("Job", Table::Jobs, reads_jobs, jobs),
+    topic("Evaluation", Table::Evals, reads_jobs, evals),
+    topic("Allocation", Table::Allocs, reads_jobs, allocs),
+    topic("Deployment", Table::Deployments, reads_jobs, deployments),
+    topic("Service", Table::Services, reads_jobs, services),
+    topic("Node", Table::Nodes, |acl| acl.allows_node(Level::Read), nodes),
+    topic("NodePool", Table::NodePools, |acl| acl.allows_some_node_pool(NodePoolCapability::Read), node_pools),
+    topic("HostVolume", Table::HostVolumes, reads_volumes, host_volumes),
+    topic("Variable", Table::Variables, |acl| acl.allows_some_variable(VariableCapability::List), variables),
+    topic("ACLPolicy", Table::AclPolicies, Acl::is_management, acl_policies),
+    topic("ACLRole", Table::AclRoles, Acl::is_management, acl_roles),
+    topic("ACLToken", Table::AclTokens, Acl::is_management, acl_tokens),
 ];
 
-/// An event about an object, whose JSON is `{kind: object}`.
-fn event(topic: &str, happened: &str, key: &str, index: StateIndex, object: impl Serialize) -> Event {
-    let object = serde_json::to_value(object).unwrap_or_default();
-    let kind = match topic {
-        "Variable" => "Metadata",
-        topic => topic,
-    };
-    Event {
-        topic: topic.to_owned(),
-        r#type: happened.to_owned(),
-        key: key.to_owned(),
-        index: index.0,
-        payload: json!({ kind: object }),
-        ..Event::default()
-    }
+/// Topics that Nomad's clients do not know. Only streams without payloads have them.
+pub(super) const OWN_TOPICS: &[Topic] = &[
+    topic("Namespace", Table::Namespaces, Acl::knows_some_namespace, namespaces),
+    topic("VolumeClaim", Table::VolumeClaims, reads_volumes, volume_claims),
+];
+
+/// An event about an object outside of namespaces. The collector adds topic, index and payload.
+fn event(happened: &str, key: String) -> Event {
+    Event { r#type: happened.to_owned(), key, ..Event::default() }
 }
 
-/// IDs of related objects, without those that do not exist.
-fn keys<const N: usize>(keys: [String; N]) -> Vec<String> {
-    keys.into_iter().filter(|key| !key.is_empty()).collect()
+/// An event about an object in a namespace, with the IDs of related objects. Empty ones are left out.
+fn event_in(namespace: &str, happened: &str, key: String, related: &[&str]) -> Event {
+    let filter_keys = related.iter().filter(|key| !key.is_empty()).map(|key| (*key).to_owned()).collect();
+    Event { namespace: namespace.to_owned(), filter_keys, ..event(happened, key) }
 }
 
-fn jobs(old: &State, new: &State, acl: &Acl, emit: Emit<'_>) {
+/// The JSON `{kind: object}`.
+fn payload(kind: &str, object: impl Serialize) -> Value {
+    let mut payload = json!({});
+    payload[kind] = serde_json::to_value(object).unwrap_or_default();
+    payload
+}
+
+fn with_deleted(mut payload: Value, is_deleted: bool) -> Value {
+    payload["Deleted"] = Value::from(is_deleted);
+    payload
+}
+
+fn jobs(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
     for difference in new.changed_jobs(old) {
         let (before, now) = (difference.old.map(|row| &row.job), difference.new.map(|row| &row.job));
         // The row also has the status and counts, which change with allocations.
@@ -85,162 +96,216 @@ fn jobs(old: &State, new: &State, acl: &Acl, emit: Emit<'_>) {
             continue;
         }
         let Some(row) = difference.new.or(difference.old) else { continue };
-        let job = row.to_job();
-        if !acl.allows(job.namespace.as_str(), READ_JOB) {
-            continue;
+        let (job, is_deleted) = (&row.job, difference.new.is_none());
+        if acl.allows(job.namespace.as_str(), READ_JOB) {
+            let happened = if is_deleted || job.stop { "JobDeregistered" } else { "JobRegistered" };
+            let index = if is_deleted { new.table_index(Table::Jobs) } else { row.modify_index };
+            let event = event_in(job.namespace.as_str(), happened, job.id.to_string(), &[]);
+            found.add(index, event, &|| with_deleted(payload("Job", row.to_job()), is_deleted))?;
         }
-        let happened = if difference.new.is_none() || job.stop { "JobDeregistered" } else { "JobRegistered" };
-        let index = if difference.new.is_none() { new.table_index(Table::Jobs) } else { job.modify_index };
-        let mut found = event("Job", happened, job.id.as_str(), index, &job);
-        found.payload["Deleted"] = Value::from(difference.new.is_none());
-        emit(Event { namespace: job.namespace.to_string(), ..found });
     }
+    Continue(())
 }
 
-fn evals(old: &State, new: &State, acl: &Acl, emit: Emit<'_>) {
+fn evals(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
     for eval in new.changed_evals(old).filter_map(|difference| difference.new) {
-        let namespace = eval.namespace.to_string();
-        if acl.allows(&namespace, READ_JOB) {
-            let id = eval.id.to_string();
-            let found = event("Evaluation", "EvaluationUpdated", &id, eval.modify_index, Evaluation::of(eval));
+        let namespace = eval.namespace.as_str();
+        if acl.allows(namespace, READ_JOB) {
             let deployment = eval.deployment_id.map(|id| id.to_string()).unwrap_or_default();
-            emit(Event { namespace, filter_keys: keys([eval.job_id.to_string(), deployment]), ..found });
+            let related = [eval.job_id.as_str(), deployment.as_str()];
+            let event = event_in(namespace, "EvaluationUpdated", eval.id.to_string(), &related);
+            found.add(eval.modify_index, event, &|| payload("Evaluation", Evaluation::of(eval)))?;
         }
     }
+    Continue(())
 }
 
-fn allocs(old: &State, new: &State, acl: &Acl, emit: Emit<'_>) {
+fn allocs(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
     for difference in new.changed_allocs(old) {
         let Some(alloc) = difference.new else { continue };
-        let namespace = alloc.job.namespace.to_string();
-        if !acl.allows(&namespace, READ_JOB) {
+        let namespace = alloc.job.namespace.as_str();
+        if !acl.allows(namespace, READ_JOB) {
             continue;
         }
         let is_planned = difference.old.is_none_or(|before| before.desired != alloc.desired);
         let happened = if is_planned { "PlanResult" } else { "AllocationUpdated" };
-        let node = new.node(&alloc.node_id).map(|node| node.described.name.as_str()).unwrap_or_default();
-        let eval = new.eval(&alloc.placing_eval()).map(Arc::as_ref);
-        let shape = Allocation::of(alloc, node, eval);
-        let mut found = event("Allocation", happened, &alloc.id.to_string(), alloc.modify_index, shape);
-        // It is long, and has events of its own.
-        found.payload["Allocation"]["Job"] = Value::Null;
         let deployment = alloc.deployment_id.map(|id| id.to_string()).unwrap_or_default();
-        emit(Event { namespace, filter_keys: keys([alloc.job.id.to_string(), deployment]), ..found });
+        let event = event_in(namespace, happened, alloc.id.to_string(), &[alloc.job.id.as_str(), deployment.as_str()]);
+        found.add(alloc.modify_index, event, &|| {
+            let node = new.node(&alloc.node_id).map(|node| node.described.name.as_str()).unwrap_or_default();
+            let eval = new.eval(&alloc.placing_eval()).map(Arc::as_ref);
+            let mut payload = payload("Allocation", Allocation::of(alloc, node, eval));
+            // It is long, and has events of its own.
+            payload["Allocation"]["Job"] = Value::Null;
+            payload
+        })?;
     }
+    Continue(())
 }
 
-fn deployments(old: &State, new: &State, acl: &Acl, emit: Emit<'_>) {
+fn deployments(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
     for difference in new.changed_deployments(old) {
         let Some(deployment) = difference.new else { continue };
-        let namespace = deployment.job.job.namespace.to_string();
-        if acl.allows(&namespace, READ_JOB) {
+        let job = &deployment.job.job;
+        if acl.allows(job.namespace.as_str(), READ_JOB) {
             let happened = if difference.old.is_none() { "PlanResult" } else { "DeploymentStatusUpdate" };
-            let (id, index) = (deployment.id.to_string(), deployment.modify_index);
-            let found = event("Deployment", happened, &id, index, Deployment::of(deployment));
-            emit(Event { namespace, filter_keys: keys([deployment.job.job.job_id.to_string()]), ..found });
+            let event = event_in(job.namespace.as_str(), happened, deployment.id.to_string(), &[job.job_id.as_str()]);
+            found.add(deployment.modify_index, event, &|| payload("Deployment", Deployment::of(deployment)))?;
         }
     }
+    Continue(())
 }
 
 /// Services have no records: they follow from allocations.
-fn services(old: &State, new: &State, acl: &Acl, emit: Emit<'_>) {
+fn services(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
     for difference in new.changed_allocs(old) {
         let Some(alloc) = difference.new.or(difference.old) else { continue };
-        if !acl.allows(alloc.job.namespace.as_str(), READ_JOB) {
+        let namespace = alloc.job.namespace.as_str();
+        let is_same = difference.old.zip(difference.new).is_some_and(|(a, b)| a.services_index == b.services_index);
+        if is_same || !acl.allows(namespace, READ_JOB) {
             continue;
         }
-        let instances = |state: &State, alloc: Option<&Arc<orch_model::Allocation>>| {
-            let all = alloc.into_iter().flat_map(|alloc| alloc.service_instances());
-            all.map(|instance| (instance.id(), state.registration(&instance))).collect::<BTreeMap<_, _>>()
+        let mut add = |state: &State, happened, id, instance: ServiceInstance<'_>, index| {
+            let event = event_in(namespace, happened, id, &[alloc.job.id.as_str(), instance.name().as_str()]);
+            found.add(index, event, &|| payload("Service", state.registration(&instance)))
         };
-        let (mut before, now) = (instances(old, difference.old), instances(new, difference.new));
-        let mut send = |happened, service: ServiceRegistration, index| {
-            let found = event("Service", happened, &service.id, index, &service);
-            emit(Event {
-                namespace: service.namespace,
-                filter_keys: vec![service.job_id, service.service_name],
-                ..found
-            });
-        };
-        for (id, service) in now {
-            if before.remove(&id).as_ref() != Some(&service) {
-                let index = StateIndex(service.modify_index);
-                send("ServiceRegistration", service, index);
-            }
+        let mut before = instances_by_id(difference.old);
+        for (id, instance) in instances_by_id(difference.new) {
+            before.remove(&id);
+            add(new, "ServiceRegistration", id, instance, alloc.services_index)?;
         }
         let index = difference.new.map_or_else(|| new.table_index(Table::Allocs), |alloc| alloc.modify_index);
-        before.into_values().for_each(|service| send("ServiceDeregistration", service, index));
+        for (id, instance) in before {
+            add(old, "ServiceDeregistration", id, instance, index)?;
+        }
     }
+    Continue(())
 }
 
-fn nodes(old: &State, new: &State, acl: &Acl, emit: Emit<'_>) {
-    if !acl.allows_node(Level::Read) {
-        return;
-    }
+fn instances_by_id(alloc: Option<&Arc<orch_model::Allocation>>) -> BTreeMap<String, ServiceInstance<'_>> {
+    let instances = alloc.into_iter().flat_map(|alloc| alloc.service_instances());
+    instances.map(|instance| (instance.id(), instance)).collect()
+}
+
+fn nodes(old: &State, new: &State, _: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
     for difference in new.changed_nodes(old) {
-        let (happened, node, index) = match (difference.old, difference.new) {
-            (None, Some(node)) => ("NodeRegistration", node, node.modify_index),
-            (Some(before), Some(node)) if before.drain != node.drain => ("NodeDrain", node, node.modify_index),
-            (Some(before), Some(node)) if before.eligibility != node.eligibility => {
-                ("NodeEligibility", node, node.modify_index)
-            }
-            (Some(_), Some(node)) => ("NodeStreamEvent", node, node.modify_index),
-            (Some(node), None) => ("NodeDeregistration", node, new.table_index(Table::Nodes)),
+        let (happened, node) = match (difference.old, difference.new) {
+            (None, Some(node)) => ("NodeRegistration", node),
+            // The node has only reported on its allocations.
+            (Some(before), Some(node)) if before.modify_index == node.modify_index => continue,
+            (Some(before), Some(node)) if before.drain != node.drain => ("NodeDrain", node),
+            (Some(before), Some(node)) if before.eligibility != node.eligibility => ("NodeEligibility", node),
+            (Some(_), Some(node)) => ("NodeStreamEvent", node),
+            (Some(node), None) => ("NodeDeregistration", node),
             (None, None) => continue,
         };
-        emit(event("Node", happened, &node.id.to_string(), index, Node::of(node)));
+        let index = difference.new.map_or_else(|| new.table_index(Table::Nodes), |node| node.modify_index);
+        found.add(index, event(happened, node.id.to_string()), &|| payload("Node", Node::of(node)))?;
     }
+    Continue(())
 }
 
-fn node_pools(old: &State, new: &State, acl: &Acl, emit: Emit<'_>) {
+fn node_pools(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
     for difference in new.changed_node_pools(old) {
         let Some(pool) = difference.new.or(difference.old) else { continue };
         if acl.allows_node_pool(&pool.name, NodePoolCapability::Read) {
             let happened = if difference.new.is_some() { "NodePoolUpserted" } else { "NodePoolDeleted" };
-            emit(event("NodePool", happened, &pool.name, new.table_index(Table::NodePools), &**pool));
+            let index = new.table_index(Table::NodePools);
+            found.add(index, event(happened, pool.name.clone()), &|| payload("NodePool", &**pool))?;
         }
     }
+    Continue(())
 }
 
-fn variables(old: &State, new: &State, acl: &Acl, emit: Emit<'_>) {
+fn namespaces(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
+    for difference in new.changed_namespaces(old) {
+        let Some(namespace) = difference.new.or(difference.old) else { continue };
+        if acl.knows_namespace(namespace.name.as_str()) {
+            let (happened, index) = match difference.new {
+                Some(namespace) => ("NamespaceUpserted", namespace.modify_index),
+                None => ("NamespaceDeleted", new.table_index(Table::Namespaces)),
+            };
+            found.add(index, event(happened, namespace.name.to_string()), &Value::default)?;
+        }
+    }
+    Continue(())
+}
+
+fn host_volumes(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
+    for difference in new.changed_host_volumes(old) {
+        let Some(volume) = difference.new.or(difference.old) else { continue };
+        if acl.allows(volume.namespace.as_str(), READ_VOLUME) {
+            let (happened, index) = match difference.new {
+                Some(volume) => ("HostVolumeRegistered", volume.modify_index),
+                None => ("HostVolumeDeleted", new.table_index(Table::HostVolumes)),
+            };
+            let id = volume.id.to_string();
+            let related = [id.as_str(), volume.name.as_str(), volume.plugin_id.as_str()];
+            let event = event_in(volume.namespace.as_str(), happened, id.clone(), &related);
+            found.add(index, event, &|| payload("Volume", HostVolume::new(volume, Vec::new())))?;
+        }
+    }
+    Continue(())
+}
+
+fn volume_claims(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
+    for difference in new.changed_volume_claims(old) {
+        let Some(claim) = difference.new.or(difference.old) else { continue };
+        let namespace = claim.job.namespace.as_str();
+        if acl.allows(namespace, READ_VOLUME) {
+            let (happened, index) = match difference.new {
+                Some(claim) => ("VolumeClaimUpserted", claim.modify_index),
+                None => ("VolumeClaimDeleted", new.table_index(Table::VolumeClaims)),
+            };
+            let volume = claim.volume_id.to_string();
+            let related = [claim.job.job_id.as_str(), volume.as_str()];
+            found.add(index, event_in(namespace, happened, claim.id.to_string(), &related), &Value::default)?;
+        }
+    }
+    Continue(())
+}
+
+fn variables(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
     for difference in new.changed_variables(old) {
         let Some(variable) = difference.new.or(difference.old) else { continue };
-        let namespace = variable.namespace.to_string();
-        if acl.allows_variable(&namespace, &variable.path, VariableCapability::List) {
+        let namespace = variable.namespace.as_str();
+        if acl.allows_variable(namespace, &variable.path, VariableCapability::List) {
             let is_deleted = difference.new.is_none();
             let index = if is_deleted { new.table_index(Table::Variables) } else { variable.modify_index };
-            let mut found = event("Variable", "VariableUpdated", &variable.path, index, Variable::of(variable));
-            found.payload["Deleted"] = Value::from(is_deleted);
-            emit(Event { namespace, ..found });
+            let event = event_in(namespace, "VariableUpdated", variable.path.clone(), &[]);
+            found.add(index, event, &|| with_deleted(payload("Metadata", Variable::of(variable)), is_deleted))?;
         }
     }
+    Continue(())
 }
 
-fn acl_policies(old: &State, new: &State, acl: &Acl, emit: Emit<'_>) {
-    for difference in new.changed_acl_policies(old).filter(|_| acl.is_management()) {
+fn acl_policies(old: &State, new: &State, _: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
+    for difference in new.changed_acl_policies(old) {
         let Some(policy) = difference.new.or(difference.old) else { continue };
         let happened = if difference.new.is_some() { "ACLPolicyUpserted" } else { "ACLPolicyDeleted" };
         let index = new.table_index(Table::AclPolicies);
-        emit(event("ACLPolicy", happened, &policy.name, index, orch_api::acl::AclPolicy::of(policy)));
+        found.add(index, event(happened, policy.name.clone()), &|| payload("ACLPolicy", AclPolicy::of(policy)))?;
     }
+    Continue(())
 }
 
-fn acl_roles(old: &State, new: &State, acl: &Acl, emit: Emit<'_>) {
-    for difference in new.changed_acl_roles(old).filter(|_| acl.is_management()) {
+fn acl_roles(old: &State, new: &State, _: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
+    for difference in new.changed_acl_roles(old) {
         let Some(role) = difference.new.or(difference.old) else { continue };
         let happened = if difference.new.is_some() { "ACLRoleUpserted" } else { "ACLRoleDeleted" };
-        let index = new.table_index(Table::AclRoles);
-        let found = event("ACLRole", happened, &role.id.to_string(), index, orch_api::acl::AclRole::of(role));
-        emit(Event { filter_keys: vec![role.name.clone()], ..found });
+        let event = Event { filter_keys: vec![role.name.clone()], ..event(happened, role.id.to_string()) };
+        found.add(new.table_index(Table::AclRoles), event, &|| payload("ACLRole", AclRole::of(role)))?;
     }
+    Continue(())
 }
 
-/// Without the secrets, which [`orch_api::acl::AclToken::of`] leaves out.
-fn acl_tokens(old: &State, new: &State, acl: &Acl, emit: Emit<'_>) {
-    for difference in new.changed_acl_tokens(old).filter(|_| acl.is_management()) {
+/// Without the secrets, which [`AclToken::of`] leaves out.
+fn acl_tokens(old: &State, new: &State, _: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
+    for difference in new.changed_acl_tokens(old) {
         let Some(token) = difference.new.or(difference.old) else { continue };
         let happened = if difference.new.is_some() { "ACLTokenUpserted" } else { "ACLTokenDeleted" };
-        let index = new.table_index(Table::AclTokens);
-        emit(event("ACLToken", happened, &token.accessor.to_string(), index, orch_api::acl::AclToken::of(token)));
+        let event = event(happened, token.accessor.to_string());
+        found.add(new.table_index(Table::AclTokens), event, &|| payload("ACLToken", AclToken::of(token)))?;
     }
+    Continue(())
 }
