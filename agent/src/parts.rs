@@ -128,9 +128,7 @@ impl AgentParts {
             config.http.connections,
             config.audit.is_some(),
         );
-        if let Some(metrics) = metrics {
-            upkeep.spawn(run_metrics_upkeep(metrics));
-        }
+        upkeep.spawn(run_metrics_upkeep(metrics));
         if let Some(https) = https.clone() {
             upkeep.spawn(async move { https.watch_dates().await });
         }
@@ -234,14 +232,17 @@ fn advertised((host, port): &(String, u16), bound: &[SocketAddr]) -> String {
     ports::host_port(host, port)
 }
 
-/// Installs the recorder of metrics, if metrics are enabled.
-fn install_metrics(config: &orch_config::Agent) -> anyhow::Result<Option<PrometheusHandle>> {
+/// Installs the recorder of metrics.
+fn install_metrics(config: &orch_config::Agent) -> anyhow::Result<PrometheusHandle> {
+    let mut builder = PrometheusBuilder::new();
     if !config.http.prometheus {
-        return Ok(None);
+        // JSON has no quantiles, whose sketches take megabytes. These bounds double from a microsecond to 18 hours.
+        let bounds: Vec<f64> = (-20..=16).map(|exponent| 2_f64.powi(exponent)).collect();
+        builder = builder.set_buckets(&bounds).context("cannot set the buckets of histograms")?;
     }
-    let recorder = PrometheusBuilder::new().install_recorder().context("cannot install the recorder of metrics")?;
+    let recorder = builder.install_recorder().context("cannot install the recorder of metrics")?;
     super::metrics::describe();
-    Ok(Some(recorder))
+    Ok(recorder)
 }
 
 fn open_audit_log(config: &orch_config::Agent, address: &str) -> anyhow::Result<Option<Arc<AuditTrail>>> {
@@ -358,6 +359,7 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
             "Version": { "Version": VERSION },
             "Settings": config.shown,
         }),
+        serves_prometheus: config.http.prometheus,
         acl: config.http.acl.clone(),
         oidc_issuer: config.http.oidc_issuer.clone(),
         search: config.http.search.clone(),

@@ -35,7 +35,7 @@ pub struct Agent {
     pub local: Option<Arc<dyn LocalNode>>,
     /// Facts about the agent.
     pub info: AgentInfo,
-    /// Renders the metrics of this process; `None` switches the Prometheus format off.
+    /// Renders the metrics of this process, if it has a recorder.
     pub metrics: Option<PrometheusHandle>,
     /// Records the requests of users, if that is configured.
     pub audit: Option<Arc<AuditTrail>>,
@@ -71,6 +71,8 @@ pub struct AgentInfo {
     pub datacenter: String,
     /// Its configuration without secrets, as `/v1/agent/self` shows it.
     pub config: Value,
+    /// Whether metrics are served in the Prometheus format, too.
+    pub serves_prometheus: bool,
     /// Settings of access control.
     pub acl: AclSettings,
     /// The issuer that workload identities name: the URL at which others reach this API.

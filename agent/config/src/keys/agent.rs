@@ -196,7 +196,7 @@ pub(super) const SECTIONS: &[Section] = &[
             supported(
                 "prometheus_metrics",
                 Kind::Bool,
-                "Collect metrics, and serve them at `/v1/metrics`; default `false`, with `-dev` `true`",
+                "Serve `/v1/metrics` in the format of Prometheus, too; default `false`, with `-dev` `true`",
             ),
             ignored("in_memory_collection_interval", Kind::Duration, TELEMETRY),
             ignored("in_memory_retention_period", Kind::Duration, TELEMETRY),

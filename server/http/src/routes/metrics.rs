@@ -12,7 +12,7 @@ use orch_api::metrics::{GaugeValue, SampledValue};
 use orch_model::Timestamp;
 
 use crate::call::Call;
-use crate::error::{Error, Kind};
+use crate::error::Error;
 use crate::gzip::Whole;
 use crate::route::{Access, Route, text};
 use crate::{Body, Response};
@@ -27,31 +27,26 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn all(call: Call) -> Result<Response, Error> {
-    match (call.params.get("format"), &call.agent.metrics) {
-        ("prometheus", Some(handle)) => {
+    match call.params.get("format") {
+        "prometheus" if call.agent.info.serves_prometheus => {
             let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-            let mut response =
-                ([(header::CONTENT_TYPE, content_type)], Body::from(rendered(&call, handle))).into_response();
+            let mut response = ([(header::CONTENT_TYPE, content_type)], Body::from(rendered(&call))).into_response();
             response.extensions_mut().insert(Whole);
             Ok(response)
         }
-        ("prometheus", None) => Err(Error::metrics_format()),
-        ("" | "json", Some(handle)) => {
+        "prometheus" => Err(Error::metrics_format()),
+        "" | "json" => {
             let since_epoch = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
             let now = Timestamp(i64::try_from(since_epoch.as_nanos()).unwrap_or(i64::MAX));
-            call.answer(&summary(&rendered(&call, handle), now, call.started.elapsed().as_secs_f64()))
+            call.answer(&summary(&rendered(&call), now, call.started.elapsed().as_secs_f64()))
         }
-        ("" | "json", None) => Err(Error::new(
-            Kind::NotImplemented,
-            "this agent keeps no metrics: set prometheus_metrics = true in its telemetry block",
-        )),
-        (other, _) => Err(Error::invalid(format!("metrics have no format {other:?}: use \"prometheus\" or none"))),
+        other => Err(Error::invalid(format!("metrics have no format {other:?}: use \"prometheus\" or none"))),
     }
 }
 
 /// All metrics in Prometheus' format. Those of tasks are added here, as they come and go with the tasks.
-fn rendered(call: &Call, handle: &PrometheusHandle) -> String {
-    let mut text = handle.render();
+fn rendered(call: &Call) -> String {
+    let mut text = call.agent.metrics.as_ref().map(PrometheusHandle::render).unwrap_or_default();
     if let Some(local) = &call.agent.local {
         text.push_str(&local.task_metrics());
     }
@@ -74,9 +69,8 @@ fn summary(text: &str, now: Timestamp, seconds: f64) -> MetricsSummary {
         match kinds.get(family).copied() {
             Some("counter") => counters.push(counter(name, labels, value, seconds)),
             Some("summary" | "histogram") => {
-                let quantile = labels.remove("quantile");
-                labels.remove("le");
-                samples.entry((family, labels)).or_default().note(part, quantile.as_deref(), value);
+                let position = labels.remove("quantile").or_else(|| labels.remove("le"));
+                samples.entry((family, labels)).or_default().note(part, position.as_deref(), value);
             }
             Some(_) | None => gauges.push(GaugeValue { name: name.to_owned(), value, labels }),
         }
@@ -110,7 +104,7 @@ fn whole(value: f64) -> u64 {
     value as u64
 }
 
-/// The values of one summary.
+/// The values of one summary or histogram.
 #[derive(Debug, Default)]
 struct Sample {
     count: f64,
@@ -120,8 +114,15 @@ struct Sample {
 }
 
 impl Sample {
-    fn note(&mut self, part: &str, quantile: Option<&str>, value: f64) {
-        match (part, quantile) {
+    /// `position` is the quantile of a summary, or the upper bound of a histogram's bucket.
+    fn note(&mut self, part: &str, position: Option<&str>, value: f64) {
+        match (part, position) {
+            // Buckets come in ascending order, and each includes the ones before.
+            ("_bucket", Some(bound)) => match bound.parse::<f64>() {
+                Ok(bound) if bound.is_finite() && value == 0.0 => self.min = bound,
+                Ok(bound) if bound.is_finite() && value > self.count => (self.count, self.max) = (value, bound),
+                Ok(_) | Err(_) => {}
+            },
             ("_count", _) => self.count = value,
             ("_sum", _) => self.sum = value,
             (_, Some("0")) => self.min = value,
@@ -190,6 +191,15 @@ fn read_labels(mut text: &str) -> Option<BTreeMap<String, String>> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn the_extremes_of_a_histogram_are_the_bounds_of_its_used_buckets() {
+        let buckets = [("1", 0), ("2", 0), ("4", 1), ("8", 3), ("16", 3), ("+Inf", 3)];
+        let buckets = buckets.map(|(bound, count)| format!("took_bucket{{le=\"{bound}\"}} {count}\n")).concat();
+        let text = format!("# TYPE took histogram\n{buckets}took_sum 15\ntook_count 3\n");
+        let took = summary(&text, Timestamp(1), 1.0).samples.remove(0);
+        assert_eq!((took.count, took.min, took.mean, took.max), (3, 2.0, 5.0, 8.0));
+    }
 
     #[test]
     fn prometheus_metrics_are_converted_to_json() {

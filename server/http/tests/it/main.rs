@@ -97,6 +97,7 @@ fn agent(control: Option<Arc<Servers>>, local: Option<Arc<FakeNode>>, metrics: O
         name: "one".into(),
         region: "global".into(),
         datacenter: "dc1".into(),
+        serves_prometheus: metrics.is_some(),
         response_headers: vec![(http::HeaderName::from_static("x-extra"), http::HeaderValue::from_static("yes"))],
         ..AgentInfo::default()
     };

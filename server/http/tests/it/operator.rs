@@ -113,9 +113,11 @@ async fn metrics_are_served_as_json_and_in_the_prometheus_format() {
     assert_eq!((&sample["Name"], &sample["Count"], &sample["Mean"]), (&json!("took_seconds"), &json!(2), &json!(1.0)));
     assert!(shown["Timestamp"].as_str().unwrap().ends_with(" +0000 UTC"), "{shown}");
     assert_eq!(get(&router, "/v1/metrics?format=xml").await.status, 400);
-    let silent = get(&super::router(Some(small_cluster()), None), "/v1/metrics").await;
-    assert_eq!(silent.status, 501);
-    assert!(silent.body.contains("prometheus_metrics = true"), "{}", silent.body);
+    let mut agent = super::agent(Some(small_cluster()), None, Some(recorder.handle()));
+    agent.info.serves_prometheus = false;
+    let by_default = orch_http::router(agent);
+    assert_eq!(get(&by_default, "/v1/metrics").await.json()["Gauges"], shown["Gauges"]);
+    assert_eq!(get(&by_default, "/v1/metrics?format=prometheus").await.status, 415);
 }
 
 #[tokio::test]
