@@ -33,6 +33,51 @@ pub struct RaftServer {
     pub raft_protocol: String,
 }
 
+/// Health of the servers, as the leader sees it.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct AutopilotHealth {
+    /// Whether all servers are healthy.
+    pub healthy: bool,
+    /// Number of healthy voters that can fail without the loss of the quorum.
+    pub failure_tolerance: u64,
+    /// The servers.
+    pub servers: Vec<ServerHealth>,
+    /// ID of the leader.
+    pub leader: String,
+    /// IDs of the voters.
+    pub voters: Vec<String>,
+}
+
+/// Health of a server.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct ServerHealth {
+    /// Its Raft ID.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// Its name and region.
+    pub name: String,
+    /// Its RPC address.
+    pub address: String,
+    /// `alive` if it responds, otherwise `failed`.
+    pub serf_status: String,
+    /// Its version of orch.
+    pub version: String,
+    /// Whether it leads.
+    pub leader: bool,
+    /// Time since its last response to the leader, such as `35ms`.
+    pub last_contact: String,
+    /// The leader's term; 0 if the server has not responded in it.
+    pub last_term: u64,
+    /// Index of the last log entry that it is known to have.
+    pub last_index: u64,
+    /// Whether it responds, and keeps up with the log.
+    pub healthy: bool,
+    /// Whether it votes.
+    pub voter: bool,
+    /// When `Healthy` last changed, or the leader was elected.
+    pub stable_since: Time,
+}
+
 /// Result of a transfer of leadership.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct TransferLeadership {

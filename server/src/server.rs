@@ -146,6 +146,7 @@ impl Server {
             discovery: Arc::new(Discovery::new(own_member(&config), identity.raft_id().0, config.bootstrap_expect)),
             brake: Arc::default(),
             task_runs: Arc::default(),
+            server_health: Arc::default(),
             write_limit: WriteLimit::default(),
         });
         let server = Self {
@@ -217,6 +218,7 @@ impl Server {
             silence_reports: Arc::clone(&silence_reports),
             brake: Arc::clone(&self.control_plane.brake),
             task_runs: Arc::clone(&self.control_plane.task_runs),
+            server_health: Arc::clone(&self.control_plane.server_health),
         };
         self.tasks.spawn(Arc::clone(&self.control_plane.keyring).use_services(self.serving.clone()));
         self.tasks.spawn(leader::run(leader_context, self.serving.clone()));

@@ -208,6 +208,8 @@ fn commands_inspect_and_control_a_job_and_its_cluster() {
         (vec!["node", "status"], vec!["c1", "ready", " eligible"]),
         (vec!["server", "members"], vec!["s1", "alive", "true"]),
         (vec!["operator", "raft", "list-peers"], vec!["leader", "4647"]),
+        (vec!["operator", "autopilot", "health"], vec!["Healthy: true", "FailureTolerance: 0", "s1.global"]),
+        (vec!["operator", "metrics"], vec!["nomad_fsm_applied"]),
         (vec!["eval", "list"], vec!["shown", "job-register", "complete"]),
         (vec!["job", "inspect", "shown"], vec!["\"ID\": \"shown\""]),
         (vec!["agent-info"], vec!["raft\n", "  state = "]),

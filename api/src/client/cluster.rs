@@ -7,8 +7,8 @@ use crate::agent::{AgentHealth, AgentMembers, AgentSelf, JoinResponse};
 use crate::metrics::MetricsSummary;
 use crate::namespace::Namespace;
 use crate::operator::{
-    BrakeStatus, RaftConfiguration, SchedulerConfiguration, SchedulerConfigurationResponse, SchedulerSetResponse,
-    TransferLeadership,
+    AutopilotHealth, BrakeStatus, RaftConfiguration, SchedulerConfiguration, SchedulerConfigurationResponse,
+    SchedulerSetResponse, TransferLeadership,
 };
 use crate::quota::{QuotaSpec, QuotaUsage};
 use crate::search::{SearchRequest, SearchResponse};
@@ -107,6 +107,18 @@ impl Client {
     pub async fn raft_configuration(&self, stale: bool) -> Result<RaftConfiguration, Error> {
         let options = QueryOptions { stale, ..QueryOptions::default() };
         self.get("/v1/operator/raft/configuration", &options).await.map(|(configuration, _)| configuration)
+    }
+
+    /// Health of the servers. Unhealthy servers are no error.
+    pub async fn autopilot_health(&self) -> Result<AutopilotHealth, Error> {
+        let path = "/v1/operator/autopilot/health";
+        let answer = self.raw(Method::GET, path, None).await?;
+        // A limit on connections has this status, too.
+        let is_unhealthy = answer.status == StatusCode::TOO_MANY_REQUESTS && answer.body.starts_with(b"{");
+        if answer.status.is_success() || is_unhealthy {
+            return decode(path, &answer.body);
+        }
+        Err(Error::status(answer.status, &answer.body))
     }
 
     /// Removes a server from the Raft cluster.

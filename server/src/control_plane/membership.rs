@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use orch_api::operator::AutopilotHealth;
 use orch_api::{AgentMember, RaftConfiguration, RaftServer, TransferLeadership};
 use orch_http::control::{Joined, LeadershipTarget, ServerMembership};
 use orch_http::{Consistency, Kind};
@@ -11,6 +12,7 @@ use orch_model::RaftId;
 use orch_proto::v1::StatusReply;
 
 use super::{HttpResult, ServerControlPlane, to_http_error};
+use crate::clock::wall_clock;
 use crate::cluster::request_status;
 use crate::consensus::{Consensus as _, MemberStatus};
 
@@ -36,6 +38,14 @@ impl ServerMembership for ServerControlPlane {
             servers: self.node.members().iter().map(raft_server).collect(),
             index: self.node.store().snapshot().last_index().0,
         })
+    }
+
+    fn autopilot_health(&self) -> HttpResult<AutopilotHealth> {
+        let leadership = self.node.leadership().borrow().clone();
+        if !leadership.is_self {
+            return Err(orch_http::Error::no_leader());
+        }
+        Ok(self.server_health.observe(&self.node.members(), leadership.term, wall_clock()))
     }
 
     async fn remove_peer(&self, id: &str) -> HttpResult<()> {

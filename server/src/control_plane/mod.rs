@@ -14,8 +14,8 @@ use crate::config::Config;
 use crate::consensus::{ConsensusError, RaftNode};
 use crate::data_dir::Identity;
 use crate::keyring::Keyring;
-use crate::leader::TaskRuns;
 use crate::leader::failure_detection::brake::BrakeRequests;
+use crate::leader::{HealthHistory, TaskRuns};
 use crate::sessions::Sessions;
 use crate::transport::channels::Channels;
 
@@ -47,6 +47,7 @@ pub struct ServerControlPlane {
     pub brake: Arc<BrakeRequests>,
     /// Empty unless this server leads.
     pub task_runs: Arc<TaskRuns>,
+    pub server_health: Arc<HealthHistory>,
     pub write_limit: WriteLimit,
 }
 

@@ -10,6 +10,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use self::failure_detection::brake::BrakeRequests;
+pub use self::server_health::HealthHistory;
 pub use self::tasks::TaskRuns;
 use crate::config::Config;
 use crate::consensus::{Consensus, Leadership, Store};
@@ -21,6 +22,7 @@ pub mod failure_detection;
 pub mod gc;
 pub mod scheduling;
 
+mod server_health;
 mod tasks;
 #[cfg(test)]
 mod testing;
@@ -40,6 +42,7 @@ pub struct LeaderContext {
     pub silence_reports: Arc<SilenceReports>,
     pub brake: Arc<BrakeRequests>,
     pub task_runs: Arc<TaskRuns>,
+    pub server_health: Arc<HealthHistory>,
 }
 
 /// Runs the leader's services whenever this server leads, until `shutdown`.

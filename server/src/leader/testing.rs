@@ -48,5 +48,6 @@ pub(super) fn context(server: &Arc<SoleServer>, dir: &Path, change: impl FnOnce(
         silence_reports: Arc::default(),
         brake: Arc::default(),
         task_runs: Arc::default(),
+        server_health: Arc::default(),
     }
 }

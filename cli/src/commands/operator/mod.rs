@@ -1,6 +1,7 @@
 //! `orch operator …`.
 
 mod audit;
+mod autopilot;
 mod brake;
 mod keyring;
 mod metrics;
@@ -28,6 +29,11 @@ pub(crate) enum OperatorCommand {
     Audit {
         #[command(subcommand)]
         command: audit::AuditCommand,
+    },
+    /// Show the health of the servers
+    Autopilot {
+        #[command(subcommand)]
+        command: autopilot::AutopilotCommand,
     },
     /// Manage the brake that limits how many nodes are marked down at once
     Brake {
@@ -109,6 +115,7 @@ pub(crate) async fn run(context: &Context, command: OperatorCommand) -> CommandR
     match command {
         OperatorCommand::Api(args) => api(context, args).await,
         OperatorCommand::Audit { command } => audit::run(command),
+        OperatorCommand::Autopilot { command } => autopilot::run(context, command).await,
         OperatorCommand::Brake { command } => brake::run(context, command).await,
         OperatorCommand::Keyring { command } => keyring::run_recovery(context, command).await,
         OperatorCommand::Metrics(args) => metrics::run(context, args).await,

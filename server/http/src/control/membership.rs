@@ -1,6 +1,7 @@
 //! The servers of the region and their roles in Raft.
 
 use async_trait::async_trait;
+use orch_api::operator::AutopilotHealth;
 use orch_api::{AgentMember, RaftConfiguration, TransferLeadership};
 
 use super::{Consistency, Joined, LeadershipTarget};
@@ -11,6 +12,9 @@ use crate::error::Error;
 pub trait ServerMembership {
     /// The Raft configuration.
     async fn raft_configuration(&self, consistency: Consistency) -> Result<RaftConfiguration, Error>;
+
+    /// Health of the servers. `NotLeader` on other servers than the leader.
+    fn autopilot_health(&self) -> Result<AutopilotHealth, Error>;
 
     /// Removes a Raft peer; `id` as in [`RaftConfiguration`].
     async fn remove_peer(&self, id: &str) -> Result<(), Error>;

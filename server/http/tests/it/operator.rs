@@ -22,6 +22,12 @@ async fn the_brake_shows_held_nodes_and_releases_them() {
 }
 
 #[tokio::test]
+async fn unhealthy_servers_are_reported_with_status_429() {
+    let answer = get(&router(Some(small_cluster()), None), "/v1/operator/autopilot/health").await;
+    assert_eq!((answer.status.as_u16(), &answer.json()["Leader"]), (429, &json!("1")));
+}
+
+#[tokio::test]
 async fn servers_join_by_address_and_failures_are_reported() {
     let router = router(Some(small_cluster()), None);
     let joined = put(&router, "/v1/agent/join?address=127.0.0.1:4647&address=10.0.0.9:4647", "").await;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use orch_api::operator::HeldNode;
-use orch_api::{AgentMember, BrakeStatus, PartHealth, RaftConfiguration, TransferLeadership};
+use orch_api::operator::{AutopilotHealth, HeldNode};
+use orch_api::{AgentMember, BrakeStatus, PartHealth, RaftConfiguration, RaftServer, TransferLeadership};
 use orch_http::control::{
     AclBootstrapFiles, Backup, Backups, ClusterSecurity, DeleteHostVolume, DryRun, Forwarding, HostVolumeWritten,
     JobPlanning, Joined, KeyManagement, LeadershipTarget, Operations, PutHostVolume, ServerMembership, StateAccess,

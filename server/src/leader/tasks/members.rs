@@ -10,6 +10,7 @@ use orch_state::commands::RaiseVersion;
 use tracing::{debug, info, warn};
 
 use super::{Task, dead_servers};
+use crate::clock::wall_clock;
 use crate::consensus::{ConsensusError, Member, MemberStatus};
 use crate::leader::LeaderContext;
 
@@ -56,6 +57,8 @@ impl Task for MaintainMembers {
         let members = context.consensus.members();
         self.has_learner = members.iter().any(|status| !status.voter);
         log_unresponsive(&members, self.leading_since, &mut self.unresponsive);
+        let term = context.consensus.leadership().borrow().term;
+        context.server_health.observe(&members, term, wall_clock());
         let mut results = vec![promote(context, &members).await, raise_rules(context, &members).await];
         if self.stalled.update(&members, Instant::now()) {
             results.push(write_noop(context).await);
