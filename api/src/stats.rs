@@ -177,3 +177,13 @@ pub struct NodeMetadata {
     /// Metadata from the configuration.
     pub r#static: BTreeMap<String, String>,
 }
+
+/// Request to change the dynamic metadata of a node.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct NodeMetadataRequest {
+    /// ID of the node; empty for that of the query, or of the agent.
+    #[json(rename = "NodeID")]
+    pub node_id: String,
+    /// The keys to set; `null` removes a key, also one of the configuration. Other keys stay.
+    pub meta: BTreeMap<String, Option<String>>,
+}

@@ -37,6 +37,7 @@ use crate::node::cores::Cores;
 use crate::node::foreign_ports::ForeignPorts;
 use crate::node::host_stats::HostMeter;
 use crate::node::identity::Identity;
+use crate::node::metadata::Metadata;
 use crate::node::vaults::VaultClusters;
 use crate::node::volumes::HostVolumes;
 use crate::node::{devices, fingerprint};
@@ -85,7 +86,9 @@ impl Client {
         state.put_meta(&stored.meta);
 
         let volumes = HostVolumes::new(&config, state.clone(), std::mem::take(&mut stored.volumes));
+        let metadata = Metadata::new(config.meta.clone(), state.clone(), std::mem::take(&mut stored.node_metadata));
         let mut node = fingerprint::describe(&config, &identity);
+        node.meta = metadata.read().meta;
         volumes.describe(&mut node);
         fingerprint::add_fast_drivers(&drivers, clock, &mut node).await;
         let devices = Devices::new(config.devices.clone());
@@ -120,6 +123,7 @@ impl Client {
             cores: Cores::new(fingerprint::online_cores()),
             devices,
             volumes,
+            metadata,
             log_archive: Arc::new(LogArchive::new(&config.state_dir, config.log_retention)),
             vaults: Arc::new(VaultClusters::open(&config.vaults)?),
             catalog: Arc::default(),

@@ -22,6 +22,7 @@ use crate::networks::Networks;
 use crate::node::consul::ConsulWorkloads;
 use crate::node::cores::Cores;
 use crate::node::foreign_ports::ForeignPorts;
+use crate::node::metadata::Metadata;
 use crate::node::vaults::VaultClusters;
 use crate::node::volumes::HostVolumes;
 use crate::probe::Probes;
@@ -35,11 +36,12 @@ pub(crate) struct Context {
     pub(crate) clock: Clock,
     pub(crate) state: LocalState,
     pub(crate) drivers: BTreeMap<String, Arc<dyn Driver>>,
-    /// The node's description. It changes with the drivers' fingerprints and the host volumes.
+    /// The node's description. It changes with the drivers' fingerprints, the host volumes and the metadata.
     pub(crate) description: watch::Receiver<Arc<NodeDescription>>,
     pub(crate) cores: Cores,
     pub(crate) devices: Devices,
     pub(crate) volumes: HostVolumes,
+    pub(crate) metadata: Metadata,
     pub(crate) log_archive: Arc<LogArchive>,
     pub(crate) vaults: Arc<VaultClusters>,
     /// The services that this node follows.

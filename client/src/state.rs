@@ -35,6 +35,7 @@ const FORMAT: u32 = 2;
 /// How long writes are collected before the journal is synced.
 const SYNC_DELAY: Duration = Duration::from_millis(200);
 const META_KEY: &[u8] = b"meta";
+const NODE_METADATA_KEY: &[u8] = b"node/metadata";
 
 /// The agent's relation to its cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,6 +131,9 @@ impl StoredNetwork {
 /// The Consul tokens of an allocation, by task or service; `None` for those without an identity.
 pub(crate) type StoredConsulTokens = BTreeMap<String, Option<Token>>;
 
+/// Metadata of the node that was set through the API; `None` removes a key of the configuration.
+pub(crate) type DynamicMetadata = BTreeMap<String, Option<String>>;
+
 /// Contents of the local state when the agent starts.
 #[derive(Debug, Default)]
 pub(crate) struct StoredState {
@@ -139,6 +143,7 @@ pub(crate) struct StoredState {
     pub(crate) volumes: BTreeMap<HostVolumeId, StoredVolume>,
     pub(crate) networks: BTreeMap<AllocId, StoredNetwork>,
     pub(crate) consul_tokens: BTreeMap<AllocId, StoredConsulTokens>,
+    pub(crate) node_metadata: DynamicMetadata,
 }
 
 /// The journal with the agent's records; cheap to clone.
@@ -176,6 +181,10 @@ impl LocalState {
 
     pub(crate) fn put_meta(&self, meta: &StoredMeta) {
         self.put(META_KEY, &StoredMeta { format: FORMAT, ..meta.clone() });
+    }
+
+    pub(crate) fn put_node_metadata(&self, metadata: &DynamicMetadata) {
+        self.put(NODE_METADATA_KEY, metadata);
     }
 
     pub(crate) fn put_alloc(&self, stored: &StoredAlloc) {
@@ -354,6 +363,7 @@ fn task_key(alloc_id: AllocId, task: &str) -> Vec<u8> {
 /// A parsed record key.
 enum RecordKey {
     Meta,
+    NodeMetadata,
     Alloc(AllocId),
     Job,
     Task(AllocId, String),
@@ -372,6 +382,7 @@ impl RecordKey {
             return Some(Self::Meta);
         }
         match key.split_once('/')? {
+            _ if key.as_bytes() == NODE_METADATA_KEY => Some(Self::NodeMetadata),
             ("alloc", id) => id.parse().ok().map(Self::Alloc),
             (shared_jobs::KEY_PREFIX, _) => Some(Self::Job),
             ("health", id) => id.parse::<AllocId>().ok().map(|_| Self::Health),
@@ -412,6 +423,7 @@ fn read_record(
     let undecodable = |error: document::Error| ErrorChain(&error).to_string();
     match RecordKey::parse(key).ok_or("unknown key")? {
         RecordKey::Meta => stored.meta = document::decode(value).map_err(undecodable)?,
+        RecordKey::NodeMetadata => stored.node_metadata = document::decode(value).map_err(undecodable)?,
         RecordKey::Alloc(id) => {
             let alloc = match document::decode::<StoredAlloc<String>>(value) {
                 Ok(StoredAlloc { alloc, collected }) => {

@@ -20,6 +20,7 @@ const EXPECTED: &[&str] = &[
     "job inspect",
     "node status",
     "node eligibility",
+    "node meta apply",
     "node pool apply",
     "namespace apply",
     "alloc status",

@@ -137,6 +137,11 @@ pub trait LocalNode: Send + Sync + 'static {
     /// Metadata of the node.
     fn metadata(&self) -> NodeMetadata;
 
+    /// Sets keys of the node's metadata, and removes those without a value. The change outlasts restarts of the agent.
+    ///
+    /// Errors: `Invalid` for a malformed key, or too much metadata.
+    fn apply_metadata(&self, changes: BTreeMap<String, Option<String>>) -> Result<NodeMetadata, Error>;
+
     /// RPC addresses of the known servers.
     fn servers(&self) -> Vec<String>;
 

@@ -14,7 +14,7 @@ use crate::node::{
     DrainSpec, Node, NodeDrainRequest, NodeDrainResponse, NodeEligibilityRequest, NodeEligibilityResponse,
     NodeListStub, NodeUpdateResponse,
 };
-use crate::stats::{HostStats, NodeMetadata};
+use crate::stats::{HostStats, NodeMetadata, NodeMetadataRequest};
 
 impl Client {
     pub async fn nodes(&self, options: &QueryOptions) -> Result<(Vec<NodeListStub>, QueryMeta), Error> {
@@ -89,6 +89,17 @@ impl Client {
     /// Metadata of a node; an empty ID means the agent's own.
     pub async fn node_metadata(&self, node: &str) -> Result<NodeMetadata, Error> {
         self.get_with("/v1/client/metadata", &QueryOptions::default(), &node_param(node)).await.map(|(meta, _)| meta)
+    }
+
+    /// Sets keys of a node's metadata, and removes those without a value; an empty ID means the agent's own. Safe to
+    /// repeat.
+    pub async fn apply_node_metadata(
+        &self,
+        node: &str,
+        meta: BTreeMap<String, Option<String>>,
+    ) -> Result<NodeMetadata, Error> {
+        let request = NodeMetadataRequest { node_id: node.to_owned(), meta };
+        self.write(Method::POST, "/v1/client/metadata", &node_param(node), Some(&request)).await
     }
 
     /// Removes the directories of a node's terminal allocations; an empty ID means the agent's own.

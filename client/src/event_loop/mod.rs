@@ -140,7 +140,7 @@ impl EventLoop {
         stored: StoredState,
         rebooted: bool,
     ) -> Self {
-        let StoredState { meta, allocs, tasks, volumes: _, networks: _, consul_tokens: _ } = stored;
+        let StoredState { meta, allocs, tasks, volumes: _, networks: _, consul_tokens: _, node_metadata: _ } = stored;
         let known = allocs.iter().map(|(id, stored)| (*id, stored.alloc.alloc_modify_index)).collect();
         let mut agent = Self {
             desired: DesiredAllocs::new(known, meta.seen_index),

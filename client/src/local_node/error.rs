@@ -9,6 +9,7 @@ use rustix::io::Errno;
 use tokio::task::JoinError;
 
 use crate::alloc::runner::TaskRequestError;
+use crate::node::metadata::MetadataError;
 use crate::node::volumes::HostVolumeError;
 use crate::session::TunnelError;
 
@@ -66,6 +67,8 @@ pub(super) enum RequestError {
 
     #[error(transparent)]
     HostVolume(#[from] HostVolumeError),
+    #[error(transparent)]
+    Metadata(#[from] MetadataError),
 
     #[error("this client has no connection to a server at the moment: try again shortly")]
     NoSession,
@@ -110,6 +113,7 @@ impl RequestError {
             | Self::NotAFile(_)
             | Self::NoCommand
             | Self::InvalidSignal(_)
+            | Self::Metadata(_)
             | Self::Task(TaskRequestError::NoSchedule(_))
             | Self::Driver(orch_driver::Error::InvalidConfig { .. } | orch_driver::Error::StartFailed { .. })
             | Self::HostVolume(

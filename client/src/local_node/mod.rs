@@ -241,8 +241,11 @@ impl LocalNode for Handle {
     }
 
     fn metadata(&self) -> NodeMetadata {
-        let meta = self.context.config.meta.clone();
-        NodeMetadata { meta: meta.clone(), dynamic: BTreeMap::new(), r#static: meta }
+        self.context.metadata.read()
+    }
+
+    fn apply_metadata(&self, changes: BTreeMap<String, Option<String>>) -> Result<NodeMetadata, Error> {
+        Ok(self.context.metadata.apply(changes, &self.channels.description).map_err(RequestError::from)?)
     }
 
     fn servers(&self) -> Vec<String> {

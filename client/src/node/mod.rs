@@ -9,5 +9,6 @@ pub(crate) mod foreign_ports;
 pub(crate) mod gc;
 pub(crate) mod host_stats;
 pub(crate) mod identity;
+pub(crate) mod metadata;
 pub(crate) mod vaults;
 pub(crate) mod volumes;

@@ -96,3 +96,6 @@ pub const RULES_WITH_PURGES: u16 = 9;
 
 /// Cron expressions with all of Nomad's syntax. An older leader could not parse them, and would never launch the job.
 pub const RULES_WITH_EXTENDED_CRON: u16 = 9;
+
+/// System jobs are evaluated when only `unique.` keys of a node's metadata change.
+pub(crate) const RULES_WITH_UNIQUE_META: u16 = 9;

@@ -4,6 +4,7 @@ mod drain;
 mod eligibility;
 mod intro;
 mod join_token;
+mod meta;
 mod pool;
 mod purge;
 mod revoke;
@@ -23,6 +24,11 @@ pub(crate) enum NodeCommand {
     Eligibility(eligibility::NodeEligibilityArgs),
     /// Move the allocations of a node elsewhere, for maintenance
     Drain(drain::NodeDrainArgs),
+    /// Show and change the metadata of a node
+    Meta {
+        #[command(subcommand)]
+        command: meta::NodeMetaCommand,
+    },
     /// Remove a node that will not return
     Purge(purge::NodePurgeArgs),
     /// Create a token with which agents join the cluster
@@ -46,6 +52,7 @@ pub(crate) async fn run(context: &Context, command: NodeCommand) -> CommandResul
         NodeCommand::Status(args) => status::run(context, args).await,
         NodeCommand::Eligibility(args) => eligibility::run(context, args).await,
         NodeCommand::Drain(args) => drain::run(context, args).await,
+        NodeCommand::Meta { command } => meta::run(context, command).await,
         NodeCommand::Purge(args) => purge::run(context, args).await,
         NodeCommand::JoinToken(args) => join_token::run(context, args).await,
         NodeCommand::Intro { command } => intro::run(context, command).await,

@@ -91,6 +91,7 @@ impl Machine {
             devices: orch_devices::Devices::new(config.devices.clone()),
             volumes: HostVolumes::new(&config, state.clone(), BTreeMap::new()),
             log_archive: Arc::new(crate::log_archive::LogArchive::new(&config.state_dir, config.log_retention)),
+            metadata: crate::node::metadata::Metadata::new(BTreeMap::new(), state.clone(), BTreeMap::new()),
             vaults: Arc::default(),
             catalog: Arc::default(),
             networks: Networks::open(&config, state.clone(), &stored, false),

@@ -1,4 +1,4 @@
-//! Routes that a client node serves: statistics, restarts, signals, garbage collection.
+//! Routes that a client node serves: statistics, restarts, signals, garbage collection, metadata.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -9,6 +9,7 @@ use orch_api::allocation::{
     ActionResponse, AllocPauseRequest, AllocPauseResponse, AllocRestartRequest, AllocSignalRequest,
 };
 use orch_api::service::CheckResult;
+use orch_api::stats::NodeMetadataRequest;
 use orch_api::{AllocResourceUsage, HostStats, NodeMetadata};
 use orch_model::AllocId;
 use orch_model::allocation::ScheduleOverride;
@@ -17,10 +18,9 @@ use super::allocations::{self, LIFECYCLE};
 use super::forward::{Routed, for_alloc, for_node};
 use crate::call::Call;
 use crate::error::Error;
-use crate::ids;
 use crate::local::{LocalNode, RestartTarget};
 use crate::route::{Access, Capability, Level, Param, Route, text};
-use crate::{Body, Response};
+use crate::{Body, Response, body, ids};
 
 const NODE: Param = text("node_id", "ID of the node; default: the node of the agent");
 
@@ -92,6 +92,11 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/client/metadata", Access::Node(Level::Read), "Metadata of a node", metadata)
             .of_every_agent()
             .params(&[NODE])
+            .answers::<NodeMetadata>(),
+        Route::put("/v1/client/metadata", Access::Node(Level::Write), "Change the metadata of a node", apply_metadata)
+            .of_every_agent()
+            .params(&[NODE])
+            .takes::<NodeMetadataRequest>()
             .answers::<NodeMetadata>(),
     ]
 }
@@ -213,6 +218,22 @@ async fn gc(call: Call) -> Result<Response, Error> {
 async fn metadata(call: Call) -> Result<Response, Error> {
     match for_node(call).await? {
         Routed::Local(local, call) => call.answer(&local.metadata()),
+        Routed::Forwarded(response) => Ok(response),
+    }
+}
+
+async fn apply_metadata(mut call: Call) -> Result<Response, Error> {
+    let request: NodeMetadataRequest = call.json().await?;
+    if request.meta.is_empty() {
+        return Err(Error::invalid("missing required Meta object"));
+    }
+    // The body may name the node, so it was read here, and has to be restored for the next agent.
+    call.params.set_default("node_id", &request.node_id);
+    let json = body::render(&request, false)?;
+    call.request_mut().headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(json.len()));
+    *call.request_mut().body_mut() = Body::from(json);
+    match for_node(call).await? {
+        Routed::Local(local, call) => call.answer(&local.apply_metadata(request.meta)?),
         Routed::Forwarded(response) => Ok(response),
     }
 }

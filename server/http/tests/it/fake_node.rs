@@ -158,6 +158,9 @@ impl LocalNode for FakeNode {
     fn metadata(&self) -> NodeMetadata {
         NodeMetadata::default()
     }
+    fn apply_metadata(&self, dynamic: BTreeMap<String, Option<String>>) -> Result<NodeMetadata, Error> {
+        Ok(NodeMetadata { meta: [("id".into(), self.id.to_string())].into(), dynamic, ..NodeMetadata::default() })
+    }
     fn servers(&self) -> Vec<String> {
         vec!["127.0.0.1:4647".into()]
     }

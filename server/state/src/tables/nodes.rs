@@ -10,7 +10,7 @@ use super::SnapshotLoader;
 use super::allocs::has_run;
 use crate::digest::DigestTag;
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
-use crate::rules::RULES_WITH_CLIENT_LIMITS;
+use crate::rules::{RULES_WITH_CLIENT_LIMITS, RULES_WITH_UNIQUE_META};
 use crate::scope::{Scope, Table};
 use crate::state::State;
 use crate::tables::jobs::evaluate_system_jobs;
@@ -108,13 +108,15 @@ impl Tx<'_> {
         // Clients reserve the ports of other programs until those end.
         let has_other_ports =
             old.as_ref().is_some_and(|old| old.described.reserved.ports != node.described.reserved.ports);
-        if node.is_ready() && (!had || grew || has_other_volumes || has_other_ports) {
+        // Keys that begin with `unique.` are not part of the class.
+        let has_other_meta = old.as_ref().is_some_and(|old| old.described.meta != node.described.meta);
+        if node.is_ready() && (!had || grew || has_other_volumes || has_other_ports || has_other_meta) {
             self.changes.freed.insert(node.id, node.computed_class);
         }
         self.state.usage.put_node(&node);
         self.state.nodes.insert(node.id, Arc::clone(&node));
         self.update_volume_states(&node.id, old.is_none());
-        if node.is_ready() && !had {
+        if node.is_ready() && (!had || has_other_meta && self.rules >= RULES_WITH_UNIQUE_META) {
             evaluate_system_jobs(self, &node);
         }
         self.changes.nodes.insert(node.id);

@@ -246,3 +246,15 @@ fn a_new_node_can_ask_to_be_ineligible() {
         assert_eq!(log.state.node(&node_id(1)).unwrap().eligibility, expected);
     }
 }
+
+#[test]
+fn a_change_of_unique_metadata_wakes_blocked_evaluations_and_system_jobs() {
+    for (rules, evaluations) in [(8, 1), (9, 2)] {
+        let mut log = Log::with_nodes(1);
+        log.register(Job { r#type: "system".into(), ..testing::job("agent", 1) }, 1);
+        let description = Arc::new(testing::node(1).meta("unique.role", "db").description());
+        let describe = DescribeNode { node_id: node_id(1), epoch: 1, description };
+        assert!(log.apply_under(rules, Command::DescribeNode(describe)).changes.freed.contains_key(&node_id(1)));
+        assert_eq!(log.state.evals_of_job(&key("agent")).count(), evaluations, "{rules}");
+    }
+}
