@@ -15,6 +15,8 @@ mod host;
 mod http;
 mod https;
 mod log_file;
+mod log_line;
+mod log_monitors;
 mod logging;
 mod memory;
 mod metrics;

@@ -12,7 +12,7 @@ use orch_client::Client;
 use orch_config::{AuditConfig, VaultConfig};
 use orch_failure::ErrorChain;
 use orch_host::limits::OriginalLimits;
-use orch_http::{Admission, AgentInfo, AllowedHosts, AuditTrail, LocalNode};
+use orch_http::{Admission, AgentInfo, AgentLog, AllowedHosts, AuditTrail, LocalNode};
 use orch_jobspec::{ParseOptions, Source, Variables};
 use orch_model::NodeId;
 use orch_server::{Server, StopMode};
@@ -62,7 +62,11 @@ struct RunningClient {
 
 impl AgentParts {
     /// Starts all parts. The API is available when this returns.
-    pub(super) async fn start(config: &orch_config::Agent, limits: OriginalLimits) -> anyhow::Result<Self> {
+    pub(super) async fn start(
+        config: &orch_config::Agent,
+        limits: OriginalLimits,
+        log: Arc<dyn AgentLog>,
+    ) -> anyhow::Result<Self> {
         create_data_dir(config)?;
         let https =
             config.http.https.as_ref().map(Https::load).transpose().context("cannot serve the API with HTTPS")?;
@@ -97,7 +101,8 @@ impl AgentParts {
             control: server.as_ref().map(Server::handle),
             local: client.as_ref().map(|client| Arc::new(client.handle.clone()) as Arc<dyn LocalNode>),
             info: agent_info(config),
-            metrics: metrics.clone(),
+            metrics: Some(metrics.clone()),
+            log: Some(log),
             audit: open_audit_log(config, &advertised)?,
             parse_job: Arc::new(parse_job),
         };

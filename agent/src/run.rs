@@ -1,6 +1,7 @@
 //! The life of an agent: its start, reloads of its configuration, and its stop.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use orch_config::Sources;
@@ -56,7 +57,7 @@ pub fn run(sources: &Sources, ui: UiFiles) -> anyhow::Result<Outcome> {
     let result = runtime.block_on(async {
         let mut signals = Signals::install().context("cannot handle signals")?;
         banner::loaded(&config);
-        let parts = AgentParts::start(&config, limits).await?;
+        let parts = AgentParts::start(&config, limits, Arc::new(logging.clone())).await?;
         banner::started(&config, &parts);
         for detail in &config.warnings {
             warn!(detail, "configuration warning");

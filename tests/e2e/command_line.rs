@@ -22,6 +22,8 @@ const EXPECTED: &[&str] = &[
     "node eligibility",
     "node meta apply",
     "node pool apply",
+    "monitor",
+    "operator autopilot health",
     "namespace apply",
     "alloc status",
     "alloc logs",

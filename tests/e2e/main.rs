@@ -34,6 +34,7 @@ mod metrics;
 mod needs_docker;
 mod needs_root;
 mod node_loss;
+mod node_metadata;
 mod operator_certificates;
 mod periodic;
 mod placement;

@@ -150,6 +150,21 @@ pub(crate) const TABLE: &[Row] = table! {
             exact("pattern for a log", KIB, "longer than 1024", |it, n| job_log(it, &format!("grep={}", letters(n)))),
             exact("lines of a log", 100_000, "at most 100000", |it, n| job_log(it, &format!("tail={n}"))),
         ],
+        "Text of a fuzzy search": "1 KiB" => [
+            exact("fuzzy search", KIB, "longer than 1024", |it, n| it.put("/v1/search/fuzzy", &json!({ "Text": letters(n) }))),
+        ],
+        "`every` of the event stream": "30 seconds" => [
+            exact("every of events", 30, "up to 30s", |it, n| connections::streams(it, &format!("/v1/event/stream?every={n}s"), 1)),
+        ],
+        "Monitors of one agent's log": "32; more get status 429" => [
+            exact("monitors", 32, "32 monitors", |it, n| connections::streams(it, "/v1/agent/monitor", n)),
+        ],
+        "Dynamic metadata of a node, keys and values together": "64 KiB" => [
+            exact("dynamic metadata", 64 * KIB, "65536 bytes", |it, n| {
+                it.put("/v1/client/metadata", &json!({ "Meta": { "k": letters(n - 1) } }))
+            })
+            .on(Setup::Node),
+        ],
         "Writes that wait on one server": "2,048; more get status 429" => [
             exact("waiting writes", 2048, "2048 pending writes", connections::waiting_writes).on(Setup::Pair),
         ],

@@ -103,6 +103,22 @@ pub(crate) fn http2_headers(target: &Target, bytes: usize) -> Result<Outcome> {
     })
 }
 
+/// Opens `count` responses that never end, until one is refused.
+pub(crate) fn streams(target: &Target, path: &str, count: usize) -> Result<Outcome> {
+    let mut open = Vec::new();
+    for _ in 0..count {
+        let mut stream = target.connect()?;
+        stream.write_all(target.head("GET", path, 0, "").as_bytes())?;
+        let mut start = [0; 12];
+        stream.peek(&mut start)?;
+        if !start.ends_with(b"200") {
+            return Ok(outcome(read_response(&stream)?));
+        }
+        open.push(stream);
+    }
+    Ok(Outcome::Accepted)
+}
+
 pub(crate) fn blocking_queries(target: &Target, count: usize) -> Result<Outcome> {
     let release = || target.api().register(&crate::inputs::job()).map(drop);
     flood(target, count, ("GET", "/v1/jobs?stale&index=1"), "blocking queries already", release)

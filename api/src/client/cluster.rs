@@ -2,7 +2,7 @@
 
 use http::{Method, StatusCode};
 
-use super::{Client, Error, NO_BODY, QueryMeta, QueryOptions, decode, path};
+use super::{Client, Error, Frames, NO_BODY, QueryMeta, QueryOptions, decode, path};
 use crate::agent::{AgentHealth, AgentMembers, AgentSelf, JoinResponse};
 use crate::metrics::MetricsSummary;
 use crate::namespace::Namespace;
@@ -12,6 +12,21 @@ use crate::operator::{
 };
 use crate::quota::{QuotaSpec, QuotaUsage};
 use crate::search::{SearchRequest, SearchResponse};
+
+/// The log that [`Client::monitor`] follows. The default is that of the agent itself, at the level `info`.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct MonitorRequest {
+    /// `trace`, `debug`, `info`, `warn` or `error`.
+    pub level: String,
+    /// Whether each line is a JSON object.
+    pub as_json: bool,
+    /// Whether lines name their source file and line.
+    pub with_location: bool,
+    /// The complete ID of a node.
+    pub node_id: String,
+    /// ID or name of a server, or `leader`.
+    pub server_id: String,
+}
 
 impl Client {
     /// Configuration and statistics of the agent.
@@ -31,6 +46,21 @@ impl Client {
             return decode("/v1/agent/health", &answer.body);
         }
         Err(Error::status(answer.status, &answer.body))
+    }
+
+    /// Follows the log of an agent. The frames hold whole lines.
+    pub async fn monitor(&self, request: &MonitorRequest) -> Result<Frames, Error> {
+        let MonitorRequest { level, as_json, with_location, node_id, server_id } = request;
+        let flag = |is_set: &bool| if *is_set { "true" } else { "" };
+        let mut params = vec![
+            ("log_level", level.as_str()),
+            ("log_json", flag(as_json)),
+            ("log_include_location", flag(with_location)),
+            ("node_id", node_id.as_str()),
+            ("server_id", server_id.as_str()),
+        ];
+        params.retain(|(_, value)| !value.is_empty());
+        self.get_frames("/v1/agent/monitor", &params).await
     }
 
     /// The servers that a client agent knows.

@@ -45,6 +45,7 @@ use serde::de::DeserializeOwned;
 
 pub use address::{Address, InvalidAddress};
 pub use allocations::LogOptions;
+pub use cluster::MonitorRequest;
 pub use error::Error;
 pub use frames::Frames;
 pub use interactive::{ActionOptions, Exec, ExecOptions, ExecReader, ExecWriter, PortConnection};

@@ -13,6 +13,7 @@ mod dns;
 mod eval;
 mod job;
 mod login;
+mod monitor;
 mod namespace;
 mod node;
 mod operator;
@@ -88,6 +89,8 @@ enum Command {
         #[command(subcommand)]
         command: Box<job::JobCommand>,
     },
+    /// Follow the log of an agent, at any level
+    Monitor(monitor::MonitorArgs),
     /// Manage namespaces
     Namespace {
         #[command(subcommand)]
@@ -249,6 +252,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Deployment { command } => deployment::run(context, command).await,
         Command::Eval { command } => eval::run(context, command).await,
         Command::Job { command } => job::run(context, *command).await,
+        Command::Monitor(args) => monitor::run(context, args).await,
         Command::Namespace { command } => namespace::run(context, command).await,
         Command::Node { command } => node::run(context, command).await,
         Command::Operator { command } => operator::run(context, command).await,

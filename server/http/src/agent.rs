@@ -37,6 +37,8 @@ pub struct Agent {
     pub info: AgentInfo,
     /// Renders the metrics of this process, if it has a recorder.
     pub metrics: Option<PrometheusHandle>,
+    /// The log of this process, if it has one.
+    pub log: Option<Arc<dyn AgentLog>>,
     /// Records the requests of users, if that is configured.
     pub audit: Option<Arc<AuditTrail>>,
     /// Turns HCL texts into jobs.

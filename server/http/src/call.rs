@@ -45,6 +45,8 @@ pub(crate) struct Shared {
     pub(crate) waiting: Arc<Semaphore>,
     /// Limits the number of jobs that are parsed at a time.
     pub(crate) parsers: Arc<Semaphore>,
+    /// Limits the number of monitors of the agent's log.
+    pub(crate) monitors: Arc<Semaphore>,
     /// Finds out who sends a request.
     pub(crate) callers: Resolver,
     /// Sign the tokens of tasks.

@@ -31,6 +31,7 @@ mod kill_timeouts;
 mod lenient;
 mod limits;
 mod list;
+mod monitor;
 mod openapi;
 mod params;
 mod query;
@@ -53,6 +54,7 @@ pub use agent::{AclSettings, Admission, Agent, AgentInfo, ParseJob, SearchSettin
 pub use audit::{AuditFilter, AuditStage, AuditTrail};
 pub use control::{Consistency, ControlPlane, Scope, Table, View};
 pub use cross_site::AllowedHosts;
+pub use monitor::{AgentLog, LogMonitor, MonitorOptions};
 pub use orch_node_api::{Body, Error, Kind, LocalNode, Request, Response, error, local};
 pub use router::{Routers, from_address, over_loopback, router, routers};
 pub use routes::forward::FORWARDED;

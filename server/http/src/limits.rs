@@ -46,6 +46,10 @@ pub(crate) const MERGED_EVENTS: usize = 200;
 pub(crate) const FRAME_HEARTBEAT: Duration = Duration::from_secs(1);
 /// Maximum concurrent blocking queries; further ones get status 429.
 pub(crate) const WAITING_READS: usize = 20_000;
+/// Maximum concurrent monitors of this agent's log; further ones get status 429.
+pub(crate) const MONITORS: usize = 32;
+/// Bytes of a frame of another agent's log.
+pub(crate) const MONITOR_FRAME_BYTES: usize = 1024 * 1024;
 /// Maximum concurrent `alloc exec` sessions on this node.
 pub(crate) const COMMANDS: usize = 256;
 /// Maximum concurrent port-forward connections on this node.

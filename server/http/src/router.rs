@@ -55,6 +55,7 @@ pub fn routers(agent: Agent) -> Routers {
         agent: Arc::new(agent),
         waiting: Arc::new(Semaphore::new(limits::WAITING_READS)),
         parsers: Arc::new(Semaphore::new(limits::HCL_PARSERS)),
+        monitors: Arc::new(Semaphore::new(limits::MONITORS)),
         upgrades: Arc::new(Upgrades::new()),
         started: Instant::now(),
     });

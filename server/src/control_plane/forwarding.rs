@@ -1,4 +1,4 @@
-//! Forwards HTTP requests to the leader and to nodes.
+//! Forwards HTTP requests to other servers and to nodes.
 
 use async_trait::async_trait;
 use orch_http::control::Forwarding;
@@ -20,6 +20,14 @@ impl Forwarding for ServerControlPlane {
     async fn leader_http(&self, request: Request) -> HttpResult<Response> {
         let leader = self.node.leadership().borrow().leader_addr.clone();
         self.forward(&leader.ok_or_else(orch_http::Error::no_leader)?, request).await
+    }
+
+    fn server_id(&self) -> String {
+        self.identity.raft_id().to_string()
+    }
+
+    async fn server_http(&self, address: &str, request: Request) -> HttpResult<Response> {
+        self.forward(address, request).await
     }
 
     async fn node_http(&self, node: NodeId, request: Request) -> HttpResult<Response> {

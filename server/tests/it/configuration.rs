@@ -82,6 +82,7 @@ async fn only_nodes_of_the_ingress_pools_get_the_certificates_for_services() {
         local: None,
         info: AgentInfo::default(),
         metrics: None,
+        log: None,
         audit: None,
         parse_job: Arc::new(|_| Err("no jobs are parsed".into())),
     });

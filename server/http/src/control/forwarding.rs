@@ -1,4 +1,4 @@
-//! Forwarding HTTP requests to the leader and to nodes.
+//! Forwarding HTTP requests to other servers and to nodes.
 
 use async_trait::async_trait;
 use orch_model::NodeId;
@@ -14,6 +14,12 @@ pub trait Forwarding {
 
     /// Sends a request to the HTTP API of the leader.
     async fn leader_http(&self, request: Request) -> Result<Response, Error>;
+
+    /// The Raft ID of this server.
+    fn server_id(&self) -> String;
+
+    /// Sends a request to the HTTP API of the member with this RPC address.
+    async fn server_http(&self, address: &str, request: Request) -> Result<Response, Error>;
 
     /// Forwards a request to a node's agent, through the server that has the session with the node.
     ///

@@ -173,13 +173,13 @@ async fn bytes_response(mut content: ByteStream) -> Result<Response, Error> {
 }
 
 /// The data of frames, without the framing.
-fn plain_response(frames: FrameStream) -> Response {
+pub(super) fn plain_response(frames: FrameStream) -> Response {
     let bytes = frames.map(|frame| frame.map(|frame| frame.data.0));
     streamed(Body::from_stream(bytes), "text/plain; charset=utf-8")
 }
 
 /// Frames as consecutive JSON objects, with a heartbeat after each idle second.
-fn frames_response(frames: FrameStream) -> Response {
+pub(super) fn frames_response(frames: FrameStream) -> Response {
     streamed(Body::from_stream(with_heartbeats(frames)), "application/json")
 }
 

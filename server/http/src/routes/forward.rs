@@ -7,12 +7,15 @@ use orch_model::{AllocId, NodeId};
 
 use crate::call::{Call, Shared};
 use crate::control::{Consistency, ControlPlane};
-use crate::error::Error;
+use crate::error::{Error, Kind};
 use crate::local::LocalNode;
 use crate::{Request, Response, ids};
 
 /// Marks requests that a server has forwarded, which prevents forwarding loops.
 pub const FORWARDED: HeaderName = HeaderName::from_static("x-orch-forwarded");
+
+/// More servers than a request passes on its way to a node.
+const TOO_MANY_HOPS: usize = 4;
 
 /// Result of routing a request to the agent that serves it.
 pub(crate) enum Routed {
@@ -60,7 +63,7 @@ pub(crate) async fn for_node(call: Call) -> Result<Routed, Error> {
     }
 }
 
-/// Result of routing a request to the leader.
+/// Result of routing a request to the leader, or to another agent that it names.
 pub(crate) enum Answerer {
     /// This server can.
     Here(Call),
@@ -93,15 +96,31 @@ async fn ask_leader(call: Call) -> Result<Answerer, Error> {
     upgrades.forward(lease, call.into_request(), send).await.map(Answerer::Forwarded)
 }
 
+/// Forwards a request to the server with this RPC address.
+pub(crate) async fn ask_server(call: Call, address: &str) -> Result<Answerer, Error> {
+    let control = Arc::clone(call.agent.control()?);
+    let (upgrades, lease) = (call.upgrades.clone(), Some(call.lease()));
+    let send = |mut request: Request| {
+        request.headers_mut().insert(FORWARDED, HeaderValue::from_static("1"));
+        control.server_http(address, request)
+    };
+    upgrades.forward(lease, call.into_request(), send).await.map(Answerer::Forwarded)
+}
+
 async fn tunnel_call(call: Call) -> Result<Routed, Error> {
     let shared = Arc::clone(&call.shared);
     tunnel(&shared, call.into_request()).await.map(Routed::Forwarded)
 }
 
-async fn forward_to_node(control: &dyn ControlPlane, node: NodeId, call: Call) -> Result<Routed, Error> {
+async fn forward_to_node(control: &dyn ControlPlane, node: NodeId, mut call: Call) -> Result<Routed, Error> {
+    // A client sends requests for routes that it does not know back to a server.
+    if call.request_mut().headers().get_all(FORWARDED).iter().count() >= TOO_MANY_HOPS {
+        let message = format!("node {node} does not know this request: run a newer orch on it");
+        return Err(Error::new(Kind::NotImplemented, message));
+    }
     let (upgrades, lease) = (call.upgrades.clone(), Some(call.lease()));
     let send = |mut request: Request| {
-        request.headers_mut().insert(FORWARDED, HeaderValue::from_static("1"));
+        request.headers_mut().append(FORWARDED, HeaderValue::from_static("1"));
         control.node_http(node, request)
     };
     let response = upgrades.forward(lease, call.into_request(), send).await?;

@@ -32,6 +32,7 @@ mod job_statuses;
 mod jobs;
 mod keyring;
 mod metrics;
+mod monitor;
 mod namespaces;
 mod nodes;
 mod operator;
@@ -94,7 +95,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Services", vec![services::routes()]),
         section("Events", vec![events::routes()]),
         section("Volumes", vec![volumes::routes()]),
-        section("Agents and servers", vec![agent::routes(), metrics::routes(), status::routes()]),
+        section("Agents and servers", vec![agent::routes(), monitor::routes(), metrics::routes(), status::routes()]),
         section("Operation", vec![overview::routes(), operator::routes(), keyring::routes(), certificates::routes()]),
         section("Search and description", vec![search::routes(), fuzzy_search::routes(), description::routes()]),
     ]

@@ -63,7 +63,8 @@ async fn the_typed_client_understands_every_read() {
     assert_eq!(client.leader().await.unwrap(), "127.0.0.1:4647");
     assert_eq!(client.peers().await.unwrap().len(), 1);
     assert_eq!(client.regions().await.unwrap(), ["global"]);
-    assert!(client.raft_configuration(true).await.unwrap().servers.is_empty());
+    assert_eq!(client.raft_configuration(true).await.unwrap().servers.len(), 2);
+    assert!(!client.autopilot_health().await.unwrap().healthy);
     assert_eq!(client.scheduler_configuration().await.unwrap().scheduler_config.scheduler_algorithm, "binpack");
     let deployment = uuid(500).to_string();
     assert_eq!(client.deployments(&plain).await.unwrap().0[0].id, deployment);

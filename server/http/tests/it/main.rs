@@ -22,6 +22,7 @@ mod job_logs;
 mod job_statuses;
 mod logins;
 mod malformed;
+mod monitor;
 mod namespaces_and_pools;
 mod older_servers;
 mod operator;
@@ -108,6 +109,7 @@ fn agent(control: Option<Arc<Servers>>, local: Option<Arc<FakeNode>>, metrics: O
         local: local.map(|local| local as Arc<dyn LocalNode>),
         info,
         metrics,
+        log: None,
         audit: None,
         parse_job: Arc::new(|request| match request.job_hcl.as_str() {
             "job \"web\" {}" => Ok(Job { id: "web".into(), ..Job::default() }),

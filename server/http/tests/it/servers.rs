@@ -352,7 +352,13 @@ impl Backups for Servers {
 #[async_trait]
 impl ServerMembership for Servers {
     async fn raft_configuration(&self, _: Consistency) -> Result<RaftConfiguration, Error> {
-        Ok(RaftConfiguration::default())
+        let server = |id: &str, node: &str| RaftServer { id: id.into(), node: node.into(), ..RaftServer::default() };
+        let address = self.leader.map(|leader| leader.to_string()).unwrap_or_default();
+        let leader = RaftServer { leader: true, address, ..server("1", "one.global") };
+        Ok(RaftConfiguration { servers: vec![leader, server("2", "two.global")], index: 1 })
+    }
+    fn autopilot_health(&self) -> Result<AutopilotHealth, Error> {
+        Ok(AutopilotHealth { healthy: false, leader: self.server_id(), ..AutopilotHealth::default() })
     }
     async fn remove_peer(&self, _: &str) -> Result<(), Error> {
         Ok(())
@@ -386,6 +392,12 @@ impl Forwarding for Servers {
     }
     async fn leader_http(&self, request: Request) -> Result<Response, Error> {
         ask(self.leader.ok_or_else(Error::no_leader)?, request).await
+    }
+    fn server_id(&self) -> String {
+        if self.leads() { "1" } else { "2" }.into()
+    }
+    async fn server_http(&self, address: &str, request: Request) -> Result<Response, Error> {
+        ask(address.parse().unwrap(), request).await
     }
     async fn node_http(&self, node: NodeId, request: Request) -> Result<Response, Error> {
         if self.state().node(&node).is_none() {
