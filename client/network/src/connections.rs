@@ -4,10 +4,12 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use netlink_packet_core::{DefaultNla, Emitable, NLA_F_NESTED};
 use netlink_packet_netfilter::conntrack::{ConntrackAttribute, ConntrackMessage, IPTuple, ProtoTuple, Protocol, Tuple};
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
+use parking_lot::Mutex;
 
 use crate::PortForward;
 use crate::netlink::Netlink;
@@ -18,7 +20,7 @@ pub(crate) fn forget(address: IpAddr) -> io::Result<()> {
 }
 
 /// Deletes stale conntrack entries of UDP flows to forwarded ports, such as flows that began before their rule existed.
-pub(crate) fn forget_stale(ports: &[PortForward]) -> io::Result<()> {
+fn forget_stale(ports: &[PortForward]) -> io::Result<()> {
     let is_stale = |original: &[Tuple], reply: &[Tuple]| {
         let leads_elsewhere = |port: &PortForward| {
             is_udp_to(original, port.from) && !has_address(reply, &IPTuple::SourceAddress(port.to.ip()))
@@ -27,6 +29,38 @@ pub(crate) fn forget_stale(ports: &[PortForward]) -> io::Result<()> {
     };
     let families = [true, false].map(|is_ipv4| ports.iter().find(|port| port.from.is_ipv4() == is_ipv4));
     families.into_iter().flatten().try_for_each(|port| delete(port.from.ip(), list_udp(), is_stale))
+}
+
+/// Runs [`forget_stale`] on a thread: the kernel walks its whole table, which takes longer than the rest of a network's set-up.
+#[derive(Debug, Default)]
+pub(crate) struct FlowSweeper {
+    /// Ports for the thread's next round; `None` while there is no thread.
+    waiting: Arc<Mutex<Option<Vec<PortForward>>>>,
+}
+
+impl FlowSweeper {
+    /// Failures are ignored, because new flows work in any case.
+    pub(crate) fn sweep(&self, ports: Vec<PortForward>) {
+        let mut waiting = self.waiting.lock();
+        if let Some(next) = &mut *waiting {
+            next.extend(ports);
+        } else if !ports.is_empty() {
+            let shared = Arc::clone(&self.waiting);
+            let run = move || {
+                while let Some(ports) = next_round(&shared) {
+                    drop(forget_stale(&ports));
+                }
+            };
+            *waiting = std::thread::Builder::new().name("udp-flows".into()).spawn(run).is_ok().then_some(ports);
+        }
+    }
+}
+
+fn next_round(waiting: &Mutex<Option<Vec<PortForward>>>) -> Option<Vec<PortForward>> {
+    let mut waiting = waiting.lock();
+    let ports = waiting.take().filter(|ports| !ports.is_empty())?;
+    *waiting = Some(Vec::new());
+    Some(ports)
 }
 
 /// Asks for the UDP flows alone: the whole list is long on a busy node. Kernels before 5.8 ignore the filter.

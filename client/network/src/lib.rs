@@ -31,6 +31,7 @@ pub use ipnet::Ipv6Net;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use self::connections::FlowSweeper;
 use self::links::{add_address, add_bridge, add_pair, index_of, reflect, set_up};
 use self::netlink::Netlink;
 use self::table::Table;
@@ -130,6 +131,7 @@ pub struct Bridge {
     subnet: Subnet,
     subnet_ipv6: Option<Ipv6Net>,
     state: Mutex<State>,
+    flows: FlowSweeper,
 }
 
 #[derive(Debug, Default)]
@@ -158,7 +160,7 @@ impl State {
 
 impl Bridge {
     pub fn new(name: String, subnet: Subnet) -> Self {
-        Self { name, subnet, subnet_ipv6: None, state: Mutex::default() }
+        Self { name, subnet, subnet_ipv6: None, state: Mutex::default(), flows: FlowSweeper::default() }
     }
 
     /// Gives allocations IPv6 addresses, too. The smaller of both networks limits their number.
@@ -313,8 +315,7 @@ impl Bridge {
         state.table_owner = None;
         let rebuilt = self.table().rebuild_protected(&ports);
         state.table_owner = Some(rebuilt.map_err(failed(format!("write the packet filter table {}", self.name)))?);
-        // New flows work in any case.
-        drop(connections::forget_stale(&ports));
+        self.flows.sweep(ports);
         Ok(())
     }
 
@@ -348,10 +349,7 @@ impl Bridge {
             return Err(failed(format!("connect allocation {id} to the bridge {}", self.name))(error));
         }
         state.attached.insert(id.to_owned(), attachment.clone());
-        // Listing flows takes milliseconds, for which other allocations need not wait.
-        drop(state);
-        // New flows work in any case.
-        drop(connections::forget_stale(&ports));
+        self.flows.sweep(ports);
         Ok(attachment)
     }
 

@@ -239,9 +239,9 @@ fn a_udp_flow_that_began_before_its_port_was_forwarded_reaches_the_allocation() 
     let bind = |path: &Path| inside(path, || UdpSocket::bind("0.0.0.0:8125").unwrap()).join().unwrap();
     let sender = bind(&machine.neighbour);
     let arrives_at = |receiver: UdpSocket| {
-        receiver.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
-        sender.send_to(b"1", port).unwrap();
-        receiver.recv(&mut [0]).is_ok()
+        // A steady sender, for up to ten seconds.
+        receiver.set_read_timeout(Some(Duration::from_millis(10))).unwrap();
+        (0..1000).any(|_| sender.send_to(b"1", port).is_ok() && receiver.recv(&mut [0]).is_ok())
     };
     assert!(arrives_at(UdpSocket::bind(port).unwrap()), "the flow is tracked as one to the host");
     namespace::create(&statsd).unwrap();
