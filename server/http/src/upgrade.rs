@@ -22,6 +22,9 @@ use crate::{Body, Request, Response, hop, limits};
 /// A client's websocket.
 pub(crate) type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
+/// The subprotocol that is chosen if a browser offers its token as another. The token is never sent back.
+const SUBPROTOCOL: &str = "orch";
+
 /// The upgraded connections of an agent. They end when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Upgrades {
@@ -113,6 +116,7 @@ impl Upgrades {
 pub(crate) struct Upgrade {
     protocol: &'static str,
     accept: Option<HeaderValue>,
+    has_subprotocol: bool,
     caller: OnUpgrade,
 }
 
@@ -128,6 +132,8 @@ impl Upgrade {
         let key = key.ok_or_else(|| Error::invalid("the header Sec-WebSocket-Key is missing"))?;
         let accept = HeaderValue::try_from(derive_accept_key(key.as_bytes()));
         upgrade.accept = Some(accept.map_err(|error| Error::internal(error.to_string()))?);
+        let offered = request.headers().get(header::SEC_WEBSOCKET_PROTOCOL).and_then(|value| value.to_str().ok());
+        upgrade.has_subprotocol = offered.is_some_and(|offered| offered.split(',').any(|it| it.trim() == SUBPROTOCOL));
         Ok(upgrade)
     }
 
@@ -145,7 +151,7 @@ impl Upgrade {
             return Err(Error::invalid(format!("this path speaks {protocol}: ask for an upgrade to it by HTTP/1.1")));
         }
         let caller = request.extensions_mut().remove::<OnUpgrade>().ok_or_else(not_upgradable)?;
-        Ok(Self { protocol, accept: None, caller })
+        Ok(Self { protocol, accept: None, has_subprotocol: false, caller })
     }
 
     /// The 101 response, and the connection, which is available once the response has been sent.
@@ -157,6 +163,9 @@ impl Upgrade {
         headers.insert(header::UPGRADE, HeaderValue::from_static(self.protocol));
         if let Some(accept) = self.accept {
             headers.insert(header::SEC_WEBSOCKET_ACCEPT, accept);
+        }
+        if self.has_subprotocol {
+            headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(SUBPROTOCOL));
         }
         (response, self.caller)
     }

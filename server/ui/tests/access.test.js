@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { generateKeyPairSync, sign } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
-import { agent, api, browse, inspect } from "./harness.js";
+import { agent, api, browse, eventually, inspect, orch, runJob } from "./harness.js";
 
 /** @import {Page} from "playwright-core" */
 
@@ -200,4 +200,28 @@ browse("policies, roles, tokens and namespaces are created, edited and deleted",
   assert.deepEqual([Quota, Meta], ["small", { owner: "ann" }]);
   await follow(page, "Quotas");
   await page.getByRole("row").filter({ hasText: "small" }).getByText("of 2 GiB").waitFor();
+});
+
+browse("`orch ui -authenticate` signs in once, and a terminal gets the token", async (page) => {
+  await runJob(`job "web" {
+    task "app" {
+      driver = "raw_exec"
+      config {
+        command = "sleep"
+        args    = ["300"]
+      }
+    }
+  }`);
+  await eventually("the task runs", async () => (await api("/job/web/allocations"))[0]?.ClientStatus === "running");
+  const address = (await orch(["ui", "-authenticate", "-show-url", "web"])).trim().replace("URL for web UI: ", "");
+  await page.goto(address);
+  await heading(page, "web");
+  assert.equal(page.url(), `${agent}/ui/jobs/web@default`);
+  const other = await page.context().newPage();
+  await other.goto("exec/web?namespace=default");
+  await other.getByText("connected", { exact: true }).waitFor();
+  await other.keyboard.type("echo in-$NOMAD_TASK_NAME\n");
+  await other.getByText("in-app").waitFor();
+  await other.goto(address);
+  await other.getByText("The link cannot sign you in").waitFor();
 });

@@ -39,8 +39,10 @@ async function refusal(route, params) {
  */
 export function runCommand(terminal, { alloc, task, command, signal, onOutput }) {
   const route = path`/client/allocation/${alloc}/exec`;
-  const params = { task, command: JSON.stringify(splitWords(command)), tty: true, ws_handshake: true };
-  const socket = new WebSocket(location.origin.replace("http", "ws") + apiUrl(route, params));
+  const params = { task, command: JSON.stringify(splitWords(command)), tty: true };
+  // The only way for a browser to put a token into the request.
+  const protocols = token.peek() ? ["orch", `orch.token.${token.peek()}`] : [];
+  const socket = new WebSocket(location.origin.replace("http", "ws") + apiUrl(route, params), protocols);
   let [hasOpened, hasInput, backlog] = [false, false, 0];
   /** @type {number | undefined} */
   let exitCode;
@@ -60,7 +62,6 @@ export function runCommand(terminal, { alloc, task, command, signal, onOutput })
   signal.onabort = () => ((socket.onmessage = null), socket.close());
   socket.onopen = () => {
     hasOpened = true;
-    send({ version: 1, auth_token: token.peek() });
     sendSize();
   };
   socket.onmessage = ({ data }) => {
