@@ -18,7 +18,7 @@ use crate::error::{Error, Kind};
 use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
 use crate::query;
-use crate::route::{Access, Param, Route, flag, number};
+use crate::route::{Access, Param, Route, flag, number, text};
 use crate::routes::forward::{Answerer, to_keyring};
 
 const CHECK: Param = number("cas", "Only if the variable was last written at this index; 0: if it does not exist");
@@ -28,6 +28,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/vars", Access::Variable(VariableCapability::List), "List variables, without their items", all)
             .lists::<Variable>(),
         Route::get("/v1/var/{path*}", Access::Variable(VariableCapability::Read), "Read a variable", read_variable)
+            .params(&[text("item", "Only this item; default: all")])
             .reads::<Variable>(),
         Route::put(
             "/v1/var/{path*}",
@@ -87,7 +88,9 @@ async fn read_variable(call: Call, path: String) -> Result<Response, Error> {
     let control = call.agent.control()?;
     query::object(&call, &[Scope::Variable(namespace.clone(), path.clone())], |view| {
         let stored = view.variable(&namespace, &path).ok_or_else(|| Error::not_found("variable not found"))?;
-        opened(&**control, stored)
+        let (mut variable, wanted) = (opened(&**control, stored)?, call.params.get("item"));
+        variable.items.retain(|key, _| wanted.is_empty() || key == wanted);
+        Ok(variable)
     })
     .await
 }

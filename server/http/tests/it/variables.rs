@@ -42,6 +42,13 @@ async fn a_variable_is_written_with_check_and_set() {
 }
 
 #[tokio::test]
+async fn one_item_is_read_without_the_others() {
+    let router = router(Some(Servers::new()), None);
+    put(&router, "/v1/var/site", r#"{"Items":{"certificate":"public","key":"secret"}}"#).await;
+    assert_eq!(get(&router, "/v1/var/site?item=certificate").await.json()["Items"], json!({ "certificate": "public" }));
+}
+
+#[tokio::test]
 async fn invalid_variables_are_refused() {
     let router = router(Some(Servers::new()), None);
     let items = r#"{"Items":{"a":"b"}}"#;

@@ -16,8 +16,8 @@ import { readCertificate } from "./x509.js";
 const FOLDER = "ingress/certificates/";
 const DAY_MS = 86_400_000;
 
-/** @param {Variable} variable The answer also has the private key, which is dropped here. */
-const open = (variable) => get(variableRoute(variable.Path), { stale: true }).then(
+/** @param {Variable} variable Its private key stays on the server. */
+const open = (variable) => get(variableRoute(variable.Path), { stale: true, item: "certificate" }).then(
   (/** @type {Variable} */ { Items }) => ({ variable, found: readCertificate(Items?.certificate ?? ""), problem: "It has no certificate in PEM" }),
   (/** @type {Error} */ error) => ({ variable, problem: error.message }),
 );
