@@ -1,6 +1,7 @@
 // Prepares the files of the web UI for the binary. Usage: node bundle.js DIRECTORY, in which the libraries are installed.
 //
-// Each module in `web/lib` becomes one file with the libraries that it exports. Our own files stay as they are.
+// Each module in `web/lib` becomes one file with the libraries that it exports. Our own files stay
+// apart, and only lose their comments and long names.
 import { createHash } from "node:crypto";
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
@@ -33,7 +34,11 @@ function licence(directory) {
 /** @type {Map<string, Uint8Array>} */
 const files = new Map();
 for (const path of filesBelow("web")) {
-  if (!path.startsWith("web/lib/") && !path.endsWith(".d.ts")) files.set(relative("web", path), readFileSync(path));
+  if (path.startsWith("web/lib/") || path.endsWith(".d.ts")) continue;
+  const loader = path.endsWith(".js") ? "js" : path.endsWith(".css") ? "css" : null;
+  const source = readFileSync(path);
+  const options = /** @type {const} */ ({ minify: true, charset: "utf8", format: loader === "js" ? "esm" : undefined, sourcefile: path });
+  files.set(relative("web", path), loader ? Buffer.from(esbuild.transformSync(source, { ...options, loader }).code) : source);
 }
 
 // Copied, so that imports resolve to the installed libraries and not to those of a checkout's own `npm ci`.

@@ -49,7 +49,7 @@ function connect() {
 }
 
 const hub = connect();
-hub.onmessage = ({ data }) => receive(data);
+hub.onmessage = (/** @type {MessageEvent<FromHub>} */ { data }) => receive(data);
 /** @type {(message: ToHub) => void} */
 const send = (message) => hub.postMessage(message);
 
