@@ -52,6 +52,7 @@ const EXPECTED: &[&str] = &[
     "run",
     "plan",
     "stop",
+    "top",
     "ui",
     "version",
 ];

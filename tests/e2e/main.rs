@@ -46,6 +46,8 @@ mod service_certificates;
 mod service_variables;
 mod services;
 mod tasks;
+mod top;
+mod ui;
 mod updates;
 mod variables;
 mod vault;

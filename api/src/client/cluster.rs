@@ -10,6 +10,7 @@ use crate::operator::{
     AutopilotHealth, BrakeStatus, RaftConfiguration, SchedulerConfiguration, SchedulerConfigurationResponse,
     SchedulerSetResponse, TransferLeadership,
 };
+use crate::overview::Overview;
 use crate::quota::{QuotaSpec, QuotaUsage};
 use crate::search::{SearchRequest, SearchResponse};
 
@@ -29,6 +30,11 @@ pub struct MonitorRequest {
 }
 
 impl Client {
+    /// The cluster's problems, the health of its jobs, and how full its nodes are.
+    pub async fn overview(&self, options: &QueryOptions) -> Result<(Overview, QueryMeta), Error> {
+        self.get("/v1/orch/overview", options).await
+    }
+
     /// Configuration and statistics of the agent.
     pub async fn agent_self(&self) -> Result<AgentSelf, Error> {
         self.get("/v1/agent/self", &QueryOptions::default()).await.map(|(agent, _)| agent)

@@ -16,6 +16,7 @@ use crate::job::{
     JobStabilityRequest, JobStabilityResponse, JobSubmission, JobSummary, JobTagResponse, JobValidateRequest,
     JobValidateResponse, JobVersionsResponse, PeriodicForceResponse, TagVersionRequest,
 };
+use crate::job_statuses::JobStatusRow;
 use crate::scaling::{JobScaleStatus, ScalingPolicyListStub, ScalingRequest};
 use crate::why::JobReasons;
 
@@ -32,6 +33,11 @@ pub struct DeregisterOptions {
 impl Client {
     pub async fn jobs(&self, options: &QueryOptions) -> Result<(Vec<JobListStub>, QueryMeta), Error> {
         self.get("/v1/jobs", options).await
+    }
+
+    /// Jobs with the state of their allocations; with the parameter `counts=true`, with their health instead.
+    pub async fn job_statuses(&self, options: &QueryOptions) -> Result<(Vec<JobStatusRow>, QueryMeta), Error> {
+        self.get("/v1/jobs/statuses", options).await
     }
 
     /// A job as it is stored.

@@ -26,6 +26,7 @@ mod spec_file;
 mod status;
 mod system;
 mod tls;
+mod top;
 mod ui;
 mod var;
 mod version;
@@ -153,6 +154,8 @@ enum Command {
     },
     /// Show the status of any object by its ID, or list the jobs
     Status(status::StatusArgs),
+    /// Watch jobs, allocations and nodes in the terminal, with log, shell and restart on a key
+    Top,
     /// Open the web UI in a browser
     Ui(ui::UiArgs),
     /// Print a script that completes commands and flags in a shell
@@ -265,6 +268,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Var { command } => var::run(context, command).await,
         Command::Volume { command } => volume::run(context, command).await,
         Command::Status(args) => status::run(context, args).await,
+        Command::Top => top::run(context).await,
         Command::Ui(args) => ui::run(context, args).await,
         Command::Run(args) => job::run::run(context, args).await,
         Command::Plan(args) => job::plan::run(context, args).await,

@@ -1,7 +1,7 @@
 //! Connects the user's terminal to a command that runs inside a task.
 
 mod escape_sequence;
-mod raw_mode;
+pub(crate) mod raw_mode;
 
 use std::io::{self, ErrorKind, IsTerminal as _, Write};
 use std::time::Duration;

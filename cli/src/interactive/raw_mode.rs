@@ -8,13 +8,13 @@ use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetat
 
 /// A terminal in raw mode, which passes on each key as it is pressed. Dropping this restores the old settings.
 #[derive(Debug)]
-pub(super) struct RawMode {
+pub(crate) struct RawMode {
     original: Termios,
 }
 
 impl RawMode {
     /// Puts the terminal of standard input into raw mode.
-    pub(super) fn enter() -> anyhow::Result<Self> {
+    pub(crate) fn enter() -> anyhow::Result<Self> {
         let original = tcgetattr(io::stdin()).context("cannot read the terminal's settings")?;
         let mut raw = original.clone();
         raw.make_raw();
@@ -31,7 +31,7 @@ impl Drop for RawMode {
 }
 
 /// The size of the terminal; `None` without a terminal.
-pub(super) fn size() -> Option<TtySize> {
+pub(crate) fn size() -> Option<TtySize> {
     let size = tcgetwinsize(io::stdout()).or_else(|_| tcgetwinsize(io::stdin())).ok()?;
     let (height, width) = (i64::from(size.ws_row), i64::from(size.ws_col));
     (height > 0 && width > 0).then_some(TtySize { height, width })

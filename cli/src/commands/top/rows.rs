@@ -1,0 +1,142 @@
+//! The lists of `orch top`, read from the agent.
+
+use orch_api::AllocListStub;
+use orch_api::client::{Client, Error, QueryOptions};
+use orch_api::job_statuses::JobStatusRow;
+use orch_api::overview::NodeOverview;
+use orch_model::allocation::TaskRunState;
+
+use crate::output::{ago, mebibytes, short_id};
+
+/// A list is cut after so many rows; the worst jobs and the newest changes come first.
+pub(super) const MAX_ROWS: u32 = 500;
+
+/// One of the lists.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum View {
+    Jobs,
+    /// With the job or node whose allocations these are.
+    Allocations(Option<Row>),
+    Nodes,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Row {
+    pub(super) object: Object,
+    pub(super) id: String,
+    pub(super) name: String,
+    pub(super) namespace: String,
+    /// The word that gives the row its colour.
+    pub(super) state: String,
+    pub(super) cells: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Object {
+    Job,
+    /// With the first task that runs, else the first.
+    Allocation {
+        task: String,
+    },
+    Node,
+}
+
+impl View {
+    pub(super) const fn heading(&self) -> &'static [&'static str] {
+        match self {
+            Self::Jobs => &["Job", "Namespace", "Health", "Running", "Restarts", "Cause"],
+            Self::Allocations(_) => &["ID", "Name", "Status", "Version", "Node", "Restarts", "Changed"],
+            Self::Nodes => &["Node", "Status", "Datacenter", "Pool", "Allocations", "MHz reserved", "Memory reserved"],
+        }
+    }
+
+    pub(super) async fn read(&self, client: &Client) -> Result<Vec<Row>, Error> {
+        let namespace = Some("*".to_owned()).filter(|_| client.config().namespace.is_empty());
+        let options = |params: &[(&str, &str)]| QueryOptions {
+            stale: true,
+            per_page: MAX_ROWS,
+            namespace: namespace.clone(),
+            params: params.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+            ..QueryOptions::default()
+        };
+        Ok(match self {
+            Self::Jobs => {
+                let (jobs, _) = client.job_statuses(&options(&[("counts", "true"), ("sort", "health")])).await?;
+                jobs.into_iter().map(job).collect()
+            }
+            Self::Allocations(owner) => {
+                let mut options = options(&[("sort", "modified")]);
+                let quoted = |text: &str| serde_json::Value::from(text).to_string();
+                match owner {
+                    Some(Row { object: Object::Node, id, .. }) => options.filter = format!("NodeID == {}", quoted(id)),
+                    Some(job) => {
+                        options.filter = format!("JobID == {}", quoted(&job.id));
+                        options.namespace = Some(job.namespace.clone());
+                    }
+                    None => {}
+                }
+                client.allocations(&options).await?.0.into_iter().map(allocation).collect()
+            }
+            Self::Nodes => {
+                let (overview, _) = client.overview(&QueryOptions { per_page: 0, ..options(&[]) }).await?;
+                overview.nodes.unwrap_or_default().into_iter().map(node).collect()
+            }
+        })
+    }
+}
+
+fn job(job: JobStatusRow) -> Row {
+    let state = job.health.map(|health| health.to_string()).unwrap_or_default();
+    let cells = vec![
+        job.id.clone(),
+        job.namespace.clone(),
+        state.clone(),
+        format!("{}/{}", job.counts.map_or(0, |counts| counts.running), job.wanted.unwrap_or(0)),
+        job.restarts.unwrap_or(0).to_string(),
+        job.cause.filter(|cause| !cause.is_empty()).unwrap_or_else(|| "-".to_owned()),
+    ];
+    Row { object: Object::Job, name: job.id.clone(), id: job.id, namespace: job.namespace, state, cells }
+}
+
+fn allocation(alloc: AllocListStub) -> Row {
+    let tasks = &alloc.task_states;
+    let running = tasks.iter().find(|(_, task)| task.state == TaskRunState::Running);
+    let task = running.or_else(|| tasks.iter().next()).map(|(name, _)| name.clone()).unwrap_or_default();
+    let state = alloc.client_status.to_string();
+    let cells = vec![
+        short_id(&alloc.id).to_owned(),
+        alloc.name.clone(),
+        state.clone(),
+        alloc.job_version.to_string(),
+        alloc.node_name.clone(),
+        tasks.values().map(|task| task.restarts).sum::<u64>().to_string(),
+        ago(alloc.modify_time),
+    ];
+    Row {
+        object: Object::Allocation { task },
+        id: alloc.id,
+        name: alloc.name,
+        namespace: alloc.namespace,
+        state,
+        cells,
+    }
+}
+
+fn node(node: NodeOverview) -> Row {
+    let state = match node.status.to_string() {
+        status if status != "ready" => status,
+        _ if node.draining => "draining".to_owned(),
+        _ if !node.eligible => "ineligible".to_owned(),
+        ready => ready,
+    };
+    let cells = vec![
+        node.name.clone(),
+        state.clone(),
+        node.datacenter,
+        node.node_pool,
+        node.allocations.to_string(),
+        format!("{}/{}", node.reserved_cpu, node.cpu),
+        format!("{}/{}", mebibytes(node.reserved_memory_mb), mebibytes(node.memory_mb)),
+    ];
+    Row { object: Object::Node, id: node.id, name: node.name, namespace: String::new(), state, cells }
+}
