@@ -16,6 +16,7 @@ mod resolve;
 mod retry;
 mod views;
 
+mod browser;
 mod command_line;
 mod commands;
 

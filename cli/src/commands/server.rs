@@ -3,6 +3,7 @@
 use anyhow::bail;
 use clap::Subcommand;
 
+use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Table, to_json};
@@ -27,6 +28,8 @@ pub(crate) struct ServerMembersArgs {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    ui: UiFlag,
 }
 
 #[derive(Debug, clap::Args)]
@@ -55,6 +58,7 @@ pub(crate) async fn run(context: &Context, command: ServerCommand) -> CommandRes
 
 pub(crate) async fn members(context: &Context, args: ServerMembersArgs) -> CommandResult {
     let members = context.client.agent_members().await?;
+    args.ui.open(context, Page::Servers);
     if args.json {
         terminal::out(to_json(&members.members)?);
         return Ok(SUCCESS);

@@ -7,6 +7,7 @@ use orch_api::{AllocMetric, AllocResourceUsage, Allocation, Evaluation};
 use orch_model::allocation::ClientStatus;
 
 use super::{checks, target};
+use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{
@@ -30,18 +31,28 @@ pub(crate) struct AllocStatusArgs {
     json: bool,
     #[command(flatten)]
     verbose: Verbose,
+    #[command(flatten)]
+    ui: UiFlag,
 }
 
 impl AllocStatusArgs {
     /// For one allocation, with the defaults of the other options.
     pub(crate) fn of(alloc: &str, verbose: Verbose) -> Self {
-        Self { allocation: Some(alloc.to_owned()), short: false, stats: false, json: false, verbose }
+        Self {
+            allocation: Some(alloc.to_owned()),
+            short: false,
+            stats: false,
+            json: false,
+            ui: UiFlag::default(),
+            verbose,
+        }
     }
 }
 
 pub(crate) async fn run(context: &Context, args: AllocStatusArgs) -> CommandResult {
     let Some(given) = &args.allocation else { return list(context, &args).await };
     let (context, alloc) = target::allocation(context, given, false, None).await?;
+    args.ui.open(&context, Page::Allocation(&alloc.id));
     if args.json {
         terminal::out(to_json(&alloc)?);
         return Ok(SUCCESS);
@@ -116,6 +127,7 @@ fn placement_metrics(metrics: &AllocMetric, style: Style) -> String {
 }
 
 async fn list(context: &Context, args: &AllocStatusArgs) -> CommandResult {
+    args.ui.open(context, Page::Overview);
     let (allocs, _) = context.client.allocations(&QueryOptions::default()).await?;
     if args.json {
         terminal::out(to_json(&allocs)?);

@@ -7,6 +7,7 @@ use orch_api::client::QueryOptions;
 use orch_model::Nanos;
 
 use super::list;
+use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Verbose, to_json};
@@ -28,6 +29,8 @@ pub(crate) struct DeploymentStatusArgs {
     json: bool,
     #[command(flatten)]
     verbose: Verbose,
+    #[command(flatten)]
+    ui: UiFlag,
 }
 
 fn parse_wait(text: &str) -> anyhow::Result<Duration> {
@@ -41,7 +44,14 @@ fn parse_wait(text: &str) -> anyhow::Result<Duration> {
 impl DeploymentStatusArgs {
     /// For one deployment, with the defaults of the other options.
     pub(crate) fn of(deployment: &str, verbose: Verbose) -> Self {
-        Self { deployment: Some(deployment.to_owned()), monitor: false, wait: monitor::WAIT, json: false, verbose }
+        Self {
+            deployment: Some(deployment.to_owned()),
+            monitor: false,
+            wait: monitor::WAIT,
+            json: false,
+            ui: UiFlag::default(),
+            verbose,
+        }
     }
 }
 
@@ -50,10 +60,12 @@ pub(crate) async fn run(context: &Context, args: DeploymentStatusArgs) -> Comman
         if args.monitor {
             bail!("-monitor needs the ID of a deployment");
         }
+        args.ui.open(context, Page::Jobs);
         return list::show(context, &QueryOptions::default(), args.json, args.verbose).await;
     };
     let found = resolve::deployment(context, given).await?;
     let context = context.in_namespace(&found.namespace);
+    args.ui.open(&context, Page::Deployments(&found.job_id));
     if args.monitor {
         return monitor::deployment(&context, &found.id, args.wait, args.verbose).await;
     }

@@ -2,6 +2,7 @@
 
 use orch_api::client::QueryOptions;
 
+use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Table, Verbose, to_json};
@@ -30,6 +31,8 @@ pub(crate) struct EvalListArgs {
     json: bool,
     #[command(flatten)]
     verbose: Verbose,
+    #[command(flatten)]
+    ui: UiFlag,
 }
 
 pub(crate) async fn run(context: &Context, args: EvalListArgs) -> CommandResult {
@@ -42,6 +45,7 @@ pub(crate) async fn run(context: &Context, args: EvalListArgs) -> CommandResult 
         ..QueryOptions::default()
     };
     let (evals, meta) = context.client.evaluations(&options).await?;
+    args.ui.open(context, Page::Evaluations);
     if args.json {
         terminal::out(to_json(&evals)?);
         return Ok(SUCCESS);

@@ -3,6 +3,7 @@
 use orch_api::Evaluation;
 use orch_api::client::QueryOptions;
 
+use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Pairs, Table, Verbose, from_now, time_nanos, to_json};
@@ -21,18 +22,21 @@ pub(crate) struct EvalStatusArgs {
     json: bool,
     #[command(flatten)]
     verbose: Verbose,
+    #[command(flatten)]
+    ui: UiFlag,
 }
 
 impl EvalStatusArgs {
     /// For one evaluation, with the defaults of the other options.
     pub(crate) fn of(eval: &str, verbose: Verbose) -> Self {
-        Self { eval: eval.to_owned(), monitor: false, json: false, verbose }
+        Self { eval: eval.to_owned(), monitor: false, json: false, ui: UiFlag::default(), verbose }
     }
 }
 
 pub(crate) async fn run(context: &Context, args: EvalStatusArgs) -> CommandResult {
     let found = resolve::evaluation(context, &args.eval).await?;
     let context = context.in_namespace(&found.namespace);
+    args.ui.open(&context, Page::Evaluation(&found.id));
     if args.monitor {
         return monitor::rollout(&context, &found.id, args.verbose).await;
     }

@@ -8,6 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use orch_api::job::JobDispatchRequest;
 
 use super::follow;
+use crate::browser::{Page, UiFlag};
 use crate::commands::key_value;
 use crate::context::Context;
 use crate::exit::CommandResult;
@@ -37,6 +38,8 @@ pub(crate) struct JobDispatchArgs {
     detach: bool,
     #[command(flatten)]
     verbose: Verbose,
+    #[command(flatten)]
+    ui: UiFlag,
 }
 
 pub(crate) async fn run(context: &Context, args: JobDispatchArgs) -> CommandResult {
@@ -62,6 +65,7 @@ pub(crate) async fn run(context: &Context, args: JobDispatchArgs) -> CommandResu
         pairs.add("Evaluation ID", args.verbose.id(&response.eval_id));
     }
     terminal::out(pairs.render());
+    args.ui.open(&context, Page::Job(&response.dispatched_job_id));
     if args.detach {
         return Ok(crate::exit::SUCCESS);
     }

@@ -8,6 +8,7 @@ use orch_api::job::JobRegisterRequest;
 
 use super::file::JobFileArgs;
 use super::{follow, print_warnings};
+use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
 use crate::output::{Verbose, from_now, now, time_nanos, to_json};
@@ -37,6 +38,8 @@ pub(crate) struct JobRunArgs {
     preserve_resources: bool,
     #[command(flatten)]
     verbose: Verbose,
+    #[command(flatten)]
+    ui: UiFlag,
 }
 
 pub(crate) async fn run(context: &Context, args: JobRunArgs) -> CommandResult {
@@ -73,6 +76,7 @@ pub(crate) async fn run(context: &Context, args: JobRunArgs) -> CommandResult {
         Err(error) => return Err(error).context("cannot send the job"),
     };
     print_warnings(context.style, &response.warnings);
+    args.ui.open(&context, Page::Job(job.id.as_str()));
     if args.detach || job.is_periodic() || job.is_parameterized() {
         terminal::line("Job registration successful");
         if let Some(next) = job.next_launch(now()) {

@@ -9,6 +9,7 @@ use orch_model::evaluation::EvalStatus;
 use orch_model::job::ReschedulePolicy;
 
 use super::children;
+use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Pairs, Table, Verbose, from_now, now, time_nanos, to_json};
@@ -33,17 +34,27 @@ pub(crate) struct JobStatusArgs {
     json: bool,
     #[command(flatten)]
     verbose: Verbose,
+    #[command(flatten)]
+    ui: UiFlag,
 }
 
 impl JobStatusArgs {
     /// For one job, with the defaults of the other options.
     pub(crate) fn of(job: &str, verbose: Verbose) -> Self {
-        Self { job: Some(job.to_owned()), short: false, evals: false, all_allocs: false, json: false, verbose }
+        Self {
+            job: Some(job.to_owned()),
+            short: false,
+            evals: false,
+            all_allocs: false,
+            json: false,
+            ui: UiFlag::default(),
+            verbose,
+        }
     }
 
     /// For the list of jobs.
     pub(crate) fn list(verbose: Verbose) -> Self {
-        Self { job: None, short: false, evals: false, all_allocs: false, json: false, verbose }
+        Self { job: None, short: false, evals: false, all_allocs: false, json: false, ui: UiFlag::default(), verbose }
     }
 }
 
@@ -55,6 +66,7 @@ pub(crate) async fn run(context: &Context, args: JobStatusArgs) -> CommandResult
 }
 
 async fn list(context: &Context, args: &JobStatusArgs) -> CommandResult {
+    args.ui.open(context, Page::Jobs);
     let (jobs, _) = context.client.jobs(&QueryOptions::default()).await?;
     if args.json {
         terminal::out(to_json(&jobs)?);
@@ -69,6 +81,7 @@ async fn list(context: &Context, args: &JobStatusArgs) -> CommandResult {
 async fn detail(context: &Context, args: &JobStatusArgs, given: &str) -> CommandResult {
     let found = resolve::job(context, given).await?;
     let context = context.in_namespace(&found.namespace);
+    args.ui.open(&context, Page::Job(&found.id));
     let options = QueryOptions::default();
     let (job, _) = context.client.job(&found.id, &options).await?;
     let (allocs, _) = context.client.job_allocations(&found.id, args.all_allocs, &options).await?;

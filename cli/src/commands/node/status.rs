@@ -8,6 +8,7 @@ use orch_api::node::NodeDeviceResource;
 use orch_api::{Allocation, HostStats, Node};
 use orch_model::allocation::ClientStatus;
 
+use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Pairs, Style, Table, Verbose, duration, mebibytes, or_none, size, time, to_json};
@@ -45,6 +46,8 @@ pub(crate) struct NodeStatusArgs {
     json: bool,
     #[command(flatten)]
     verbose: Verbose,
+    #[command(flatten)]
+    ui: UiFlag,
 }
 
 impl NodeStatusArgs {
@@ -60,6 +63,7 @@ impl NodeStatusArgs {
             stats: false,
             filter: String::new(),
             json: false,
+            ui: UiFlag::default(),
             verbose,
         }
     }
@@ -71,6 +75,7 @@ pub(crate) async fn run(context: &Context, args: NodeStatusArgs) -> CommandResul
         None if args.own => resolve::own_node(context).await?,
         None => return list(context, &args).await,
     };
+    args.ui.open(context, Page::Node(&id));
     let (node, _) = context.client.node(&id, &QueryOptions::default()).await?;
     if args.json {
         terminal::out(to_json(&node)?);
@@ -92,6 +97,7 @@ pub(crate) async fn run(context: &Context, args: NodeStatusArgs) -> CommandResul
 }
 
 async fn list(context: &Context, args: &NodeStatusArgs) -> CommandResult {
+    args.ui.open(context, Page::Nodes);
     let params = if args.os { vec![("os".to_owned(), "true".to_owned())] } else { Vec::new() };
     let options = QueryOptions { filter: args.filter.clone(), params, ..QueryOptions::default() };
     let (nodes, _) = context.client.nodes(&options).await?;

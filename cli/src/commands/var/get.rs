@@ -6,6 +6,7 @@ use anyhow::{Context as _, bail};
 use orch_api::client::QueryOptions;
 
 use super::{Format, render, spec};
+use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::terminal;
@@ -20,6 +21,8 @@ pub(crate) struct VarGetArgs {
     /// Format of the output [default: table on a terminal, else json]
     #[arg(long, value_name = "format")]
     out: Option<Format>,
+    #[command(flatten)]
+    ui: UiFlag,
 }
 
 pub(super) async fn run(context: &Context, args: VarGetArgs) -> CommandResult {
@@ -29,6 +32,7 @@ pub(super) async fn run(context: &Context, args: VarGetArgs) -> CommandResult {
         Err(error) if error.is_not_found() => bail!("variable {path:?} not found: `orch var list` shows all paths"),
         found => found?,
     };
+    args.ui.open(&context, Page::Variable(&path));
     if let Some(key) = args.item {
         let value = variable.items.get(&key);
         terminal::line(value.with_context(|| format!("variable {path:?} does not contain the item {key:?}"))?);

@@ -3,6 +3,7 @@
 use clap::ValueEnum;
 use orch_api::client::QueryOptions;
 
+use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Table, time_nanos, to_json};
@@ -33,10 +34,13 @@ pub(crate) struct VarListArgs {
     /// Token of the page, from the end of the previous one
     #[arg(long, value_name = "token", default_value = "", hide_default_value = true)]
     page_token: String,
+    #[command(flatten)]
+    ui: UiFlag,
 }
 
 pub(super) async fn run(context: &Context, args: VarListArgs) -> CommandResult {
-    let VarListArgs { prefix, out, filter, per_page, page_token: next_token } = args;
+    let VarListArgs { prefix, out, filter, per_page, page_token: next_token, ui } = args;
+    ui.open(context, Page::Variables(&prefix));
     let options = QueryOptions { prefix, filter, per_page, next_token, ..QueryOptions::default() };
     let (variables, meta) = context.client.variables(&options).await?;
     match out {

@@ -9,6 +9,7 @@ use orch_api::client::{Error, QueryOptions, VariableWritten};
 
 use super::spec::{self, SpecFormat};
 use super::{Format, conflict, render};
+use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
 use crate::terminal;
@@ -36,6 +37,8 @@ pub(crate) struct VarPutArgs {
     /// Keep the items that are not given, and remove those given as key=
     #[arg(long, conflicts_with = "force")]
     merge: bool,
+    #[command(flatten)]
+    ui: UiFlag,
 }
 
 /// Attempts of `-merge` while others write the same variable.
@@ -59,6 +62,7 @@ pub(super) async fn run(context: &Context, args: VarPutArgs) -> CommandResult {
             return Ok(FAILURE);
         }
     };
+    args.ui.open(&context, Page::Variable(&written.path));
     let keys = replaced.iter().flat_map(|replaced| replaced.items.keys());
     let dropped: Vec<_> = keys.filter(|key| !variable.items.contains_key(*key)).collect();
     if !dropped.is_empty() {
@@ -169,6 +173,7 @@ mod tests {
 
     fn parsed(target: &str, items: &[&str]) -> anyhow::Result<Variable> {
         variable_of(&VarPutArgs {
+            ui: UiFlag::default(),
             target: target.into(),
             items: items.iter().map(|item| (*item).to_owned()).collect(),
             input: None,
