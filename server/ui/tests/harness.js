@@ -24,15 +24,15 @@ const browser = await chromium.launch({
 after(() => browser.close());
 
 /**
- * Runs the command line, and returns its output.
+ * Runs the command line, and returns its output. With `browser`, which is the program for `-ui`, its messages instead.
  * @param {string[]} words
- * @param {{input?: string, token?: string}} [options]
+ * @param {{input?: string, token?: string, browser?: string}} [options]
  * @returns {Promise<string>}
  */
-export const orch = (words, { input = "", token } = {}) =>
+export const orch = (words, { input = "", token, browser: BROWSER } = {}) =>
   new Promise((resolve, reject) => {
-    const options = { env: { ...process.env, ...(token && { ORCH_TOKEN: token }) } };
-    const child = execFile(env("ORCH_BIN"), words, options, (error, output) => (error ? reject(error) : resolve(output)));
+    const options = { env: { ...process.env, BROWSER, ...(token && { ORCH_TOKEN: token }) } };
+    const child = execFile(env("ORCH_BIN"), words, options, (error, output, messages) => (error ? reject(error) : resolve(BROWSER ? messages : output)));
     child.stdin?.on("error", () => {}).end(input);
   });
 

@@ -1,0 +1,169 @@
+// The overview, the list of jobs, the palette and the keys.
+import assert from "node:assert/strict";
+import { fileURLToPath } from "node:url";
+import { agent, api, browse, eventually, inspect, orch, runJob } from "./harness.js";
+
+/** @import {Page} from "playwright-core" */
+
+const MARKUP = "<img src=x onerror=alert(1)>";
+
+/** @type {(id: string, script: string, more?: {task?: string, group?: string, memory?: number}) => string} */
+const job = (id, script, { task = "", group = "", memory = 16 } = {}) => `job ${JSON.stringify(id)} {
+  group "main" {
+    restart {
+      attempts = 1
+      delay    = "1h"
+      interval = "24h"
+    }
+    update { min_healthy_time = "0s" }
+    ${group}
+    task "app" {
+      driver = "raw_exec"
+      config {
+        command = "sh"
+        args    = ["-c", ${JSON.stringify(script)}]
+      }
+      resources {
+        cpu    = 10
+        memory = ${memory}
+      }
+      ${task}
+    }
+  }
+}`;
+
+const FAILING_CHECK = `network {
+  port "http" {}
+}
+service {
+  provider = "nomad"
+  name     = "shop"
+  port     = "http"
+  check {
+    type     = "http"
+    path     = "/helth"
+    interval = "1s"
+    timeout  = "1s"
+  }
+}`;
+const MISSING_VARIABLE = `template {
+  destination = "local/password"
+  data        = "{{ with nomadVar \\"nomad/jobs/billing\\" }}{{ .password }}{{ end }}"
+}`;
+
+/** @type {(page: Page, name: string) => import("playwright-core").Locator} */
+const problem = (page, name) =>
+  page.getByRole("region", { name: "What needs you" }).getByRole("listitem").filter({ has: page.getByRole("link", { name, exact: true }) });
+/** @type {(page: Page, name: string) => import("playwright-core").Locator} */
+const row = (page, name) => page.getByRole("row").filter({ has: page.getByRole("link", { name, exact: true }) });
+
+browse("an empty cluster offers a first job, and shows one as soon as it runs", async (page) => {
+  await page.goto("/");
+  await page.getByRole("link", { name: "Run a first job" }).waitFor();
+  await inspect(page, "overview-empty");
+  await runJob(job("web", "exec sleep 900", { group: "count = 2" }));
+  await page.getByText("Nothing needs you").waitFor();
+  await page.getByText("2 allocations running").waitFor();
+});
+
+browse("the first page names the cause of each trouble, and the log is one click away", async (page) => {
+  await page.goto("");
+  await Promise.all([
+    runJob(job("mailer", `echo 'fatal: ${MARKUP}' >&2; exit 3`)),
+    runJob(job("reports", "exec sleep 900", { memory: 4_000_000 })),
+    runJob(job("billing", "exec sleep 900", { task: MISSING_VARIABLE })),
+    runJob(job("resizer", "exec tail /dev/zero")),
+    runJob(job("shop", "exec python3 -m http.server -d local -b $NOMAD_IP_http $NOMAD_PORT_http", { group: FAILING_CHECK, memory: 64 })),
+  ]);
+  await problem(page, "mailer").getByText(/exit.* 3/i).waitFor();
+  await problem(page, "reports").getByText(/memory/).waitFor();
+  await problem(page, "billing").getByText("nomad/jobs/billing").first().waitFor();
+  await problem(page, "resizer").getByText("OOM killed at 16 MiB").waitFor();
+  await problem(page, "shop").getByText(/helth.*404/).waitFor();
+  await inspect(page, "overview");
+  await page.getByRole("link", { name: "Log of mailer" }).click();
+  await page.getByText(`fatal: ${MARKUP}`).waitFor();
+});
+
+browse("jobs are filtered and sorted in the address, and opened by keyboard", async (page) => {
+  await page.goto("jobs");
+  await row(page, "web").getByText("2 / 2").waitFor();
+  await inspect(page, "jobs");
+  await page.getByRole("button", { name: "Job", exact: true }).click();
+  await page.locator("tbody tr").first().getByRole("link", { name: "billing", exact: true }).waitFor();
+  await page.keyboard.press("Shift+F");
+  await page.keyboard.type("we healthy");
+  await row(page, "billing").waitFor({ state: "detached" });
+  await page.waitForURL("**/jobs?sort=name&search=we+healthy");
+  await page.keyboard.press("Escape");
+  await eventually("one row is left", async () => (await page.locator("tbody tr").count()) === 1);
+  await page.keyboard.press("j");
+  await page.keyboard.press("Enter");
+  await page.getByRole("heading", { name: "web", level: 1 }).waitFor();
+  await page.keyboard.type("gc");
+  await page.getByRole("heading", { name: "Nodes", level: 1 }).waitFor();
+  await page.goto(`jobs?filter=${encodeURIComponent('ID == "none"')}`);
+  await page.getByText("The filter hides all jobs").waitFor();
+});
+
+browse("the palette finds an allocation by its ID, and stops a job only after asking", async (page) => {
+  const [{ ID }] = await api("/job/web/allocations");
+  await page.goto("jobs");
+  await row(page, "web").waitFor();
+  await page.keyboard.press("Control+k");
+  await page.getByRole("combobox", { name: "Find anything" }).fill(ID.slice(0, 7));
+  await page.getByRole("option", { name: ID.slice(0, 8) }).waitFor();
+  await page.keyboard.press("Enter");
+  await page.waitForURL(`**/allocations/${ID}`);
+  await page.keyboard.press("/");
+  await page.getByRole("combobox", { name: "Find anything" }).fill("stop repo");
+  await page.getByRole("option", { name: "Stop reports" }).waitFor();
+  await inspect(page, "palette");
+  await page.keyboard.press("Enter");
+  await page.getByRole("button", { name: "Cancel" }).and(page.locator(":focus")).waitFor();
+  assert.equal((await api("/job/reports")).Stop, false);
+  await page.getByRole("dialog").getByRole("button", { name: /^Stop/ }).click();
+  await eventually("the job is stopped", async () => (await api("/job/reports")).Stop);
+});
+
+browse("`orch ui` names the page of a job, whose ID stays text", async (page) => {
+  const id = "<b>a/b@c?</b>";
+  await runJob(job(id, "exec sleep 900", { group: "count = 0" }));
+  const address = (await orch(["ui", "-show-url", "<b>"])).trim().replace("URL for web UI: ", "");
+  assert(address.startsWith(`${agent}/ui/jobs/`), address);
+  await page.goto(address);
+  await page.getByRole("heading", { name: id, level: 1 }).waitFor();
+  await page.getByRole("navigation", { name: "Main" }).getByRole("link", { name: "Jobs" }).click();
+  await row(page, id).waitFor();
+  const shown = await orch(["job", "status", "-ui", id], { browser: "/missing" });
+  assert(shown.includes(`Open this address: ${address}`), shown);
+  await page.goto("no/such/page");
+  await page.getByText("There is no page at this address").waitFor();
+});
+
+// A browser has six connections to one host, for all its tabs.
+browse("seven tabs follow the cluster", async (page) => {
+  const tabs = [page];
+  while (tabs.length < 7) tabs.push(await page.context().newPage());
+  for (const tab of tabs) await tab.goto("jobs?search=late").then(() => tab.getByText("The filter hides all jobs").waitFor());
+  await runJob(job("late", "exec sleep 900"));
+  for (const tab of tabs) await row(tab, "late").waitFor();
+});
+
+browse("a browser without shared workers follows the cluster too", async (page) => {
+  await page.addInitScript(() => Reflect.deleteProperty(globalThis, "SharedWorker"));
+  await page.goto("jobs");
+  await row(page, "late").getByText("healthy").waitFor();
+  await orch(["job", "stop", "-detach", "late"]);
+  await row(page, "late").getByText("stopped").waitFor();
+});
+
+browse("the examples of the demo are a failure and a periodic job", async (page) => {
+  for (const name of ["broken", "clock"]) await orch(["job", "run", "-detach", fileURLToPath(new URL(`../../../examples/${name}.hcl`, import.meta.url))]);
+  await orch(["job", "periodic", "force", "-detach", "clock"]);
+  await page.goto("jobs?search=clock&children=true");
+  await page.getByRole("row").filter({ hasText: "clock/periodic-" }).getByText("complete").first().waitFor();
+  await page.goto("");
+  await page.getByRole("link", { name: "Log of broken" }).click();
+  await page.getByText("fatal: SMTP_HOST is not set").first().waitFor();
+});

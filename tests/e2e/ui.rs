@@ -1,0 +1,111 @@
+//! The web UI in a real browser. Each test starts agents, and runs a file of `server/ui/tests` against them.
+
+use std::path::Path;
+use std::process::Command;
+
+use orch_tests::cli::binary;
+use orch_tests::{Agent, Cluster, Role, address};
+
+use super::SOON;
+
+const UI: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../server/ui");
+
+fn dev(cluster: &Cluster, hcl: &str) -> Agent {
+    let mut agent = cluster.agent("dev", address::claim(), Role::Dev, "");
+    agent.configure(hcl);
+    agent.start();
+    agent
+}
+
+/// Runs `NAME.test.js`. Each of its waits has a deadline.
+fn browse(name: &str, cluster: &Cluster, agent: &Agent, variables: &[(&str, String)]) {
+    assert!(Path::new(UI).join("node_modules/playwright-core").exists(), "run `make setup-tests` first");
+    let status = Command::new("node")
+        .arg(format!("{UI}/tests/{name}.test.js"))
+        .env("ORCH_ADDR", format!("http://{}", agent.api().address()))
+        .env("ORCH_BIN", binary())
+        // The browser's profile goes with the cluster, also if the test is killed.
+        .env("TMPDIR", cluster.dir())
+        .envs(variables.iter().cloned())
+        .status()
+        .unwrap();
+    assert!(status.success(), "{name}.test.js failed");
+}
+
+fn on_a_dev_agent(name: &str) {
+    let cluster = Cluster::empty();
+    browse(name, &cluster, &cluster.dev(), &[]);
+}
+
+#[test]
+fn overview_list_of_jobs_palette_and_keys() {
+    on_a_dev_agent("frame");
+}
+
+#[test]
+fn pages_of_a_job() {
+    on_a_dev_agent("job");
+}
+
+#[test]
+fn allocations_logs_files_and_the_terminal() {
+    on_a_dev_agent("allocation");
+}
+
+#[test]
+fn nodes_servers_services_variables_and_volumes() {
+    on_a_dev_agent("cluster");
+}
+
+#[test]
+fn signing_in_and_access_control() {
+    let cluster = Cluster::empty();
+    browse("access", &cluster, &dev(&cluster, "acl { enabled = true }"), &[]);
+}
+
+#[test]
+fn pages_outlast_the_loss_of_a_node_of_the_leader_and_of_their_agent() {
+    let cluster = Cluster::builder().servers(3).clients(1).server_hcl("heartbeat_grace = \"1s\"").start();
+    let leader = cluster.wait_leader();
+    let [follower, other] = [1, 2].map(|offset| &cluster.servers[(leader + offset) % 3]);
+    let pids =
+        [("LEADER", &cluster.servers[leader]), ("OWN", follower), ("OTHER", other), ("NODE", &cluster.clients[0])];
+    browse("outage", &cluster, follower, &pids.map(|(name, agent)| (name, agent.pid().to_string())));
+}
+
+const SETTINGS: &str = r##"
+ui {
+  read_only = true
+  base_path = "/orch"
+  label {
+    text             = "<b>production</b>"
+    background_color = "#7f1d1d"
+    text_color       = "white"
+  }
+  consul { ui_url = "https://consul.example/ui" }
+  vault { ui_url = "https://vault.example/ui" }
+  content_security_policy {
+    connect_src     = ["'self'", "https://connect.example"]
+    default_src     = ["https://default.example"]
+    form_action     = ["https://form.example"]
+    frame_ancestors = ["https://frame.example"]
+    img_src         = ["'self'", "https://img.example"]
+    script_src      = ["'self'", "https://script.example"]
+    style_src       = ["'self'", "https://style.example"]
+  }
+}
+"##;
+
+#[test]
+fn the_ui_block_shapes_the_pages_behind_a_proxy() {
+    let cluster = Cluster::empty();
+    browse("settings", &cluster, &dev(&cluster, SETTINGS), &[]);
+}
+
+#[test]
+fn the_ui_can_be_switched_off() {
+    let cluster = Cluster::empty();
+    let agent = dev(&cluster, "ui { enabled = false }");
+    let page = orch_tests::http::get(agent.api().address(), "/ui/", SOON).unwrap();
+    assert!(page.contains("switched off"), "{page}");
+}
