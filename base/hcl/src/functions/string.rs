@@ -57,10 +57,10 @@ fn replace(call: &mut Call<'_>) -> Outcome {
 /// Costs of compiling in the evaluation budget: of any pattern, and of each of its bytes and states.
 const REGEX_COST: usize = 20_000;
 const PATTERN_BYTE_COST: usize = 100;
-const STATE_COST: usize = 20;
+const STATE_COST: usize = 100;
 /// A search takes at most one step for each byte and state. So many cost one unit of the budget.
 const STEPS_PER_UNIT: usize = 8;
-const NANOS_PER_UNIT: u128 = 32;
+const NANOS_PER_UNIT: u128 = 12;
 
 fn regex_replace(call: &mut Call<'_>) -> Outcome {
     let (text, pattern, replacement) = (call.string(0)?, call.string(1)?, call.string(2)?);

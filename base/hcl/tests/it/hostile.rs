@@ -254,7 +254,7 @@ fn work_that_creates_little_counts_too() {
         format!(r#"regex_replace({spaces}, " .*b| ", "x")"#),
         format!(r#"regex_replace({spaces}, ".{{1000}}", "x")"#),
         format!(r#"regex_replace({spaces}, " +", replace({spaces}, " ", "$0"))"#),
-        r#"[for a in range(40) : regex_replace("a", "a{1000}{49}${a}", "b")]"#.to_owned(),
+        r#"[for a in range(15) : regex_replace("a", "a{1000}{49}${a}", "b")]"#.to_owned(),
         format!(r#"[for s in [{spaces}] : [for a in range(1000) : try(s, 0)]]"#),
     ] {
         assert!(evaluate(&expression).unwrap_err().contains("too much"), "{expression}");
