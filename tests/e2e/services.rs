@@ -23,8 +23,8 @@ job "shop" {{
     }}
     update {{
       min_healthy_time  = "0s"
-      healthy_deadline  = "4s"
-      progress_deadline = "10s"
+      healthy_deadline  = "60s"
+      progress_deadline = "120s"
       auto_revert       = true
     }}
     restart {{
@@ -69,7 +69,8 @@ const CHECK: &str = r#"
         timeout  = "1s"
         check_restart {
           limit = 2
-          grace = "0s"
+          # Python can take seconds to listen on a busy machine.
+          grace = "5s"
         }
       }
 "#;
@@ -202,7 +203,7 @@ fn a_version_whose_check_never_passes_is_reverted() {
         Ok(())
     });
     let broken = shop(&CHECK.replace("/alive", "/none")).replace("version = \"1\"", "version = \"2\"");
-    cluster.run_job(&broken);
+    cluster.run_job(&broken.replace("\"60s\"", "\"4s\""));
     wait_for("the first version runs again", SOON, || {
         let job = api.get("/v1/job/shop")?;
         ensure!(job["Version"] == 2, "{}", job["Version"]);
