@@ -5,7 +5,7 @@ import { List, wordsIn } from "../../core/list.js";
 import { Id, State, Time } from "../../core/parts.js";
 import { html } from "../../lib/core.js";
 import { restart, ShellLink, stop } from "./actions.js";
-import { failureOf, jobOf, stateOf } from "./state.js";
+import { jobOf, newsOf, stateOf } from "./state.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Column} from "../../core/list.js" */
@@ -14,13 +14,10 @@ import { failureOf, jobOf, stateOf } from "./state.js";
 /** @param {AllocationStub} alloc */
 const tasksOf = (alloc) => Object.values(alloc.TaskStates ?? {});
 
-/** @param {AllocationStub} alloc The cause of its trouble, else the latest that happened to it. */
+/** @param {AllocationStub} alloc */
 function details(alloc) {
-  const failure = tasksOf(alloc).map(failureOf).find(Boolean);
-  const latest = tasksOf(alloc).flatMap((task) => task.Events ?? []).sort((a, b) => b.Time - a.Time)[0];
-  const stopReason = alloc.DesiredStatus !== "run" && alloc.DesiredDescription;
-  const text = failure?.DisplayMessage || stopReason || latest?.DisplayMessage || alloc.ClientDescription;
-  return html`<span class=${failure ? "" : "muted"} title=${text}>${text}</span>`;
+  const { text, failed } = newsOf(alloc);
+  return html`<span class=${failed ? "" : "muted"} title=${text}>${text}</span>`;
 }
 
 /** @param {AllocationStub} alloc */

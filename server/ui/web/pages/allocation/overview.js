@@ -10,7 +10,7 @@ import { LiveChart } from "../charts.js";
 import { ShellLink } from "./actions.js";
 import { Events } from "./events.js";
 import { Checks, Ports } from "./network.js";
-import { groupOf, hasEnded, jobOf, memoryOf, reservedFor, runningTasks, taskStateOf } from "./state.js";
+import { groupOf, jobOf, memoryOf, reservedFor, runningTasks, taskStateOf } from "./state.js";
 
 /** @import {Column} from "../../core/list.js" */
 /** @import {Read} from "../../core/read.js" */
@@ -110,7 +110,7 @@ function Tasks({ alloc, tasks, stats }) {
 export function Overview({ alloc, task }) {
   const tasks = groupOf(alloc)?.Tasks.filter((it) => !task || it.Name === task) ?? [];
   const names = tasks.map((it) => it.Name);
-  const running = hasEnded(alloc) ? [] : runningTasks(alloc).filter((name) => names.includes(name));
+  const running = runningTasks(alloc).filter((name) => names.includes(name));
   /** @type {Read<Stats>} */
   const stats = useRead(running.length ? path`/client/allocation/${alloc.ID}/stats` : null, { every: STATS_EVERY_MS });
   const usage = stats.error ? undefined : task ? stats.data?.Tasks?.[task] : stats.data;

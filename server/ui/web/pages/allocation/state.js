@@ -17,8 +17,9 @@ export const isActive = (alloc) => !hasEnded(alloc) && alloc.DesiredStatus === "
 /** @param {AllocationBase} alloc Whether it has failed, and has no replacement yet. */
 export const isUnreplaced = (alloc) => alloc.ClientStatus === "failed" && alloc.DesiredStatus === "run" && !alloc.NextAllocation;
 
-/** @param {AllocationBase} alloc */
-export const runningTasks = (alloc) => Object.entries(alloc.TaskStates ?? {}).flatMap(([name, task]) => (task.State === "running" ? [name] : []));
+/** @param {AllocationBase} alloc A lost allocation keeps the last states that its node reported. */
+export const runningTasks = (alloc) =>
+  hasEnded(alloc) ? [] : Object.entries(alloc.TaskStates ?? {}).flatMap(([name, task]) => (task.State === "running" ? [name] : []));
 
 /** @param {AllocationBase} alloc */
 export function stateOf(alloc) {
@@ -44,7 +45,31 @@ export function isFailure(event, index, events) {
 /** @param {TaskState | undefined} task The failure that keeps it from running, if any. */
 export function failureOf(task) {
   if (!task?.Failed && task?.State !== "pending") return undefined;
-  return task.Events?.filter(isFailure).findLast((event) => event.Type !== "Not Restarting");
+  const failures = task.Events?.filter(isFailure) ?? [];
+  // These two follow from an earlier failure, if there is one.
+  return failures.findLast((event) => !/^(Not Restarting|Alloc Unhealthy)$/.test(event.Type)) ?? failures.at(-1);
+}
+
+/** @param {TaskEvent} event */
+export function wordsOf({ Type, DisplayMessage, ExitCode, Signal }) {
+  if (Type === "Started") return "Started";
+  if (Type !== "Terminated") return DisplayMessage || Type;
+  if (DisplayMessage.includes("OOM Killed")) return "OOM killed: it used all its memory";
+  const message = /Exit Message: (.*)/.exec(DisplayMessage)?.[1];
+  if (DisplayMessage.startsWith("Exit Code: unknown")) return `Ended without an exit code${message ? `: ${message}` : ""}`;
+  return `${Signal ? `Ended by signal ${Signal}` : `Exited with code ${ExitCode}`}${message ? `: ${message}` : ""}`;
+}
+
+/** @param {AllocationBase} alloc The cause of its trouble, else the latest that happened to it. */
+export function newsOf(alloc) {
+  const tasks = Object.values(alloc.TaskStates ?? {});
+  if (alloc.ClientStatus === "lost") return { text: "Lost, because its node is down", failed: true };
+  const failures = tasks.flatMap((task) => failureOf(task) ?? []);
+  const failure = failures.find((it) => it.Type !== "Alloc Unhealthy") ?? failures[0];
+  if (failure) return { text: wordsOf(failure), failed: true };
+  const latest = tasks.flatMap((task) => task.Events ?? []).sort((a, b) => b.Time - a.Time)[0];
+  const stopReason = alloc.DesiredStatus !== "run" && alloc.DesiredDescription;
+  return { text: stopReason || (latest && wordsOf(latest)) || alloc.ClientDescription || "Placed", failed: false };
 }
 
 /** @param {Usage} usage In bytes. Some drivers do not measure RSS. */

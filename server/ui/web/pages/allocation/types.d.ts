@@ -41,6 +41,7 @@ export interface AllocationBase {
 
 export interface AllocationStub extends AllocationBase {
   JobVersion: number;
+  ModifyTime: number;
 }
 
 export interface Task {
