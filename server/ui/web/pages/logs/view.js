@@ -38,6 +38,7 @@ function NoLines({ feed, isFiltered }) {
   const [title, text] =
     feed.error?.status === 404 ? ["No lines", "The servers do not know this job, and no node has kept matching lines of it."]
     : feed.error ? ["The log cannot be read", ""]
+    : feed.missing.size ? ["No lines have arrived", "The note above says which nodes did not send theirs."]
     : isFiltered ? ["No line matches", "New lines that match appear here."]
     : [param("since") ? "No output in this range" : "No output yet", "Lines appear here when a task writes to stdout or stderr."];
   return html`<div class="log-none empty"><strong>${title}</strong><p>${text}</p></div>`;
