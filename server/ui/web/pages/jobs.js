@@ -1,7 +1,7 @@
 // The list of jobs.
-import { jobLink, link, logsLink, namespace, param, setParams, settings } from "../core/address.js";
+import { jobLink, link, logsLink, namespace, param, preference, setParams, settings } from "../core/address.js";
 import { number } from "../core/format.js";
-import { List } from "../core/list.js";
+import { List, searchText } from "../core/list.js";
 import { Action, Bar, Command, Empty, Page, State, Time, toneOf } from "../core/parts.js";
 import { html } from "../lib/core.js";
 
@@ -22,6 +22,7 @@ import { html } from "../lib/core.js";
  * @property {{Running: number}} Counts
  * @property {string[] | null} Images
  * @property {number} Restarts
+ * @property {{IsActive: boolean, Status: string, JobVersion: number, StatusDescription: string} | null} [LatestDeployment]
  */
 
 /** @type {(name: "stop" | "restart", jobs: JobStatus[]) => Promise<unknown>} */
@@ -38,6 +39,12 @@ function details({ Cause, Health, Images }) {
   const isTroubled = ["warn", "bad", "busy"].includes(toneOf(Health));
   const images = (Images ?? []).join(", ");
   return Cause && isTroubled ? Cause : html`<span class="muted one-line" title=${images}>${images}</span>`;
+}
+
+/** @param {JobStatus} job With its deployment, unless that has succeeded. */
+function version({ Version, LatestDeployment: it }) {
+  const isShown = it?.JobVersion === Version && (it.IsActive || it.Status === "failed");
+  return html`${isShown && html`<span class="tag" title=${it.StatusDescription}>${it.Status === "running" ? "deploying" : it.Status}</span> `}${Version}`;
 }
 
 /** @param {JobStatus} job */
@@ -57,7 +64,7 @@ const COLUMNS = [
   { title: "Running", sort: "running", cell: running },
   { title: "Cause, or what it runs", kind: "wide wrap", cell: details },
   { title: "Type", kind: "minor", cell: (job) => job.Type },
-  { title: "Version", kind: "number minor", cell: (job) => job.Version },
+  { title: "Version", kind: "number minor", cell: version },
   { title: "Restarts, 1 h", kind: "number minor", sort: "restarts", cell: (job) => job.Restarts || html`<span class="muted">0</span>` },
   { title: "Changed", kind: "minor", sort: "changed", cell: (job) => html`<${Time} at=${job.SubmitTime} />` },
   { title: "Actions", kind: "actions", cell: actions },
@@ -93,11 +100,26 @@ export const NoJobs = () => html`<${Empty} title=${namespace() === "*" ? "No job
   <${Command} text="orch job init && orch job run example.nomad.hcl" />
 <//>`;
 
+/** One on each line. */
+const savedFilters = preference("job-filters", "");
+
+function SavedFilters() {
+  const [saved, text] = [savedFilters.value.split("\n").filter(Boolean), searchText().trim()];
+  const store = (/** @type {string[]} */ filters) => (savedFilters.value = filters.join("\n"));
+  const isSaved = saved.includes(text);
+  return html`${text &&
+    html`<button type="button" class="button" onClick=${() => store(isSaved ? saved.filter((it) => it !== text) : [...saved, text])}>
+      ${isSaved ? "Forget the filter" : "Save the filter"}
+    </button>`}
+    ${saved.map((it) => html`<button type="button" class="button small saved" key=${it} aria-pressed=${it === text} title=${it}
+      onClick=${() => setParams({ search: it === text ? "" : it, filter: "", nextToken: "" })}><span class="one-line">${it}</span></button>`)}`;
+}
+
 export default function Jobs() {
   const hasChildren = param("children") === "true";
   const choice = html`<label class="choice">
     <input type="checkbox" checked=${hasChildren} onChange=${() => setParams({ children: !hasChildren, nextToken: "" })} />Periodic and dispatched runs
-  </label>`;
+  </label><${SavedFilters} />`;
   return html`<${Page} title="Jobs" actions=${runButton("Run a job")}>
     <${JobList} params=${{ namespace: namespace(), include_children: hasChildren }} tools=${choice} empty=${html`<${NoJobs} />`} />
   <//>`;
