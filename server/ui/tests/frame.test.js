@@ -80,6 +80,9 @@ browse("the first page names the cause of each trouble, and the log is one click
   await problem(page, "billing").getByText("nomad/jobs/billing").first().waitFor();
   await problem(page, "resizer").getByText("OOM killed at 16 MiB").waitFor();
   await problem(page, "shop").getByText(/helth.*404/).waitFor();
+  const changes = page.getByRole("region", { name: "Last changes" });
+  await changes.getByRole("row", { name: /mailer.*Exited with code 3/ }).waitFor();
+  await changes.getByRole("row", { name: /resizer.*OOM killed/ }).waitFor();
   await inspect(page, "overview");
   await page.getByRole("link", { name: "Log of mailer" }).click();
   await page.getByText(`fatal: ${MARKUP}`).waitFor();
@@ -104,6 +107,12 @@ browse("jobs are filtered and sorted in the address, and opened by keyboard", as
   await page.getByRole("heading", { name: "Nodes", level: 1 }).waitFor();
   await page.goto(`jobs?filter=${encodeURIComponent('ID == "none"')}`);
   await page.getByText("The filter hides all jobs").waitFor();
+  await page.getByRole("button", { name: "Save the filter" }).click();
+  await page.goto("jobs");
+  await page.getByRole("button", { name: 'ID == "none"' }).click();
+  await page.getByText("The filter hides all jobs").waitFor();
+  await page.getByRole("button", { name: "Forget the filter" }).click();
+  await page.getByRole("button", { name: 'ID == "none"' }).waitFor({ state: "detached" });
 });
 
 browse("the palette finds an allocation by its ID, and stops a job only after asking", async (page) => {

@@ -1,15 +1,20 @@
 // The first page: what needs a person, and where everything runs.
 import { jobLink, link, logsLink, namespace, nodeLink } from "../../core/address.js";
 import { count, mebibytes, megahertz, number } from "../../core/format.js";
-import { Bar, Command, Notice, Page, Section, State, loadStyle, loaded } from "../../core/parts.js";
+import { Bar, Command, Notice, Page, Section, State, Time, loadStyle, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { NoJobs } from "../jobs.js";
+import { LastChanges } from "./changes.js";
 import { ClusterMap } from "./map.js";
 
 /** @import {NodeRow, Overview, Problem} from "./types.js" */
 
 await loadStyle(new URL("overview.css", import.meta.url));
+
+/** @param {string} text Its timestamps become times relative to the present. */
+const withTimes = (text) =>
+  text.replace(/, until (?=\d{4}-)/, ", ends ").split(/(\d{4}-\d\d-\d\dT[\d:.]+Z)/).map((part, index) => (index % 2 ? html`<${Time} at=${part} />` : part));
 
 /** @param {{problem: Problem}} props */
 function ProblemRow({ problem }) {
@@ -21,7 +26,7 @@ function ProblemRow({ problem }) {
     <${State} of=${problem.State} />
     <div class="problem-text">
       <div><a href=${href}>${name}</a> <span class="muted">${Kind}${isJob && Namespace !== "default" ? ` in ${Namespace}` : ""}</span></div>
-      <p>${Text}</p>
+      <p>${withTimes(Text)}</p>
     </div>
     <div class="row">
       ${problem.Command && html`<span class="minor"><${Command} text=${problem.Command} /></span>`}
@@ -69,7 +74,8 @@ function content(overview) {
   const hasJobs = Object.values(overview.Jobs ?? {}).some(Boolean);
   return html`${(hasJobs || !!overview.Problems?.length) && html`<${Problems} overview=${overview} />`}
     ${hasJobs ? html`<${Figures} overview=${overview} />` : html`<${NoJobs} />`}
-    ${overview.Nodes && html`<${ClusterMap} nodes=${overview.Nodes} problems=${overview.Problems ?? []} />`}`;
+    ${overview.Nodes && html`<${ClusterMap} nodes=${overview.Nodes} problems=${overview.Problems ?? []} />`}
+    ${hasJobs && html`<${LastChanges} />`}`;
 }
 
 export default function OverviewPage() {

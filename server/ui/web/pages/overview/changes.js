@@ -1,0 +1,33 @@
+// The allocations that changed last.
+import { allocationLink, jobLink, namespace, nodeLink } from "../../core/address.js";
+import { short } from "../../core/format.js";
+import { Table } from "../../core/list.js";
+import { Id, Section, State, Time } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html } from "../../lib/core.js";
+import { jobOf, newsOf, stateOf } from "../allocation/state.js";
+
+/** @import {AllocationStub} from "../allocation/types.d.ts" */
+
+const ROWS = 10;
+
+/** @type {import("../../core/list.js").Column<AllocationStub>[]} */
+const COLUMNS = [
+  { title: "When", kind: "muted", cell: (it) => html`<${Time} at=${it.ModifyTime} />` },
+  { title: "Allocation", cell: (it) => html`<${Id} id=${it.ID} href=${allocationLink(it.ID)} />` },
+  {
+    title: "Job and group",
+    cell: (it) => html`<a href=${jobLink(jobOf(it))} title="Namespace ${it.Namespace}">${it.JobID}</a> <span class="muted">${it.TaskGroup}</span>`,
+  },
+  { title: "State", cell: (it) => html`<${State} of=${stateOf(it)} />` },
+  { title: "Cause, or last event", kind: "wide", cell: (it) => html`<span title=${newsOf(it).text}>${newsOf(it).text}</span>` },
+  { title: "Node", kind: "minor", cell: (it) => html`<a href=${nodeLink(it.NodeID)}>${it.NodeName || short(it.NodeID)}</a>` },
+];
+
+export function LastChanges() {
+  /** @type {import("../../core/read.js").Read<AllocationStub[]>} */
+  const { data } = useRead("/allocations", { params: { namespace: namespace(), sort: "modified", per_page: ROWS }, watch: ["Allocation"] });
+  return !!data?.length && html`<${Section} title="Last changes">
+    <${Table} label="Allocations that changed last" columns=${COLUMNS} rows=${data} rowKey=${(/** @type {AllocationStub} */ it) => it.ID} />
+  <//>`;
+}
