@@ -1,7 +1,7 @@
 // Terminals in the tasks of a job.
 import { jobLink, link, logsLink, param, settings, splitNamespace } from "../core/address.js";
 import { path, quote } from "../core/api.js";
-import { Empty, loaded, loadStyle, Page } from "../core/parts.js";
+import { Empty, loaded, Page } from "../core/parts.js";
 import { useRead } from "../core/read.js";
 import { html, useRef, useState } from "../lib/core.js";
 import { runningTasks } from "./allocation/state.js";
@@ -11,8 +11,6 @@ import { Pane, screenReader } from "./exec/pane.js";
 /** @import {Read} from "../core/read.js" */
 /** @import {AllocationStub} from "./allocation/types.d.ts" */
 /** @import {Target} from "./exec/pane.js" */
-
-await loadStyle(new URL("exec/exec.css", import.meta.url));
 
 const MAX_CHOICES = 100;
 const MAX_PANES = 4;

@@ -26,14 +26,7 @@ export function Pane({ first, allocs, onClose }) {
   const field = useRef(/** @type {HTMLElement | null} */ (null));
 
   useLayoutEffect(() => {
-    const { terminal, close } = openTerminal(/** @type {HTMLElement} */ (box.current));
-    terminal.attachCustomKeyEventHandler((event) => {
-      const key = event.ctrlKey && event.key.toLowerCase();
-      if (key !== "x" || !event.shiftKey) return !(key === "c" && terminal.hasSelection());
-      event.preventDefault();
-      field.current?.focus();
-      return false;
-    });
+    const { terminal, close } = openTerminal(/** @type {HTMLElement} */ (box.current), () => field.current?.focus());
     setTerminal(terminal);
     return close;
   }, []);

@@ -5,6 +5,7 @@ import { token } from "../../core/session.js";
 /** @import {Terminal} from "../../lib/terminal.js" */
 /**
  * @typedef {{stdout?: {data?: string}, stderr?: {data?: string}, exited?: boolean, result?: {exit_code?: number}}} Message
+ * @typedef {{signal: AbortSignal, onOutput?: () => void}} Watcher
  * @typedef {object} Ending
  * @property {number} [exitCode]
  * @property {Error} [error]
@@ -31,15 +32,18 @@ async function refusal(route, params) {
   return new Error("The websocket was refused. A proxy in front of the agent must pass on the headers Upgrade and Host.");
 }
 
+/** @type {(terminal: Terminal, options: {alloc: string, task: string, command: string} & Watcher) => Promise<Ending>} */
+export const runCommand = (terminal, { alloc, task, command, ...watcher }) =>
+  runSocket(terminal, { route: path`/client/allocation/${alloc}/exec`, params: { task, command: JSON.stringify(splitWords(command)) }, ...watcher });
+
 /**
- * Runs a command until it ends, or until `signal` ends it.
+ * Runs the command of a websocket route until it ends, or until `signal` ends it.
  * @param {Terminal} terminal
- * @param {{alloc: string, task: string, command: string, signal: AbortSignal, onOutput: () => void}} options
+ * @param {{route: string, params: import("../../core/address.js").Params} & Watcher} options
  * @returns {Promise<Ending>}
  */
-export function runCommand(terminal, { alloc, task, command, signal, onOutput }) {
-  const route = path`/client/allocation/${alloc}/exec`;
-  const params = { task, command: JSON.stringify(splitWords(command)), tty: true };
+export function runSocket(terminal, { route, params: given, signal, onOutput }) {
+  const params = { ...given, tty: true };
   // The only way for a browser to put a token into the request.
   const protocols = token.peek() ? ["orch", `orch.token.${token.peek()}`] : [];
   const socket = new WebSocket(location.origin.replace("http", "ws") + apiUrl(route, params), protocols);
@@ -72,7 +76,7 @@ export function runCommand(terminal, { alloc, task, command, signal, onOutput })
     if (!output || backlog > MAX_BACKLOG) return;
     backlog += output.length;
     terminal.write(Uint8Array.from(output, (character) => character.charCodeAt(0)), () => (backlog -= output.length));
-    onOutput();
+    onOutput?.();
   };
   return new Promise((resolve) => {
     socket.onclose = async ({ reason }) => {

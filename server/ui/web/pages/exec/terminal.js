@@ -5,7 +5,7 @@
 import { loadStyle } from "../../core/parts.js";
 import { FitAddon, Terminal } from "../../lib/terminal.js";
 
-await loadStyle(new URL("../../lib/terminal.css", import.meta.url));
+await Promise.all(["../../lib/terminal.css", "exec.css"].map((file) => loadStyle(new URL(file, import.meta.url))));
 
 let openTerminals = 0;
 
@@ -29,12 +29,20 @@ function setSpanAttribute(name, value) {
 /**
  * Opens a terminal that fills `box`, in the colours and the font of `box`.
  * @param {HTMLElement} box
+ * @param {() => void} onLeave Moves the focus away, for Ctrl+Shift+X.
  */
-export function openTerminal(box) {
+export function openTerminal(box, onLeave) {
   if (openTerminals++ === 0) Object.assign(document, { createElement });
   const { fontFamily, color, backgroundColor } = getComputedStyle(box);
   const theme = { foreground: color, cursor: color, background: backgroundColor };
   const terminal = new Terminal({ theme, fontFamily, fontSize: 13, lineHeight: 1.2, minimumContrastRatio: 4.5, scrollback: 10_000 });
+  terminal.attachCustomKeyEventHandler((event) => {
+    const key = event.ctrlKey && event.key.toLowerCase();
+    if (key !== "x" || !event.shiftKey) return !(key === "c" && terminal.hasSelection());
+    event.preventDefault();
+    onLeave();
+    return false;
+  });
   const fit = new FitAddon();
   terminal.loadAddon(fit);
   terminal.open(box);

@@ -8,11 +8,19 @@ import { html, useEffect } from "../../lib/core.js";
 import { JobList } from "../jobs.js";
 import { dispatch, fail, pause, promote, scale, tryAgain } from "./actions.js";
 import { byName, isTemplate, useJob } from "./api.js";
+import { Events } from "./events.js";
 import { Allocations } from "./lists.js";
+import { TaskActions } from "./task_actions.js";
 
 /** @import {Column} from "../../core/list.js" */
 /** @import {Read} from "../../core/read.js" */
 /** @import {Allocation, Deployment, Group, GroupReasons, Job, Rollout, Scale, ScalingEvent, Task, Why} from "./types.js" */
+
+/** @type {(job: Job, reason: string) => string} Names the time of a reason. */
+function nextStep(job, reason) {
+  if (isTemplate(job)) return "Next launch";
+  return /waits? for a (restart|replacement)/.test(reason) ? "Next attempt" : /drain/i.test(reason) ? "The drain goes on at the latest" : "The wait ends";
+}
 
 /** @param {{job: Job, why: Why}} props */
 function Summary({ job, why: { Summary, Cause, Health } }) {
@@ -24,7 +32,7 @@ function Summary({ job, why: { Summary, Cause, Health } }) {
     <${Action} onClick=${() => tryAgain(job)}>Try again now<//>`;
   return html`<${Notice} tone=${tone} title=${sentence(Summary.Text)} actions=${(Cause || tone === "warn" || tone === "bad") && actions}>
     ${Cause && !Summary.Text.includes(Cause.Text) && html`<p>${Cause.Text}</p>`}
-    ${Summary.Until && html`<p>${isTemplate(job) ? "Next launch" : "Changes at the latest"} <${Time} at=${Summary.Until} /></p>`}
+    ${Summary.Until && html`<p>${nextStep(job, Summary.Text)} <${Time} at=${Summary.Until} /></p>`}
     ${command && html`<${Command} text=${command} />`}
   <//>`;
 }
@@ -62,7 +70,7 @@ const ROLLOUT = [
     title: "Deadline",
     cell: ([, it]) => html`<${Time} at=${it.HealthyAllocs < (hasCanaries(it) ? it.DesiredCanaries : it.DesiredTotal) ? it.RequireProgressBy : 0} />`,
   },
-  { title: "On failure", kind: "minor", cell: ([, it]) => (it.AutoRevert ? "reverts" : "stays") },
+  { title: "On failure", kind: "minor", cell: ([, it]) => (it.AutoRevert ? "reverts the job" : "no revert") },
 ];
 
 /** @param {{job: Job, why?: Why}} props The latest deployment, while it is active or has left the job failed. */
@@ -108,6 +116,8 @@ export function Overview({ job, why, tab }) {
         <//>`
       : html`<${Rollouts} job=${job} why=${why} />
           ${why && html`<${Section} title="Groups"><${Groups} job=${job} why=${why} groups=${job.TaskGroups} /><//>`}`}
+    <${TaskActions} job=${job} />
+    ${!isTemplate(job) && html`<${Events} job=${job} />`}
     <${About} job=${job} />`;
 }
 
@@ -147,7 +157,8 @@ function GroupCard({ job, why, group, allocations, scaling }) {
   legend.set("not placed", ["warn unplaced", Unplaced]);
   const entries = [...legend].filter(([, [, amount]]) => amount);
   const href = TAB_NAMES.test(group.Name) ? jobLink(job, "allocations") + queryOf({ taskGroup: group.Name }) : jobLink(job, group.Name);
-  const others = Reasons?.filter(({ Text }) => !why.Summary.Text.endsWith(Text) && !/^\d+ of \d+ allocations? runs?$/.test(Text));
+  const isShownAbove = (/** @type {string} */ text) => why.Summary.Text.endsWith(text) || text === why.FailingDeployment?.Text;
+  const others = Reasons?.filter(({ Text }) => !isShownAbove(Text) && !/^\d+ of \d+ allocations? runs?$/.test(Text));
   return html`<div class="card padded stack" data-row>
     <div class="job-group">
       <h3><a href=${href}>${group.Name}</a></h3>

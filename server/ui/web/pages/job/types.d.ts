@@ -42,6 +42,8 @@ export interface Task {
   Lifecycle: { Hook: string } | null;
 }
 
+export type TaskAction = { Name: string; Command: string; Args: string[] | null; TaskName: string; TaskGroupName: string };
+
 export interface Submission {
   Source: string;
   Format: string;
@@ -102,6 +104,7 @@ export interface Deployment extends Key {
   Status: string;
   StatusDescription: string;
   CreateTime: number;
+  ModifyTime: number;
   TaskGroups: Record<string, Rollout>;
 }
 

@@ -1,0 +1,98 @@
+// The latest events of a job: those of its tasks, deployments and evaluations in one table.
+import { allocationLink, jobLink, link } from "../../core/address.js";
+import { quote } from "../../core/api.js";
+import { short } from "../../core/format.js";
+import { Table } from "../../core/list.js";
+import { Section, Time } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html, useState } from "../../lib/core.js";
+import { isFailure, newsOf, wordsOf } from "../allocation/state.js";
+import { useJob, watching } from "./api.js";
+
+/** @import {Read} from "../../core/read.js" */
+/** @import {AllocationStub} from "../allocation/types.d.ts" */
+/** @import {Deployment, Evaluation, Job} from "./types.js" */
+
+/** @typedef {{time: number, subject: string, href: string, text: string, tone?: "warn" | "bad" | false}} Row */
+
+const [FIRST_ROWS, MAX_ROWS] = [8, 50];
+/** Objects of each kind that are read. */
+const SOURCES = 20;
+/** Every start has these. */
+const ROUTINE = /^(Received|Task Setup)$/;
+
+/** @type {Record<string, string>} Triggers of evaluations. The others repeat what deployments and tasks say. */
+const TRIGGERS = {
+  "job-register": "The job was submitted",
+  "job-deregister": "The job was stopped",
+  "job-scaling": "The job was scaled",
+  "node-update": "A node changed",
+  "node-drain": "A node is drained",
+  "alloc-stop": "An allocation was stopped",
+  preemption: "Another job needed the room",
+};
+
+/** @type {(alloc: AllocationStub) => Row[]} */
+function ofAllocation(alloc) {
+  const subject = `${alloc.Name.slice(alloc.JobID.length + 1)} ${short(alloc.ID)}`;
+  const [href, tasks] = [allocationLink(alloc.ID), Object.entries(alloc.TaskStates ?? {})];
+  if (alloc.ClientStatus === "lost") return [{ time: alloc.ModifyTime, subject, href, text: newsOf(alloc).text, tone: "bad" }];
+  return tasks.flatMap(([name, { Events }]) => (Events ?? []).flatMap((it, ...place) => {
+    const text = (tasks.length > 1 ? `${name}: ` : "") + wordsOf(it);
+    return ROUTINE.test(it.Type) ? [] : { time: it.Time, subject, href, text, tone: isFailure(it, ...place) && "bad" };
+  }));
+}
+
+/** @type {(job: Job, deployment: Deployment) => Row[]} */
+function ofDeployment(job, { JobVersion, Status, StatusDescription, CreateTime, ModifyTime }) {
+  const begun = { time: CreateTime, subject: `Version ${JobVersion}`, href: jobLink(job, "deployments"), text: "Deployment began" };
+  return Status === "running" ? [begun] : [begun, { ...begun, time: ModifyTime, text: StatusDescription, tone: Status === "failed" && "bad" }];
+}
+
+/** @type {(evaluation: Evaluation) => Row[]} */
+function ofEvaluation({ ID, TriggeredBy, FailedTGAllocs, CreateTime }) {
+  const unplaced = Object.keys(FailedTGAllocs ?? {}).join(", ");
+  const text = [TRIGGERS[TriggeredBy], unplaced && `No node for ${unplaced}`].filter(Boolean).join(". ");
+  const href = link(["evaluations"], { currentEval: ID });
+  return text ? [{ time: CreateTime, subject: `Evaluation ${short(ID)}`, href, text, tone: !!unplaced && "warn" }] : [];
+}
+
+/** @param {Job} job All its allocations if they are few, else those that changed last. */
+function useAllocations(job) {
+  const [isLarge, setLarge] = useState(false);
+  /** @type {Read<AllocationStub[]>} */
+  const own = useJob(job, isLarge ? null : "/allocations", "Allocation", { per_page: SOURCES });
+  if (own.headers?.get("X-Nomad-NextToken") && !isLarge) setLarge(true);
+  // Only the list of all allocations has this order, and it is slow to find the few of a small job.
+  const params = { namespace: job.Namespace, sort: "modified", filter: `JobID == ${quote(job.ID)}`, per_page: SOURCES };
+  /** @type {Read<AllocationStub[]>} */
+  const latest = useRead(isLarge ? "/allocations" : null, { params, watch: watching(job, "Allocation") });
+  return (isLarge ? latest : own).data ?? [];
+}
+
+/** @type {import("../../core/list.js").Column<Row>[]} */
+const COLUMNS = [
+  { title: "When", kind: "muted", cell: (it) => html`<${Time} at=${it.time} />` },
+  { title: "Of", cell: (it) => html`<a href=${it.href}>${it.subject}</a>` },
+  { title: "Event", kind: "wide wrap", cell: (it) => html`<span class=${it.tone ? `toned ${it.tone}` : ""}>${it.text}</span>` },
+];
+
+/** @param {{job: Job}} props */
+export function Events({ job }) {
+  const [isLong, setLong] = useState(false);
+  const newest = { reverse: true, per_page: SOURCES };
+  /** @type {Read<Deployment[]>} */
+  const { data: deployments = [] } = useJob(job, "/deployments", "Deployment", newest);
+  /** @type {Read<Evaluation[]>} */
+  const { data: evaluations = [] } = useRead("/evaluations", {
+    params: { namespace: job.Namespace, job: job.ID, ...newest },
+    watch: watching(job, "Evaluation"),
+  });
+  const all = [useAllocations(job).flatMap(ofAllocation), deployments.flatMap((it) => ofDeployment(job, it)), evaluations.flatMap(ofEvaluation)];
+  const rows = all.flat().reverse().sort((a, b) => b.time - a.time);
+  const more = rows.length > FIRST_ROWS &&
+    html`<button type="button" class="button small" onClick=${() => setLong(!isLong)}>${isLong ? "Show fewer" : "Show more"}</button>`;
+  return rows.length > 0 && html`<${Section} title="Events" aside=${more}>
+    <${Table} label="Latest events" columns=${COLUMNS} rows=${rows.slice(0, isLong ? MAX_ROWS : FIRST_ROWS)} rowKey=${JSON.stringify} />
+  <//>`;
+}
