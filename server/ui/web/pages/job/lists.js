@@ -5,6 +5,7 @@ import { List, wordsIn } from "../../core/list.js";
 import { Command, Copy, Empty, Id, State, Time } from "../../core/parts.js";
 import { html } from "../../lib/core.js";
 import { AllocationList } from "../allocation/list.js";
+import { TICKED_INSTANCES } from "../services/bulk.js";
 import { route, watching } from "./api.js";
 
 /** @import {Column} from "../../core/list.js" */
@@ -92,6 +93,7 @@ const INSTANCES = [
 export const Services = ({ job, rest }) => html`<${List} label="Service instances" route=${route(job, "/services")}
   params=${{ namespace: job.Namespace, filter: rest && `ServiceName == ${quote(rest)}` }} watch=${watching(job, "Service")}
   search=${(/** @type {string} */ text) => ({ filter: wordsIn(text, ["ServiceName", "Status", "NodeName"]) })} columns=${INSTANCES} rowKey=${byId}
+  ...${TICKED_INSTANCES}
   empty=${empty(`No instances ${rest && `of ${rest}`}`, "A service block of the job has an instance for each running allocation.")} />`;
 
 /** @param {{job: Job}} props */

@@ -6,6 +6,7 @@ import { Bar, Command, Copy, Empty, Id, loaded, Page, State } from "../../core/p
 import { useRead } from "../../core/read.js";
 import { html, useEffect, useState } from "../../lib/core.js";
 import { byId, isSearched, jobOf, namespaceTag, none, pageOf, tags } from "../cluster/parts.js";
+import { TICKED_INSTANCES } from "./bulk.js";
 import { Certificates } from "./certificates.js";
 
 /** @import {Column} from "../../core/list.js" */
@@ -158,7 +159,7 @@ export default function Services({ rest }) {
   const search = (/** @type {string} */ text) => ({ filter: wordsIn(text, ["Status", "Address", "NodeName", "JobID", "AllocID"]) });
   return html`<${Page} title=${name} crumbs=${[["Services", link(["services"])]]} note="In the namespace ${Namespace}">
     <${List} label="Instances" route=${path`/service/${name}`} params=${{ namespace: Namespace }} watch=${[`Service:${name}`]} search=${search}
-      hint="Filter by state, address, node or job" columns=${INSTANCES} rowKey=${byId}
+      hint="Filter by state, address, node or job" columns=${INSTANCES} rowKey=${byId} ...${TICKED_INSTANCES}
       empty=${html`<${Empty} title="No instances"><p>No allocation that runs offers this service.</p><//>`} />
   <//>`;
 }

@@ -1,0 +1,24 @@
+// What can be done to the ticked instances of a service.
+import { get, path } from "../../core/api.js";
+import { ask } from "../../core/dialog.js";
+import { short } from "../../core/format.js";
+import { Failure } from "../../core/parts.js";
+import { html } from "../../lib/core.js";
+import { restart, stop } from "../allocation/actions.js";
+
+/** @typedef {{AllocID: string}} Instance */
+
+/** @type {(label: string, change: typeof stop) => {label: string, run: (instances: Instance[]) => unknown}} */
+const onAllocations = (label, change) => ({
+  label,
+  run: (instances) => Promise.all([...new Set(instances.map((it) => it.AllocID))].map((id) => get(path`/allocation/${id}`))).then(
+    (allocs) => change(allocs),
+    (error) => ask({ title: `${label} allocations?`, body: html`<${Failure} error=${error} />` }),
+  ),
+});
+
+/** Properties of a list of instances. */
+export const TICKED_INSTANCES = {
+  bulk: [onAllocations("Restart", restart), onAllocations("Stop", stop)],
+  rowName: (/** @type {Instance} */ it) => short(it.AllocID),
+};
