@@ -66,6 +66,7 @@ browse("a job is restarted one by one, scaled, stopped, started as it was, and p
   await sees(page, "Sells <b>shoes</b>");
   assert.equal(await page.getByRole("link", { name: "Runbook" }).getAttribute("href"), "https://example.com/runbook");
   assert.equal(await page.getByRole("link", { name: "Trap" }).count(), 0);
+  await sees(page, "Deployment completed successfully");
   await inspect(page, "job");
 
   await press(page, "Restart");
@@ -78,6 +79,9 @@ browse("a job is restarted one by one, scaled, stopped, started as it was, and p
 
   await openTab(page, "Services");
   await page.getByRole("table", { name: "Service instances" }).getByText("passing").nth(1).waitFor();
+  await page.getByRole("checkbox", { name: "Select all" }).check();
+  await page.locator(".bulk").getByRole("button", { name: "Stop" }).click();
+  await confirm(page, "Cancel", "Stops all tasks of 2 allocations");
   await openTab(page, "Overview");
   await page.getByRole("link", { name: "app", exact: true }).click();
   await press(page, "Scale app");
@@ -111,6 +115,9 @@ browse("a job in trouble says why, and is tried again", async (page) => {
   await page.goto("jobs/crash");
   assert.match((await page.getByRole("link", { name: "Log of main" }).getAttribute("href")) ?? "", /logs\/crash@default\?alloc=.+&task=main/);
   await page.getByRole("link", { name: /: failed$/ }).waitFor();
+  const events = page.getByRole("region", { name: "Events" });
+  await events.getByRole("row", { name: /app\[0\].*Exited with code 3/ }).waitFor();
+  await events.getByText("The job was submitted").waitFor();
   await inspect(page, "job-failing");
   await press(page, "Try again now");
   await confirm(page, "Try again");
@@ -215,7 +222,7 @@ browse("a job is edited with its variables, and a version that changed meanwhile
   assert.match((await api("/job/notes/submission?version=3")).Source, /memory = 24/);
 });
 
-browse("the first example runs, a periodic job runs now, and an uploaded one is dispatched", async (page) => {
+browse("an example runs as a template, with an action, a periodic job runs now, and an uploaded one is dispatched", async (page) => {
   await page.goto("jobs/run");
   await page.getByRole("button", { name: "Program", pressed: true }).waitFor();
   await inspect(page, "job-run");
@@ -229,8 +236,23 @@ browse("the first example runs, a periodic job runs now, and an uploaded one is 
   await sees(page, "1 allocation of web would wait for a node");
   await press(page, "Back to the text");
   await press(page, "Program");
+  await press(page, "Save as a template");
+  await page.getByLabel("Name", { exact: true }).fill("greeter");
+  await confirm(page, "Save");
+  const { template } = (await api("/var/nomad/job-templates/greeter")).Items;
+  const action = 'action "greet" {\n command = "/bin/sh"\n args = ["-c", "echo from-$NOMAD_TASK_NAME; exit 4"]\n}\n resources {';
+  await api("/var/nomad/job-templates/greeter", { body: { Items: { template: template.replace("resources {", action) } } });
+  await page.getByRole("combobox", { name: "Template" }).selectOption({ label: "greeter" });
+  await sees(page, 'action "greet"');
   await run();
   await sees(page, "1 / 1 running");
+  await press(page, "Run greet");
+  await page.getByRole("dialog").getByRole("button", { name: "Run" }).click();
+  const output = page.getByRole("dialog", { name: "Output of greet" });
+  await output.getByText("from-main").waitFor();
+  await output.getByText("exit code 4").waitFor();
+  await inspect(page, "job-action");
+  await confirm(page, "Close");
   await api("/job/hello", { method: "DELETE" });
 
   await page.goto("jobs/run");

@@ -1,10 +1,11 @@
-// The page that runs a new job, starting from an example or a file.
-import { link, param, settings } from "../../core/address.js";
+// The page that runs a new job, starting from an example, a template or a file.
+import { link, namespace, param, settings } from "../../core/address.js";
 import { note } from "../../core/dialog.js";
 import { Command, Empty, Page, loadStyle } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html, useRef, useState } from "../../lib/core.js";
 import { Submit, drafts } from "./definition.js";
+import { Templates } from "./templates.js";
 
 /** @import {Draft} from "./types.js" */
 
@@ -64,6 +65,16 @@ job "hello-periodic" {
 
   group "hello" {
 ${shell(driver, "date")}`,
+  "On demand": `# A program that runs each time it is dispatched, with a value for "name".
+job "hello-dispatched" {
+  type = "batch"
+
+  parameterized {
+    meta_required = ["name"]
+  }
+
+  group "hello" {
+${shell(driver, "echo hello $NOMAD_META_name")}`,
 });
 
 export default function Run() {
@@ -100,7 +111,9 @@ export default function Run() {
         onClick=${() => setDraft({ source, variables: "" })}>${it}</button>`,
     )}
     <button type="button" class="button" onClick=${() => file.current?.click()}>Upload a file</button>
-    <input type="file" hidden ref=${file} onChange=${upload} />`;
+    <input type="file" hidden ref=${file} onChange=${upload} />
+    <${Templates} source=${draft.source} namespace=${namespace().replace("*", "default")}
+      onPick=${(/** @type {string} */ source) => setDraft({ source, variables: "" })} />`;
   return html`<${Page} title="Run a job" crumbs=${[["Jobs", link(["jobs"])]]} note="HCL or JSON. The plan shows what would happen.">
     ${settings.readOnly
       ? html`<${Empty} title="This UI is read-only"><${Command} text="orch job run FILE" /><//>`
