@@ -1,7 +1,14 @@
 // Numbers and times as text.
 
+// Made once: `toLocaleString` and `localeCompare` with options build such an object at each call.
+const NUMBERS = new Intl.NumberFormat("en-US", { maximumFractionDigits: 1 });
+const NAMES = new Intl.Collator("en", { numeric: true });
+
 /** @param {number} value */
-export const number = (value) => value.toLocaleString("en-US", { maximumFractionDigits: 1 });
+export const number = (value) => NUMBERS.format(value);
+
+/** @type {(a: string, b: string) => number} Sorts `web-2` before `web-10`. */
+export const compareNames = (a, b) => NAMES.compare(a, b);
 
 /** @type {(amount: number, noun: string, plural?: string) => string} */
 export const count = (amount, noun, plural = `${noun}s`) => `${number(amount)} ${amount === 1 ? noun : plural}`;
@@ -35,3 +42,6 @@ export function duration(ms) {
 
 /** @param {string} id */
 export const short = (id) => id.slice(0, 8);
+
+/** @param {string} text A reason that may name a deployment. */
+export const withShortIds = (text) => text.replace(/(?<=[dD]eployment \w{8})-[\w-]{27}/, "");

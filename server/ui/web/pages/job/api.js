@@ -1,5 +1,6 @@
 // Requests about one job.
 import { get, path, put, request } from "../../core/api.js";
+import { compareNames } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 
 /** @import {Params} from "../../core/address.js" */
@@ -22,7 +23,7 @@ export const useJob = (job, rest, topics, params) =>
 export const isTemplate = (job) => !!job.Periodic || (!!job.ParameterizedJob && !job.Dispatched);
 
 /** @type {(a: {Name: string}, b: {Name: string}) => number} */
-export const byName = (a, b) => a.Name.localeCompare(b.Name, "en", { numeric: true });
+export const byName = (a, b) => compareNames(a.Name, b.Name);
 
 /** @type {(text: string) => any} Parses a job that is sent back: integers above 2^53 keep their digits. */
 export const parseExactly = (text) =>

@@ -1,6 +1,6 @@
 // The map: nodes by pool and datacenter, filled by what is reserved on them.
 import { allocationLink, link, navigate, nodeLink } from "../../core/address.js";
-import { count, mebibytes, megahertz, number } from "../../core/format.js";
+import { compareNames, count, mebibytes, megahertz, number } from "../../core/format.js";
 import { theme } from "../../core/frame.js";
 import { FilterLine, searchText } from "../../core/list.js";
 import { Bar, Empty, Section, State, toneOf } from "../../core/parts.js";
@@ -111,7 +111,7 @@ export function ClusterMap({ nodes, problems }) {
     return html`<${Empty} title="No nodes yet"><p>Jobs run on nodes.</p><a class="button" href=${link(["clients"])}>Add a node</a><//>`;
   }
   const words = searchText().toLowerCase().split(/\s+/).filter(Boolean);
-  const shown = nodes.filter((node) => matches(node, words)).sort((a, b) => a.Name.localeCompare(b.Name, "en", { numeric: true }));
+  const shown = nodes.filter((node) => matches(node, words)).sort((a, b) => compareNames(a.Name, b.Name));
   /** @type {Map<string, NodeRow[]>} */
   const groups = new Map();
   for (const node of shown) {
