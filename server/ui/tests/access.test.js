@@ -97,6 +97,9 @@ browse("a token that may only read is checked, returns to the page, changes noth
 
   await page.getByRole("link", { name: "reader" }).click();
   await page.getByRole("region", { name: "Policy look" }).getByText('policy = "read"').waitFor();
+  const rights = page.getByRole("table", { name: "Rights" });
+  await rights.getByRole("row", { name: "every namespace list jobs · read jobs and their allocations · read volumes", exact: true }).waitFor();
+  await rights.getByRole("row", { name: "nodes read", exact: true }).waitFor();
   await page.getByText(/^in (1|2) h$/).waitFor();
   await inspect(page, "token");
   assert(!JSON.stringify([addresses, await storage(page), await page.content()]).includes(SecretID));

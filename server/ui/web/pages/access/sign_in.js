@@ -8,6 +8,7 @@ import { isTokenKnown, setToken, tabStorage, token } from "../../core/session.js
 import { html, signal, useState } from "../../lib/core.js";
 import { entered, Field, submitted, tags, useAnswer } from "../cluster/parts.js";
 import { AclsOff } from "./acls_off.js";
+import { Rights } from "./rights.js";
 
 /** @import {Read} from "../../core/read.js" */
 /** @import {AuthMethod, Policy, Token} from "../cluster/types.js" */
@@ -113,7 +114,8 @@ const Account = ({ own, policies }) => html`<${Facts} facts=${[
   ${own.Type === "management"
     ? html`<${Notice} tone="warn" title="This token may do everything"><p>For daily work, create one with policies.</p><//>`
     : policies.length
-      ? policies.map((it) => html`<${Section} title="Policy ${it.Name}"><pre class="card">${it.Rules}</pre><//>`)
+      ? html`<${Rights} policies=${policies} />
+          ${policies.map((it) => html`<${Section} title="Policy ${it.Name}"><pre class="card">${it.Rules}</pre><//>`)}`
       : html`<${Notice} tone="warn" title="This token has no policy that exists, and permits nothing" />`}`;
 
 export default function SignIn() {
