@@ -127,6 +127,7 @@ browse("an evaluation says what it could not place, and leads to the one that wa
   await inspect(page, "evaluation");
   await row(page, "waits for room").getByRole("link").click();
   await row(page, "led to this").waitFor();
+  await row(page, "this one").locator(".branch").waitFor();
   await follow(page, "Evaluations");
   await page.getByRole("combobox", { name: "Status" }).selectOption("blocked");
   await row(page, "job-register").first().waitFor({ state: "detached" });

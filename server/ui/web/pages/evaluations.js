@@ -51,12 +51,35 @@ function reasons({ NodesEvaluated, NodePool, ClassFiltered, ConstraintFiltered, 
   ];
 }
 
+/** Deeper rows of the tree are not indented further. */
+const MAX_DEPTH = 10;
+
+/** @type {(all: Evaluation[]) => (Evaluation & {depth: number})[]} Each evaluation stands below the one that created it. */
+function treeOf(all) {
+  const sorted = all.toSorted((a, b) => a.CreateIndex - b.CreateIndex);
+  /** @param {Evaluation} it */
+  const parentOf = (it) =>
+    sorted.find((other) => (it.PreviousEval ? other.ID === it.PreviousEval : [other.NextEval, other.BlockedEval].includes(it.ID)));
+  const parents = new Map(sorted.map((it) => [it, parentOf(it)]));
+  /** @type {(parent: Evaluation | undefined, depth: number) => (Evaluation & {depth: number})[]} */
+  const below = (parent, depth) => sorted.filter((it) => parents.get(it) === parent).flatMap((it) => [{ ...it, depth }, ...below(it, depth + 1)]);
+  return below(undefined, 0);
+}
+
+/** @param {Evaluation & {depth: number}} it */
+function branch(it) {
+  const marginLeft = `${16 * Math.min(Math.max(it.depth - 1, 0), MAX_DEPTH)}px`;
+  return html`<span class=${it.depth ? "branch" : ""} style=${{ marginLeft }}>${COLUMNS[0].cell(it)}</span>`;
+}
+
 /** @param {{evaluation: Evaluation}} props */
 function Details({ evaluation: it }) {
-  const related = (it.RelatedEvals ?? []).toSorted((a, b) => a.CreateIndex - b.CreateIndex);
+  const related = treeOf([it, ...(it.RelatedEvals ?? [])]);
   /** @param {Evaluation} other */
   const relation = ({ ID, Status, CreateIndex }) =>
-    Status === "blocked" ? "waits for room" : ID === it.PreviousEval ? "led to this" : CreateIndex < it.CreateIndex ? "earlier" : "later";
+    ID === it.ID ? html`<strong>this one</strong>`
+    : Status === "blocked" ? "waits for room" : ID === it.PreviousEval ? "led to this" : CreateIndex < it.CreateIndex ? "earlier" : "later";
+  const columns = [{ title: "Evaluation", cell: branch }, { title: "Relation", cell: relation }, ...COLUMNS.slice(2)];
   const explain = html`<a class="button" href=${jobLink({ ID: it.JobID, Namespace: it.Namespace })}>The job as it is now</a>`;
   return html`${Object.entries(it.FailedTGAllocs ?? {}).map(([group, failure]) => html`
       <${Notice} tone="warn" title="Could not place ${count(failure.CoalescedFailures + 1, "allocation")} of group ${group}" actions=${explain}>
@@ -73,9 +96,9 @@ function Details({ evaluation: it }) {
       ["Not before", millis(it.WaitUntil) > 0 && html`<${Time} at=${it.WaitUntil} />`],
       ["Took", took(it)],
     ]} />
-    ${related.length > 0 &&
+    ${related.length > 1 &&
     html`<${Section} title="Related evaluations">
-      <${Table} label="Related evaluations" columns=${COLUMNS.with(1, { title: "Relation", cell: relation })} rows=${related} rowKey=${byId} />
+      <${Table} label="Related evaluations" columns=${columns} rows=${related} rowKey=${byId} />
     <//>`}
     <${Section} title="Placed allocations">
       <${AllocationList} route=${path`/evaluation/${it.ID}/allocations`} params=${{ namespace: it.Namespace }} watch=${[`Allocation:${it.JobID}`]}
