@@ -75,6 +75,7 @@ const COLUMNS = [
   { title: "Server", cell: (it) => html`<a href=${link(["servers", it.Name])}>${it.Name}</a>` },
   { title: "State", cell: (it) => html`<${State} of=${stateOf(it)} />` },
   { title: "Role", cell: roleOf },
+  { title: "Raft index", kind: "number minor", cell: (it) => (it.health ? number(it.health.LastIndex) : none) },
   { title: "Entries behind", kind: "number", cell: (it) => (it.health && !it.isLeader ? number(it.lag) : none) },
   { title: "Last contact", kind: "number", cell: (it) => (it.health && !it.isLeader ? it.health.LastContact.replace(/\.\d+/, "") : none) },
   { title: "Address", kind: "minor", cell: (it) => html`<code>${it.address}</code>` },
