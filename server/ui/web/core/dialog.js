@@ -31,6 +31,9 @@ export function note(text) {
   setTimeout(() => (notes.value = notes.value.filter((other) => other !== added)), NOTE_MS);
 }
 
+/** Whether the user has just changed something. */
+export const hasNotes = () => notes.value.length > 0;
+
 let page = "";
 address.subscribe(() => {
   if (page !== location.pathname) question.value = null;

@@ -2,7 +2,8 @@
 import { html, useEffect, useRef, useState } from "../lib/core.js";
 import { param, setParams, settings } from "./address.js";
 import { quote } from "./api.js";
-import { number } from "./format.js";
+import { hasNotes } from "./dialog.js";
+import { count, number } from "./format.js";
 import { Action, Empty, Icon, loaded } from "./parts.js";
 import { useRead } from "./read.js";
 
@@ -64,7 +65,7 @@ export function Table({ label, columns, rows, rowKey, rowName = rowKey, bulk = [
   const [hasPointer, setPointer] = useState(false);
   const [hasFocus, setFocus] = useState(false);
   const [ticked, setTicked] = useState(/** @type {string[]} */ ([]));
-  const shown = useSteadyOrder(rows, rowKey, hasPointer || hasFocus);
+  const shown = useSteadyOrder(rows, rowKey, (hasPointer || hasFocus) && !hasNotes());
   const chosen = shown.filter((row) => ticked.includes(rowKey(row)));
   const canTick = bulk.length > 0 && !settings.readOnly;
   /** @type {(name: string, isOn: boolean, next: string[]) => Children} */
@@ -85,13 +86,14 @@ export function Table({ label, columns, rows, rowKey, rowName = rowKey, bulk = [
           ${canTick && html`<th class="tick">${box("all", areAllTicked, areAllTicked ? [] : shown.map(rowKey))}</th>`}
           ${columns.map((column) => html`<${Heading} column=${column} defaultSort=${defaultSort} />`)}
         </tr></thead>
-        <tbody onPointerEnter=${() => setPointer(true)} onPointerLeave=${() => setPointer(false)}
+        <tbody onPointerMove=${() => setPointer(true)} onPointerLeave=${() => setPointer(false)}
           onFocusIn=${(/** @type {any} */ event) => setFocus(event.target.matches("a:focus-visible"))} onFocusOut=${() => setFocus(false)}>
           ${shown.map(line)}
         </tbody>
       </table>
     </div>
-    ${rows.length > shown.length && html`<p class="muted">${rows.length - shown.length} newer, shown when you leave the list</p>`}
+    ${rows.length > shown.length &&
+    html`<p class="muted">Rows stay in place while you point at them. Move away to see ${count(rows.length - shown.length, "new row")}.</p>`}
     ${chosen.length > 0 &&
     html`<div class="bulk row card">
       <strong>${chosen.length} selected</strong>
