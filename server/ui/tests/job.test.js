@@ -85,6 +85,10 @@ browse("a job is restarted one by one, scaled, stopped, started as it was, and p
   await openTab(page, "Overview");
   await page.getByRole("link", { name: "app", exact: true }).click();
   await press(page, "Scale app");
+  await page.getByRole("spinbutton", { name: "Count" }).fill("5000");
+  await sees(page, /\d+ allocations would wait for a node/);
+  await page.getByRole("spinbutton", { name: "Count" }).fill("-1");
+  await page.getByText("The count is 2 now.", { exact: true }).waitFor();
   await page.getByRole("spinbutton", { name: "Count" }).fill("3");
   await confirm(page, "Scale", "This adds 1 allocation.");
   await page.getByRole("table", { name: "Scaling events" }).getByText("2 → 3").waitFor();
@@ -126,6 +130,7 @@ browse("a job in trouble says why, and is tried again", async (page) => {
   await page.goto("jobs/huge");
   await page.getByRole("region", { name: "Why app is not placed" }).getByText("Nearest miss").waitFor();
   await sees(page, "600 not placed");
+  await sees(page, "main 10 MHz and 3.8 TiB");
   assert.equal(await page.locator(".job-cells").count(), 0);
   await inspect(page, "job-not-placed");
   await openTab(page, "Evaluations");
@@ -141,8 +146,11 @@ browse("a deployment is paused, promoted and failed, and versions are compared, 
   await runJob(canary("blue"));
   await deployed("api", 0);
   await runJob(canary("green"));
-  await page.goto("jobs/api");
-  await sees(page, "wait for the promotion");
+  await page.goto("");
+  await sees(page, /promotion of deployment \w{8}$/);
+  await press(page, "Promote api");
+  await confirm(page, "Cancel", "Promote version 1?");
+  await page.getByRole("region", { name: "What needs you" }).getByRole("link", { name: "api", exact: true }).click();
   await page.getByRole("link", { name: /running, canary$/ }).waitFor();
   await inspect(page, "job-deployment");
   for (const [action, status] of [["Pause", "paused"], ["Resume", "running"], ["Promote", "successful"]]) {
@@ -169,6 +177,7 @@ browse("a deployment is paused, promoted and failed, and versions are compared, 
   await confirm(page, "Remove");
   await press(page, "Revert to version 1");
   await confirm(page, "Revert", "updates 2 allocations in place");
+  await page.getByRole("row", { name: /^Version 3 current/ }).waitFor();
   const { Versions } = await api("/job/api/versions");
   assert.deepEqual([Versions[0].TaskGroups[0].Tasks[0].Env.COLOUR, Versions[2].VersionTag], ["green", null]);
 
@@ -179,7 +188,7 @@ browse("a deployment is paused, promoted and failed, and versions are compared, 
 
 browse("a job is edited with its variables, and a version that changed meanwhile is not overwritten", async (page) => {
   const declared = 'variable "word" { type = string }\nvariable "list" { type = list(string) }\n';
-  const source = declared + spec("notes", { task: `${SLEEPS}\n      env { TEXT = join(var.word, var.list) }` });
+  const source = declared + spec("notes", { group: "count = 3", task: `${SLEEPS}\n      env { TEXT = join(var.word, var.list) }` });
   /** @type {(text: string) => Promise<unknown>} */
   const submit = (input) => orch(["job", "run", "-detach", "-var", "word=${x}", "-var", 'list=["a","b"]', "-"], { input });
   await submit(source);
@@ -202,7 +211,7 @@ browse("a job is edited with its variables, and a version that changed meanwhile
   await write(source.replace("memory = 16", "memory = 24"));
   await press(page, "Plan");
   await sees(page, "MemoryMB: 16 → 24");
-  await sees(page, "replaces 1 allocation");
+  await sees(page, "replaces 1 allocation now, and replaces up to 2 more");
   await inspect(page, "job-plan");
   await submit(source.replace("cpu    = 10", "cpu    = 11"));
   await press(page, "Run");

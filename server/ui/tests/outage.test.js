@@ -31,11 +31,13 @@ browse("the page goes on with a new leader, and says what is lost", async (page)
   kill("NODE");
   const problems = page.getByRole("region", { name: "What needs you" }).getByRole("listitem");
   await problems.filter({ has: page.getByRole("link", { name: "c1", exact: true }) }).getByText("down", { exact: true }).waitFor();
+  await problems.filter({ hasText: "Down since" }).locator("time").waitFor();
+  await page.getByRole("region", { name: "Last changes" }).getByText("Lost, because its node is down").first().waitFor();
 
   kill("OTHER");
   await page.getByRole("status").getByText("The cluster has no leader").waitFor();
 
   kill("OWN");
   await page.getByRole("status").getByText("No connection to the agent").waitFor();
-  await page.getByRole("link", { name: "second", exact: true }).waitFor();
+  await page.getByRole("link", { name: "second", exact: true }).first().waitFor();
 });

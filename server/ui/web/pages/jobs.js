@@ -5,6 +5,7 @@ import { List, searchText } from "../core/list.js";
 import { Action, Bar, Command, Empty, Page, State, Time, toneOf } from "../core/parts.js";
 import { html } from "../lib/core.js";
 
+/** @import {ComponentChildren as Children} from "preact" */
 /** @import {Column} from "../core/list.js" */
 
 /**
@@ -30,7 +31,7 @@ const act = async (name, jobs) => (await import("./job/actions.js"))[name](jobs)
 
 /** @param {JobStatus} job */
 function running({ Counts: { Running }, Wanted, Health }) {
-  if (!Wanted && !Running) return html`<span class="muted">–</span>`;
+  if (!Running && (!Wanted || Health === "complete")) return html`<span class="muted">–</span>`;
   return html`<${Bar} value=${Running} max=${Wanted} tone=${toneOf(Health)}>${number(Running)} / ${number(Wanted)}<//>`;
 }
 
@@ -44,7 +45,8 @@ function details({ Cause, Health, Images }) {
 /** @param {JobStatus} job With its deployment, unless that has succeeded. */
 function version({ Version, LatestDeployment: it }) {
   const isShown = it?.JobVersion === Version && (it.IsActive || it.Status === "failed");
-  return html`${isShown && html`<span class="tag" title=${it.StatusDescription}>${it.Status === "running" ? "deploying" : it.Status}</span> `}${Version}`;
+  if (!isShown) return Version;
+  return html`<span class="tag" title=${it.StatusDescription}>${it.Status === "running" ? "deploying" : it.Status}</span> ${Version}`;
 }
 
 /** @param {JobStatus} job */
@@ -71,17 +73,17 @@ const COLUMNS = [
 ];
 
 /**
- * A list of jobs, the worst first.
- * @param {{params: import("../core/address.js").Params, empty: import("preact").ComponentChildren, tools?: import("preact").ComponentChildren}} props
+ * A list of jobs, by default the worst first.
+ * @param {{params: import("../core/address.js").Params, sort?: string, empty: Children, tools?: Children}} props
  */
-export const JobList = ({ params, empty, tools }) => html`<${List}
+export const JobList = ({ params, sort = "health", empty, tools }) => html`<${List}
   label="Jobs"
   route="/jobs/statuses"
   params=${{ counts: true, ...params }}
   watch=${["Job", "Allocation", "Deployment", "Evaluation", "Service"]}
   search=${(/** @type {string} */ search) => ({ search })}
   hint="Filter by name, type or health: web failing"
-  defaultSort="health"
+  defaultSort=${sort}
   columns=${COLUMNS}
   rowKey=${(/** @type {JobStatus} */ job) => `${job.ID}@${job.Namespace}`}
   bulk=${[

@@ -3,17 +3,18 @@ import { jobLink, link, navigate } from "../../core/address.js";
 import { get, json, path, put, remove, request } from "../../core/api.js";
 import { ask } from "../../core/dialog.js";
 import { count, short } from "../../core/format.js";
-import { Bar, Command, Failure } from "../../core/parts.js";
+import { Bar, Command, Failure, Notice } from "../../core/parts.js";
 import { html, signal, useEffect, useState } from "../../lib/core.js";
 import { byName, exactJob, getJob, putJob, route, sourceOf } from "./api.js";
 
 /** @import {Question} from "../../core/dialog.js" */
-/** @import {Allocation, Deployment, Group, Job, Key, Scale} from "./types.js" */
+/** @import {Allocation, Deployment, Group, Job, Key, Plan, Scale} from "./types.js" */
 
 const MAX_READ = 500;
 const RESTART_TIMEOUT_MS = 300_000;
 /** A task that cannot run any more ends soon after its start. */
 const SETTLE_MS = 1000;
+const PLAN_DELAY_MS = 300;
 
 /** @type {(jobs: Key[]) => string} */
 const named = (jobs) => (jobs.length === 1 && jobs[0] ? jobs[0].ID : count(jobs.length, "job"));
@@ -158,15 +159,32 @@ const confirm = (title, text, action, send, done, danger) =>
 /** @type {(label: string, attributes: object) => unknown} */
 const field = (label, attributes) => html`<label class="field"><span>${label}</span><input autocomplete="off" ...${attributes} /></label>`;
 
+/** @type {(job: Job, group: string, more: number) => number} Allocations without a node after adding `more`; 0 if that is not known. */
+function useUnplaced(job, group, more) {
+  const [unplaced, setUnplaced] = useState(0);
+  useEffect(() => {
+    let isWanted = more > 0;
+    const Job = { ...job, TaskGroups: job.TaskGroups.map((it) => (it.Name === group ? { ...it, Count: it.Count + more } : it)) };
+    const show = (/** @type {Plan} */ plan) => isWanted && setUnplaced((plan.FailedTGAllocs?.[group]?.CoalescedFailures ?? -1) + 1);
+    // A token that may scale need not have the right to plan.
+    setTimeout(() => isWanted && putJob(job, "/plan", { Job }).then(show, () => {}), PLAN_DELAY_MS);
+    setUnplaced(0);
+    return () => void (isWanted = false);
+  }, [more]);
+  return unplaced;
+}
+
 /** @param {{job: Job, group: Group}} props */
-function Count({ job, group: { Count, Scaling } }) {
+function Count({ job, group: { Name, Count, Scaling } }) {
   const [more, setMore] = useState(0);
   const isPerNode = job.Type.startsWith("sys");
-  const onInput = (/** @type {{target: HTMLInputElement}} */ { target }) => setMore(target.value ? target.valueAsNumber - Count : 0);
+  const onInput = (/** @type {{target: HTMLInputElement}} */ { target }) => setMore(target.validity.valid ? target.valueAsNumber - Count : 0);
+  const unplaced = useUnplaced(job, Name, more);
   const limits = { min: Scaling?.Min ?? 0, max: isPerNode ? 1 : Scaling?.Max };
   const effect = `This ${more > 0 ? "adds" : "stops"} ${count(Math.abs(more), "allocation")}${isPerNode ? " on each node" : ""}.`;
   return html`${field("Count", { name: "count", type: "number", required: true, defaultValue: Count, onInput, ...limits })}
-    <p role="status">The count is ${Count} now. ${more !== 0 && effect}</p>`;
+    <p role="status">The count is ${Count} now. ${more !== 0 && effect}</p>
+    ${unplaced > 0 && html`<${Notice} tone="warn" title="${count(unplaced, "allocation")} would wait for a node" />`}`;
 }
 
 /** @type {(job: Job, group: Group) => void} */
@@ -228,6 +246,10 @@ export function promote(it) {
   const text = `The canaries take the place of old allocations${rest ? `, and the deployment goes on with ${rest} more` : ""}.`;
   confirm(`Promote version ${it.JobVersion}?`, text, "Promote", steer(it, "promote", { All: true }), "Promotion requested");
 }
+
+/** @param {Key} job */
+export const promoteLatest = (job) =>
+  getJob(job, "/deployment").then(promote).catch((error) => ask({ title: `Promote ${job.ID}?`, body: html`<${Failure} error=${error} />` }));
 
 /** @param {Deployment} it Resumes a paused one. */
 export function pause(it) {

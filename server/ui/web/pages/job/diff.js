@@ -107,7 +107,11 @@ function effectOn(groups) {
   const sum = (/** @type {keyof Updates} */ kind) => groups.reduce((all, it) => all + it[kind], 0);
   const phrases = PHRASES.flatMap(([kind, phrase]) => (sum(kind) ? phrase.replace("#", count(sum(kind), "allocation")) : []));
   if (!phrases.length) return "No allocation starts or stops now.";
-  return `This ${new Intl.ListFormat("en").format(phrases)}${sum("Ignore") ? `, and leaves ${sum("Ignore")} alone for now` : ""}.`;
+  // A plan has only the first step of a rolling update, and counts the allocations of later steps as ignored.
+  const later = groups.reduce((all, it) => all + (it.DestructiveUpdate || it.Canary ? it.Ignore : 0), 0);
+  const [now, kept] = [new Intl.ListFormat("en").format(phrases), sum("Ignore") - later];
+  const rest = later ? ` now, and replaces up to ${later} ${sum("Canary") ? "after the promotion" : "more as new ones become healthy"}` : "";
+  return `This ${now}${rest}.${kept ? ` It leaves ${kept} alone.` : ""}`;
 }
 
 /** @param {Plan} plan */

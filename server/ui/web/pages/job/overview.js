@@ -1,7 +1,7 @@
 // The state of a job and its cause, the deployment in progress, and groups with their allocations as cells.
 import { allocationLink, externalLink, jobLink, link, logsLink, queryOf, settings } from "../../core/address.js";
 import { quote } from "../../core/api.js";
-import { count, mebibytes, megahertz, number, short } from "../../core/format.js";
+import { count, mebibytes, megahertz, number, short, withShortIds } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Action, Bar, Command, Empty, Facts, Notice, Section, State, Time, toneOf } from "../../core/parts.js";
 import { html, useEffect } from "../../lib/core.js";
@@ -16,35 +16,43 @@ import { TaskActions } from "./task_actions.js";
 /** @import {Read} from "../../core/read.js" */
 /** @import {Allocation, Deployment, Group, GroupReasons, Job, Rollout, Scale, ScalingEvent, Task, Why} from "./types.js" */
 
+/** @param {Task} task */
+const cpuOf = ({ Resources }) => (Resources.Cores ? count(Resources.Cores, "core") : megahertz(Resources.CPU));
+
 /** @type {(job: Job, reason: string) => string} Names the time of a reason. */
 function nextStep(job, reason) {
   if (isTemplate(job)) return "Next launch";
-  return /waits? for a (restart|replacement)/.test(reason) ? "Next attempt" : /drain/i.test(reason) ? "The drain goes on at the latest" : "The wait ends";
+  return /waits? for a (restart|replacement)/.test(reason) ? "Next attempt" : /drain/i.test(reason) ? "The drain goes on at the latest" : "Deadline";
 }
 
 /** @param {{job: Job, why: Why}} props */
-function Summary({ job, why: { Summary, Cause, Health } }) {
+function Summary({ job, why: { Summary, Cause, Health, Groups: groups } }) {
+  const running = (groups ?? []).reduce((sum, it) => sum + it.Running, 0);
+  const isAllWell = Health === "healthy" && /^Group .*: \d+ of \d+ allocations? runs?$/.test(Summary.Text);
+  const title = isAllWell ? `${count(running, "allocation runs", "allocations run")} in ${groups?.length} groups` : withShortIds(Summary.Text);
   const tone = toneOf(Health ?? "");
   const command = Summary.Command || Cause?.Command;
   const actions = html`${Cause &&
     html`${Cause.Task && html`<a class="button" href=${logsLink(job, { alloc: Cause.Allocation, task: Cause.Task })}>Log of ${Cause.Task}</a>`}
       <a class="button" href=${allocationLink(Cause.Allocation)}>Allocation ${short(Cause.Allocation)}</a>`}
     <${Action} onClick=${() => tryAgain(job)}>Try again now<//>`;
-  return html`<${Notice} tone=${tone} title=${sentence(Summary.Text)} actions=${(Cause || tone === "warn" || tone === "bad") && actions}>
+  return html`<${Notice} tone=${tone} title=${title} actions=${(Cause || tone === "warn" || tone === "bad") && actions}>
     ${Cause && !Summary.Text.includes(Cause.Text) && html`<p>${Cause.Text}</p>`}
     ${Summary.Until && html`<p>${nextStep(job, Summary.Text)} <${Time} at=${Summary.Until} /></p>`}
     ${command && html`<${Command} text=${command} />`}
   <//>`;
 }
 
-/** @param {{group: GroupReasons}} props */
-function NotPlaced({ group: { Name, Excluded, NearMisses } }) {
+/** @param {{job: Job, group: GroupReasons}} props */
+function NotPlaced({ job, group: { Name, Excluded, NearMisses } }) {
+  const tasks = job.TaskGroups.find((it) => it.Name === Name)?.Tasks ?? [];
   const all = (Excluded ?? []).reduce((sum, it) => sum + it.Nodes, 0);
   return html`<${Section} title="Why ${Name} is not placed" aside=${html`<a href=${link(["clients"])}>Nodes</a>`}>
     <div class="card padded stack">
       ${Excluded?.map(
         (it) => html`<p class="job-reason"><${Bar} value=${it.Nodes} max=${all} tone="warn">${count(it.Nodes, "node")}<//>${it.Reason}</p>`,
       )}
+      <p class="muted">Its tasks ask for: ${tasks.map((it) => `${it.Name} ${cpuOf(it)} and ${mebibytes(it.Resources.MemoryMB)}`).join("; ")}.</p>
       ${NearMisses?.map((it) => html`<p><strong>Nearest miss:</strong> it would fit on ${count(it.Nodes, "node")} ${it.Change}.</p>`)}
     </div>
   <//>`;
@@ -109,10 +117,10 @@ export function Overview({ job, why, tab }) {
   const command = `orch job ${job.Periodic ? "periodic force" : "dispatch"} -namespace=${job.Namespace} ${job.ID}`;
   const noRuns = html`<${Empty} title="No runs"><p>Ended runs are removed after a while. To start one:</p><${Command} text=${command} /><//>`;
   return html`${why?.Summary.Text && html`<${Summary} job=${job} why=${why} />`}
-    ${why?.Groups?.map((group) => !!group.Excluded?.length && html`<${NotPlaced} key=${group.Name} group=${group} />`)}
+    ${why?.Groups?.map((group) => !!group.Excluded?.length && html`<${NotPlaced} key=${group.Name} job=${job} group=${group} />`)}
     ${isTemplate(job)
       ? html`<${Section} title="Runs">
-          <div class="stack job-runs"><${JobList} params=${{ namespace: job.Namespace, parent: job.ID }} empty=${noRuns} /></div>
+          <div class="stack job-runs"><${JobList} params=${{ namespace: job.Namespace, parent: job.ID }} sort="changed" empty=${noRuns} /></div>
         <//>`
       : html`<${Rollouts} job=${job} why=${why} />
           ${why && html`<${Section} title="Groups"><${Groups} job=${job} why=${why} groups=${job.TaskGroups} /><//>`}`}
@@ -124,9 +132,6 @@ export function Overview({ job, why, tab }) {
 const MAX_CELLS = 500;
 /** Tabs hide the pages of groups with these names. */
 const TAB_NAMES = /^(dispatch|allocations|clients|definition|versions|deployments|evaluations|services|variables)(\/|$)/;
-
-/** @type {(text: string) => string} A reason with short IDs. */
-const sentence = (text) => text.replace(/(?<=[dD]eployment \w{8})-[\w-]{27}/, "");
 
 /** @type {(task: Task) => string} */
 const program = ({ Config }) => String(Config?.image ?? Config?.module ?? Config?.command ?? "");
@@ -171,7 +176,7 @@ function GroupCard({ job, why, group, allocations, scaling }) {
     html`<p class="job-legend muted">
       ${entries.map(([words, [classes, amount]]) => html`<span><i class="job-cell ${classes}" />${number(amount)} ${words}</span>`)}
     </p>`}
-    ${others?.map((it) => html`<p>${sentence(it.Text)}</p>`)}
+    ${others?.map((it) => html`<p>${withShortIds(it.Text)}</p>`)}
   </div>`;
 }
 
@@ -194,7 +199,7 @@ const TASKS = [
   { title: "Task", cell: (it) => html`${it.Name} ${it.Lifecycle && html`<span class="tag">${it.Lifecycle.Hook}</span>`}` },
   { title: "Driver", cell: (it) => it.Driver },
   { title: "Runs", kind: "wide", cell: program },
-  { title: "CPU", kind: "number", cell: ({ Resources }) => (Resources.Cores ? `${Resources.Cores} cores` : megahertz(Resources.CPU)) },
+  { title: "CPU", kind: "number", cell: cpuOf },
   { title: "Memory", kind: "number", cell: (it) => mebibytes(it.Resources.MemoryMB) },
 ];
 

@@ -1,7 +1,7 @@
 // The first page: what needs a person, and where everything runs.
 import { jobLink, link, logsLink, namespace, nodeLink } from "../../core/address.js";
-import { count, mebibytes, megahertz, number } from "../../core/format.js";
-import { Bar, Command, Notice, Page, Section, State, Time, loadStyle, loaded } from "../../core/parts.js";
+import { count, mebibytes, megahertz, number, withShortIds } from "../../core/format.js";
+import { Action, Bar, Command, Notice, Page, Section, State, Time, loadStyle, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { NoJobs } from "../jobs.js";
@@ -14,7 +14,10 @@ await loadStyle(new URL("overview.css", import.meta.url));
 
 /** @param {string} text Its timestamps become times relative to the present. */
 const withTimes = (text) =>
-  text.replace(/, until (?=\d{4}-)/, ", ends ").split(/(\d{4}-\d\d-\d\dT[\d:.]+Z)/).map((part, index) => (index % 2 ? html`<${Time} at=${part} />` : part));
+  text
+    .replace(/, until (?=\d{4}-)/, ", ends ")
+    .split(/(\d{4}-\d\d-\d\dT[\d:.]+Z)/)
+    .map((part, index) => (index % 2 ? html`<${Time} at=${part} />` : part));
 
 /** @param {{problem: Problem}} props */
 function ProblemRow({ problem }) {
@@ -22,14 +25,16 @@ function ProblemRow({ problem }) {
   const isJob = Kind === "job" || Kind === "deployment";
   const href = isJob ? jobLink(problem) : Kind === "node" ? nodeLink(ID) : link(["servers"]);
   const name = isJob ? ID : Name || "Servers";
+  const promote = async () => (await import("../job/actions.js")).promoteLatest(problem);
   return html`<li data-row>
     <${State} of=${problem.State} />
     <div class="problem-text">
       <div><a href=${href}>${name}</a> <span class="muted">${Kind}${isJob && Namespace !== "default" ? ` in ${Namespace}` : ""}</span></div>
-      <p>${withTimes(Text)}</p>
+      <p>${withTimes(withShortIds(Text))}</p>
     </div>
     <div class="row">
       ${problem.Command && html`<span class="minor"><${Command} text=${problem.Command} /></span>`}
+      ${Kind === "deployment" && problem.Command.includes("promote") && html`<${Action} small label="Promote ${name}" onClick=${promote}>Promote<//>`}
       ${isJob && problem.Allocation && html`<a class="button small" data-key="l" href=${logsLink(problem)} aria-label="Log of ${name}">Log</a>`}
     </div>
   </li>`;
