@@ -83,7 +83,12 @@ browse("the first page names the cause of each trouble, and the log is one click
   const changes = page.getByRole("region", { name: "Last changes" });
   await changes.getByRole("row", { name: /mailer.*Exited with code 3/ }).waitFor();
   await changes.getByRole("row", { name: /resizer.*OOM killed/ }).waitFor();
+  await page.getByRole("region", { name: "Map" }).getByText(/MiB used, .* reserved/).waitFor();
   await inspect(page, "overview");
+  for (const [word, shown] of [["nothing", "The filter hides all nodes"], ["mail", "1 node"]]) {
+    await page.getByRole("searchbox", { name: "Filter the map" }).fill(word);
+    await page.getByRole("region", { name: "Map" }).getByText(shown).waitFor();
+  }
   await page.getByRole("link", { name: "Log of mailer" }).click();
   await page.getByText(`fatal: ${MARKUP}`).waitFor();
 });
@@ -91,6 +96,8 @@ browse("the first page names the cause of each trouble, and the log is one click
 browse("jobs are filtered and sorted in the address, and opened by keyboard", async (page) => {
   await page.goto("jobs");
   await row(page, "web").getByText("2 / 2").waitFor();
+  await page.getByRole("button", { name: "Memory", exact: true }).click();
+  await page.locator("tbody tr").first().filter({ hasText: /shop.*\d MiB/ }).waitFor();
   await inspect(page, "jobs");
   await page.getByRole("button", { name: "Job", exact: true }).click();
   await page.locator("tbody tr").first().getByRole("link", { name: "billing", exact: true }).waitFor();
@@ -104,7 +111,11 @@ browse("jobs are filtered and sorted in the address, and opened by keyboard", as
   await page.keyboard.press("Enter");
   await page.getByRole("heading", { name: "web", level: 1 }).waitFor();
   await page.keyboard.type("gc");
-  await page.getByRole("heading", { name: "Nodes", level: 1 }).waitFor();
+  await page.getByRole("button", { name: "Memory used" }).click();
+  await page.getByRole("cell", { name: /^[\d.]+ MiB$/ }).waitFor();
+  await page.locator("tbody").getByRole("link").click();
+  await page.getByRole("button", { name: "Memory", exact: true }).click();
+  await page.locator("tbody tr").first().filter({ hasText: /shop.*\d MiB/ }).waitFor();
   await page.goto(`jobs?filter=${encodeURIComponent('ID == "none"')}`);
   await page.getByText("The filter hides all jobs").waitFor();
   await page.getByRole("button", { name: "Save the filter" }).click();

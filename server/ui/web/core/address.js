@@ -30,12 +30,12 @@ function decode(part) {
 
 export const address = signal(current());
 
-/** @typedef {Record<string, string | number | boolean | null | undefined>} Params Empty values and `false` are left out. */
+/** @typedef {Record<string, string | number | boolean | string[] | null | undefined>} Params Empty values and `false` are left out. */
 
 /** @param {Params} params */
 export function queryOf(params) {
-  const given = Object.entries(params).filter(([, value]) => value || value === 0);
-  return given.length ? `?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}` : "";
+  const given = Object.entries(params).flatMap(([name, value]) => (value || value === 0 ? [value].flat().map((it) => [name, String(it)]) : []));
+  return given.length ? `?${new URLSearchParams(given)}` : "";
 }
 
 /**

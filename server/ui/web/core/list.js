@@ -15,7 +15,8 @@ import { useRead } from "./read.js";
  * @typedef {object} Column
  * @property {string} title
  * @property {(row: T) => Children} cell The first link of a row is the one that `j`, `k` and Enter use.
- * @property {string} [kind] Classes: `number` aligns right, `wide` takes the free room, `minor` goes on a narrow screen, `actions`.
+ * @property {string} [kind] Classes: `number` aligns right, `wide` takes the free room, `minor` goes on a narrow screen,
+ *   `spare` on all but a wide one, `actions`.
  * @property {string} [sort] Value of the parameter `sort`.
  */
 
@@ -144,6 +145,8 @@ export function wordsIn(text, fields) {
  * @property {string} route
  * @property {Params} [params] A `filter` in them is combined with the user's.
  * @property {string[]} watch
+ * @property {number} [every] Milliseconds between reads, for an order that changes without events.
+ * @property {(props: TableProps<T> & {rows: T[], isWhole: boolean}) => Children} [Rows] In place of `Table`. `isWhole`: there is no other page.
  * @property {(text: string) => Params} [search] Parameters for the words of the filter line. Without it, there is no such line.
  * @property {string} [hint] Examples for the filter line.
  * @property {string} [defaultSort]
@@ -156,7 +159,7 @@ export function wordsIn(text, fields) {
  * @template T
  * @param {TableProps<T> & ListProps<T>} props
  */
-export function List({ route, params = {}, watch, search, hint, tools, empty, ...table }) {
+export function List({ route, params = {}, watch, every, search, hint, tools, empty, Rows = Table, ...table }) {
   const [text, start] = [searchText().trim(), param("nextToken")];
   const isExpression = /[=!]=|\S (not )?(contains|matches) ["`]|["`] (not )?in \S|\S is (not )?empty/.test(text);
   const searched = isExpression ? { filter: text } : text && search ? search(text) : {};
@@ -164,7 +167,7 @@ export function List({ route, params = {}, watch, search, hint, tools, empty, ..
   const order = table.defaultSort ? { sort: param("sort") || table.defaultSort, reverse: param("desc") === "true" } : {};
   const asked = { ...params, ...searched, ...order, filter, per_page: PAGE_ROWS, next_token: start };
   /** @type {import("./read.js").Read<T[]>} */
-  const read = useRead(route, { params: asked, watch, keep: true });
+  const read = useRead(route, { params: asked, watch, every, keep: true });
   const earlier = useRef(/** @type {string[]} */ ([]));
   if (!start) earlier.current = [];
   const [next, total] = [read.headers?.get("X-Nomad-NextToken"), read.headers?.get("X-Orch-Total")];
@@ -174,7 +177,7 @@ export function List({ route, params = {}, watch, search, hint, tools, empty, ..
 
   /** @param {T[]} rows */
   const page = (rows) => html`${rows.length
-      ? html`<${Table} ...${table} rows=${rows} />`
+      ? html`<${Rows} ...${table} rows=${rows} isWhole=${!start && !next} />`
       : html`<${Empty} title=${text ? `The filter hides all ${what}` : `No more ${what}`} />`}
     ${(start || next) &&
     html`<nav class="row end" aria-label="Pages of ${what}">

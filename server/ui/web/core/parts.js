@@ -89,12 +89,14 @@ export const Id = ({ id, href }) =>
 export const Command = ({ text }) => html`<span class="command"><code>${text}</code><${Copy} text=${text} what="the command" /></span>`;
 
 /**
- * A bar, and its figures as text beside it.
- * @param {{value: number, max: number, tone?: Tone, children: Children}} props
+ * A bar, and its figures as text beside it. With `used`, the bar of `value` is pale, and that of `used` lies on it.
+ * @param {{value: number, used?: number, max: number, tone?: Tone, children: Children}} props
  */
-export const Bar = ({ value, max, tone, children }) => html`<span class="bar">
-  <span class="track"><span class="fill ${tone ?? ""}" style=${{ width: `${Math.min((100 * value) / (max || 1), 100)}%` }} /></span>${children}
-</span>`;
+export function Bar({ value, used, max, tone, children }) {
+  /** @param {number} amount */
+  const fill = (amount) => html`<span class="fill ${tone ?? ""}" style=${{ width: `${Math.min((100 * amount) / (max || 1), 100)}%` }} />`;
+  return html`<span class="bar"><span class="track">${fill(value)}${used !== undefined && fill(used)}</span>${children}</span>`;
+}
 
 /**
  * A button that changes something, or opens the dialog for that. A read-only UI has none.

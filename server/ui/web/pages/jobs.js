@@ -1,9 +1,10 @@
 // The list of jobs.
 import { jobLink, link, logsLink, namespace, param, preference, setParams, settings } from "../core/address.js";
 import { number } from "../core/format.js";
-import { List, searchText } from "../core/list.js";
-import { Action, Bar, Command, Empty, Page, State, Time, toneOf } from "../core/parts.js";
+import { List, searchText, Table } from "../core/list.js";
+import { Action, Bar, Command, Empty, Icon, Page, State, Time, toneOf } from "../core/parts.js";
 import { html } from "../lib/core.js";
+import { USAGE_EVERY_MS, USAGE_SORTS, usageColumns, useUsage } from "./usage.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Column} from "../core/list.js" */
@@ -46,7 +47,8 @@ function details({ Cause, Health, Images }) {
 function version({ Version, LatestDeployment: it }) {
   const isShown = it?.JobVersion === Version && (it.IsActive || it.Status === "failed");
   if (!isShown) return Version;
-  return html`<span class="tag" title=${it.StatusDescription}>${it.Status === "running" ? "deploying" : it.Status}</span> ${Version}`;
+  const [tone, label] = [it.Status === "running" ? "busy" : toneOf(it.Status), `${it.StatusDescription}: version ${Version}`];
+  return html`<span class="state ${tone}" role="img" aria-label=${label} title=${label}><${Icon} name=${tone} />${Version}</span>`;
 }
 
 /** @param {JobStatus} job */
@@ -65,12 +67,18 @@ const COLUMNS = [
   { title: "Health", sort: "health", cell: (job) => html`<${State} of=${job.Health} />` },
   { title: "Running", sort: "running", cell: running },
   { title: "Cause, or what it runs", kind: "wide wrap", cell: details },
-  { title: "Type", kind: "minor", cell: (job) => job.Type },
+  { title: "Type", kind: "minor spare", cell: (job) => job.Type },
   { title: "Version", kind: "number minor", cell: version },
-  { title: "Restarts, 1 h", kind: "number minor", sort: "restarts", cell: (job) => job.Restarts || html`<span class="muted">0</span>` },
+  { title: "Restarts/h", kind: "number minor", sort: "restarts", cell: (job) => job.Restarts || html`<span class="muted">0</span>` },
   { title: "Changed", kind: "minor", sort: "changed", cell: (job) => html`<${Time} at=${job.SubmitTime} />` },
   { title: "Actions", kind: "actions", cell: actions },
 ];
+
+/** @param {import("../core/list.js").TableProps<JobStatus> & {rows: JobStatus[]}} props */
+function JobTable({ columns, ...table }) {
+  const usageOf = useUsage("job", table.rows);
+  return html`<${Table} ...${table} columns=${columns.toSpliced(4, 0, ...usageColumns(usageOf, { canSort: true }))} />`;
+}
 
 /**
  * A list of jobs, by default the worst first.
@@ -84,6 +92,8 @@ export const JobList = ({ params, sort = "health", empty, tools }) => html`<${Li
   search=${(/** @type {string} */ search) => ({ search })}
   hint="Filter by name, type or health: web failing"
   defaultSort=${sort}
+  every=${USAGE_SORTS.has(param("sort")) ? USAGE_EVERY_MS : undefined}
+  Rows=${JobTable}
   columns=${COLUMNS}
   rowKey=${(/** @type {JobStatus} */ job) => `${job.ID}@${job.Namespace}`}
   bulk=${[

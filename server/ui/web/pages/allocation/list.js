@@ -1,11 +1,12 @@
 // A list of allocations, for the pages of jobs and nodes.
-import { allocationLink, jobLink, logsLink, nodeLink } from "../../core/address.js";
+import { allocationLink, jobLink, logsLink, nodeLink, param } from "../../core/address.js";
 import { short } from "../../core/format.js";
-import { List, wordsIn } from "../../core/list.js";
+import { List, Table, wordsIn } from "../../core/list.js";
 import { Id, State, Time } from "../../core/parts.js";
 import { html } from "../../lib/core.js";
+import { USAGE_SORTS, usageColumns, useUsage } from "../usage.js";
 import { restart, ShellLink, stop } from "./actions.js";
-import { jobOf, newsOf, stateOf } from "./state.js";
+import { hasEnded, jobOf, newsOf, stateOf } from "./state.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Column} from "../../core/list.js" */
@@ -37,6 +38,17 @@ const search = (text) => ({
   filter: wordsIn(text.replace(/(?<!\S)stopp(ed|ing)(?!\S)/gi, "stop"), ["ID", "Name", "ClientStatus", "DesiredStatus", "NodeName"]),
 });
 
+/** @param {import("../../core/list.js").TableProps<AllocationStub> & {rows: AllocationStub[], isWhole: boolean}} props */
+function AllocationTable({ columns, rows, isWhole, ...table }) {
+  const reported = useUsage("allocation", rows.filter((it) => !hasEnded(it)));
+  /** @type {import("../usage.js").UsageOf} */
+  const usageOf = (key) => (hasEnded(/** @type {AllocationStub} */ (key)) ? undefined : reported(key));
+  // The server has no such order for allocations, and that of one page among several would mislead.
+  const [field, sign] = [isWhole && USAGE_SORTS.get(param("sort")), param("desc") === "true" ? -1 : 1];
+  const sorted = field ? rows.toSorted((a, b) => sign * ((usageOf(b)?.[field] ?? -1) - (usageOf(a)?.[field] ?? -1))) : rows;
+  return html`<${Table} ...${table} rows=${sorted} columns=${columns.toSpliced(-4, 0, ...usageColumns(usageOf, { canSort: isWhole }))} />`;
+}
+
 /**
  * @param {object} props
  * @param {string} props.route One that answers with stubs, and knows `filter` and `per_page`.
@@ -58,7 +70,7 @@ export function AllocationList({ showJob, showNode, ...list }) {
     showNode && { title: "Node", cell: (alloc) => html`<a href=${nodeLink(alloc.NodeID)}>${alloc.NodeName || short(alloc.NodeID)}</a>` },
     { title: "Version", kind: "number minor", cell: (alloc) => alloc.JobVersion },
     { title: "Restarts", kind: "number minor", cell: restarts },
-    { title: "Created", kind: "minor", cell: (alloc) => html`<${Time} at=${alloc.CreateTime} />` },
+    { title: "Created", kind: "minor spare", cell: (alloc) => html`<${Time} at=${alloc.CreateTime} />` },
     { title: "Actions", kind: "actions", cell: links },
   ];
   return html`<${List}
@@ -66,6 +78,7 @@ export function AllocationList({ showJob, showNode, ...list }) {
     ...${list}
     search=${search}
     hint="Filter by ID, name, state or node: web failed"
+    Rows=${AllocationTable}
     columns=${columns.filter(Boolean)}
     rowKey=${(/** @type {AllocationStub} */ alloc) => alloc.ID}
     rowName=${(/** @type {AllocationStub} */ alloc) => short(alloc.ID)}

@@ -7,6 +7,7 @@ import { Action, Empty, Failure, loaded, Page, State } from "../../core/parts.js
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { byId, isSearched, pageOf } from "../cluster/parts.js";
+import { usageColumns, useUsage } from "../usage.js";
 import { addNode, cancelDrain, drain, setEligibility } from "./actions.js";
 import { reservedCpu, reservedMemory, stateOf, useNodes } from "./room.js";
 
@@ -14,12 +15,14 @@ import { reservedCpu, reservedMemory, stateOf, useNodes } from "./room.js";
 
 const WORST_FIRST = ["down", "disconnected", "draining", "initializing", "ineligible", "ready"];
 
-/** @type {Record<string, (node: NodeRow) => number>} Nodes arrive by name, which decides between equals. */
+/** @type {Record<string, (node: NodeRow, used?: import("../usage.js").Used) => number>} Nodes arrive by name, which decides between equals. */
 const RANKS = {
   name: () => 0,
   state: (node) => WORST_FIRST.indexOf(stateOf(node)),
-  cpu: (node) => -node.ReservedCPU / (node.CPU || 1),
-  memory: (node) => -node.ReservedMemoryMB / (node.MemoryMB || 1),
+  cpu: (_, used) => -(used?.CPU ?? -1),
+  memory: (_, used) => -(used?.MemoryMB ?? -1),
+  reservedCpu: (node) => -node.ReservedCPU / (node.CPU || 1),
+  reservedMemory: (node) => -node.ReservedMemoryMB / (node.MemoryMB || 1),
   allocations: (node) => -node.Allocations,
 };
 
@@ -44,7 +47,9 @@ const action = (node) =>
 function NodeTable({ nodes }) {
   const rank = Object.hasOwn(RANKS, param("sort")) ? RANKS[param("sort")] : RANKS.state;
   const found = nodes.filter((it) => isSearched([it.Name, short(it.ID), stateOf(it), it.Datacenter, it.NodePool, it.Version, it.Address].join(" ")));
-  found.sort((a, b) => rank(a) - rank(b));
+  const usageOf = useUsage("node", nodes);
+  const [usedCpu, usedMemory] = usageColumns(usageOf, { canSort: true, kind: "", suffix: " used" });
+  found.sort((a, b) => rank(a, usageOf(a)) - rank(b, usageOf(b)));
   const [rows, pager] = pageOf(param("desc") === "true" ? found.toReversed() : found, "nodes");
   // Drivers are asked for the visible rows only.
   const filter = `ID matches ${quote(`^(${rows.map((it) => short(it.ID)).sort().join("|")})`)}`;
@@ -55,10 +60,12 @@ function NodeTable({ nodes }) {
     { title: "Node", sort: "name", cell: (it) => html`<a href=${nodeLink(it.ID)} title=${it.Address}>${it.Name}</a>` },
     { title: "State", sort: "state", cell: (it) => html`<${State} of=${stateOf(it)} />` },
     { title: "Allocations", sort: "allocations", kind: "number", cell: (it) => `${number(it.Allocations)}${it.Draining ? " left" : ""}` },
-    { title: "CPU reserved", sort: "cpu", cell: reservedCpu },
-    { title: "Memory reserved", sort: "memory", cell: reservedMemory },
+    usedCpu,
+    { title: "CPU reserved", sort: "reservedCpu", cell: (it) => reservedCpu(it, usageOf(it)) },
+    usedMemory,
+    { title: "Memory reserved", sort: "reservedMemory", cell: (it) => reservedMemory(it, usageOf(it)) },
     { title: "Place", kind: "minor", cell: place },
-    { title: "Drivers", kind: "minor node-drivers", cell: (it) => drivers(stubs.data?.find((stub) => stub.ID === it.ID)) },
+    { title: "Drivers", kind: "minor rest", cell: (it) => drivers(stubs.data?.find((stub) => stub.ID === it.ID)) },
     { title: "Version", kind: "minor", cell: (it) => it.Version },
     { title: "Actions", kind: "actions", cell: action },
   ];

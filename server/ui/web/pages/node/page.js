@@ -1,7 +1,7 @@
 // One node.
 import { link, nodeLink } from "../../core/address.js";
-import { path, quote } from "../../core/api.js";
-import { bytes, count, duration, megahertz, millis } from "../../core/format.js";
+import { path } from "../../core/api.js";
+import { bytes, count, duration, mebibytes, megahertz, millis } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Action, Empty, Facts, Id, loaded, Notice, Page, Section, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
@@ -10,6 +10,7 @@ import { AllocationList } from "../allocation/list.js";
 import { LiveChart } from "../charts.js";
 import { AgentLog } from "../cluster/agent_log.js";
 import { Pairs } from "../cluster/parts.js";
+import { useUsage } from "../usage.js";
 import { cancelDrain, drain, setEligibility } from "./actions.js";
 import { Metadata } from "./metadata.js";
 import { reservedCpu, reservedMemory, share, stateOf, useNodes } from "./room.js";
@@ -35,7 +36,8 @@ function Trouble({ node: { Status, StatusDescription, DrainStrategy: draining, E
 
 /** @param {{node: ClusterNode}} props */
 function Summary({ node }) {
-  const room = useNodes().data?.Nodes?.find((it) => it.ID === node.ID);
+  const room = useNodes(node.ID).data?.Nodes?.[0];
+  const used = useUsage("node", [node])(node);
   /** @type {Read<HostStats>} */
   const read = useRead(node.Status === "ready" ? "/client/stats" : null, { params: { node_id: node.ID }, every: 2000 });
   const stats = read.error ? undefined : read.data;
@@ -50,8 +52,9 @@ function Summary({ node }) {
       ["Version", room?.Version],
       ["Up for", stats && duration(stats.Uptime * 1000)],
       ["Last drain", last && !node.DrainStrategy && html`${last.Status} <${Time} at=${last.UpdatedAt} />`],
-      ["CPU reserved", room && reservedCpu(room)],
-      ["Memory reserved", room && reservedMemory(room)],
+      ["CPU reserved", room && reservedCpu(room, used)],
+      ["Memory reserved", room && reservedMemory(room, used)],
+      ["Used by allocations", used && `${megahertz(used.CPU)}, ${mebibytes(used.MemoryMB)}`],
     ]} />
     ${read.error && html`<${Notice} tone="warn" title="The node does not say what it uses"><p>${read.error.message}</p><//>`}
     ${stats &&
@@ -61,7 +64,7 @@ function Summary({ node }) {
       <${LiveChart} title="Memory" value=${stats.Memory.Used} limit=${stats.Memory.Total} limitName="total" format=${bytes} at=${stats.Timestamp} />
     </div><//>`}
     <${Section} title="Allocations">
-      <${AllocationList} route="/allocations" params=${{ namespace: "*", filter: `NodeID == ${quote(node.ID)}` }} watch=${["Allocation"]} showJob
+      <${AllocationList} route="/allocations" params=${{ namespace: "*", node_id: node.ID }} watch=${["Allocation"]} showJob
         showNode=${false} empty=${html`<${Empty} title="No allocations"><p>The scheduler has placed nothing here that you may read.</p><//>`} />
     <//>`;
 }

@@ -5,20 +5,21 @@ import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 
 /** @import {NodeRow} from "../cluster/types.js" */
+/** @import {Used} from "../usage.js" */
 
-/** @returns {import("../../core/read.js").Read<{Nodes: NodeRow[] | null}>} */
-export const useNodes = () => useRead("/orch/overview", { params: { namespace: "*" }, watch: ["Node", "Allocation"] });
+/** @type {(node?: string) => import("../../core/read.js").Read<{Nodes: NodeRow[] | null}>} All nodes, or the one with this ID. */
+export const useNodes = (node) => useRead("/orch/overview", { params: { namespace: "*", problems: "false", node }, watch: ["Node", "Allocation"] });
 
 /** @param {Pick<NodeRow, "Status" | "Draining" | "Eligible">} node */
 export const stateOf = ({ Status, Draining, Eligible }) => (Status !== "ready" ? Status : Draining ? "draining" : Eligible ? Status : "ineligible");
 
-/** @type {(value: number, max: number, format: (amount: number) => string) => import("preact").ComponentChildren} */
-export const share = (value, max, format) =>
-  html`<${Bar} value=${value} max=${max} tone=${value > 0.9 * max ? "warn" : undefined}>
+/** @type {(value: number, max: number, format: (amount: number) => string, used?: number) => import("preact").ComponentChildren} */
+export const share = (value, max, format, used) =>
+  html`<${Bar} value=${value} used=${used} max=${max} tone=${value > 0.9 * max ? "warn" : undefined}>
     ${format(value)} <span class="muted">of ${format(max)}</span>
   <//>`;
 
-/** @param {NodeRow} node */
-export const reservedCpu = (node) => share(node.ReservedCPU, node.CPU, megahertz);
-/** @param {NodeRow} node */
-export const reservedMemory = (node) => share(node.ReservedMemoryMB, node.MemoryMB, mebibytes);
+/** @type {(node: NodeRow, used?: Used) => import("preact").ComponentChildren} */
+export const reservedCpu = (node, used) => share(node.ReservedCPU, node.CPU, megahertz, used?.CPU ?? 0);
+/** @type {(node: NodeRow, used?: Used) => import("preact").ComponentChildren} */
+export const reservedMemory = (node, used) => share(node.ReservedMemoryMB, node.MemoryMB, mebibytes, used?.MemoryMB ?? 0);

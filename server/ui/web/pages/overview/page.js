@@ -5,6 +5,7 @@ import { Action, Bar, Command, Notice, Page, Section, State, Time, loadStyle, lo
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { NoJobs } from "../jobs.js";
+import { useUsage } from "../usage.js";
 import { LastChanges } from "./changes.js";
 import { ClusterMap } from "./map.js";
 
@@ -49,37 +50,45 @@ function Problems({ overview: { Problems, MoreProblems } }) {
   <//>`;
 }
 
-/** @param {{title: string, figure: string, children: import("preact").ComponentChildren}} props */
+/** @param {{title: string, figure: unknown, children: import("preact").ComponentChildren}} props */
 const Figure = ({ title, figure, children }) => html`<div class="card padded"><dt>${title}</dt><dd class="figure">${figure}</dd><dd class="row">${children}</dd></div>`;
 
-/** @param {{title: string, reserved: number, total: number, format: (amount: number) => string}} props */
-const Reserved = ({ title, reserved, total, format }) => html`<${Figure} title=${title} figure="${Math.round((100 * reserved) / (total || 1))} %">
-  <${Bar} value=${reserved} max=${total}>${format(reserved)} of ${format(total)}<//>
-<//>`;
+/** @param {{title: string, reserved: number, used?: number, total: number, format: (amount: number) => string}} props */
+function Reserved({ title, reserved, used, total, format }) {
+  const percent = (/** @type {number} */ amount) => `${Math.round((100 * amount) / (total || 1))} %`;
+  return html`<${Figure} title=${title} figure=${html`${percent(reserved)} ${used !== undefined && html`<small>${percent(used)} used</small>`}`}>
+    <${Bar} value=${reserved} used=${used ?? 0} max=${total}>${format(reserved)} of ${format(total)}<//>
+  <//>`;
+}
 
-/** @param {{overview: Overview}} props */
-function Figures({ overview: { Jobs, Nodes, Allocations } }) {
+/** @param {{overview: Overview, usageOf: import("../usage.js").UsageOf}} props */
+function Figures({ overview: { Jobs, Nodes, Allocations }, usageOf }) {
   const jobs = Object.entries(Jobs ?? {}).filter(([, amount]) => amount > 0);
   const ready = (Nodes ?? []).filter((node) => node.Status === "ready");
   /** @param {(node: NodeRow) => number} part */
   const sum = (part) => ready.reduce((total, node) => total + part(node), 0);
+  /** @param {"CPU" | "MemoryMB"} field */
+  const used = (field) => (ready.some(usageOf) ? sum((node) => usageOf(node)?.[field] ?? 0) : undefined);
   return html`<dl class="figures">
     <${Figure} title="Jobs" figure=${number(jobs.reduce((total, [, amount]) => total + amount, 0))}>
       ${jobs.map(([health, amount]) => html`<a href=${link(["jobs"], { search: health })}>${number(amount)} ${health.replaceAll("_", " ")}</a>`)}
     <//>
     ${Nodes &&
     html`<${Figure} title="Nodes ready" figure="${number(ready.length)} / ${number(Nodes.length)}">${count(Allocations, "allocation")} running<//>
-      <${Reserved} title="CPU reserved" reserved=${sum((it) => it.ReservedCPU)} total=${sum((it) => it.CPU)} format=${megahertz} />
-      <${Reserved} title="Memory reserved" reserved=${sum((it) => it.ReservedMemoryMB)} total=${sum((it) => it.MemoryMB)} format=${mebibytes} />`}
+      <${Reserved} title="CPU reserved" used=${used("CPU")} reserved=${sum((it) => it.ReservedCPU)}
+        total=${sum((it) => it.CPU)} format=${megahertz} />
+      <${Reserved} title="Memory reserved" used=${used("MemoryMB")} reserved=${sum((it) => it.ReservedMemoryMB)}
+        total=${sum((it) => it.MemoryMB)} format=${mebibytes} />`}
   </dl>`;
 }
 
-/** @param {Overview} overview */
-function content(overview) {
+/** @param {{overview: Overview}} props */
+function Content({ overview }) {
+  const usageOf = useUsage("node", overview.Nodes ?? []);
   const hasJobs = Object.values(overview.Jobs ?? {}).some(Boolean);
   return html`${(hasJobs || !!overview.Problems?.length) && html`<${Problems} overview=${overview} />`}
-    ${hasJobs ? html`<${Figures} overview=${overview} />` : html`<${NoJobs} />`}
-    ${overview.Nodes && html`<${ClusterMap} nodes=${overview.Nodes} problems=${overview.Problems ?? []} />`}
+    ${hasJobs ? html`<${Figures} overview=${overview} usageOf=${usageOf} />` : html`<${NoJobs} />`}
+    ${overview.Nodes && html`<${ClusterMap} nodes=${overview.Nodes} problems=${overview.Problems ?? []} usageOf=${usageOf} />`}
     ${hasJobs && html`<${LastChanges} />`}`;
 }
 
@@ -87,5 +96,5 @@ export default function OverviewPage() {
   const watch = ["Job", "Allocation", "Deployment", "Evaluation", "Service", "Node"];
   /** @type {import("../../core/read.js").Read<Overview>} */
   const read = useRead("/orch/overview", { params: { namespace: namespace() }, watch });
-  return html`<${Page} title="Overview">${loaded(read, "the overview", content)}<//>`;
+  return html`<${Page} title="Overview">${loaded(read, "the overview", (overview) => html`<${Content} overview=${overview} />`)}<//>`;
 }

@@ -1,0 +1,41 @@
+// CPU and memory that nodes, jobs and allocations use now.
+import { mebibytes, megahertz } from "../core/format.js";
+import { useRead } from "../core/read.js";
+import { html } from "../lib/core.js";
+
+/** @typedef {{ID: string, Namespace?: string}} Key */
+/** @typedef {Key & {CPU: number, MemoryMB: number}} Used */
+/** @typedef {(of: Key) => Used | undefined} UsageOf Nothing is known of what a silent node runs. */
+
+/** Servers keep the answers of the nodes this long. */
+export const USAGE_EVERY_MS = 5000;
+
+/** @type {Map<string, "CPU" | "MemoryMB">} By the value of the parameter `sort`. */
+export const USAGE_SORTS = new Map([["cpu", "CPU"], ["memory", "MemoryMB"]]);
+
+/**
+ * @param {"node" | "job" | "allocation"} by
+ * @param {Key[]} keys Nothing is read without any. Nodes are always read all together.
+ * @returns {UsageOf}
+ */
+export function useUsage(by, keys) {
+  const named = by === "node" ? {} : { [by === "job" ? "job" : "alloc"]: [...new Set(keys.map((it) => it.ID))].sort() };
+  const params = { by, namespace: "*", ...named };
+  /** @type {import("../core/read.js").Read<Used[]>} */
+  const { data, error } = useRead(keys.length ? "/orch/usage" : null, { params, every: USAGE_EVERY_MS, keep: true });
+  const keyOf = (/** @type {Key} */ it) => (by === "job" ? `${it.ID}@${it.Namespace}` : it.ID);
+  const known = new Map(error ? [] : data?.map((it) => [keyOf(it), it]));
+  return (key) => known.get(keyOf(key));
+}
+
+/** @type {(usageOf: UsageOf, options: {canSort: boolean, kind?: string, suffix?: string}) => import("../core/list.js").Column<Key>[]} */
+export const usageColumns = (usageOf, { canSort, kind = "minor", suffix = "" }) =>
+  [...USAGE_SORTS].map(([sort, field]) => ({
+    title: (field === "CPU" ? "CPU" : "Memory") + suffix,
+    kind: `number ${kind}`,
+    sort: canSort ? sort : undefined,
+    cell: (row) => {
+      const used = usageOf(row)?.[field];
+      return used === undefined ? html`<span class="muted">–</span>` : (field === "CPU" ? megahertz : mebibytes)(used);
+    },
+  }));
