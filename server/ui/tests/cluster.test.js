@@ -1,9 +1,10 @@
 // The pages about nodes, servers, services, variables, volumes and evaluations, on an agent without access control.
+// Its ingress listens on port 8081.
 import assert from "node:assert/strict";
 import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
-import { createServer } from "node:net";
-import { api, browse, eventually, inspect, runJob } from "./harness.js";
+import { createServer } from "node:http";
+import { agent, api, browse, eventually, inspect, runJob } from "./harness.js";
 
 /** @import {Page} from "playwright-core" */
 
@@ -45,6 +46,9 @@ async function confirm(page, name) {
   await page.getByRole("dialog").waitFor({ state: "detached" });
 }
 
+/** The status of a request through the ingress; 0 while that does not listen. */
+const visitCart = () => fetch(`http://${new URL(agent).hostname}:8081/cart`).then((response) => response.status, () => 0);
+
 const node = await eventually("the node is ready", async () =>
   (await api("/nodes")).find((/** @type {{Status: string}} */ it) => it.Status === "ready"));
 await runJob(job("shop", `count = 2
@@ -55,7 +59,12 @@ await runJob(job("shop", `count = 2
       name     = "shop"
       provider = "nomad"
       port     = "http"
-      tags     = ["public", "traefik.http.routers.shop.rule=Host(\`shop.example.com\`)", "traefik.http.routers.shop.tls=true"]
+      tags     = [
+        "public",
+        "traefik.http.routers.shop.rule=Host(\`shop.example.com\`)",
+        "traefik.http.routers.shop.tls=true",
+        "traefik.http.routers.cart.rule=PathPrefix(\`/cart\`)",
+      ]
     }`));
 await runJob(job("huge", "", 10_000_000));
 
@@ -66,12 +75,17 @@ browse("services show their instances, routes and certificates", async (page) =>
   await row(page, "0 of 2").waitFor();
   // An instance without checks is ready once its port accepts connections.
   const [ready, other] = await api("/service/shop");
-  createServer((connection) => connection.destroy()).listen(ready.Port, ready.Address).unref();
+  createServer((_, response) => response.writeHead(507, { Connection: "close" }).end()).listen(ready.Port, ready.Address).unref();
   await row(page, "1 of 2").getByText(`:${ready.Port}`).waitFor();
-  await inspect(page, "services");
+  // A later test finds this request, so that none waits for the proxy's report.
+  await eventually("the ingress reaches the shop", async () => (await visitCart()) === 507);
+  await page.getByRole("searchbox").fill("private");
+  await page.getByText("The filter hides all services").waitFor();
+  await page.getByRole("searchbox").fill("SHO public");
+  await row(page, "1 of 2").waitFor();
   await follow(page, "Routes");
   await row(page, "Host(`shop.example.com`)").getByRole("cell", { name: "https" }).waitFor();
-  await follow(page, "shop");
+  await row(page, "/cart").getByRole("link", { name: "shop" }).click();
   await row(page, `:${ready.Port}`).getByText("passing").waitFor();
   await row(page, `:${other.Port}`).getByText("starting").waitFor();
   await follow(page, "Services");
@@ -118,6 +132,19 @@ browse("a variable is created, hides its values, and is not written over a newer
   await press(page, "Delete");
   await confirm(page, "Delete");
   assert.deepEqual(await api("/vars?prefix=apps"), []);
+});
+
+browse("the traffic of a service is shown in the list, in charts and by router", async (page) => {
+  // The first request may be older than the minute that counts.
+  await visitCart();
+  await page.goto("services");
+  await row(page, /shop.*\/s.*100 %.*\d m?s/).waitFor();
+  await inspect(page, "services");
+  await follow(page, "Routes");
+  await row(page, /cart.*100 %/).getByRole("link", { name: "shop" }).click();
+  await page.getByRole("figure", { name: "Errors" }).getByText(/\d\/s/).waitFor();
+  await page.getByRole("table", { name: "Traffic by router" }).getByText("cart").waitFor();
+  await inspect(page, "service");
 });
 
 browse("an evaluation says what it could not place, and leads to the one that waits", async (page) => {

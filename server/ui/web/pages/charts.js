@@ -39,11 +39,13 @@ function createPlot(element, props, onPoint) {
     ctx.fillStyle = style.color;
     for (let x = 0; x < bbox.width; x += 8 * devicePixelRatio) ctx.fillRect(bbox.left + x, y, 4 * devicePixelRatio, devicePixelRatio);
   };
+  // A single value makes no line.
+  const points = { show: (/** @type {uPlot} */ plot) => plot.data[0].length === 1 };
   /** @type {uPlot.Options} */
   const options = {
     width: element.clientWidth,
     height: element.clientHeight,
-    padding: [8, 4, 0, 0],
+    padding: [8, 24, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false }, points: { show: false } },
     scales: {
@@ -60,7 +62,7 @@ function createPlot(element, props, onPoint) {
         values: (_, values) => values.map((value) => props.current.format(value)),
       },
     ],
-    series: [{}, { width: 2, stroke: () => style.caretColor, fill: () => style.caretColor.replace(")", ", 0.12)"), points: { show: false } }],
+    series: [{}, { width: 2, stroke: () => style.caretColor, fill: () => style.caretColor.replace(")", ", 0.12)"), points }],
     hooks: { drawAxes: [drawLimit], setCursor: [({ cursor }) => onPoint(cursor.idx ?? null)] },
   };
   return new uPlot(options, [[], []], element);

@@ -41,6 +41,7 @@ export interface Variable {
 }
 
 export interface Service { Namespace: string; ServiceName: string; Tags: string[] | null }
+export interface ServiceSummary extends Service { Instances: number; Ready: number; Jobs: string[] | null; Address: string; Port: number }
 export interface Instance extends Service {
   ID: string; JobID: string; JobVersion: number; AllocID: string; NodeID: string; NodeName: string; Address: string; Port: number;
   Status: string; Canary: boolean;
