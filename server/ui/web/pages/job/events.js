@@ -1,6 +1,5 @@
 // The latest events of a job: those of its tasks, deployments and evaluations in one table.
 import { allocationLink, jobLink, link } from "../../core/address.js";
-import { quote } from "../../core/api.js";
 import { short } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Section, Time } from "../../core/parts.js";
@@ -57,19 +56,6 @@ function ofEvaluation({ ID, TriggeredBy, FailedTGAllocs, CreateTime }) {
   return text ? [{ time: CreateTime, subject: `Evaluation ${short(ID)}`, href, text, tone: !!unplaced && "warn" }] : [];
 }
 
-/** @param {Job} job All its allocations if they are few, else those that changed last. */
-function useAllocations(job) {
-  const [isLarge, setLarge] = useState(false);
-  /** @type {Read<AllocationStub[]>} */
-  const own = useJob(job, isLarge ? null : "/allocations", "Allocation", { per_page: SOURCES });
-  if (own.headers?.get("X-Nomad-NextToken") && !isLarge) setLarge(true);
-  // Only the list of all allocations has this order, and it is slow to find the few of a small job.
-  const params = { namespace: job.Namespace, sort: "modified", filter: `JobID == ${quote(job.ID)}`, per_page: SOURCES };
-  /** @type {Read<AllocationStub[]>} */
-  const latest = useRead(isLarge ? "/allocations" : null, { params, watch: watching(job, "Allocation") });
-  return (isLarge ? latest : own).data ?? [];
-}
-
 /** @type {import("../../core/list.js").Column<Row>[]} */
 const COLUMNS = [
   { title: "When", kind: "muted", cell: (it) => html`<${Time} at=${it.time} />` },
@@ -88,7 +74,12 @@ export function Events({ job }) {
     params: { namespace: job.Namespace, job: job.ID, ...newest },
     watch: watching(job, "Evaluation"),
   });
-  const all = [useAllocations(job).flatMap(ofAllocation), deployments.flatMap((it) => ofDeployment(job, it)), evaluations.flatMap(ofEvaluation)];
+  /** @type {Read<AllocationStub[]>} */
+  const { data: allocations = [] } = useRead("/allocations", {
+    params: { namespace: job.Namespace, job_id: job.ID, sort: "modified", per_page: SOURCES },
+    watch: watching(job, "Allocation"),
+  });
+  const all = [allocations.flatMap(ofAllocation), deployments.flatMap((it) => ofDeployment(job, it)), evaluations.flatMap(ofEvaluation)];
   const rows = all.flat().reverse().sort((a, b) => b.time - a.time);
   const more = rows.length > FIRST_ROWS &&
     html`<button type="button" class="button small" onClick=${() => setLong(!isLong)}>${isLong ? "Show fewer" : "Show more"}</button>`;
