@@ -132,6 +132,8 @@ browse("a job in trouble says why, and is tried again", async (page) => {
   await sees(page, "600 not placed");
   await sees(page, "main 10 MHz and 3.8 TiB");
   assert.equal(await page.locator(".job-cells").count(), 0);
+  await page.locator("summary").getByText("not enough memory").click();
+  await page.getByRole("region", { name: "Why app is not placed" }).getByRole("link", { name: (await api("/nodes"))[0].Name, exact: true }).waitFor();
   await inspect(page, "job-not-placed");
   await openTab(page, "Evaluations");
   await page.getByRole("table", { name: "Evaluations" }).getByText("Not placed: app").first().waitFor();

@@ -1,5 +1,5 @@
 // The state of a job and its cause, the deployment in progress, and groups with their allocations as cells.
-import { allocationLink, externalLink, jobLink, link, logsLink, queryOf, settings } from "../../core/address.js";
+import { allocationLink, externalLink, jobLink, link, logsLink, nodeLink, queryOf, settings } from "../../core/address.js";
 import { quote } from "../../core/api.js";
 import { count, mebibytes, megahertz, number, short, withShortIds } from "../../core/format.js";
 import { Table } from "../../core/list.js";
@@ -43,15 +43,26 @@ function Summary({ job, why: { Summary, Cause, Health, Groups: groups } }) {
   <//>`;
 }
 
+/** @param {{exclusion: import("./types.js").Exclusion, all: number}} props */
+function ExcludedNodes({ exclusion: { Reason, Nodes, Examples }, all }) {
+  const line = html`<${Bar} value=${Nodes} max=${all} tone="warn">${count(Nodes, "node")}<//><span>${Reason}</span>`;
+  if (!Examples?.length) return html`<p class="job-reason">${line}</p>`;
+  return html`<details>
+    <summary class="job-reason">${line}</summary>
+    <div class="row job-examples">
+      ${Examples.map((it) => html`<a key=${it.ID} class="button small" href=${nodeLink(it.ID)}>${it.Name}</a>`)}
+      ${Nodes > Examples.length && html`<span class="muted">and ${number(Nodes - Examples.length)} more</span>`}
+    </div>
+  </details>`;
+}
+
 /** @param {{job: Job, group: GroupReasons}} props */
 function NotPlaced({ job, group: { Name, Excluded, NearMisses } }) {
   const tasks = job.TaskGroups.find((it) => it.Name === Name)?.Tasks ?? [];
   const all = (Excluded ?? []).reduce((sum, it) => sum + it.Nodes, 0);
   return html`<${Section} title="Why ${Name} is not placed" aside=${html`<a href=${link(["clients"])}>Nodes</a>`}>
     <div class="card padded stack">
-      ${Excluded?.map(
-        (it) => html`<p class="job-reason"><${Bar} value=${it.Nodes} max=${all} tone="warn">${count(it.Nodes, "node")}<//>${it.Reason}</p>`,
-      )}
+      ${Excluded?.map((it) => html`<${ExcludedNodes} key=${it.Reason} exclusion=${it} all=${all} />`)}
       <p class="muted">Its tasks ask for: ${tasks.map((it) => `${it.Name} ${cpuOf(it)} and ${mebibytes(it.Resources.MemoryMB)}`).join("; ")}.</p>
       ${NearMisses?.map((it) => html`<p><strong>Nearest miss:</strong> it would fit on ${count(it.Nodes, "node")} ${it.Change}.</p>`)}
     </div>

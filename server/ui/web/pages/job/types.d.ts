@@ -53,13 +53,16 @@ export interface Submission {
 
 export type Reason = { Text: string; Until: string | null; Command: string };
 
+/** `Examples` are some of the nodes. */
+export type Exclusion = { Reason: string; Nodes: number; Examples?: { ID: string; Name: string }[] | null };
+
 export interface GroupReasons {
   Name: string;
   Desired: number;
   Running: number;
   Unplaced: number;
   Reasons: Reason[] | null;
-  Excluded: { Reason: string; Nodes: number }[] | null;
+  Excluded: Exclusion[] | null;
   NearMisses: { Change: string; Nodes: number }[] | null;
 }
 
@@ -145,7 +148,12 @@ export interface Diff {
   Annotations?: string[] | null;
 }
 
-export type Versions = { Versions: Job[]; Diffs: Diff[] | null };
+export interface Versions {
+  Versions: Job[];
+  Diffs: Diff[] | null;
+  /** By version. */
+  Submitters?: Record<string, { Name: string; AccessorID: string }> | null;
+}
 
 export interface Metric {
   NodesEvaluated: number;

@@ -1,5 +1,6 @@
 // The versions of a job, and the differences between any two.
 import { jobLink, param, queryOf, setParams } from "../../core/address.js";
+import { short } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Action, Failure, Section, Time, loaded } from "../../core/parts.js";
 import { html, useEffect, useState } from "../../lib/core.js";
@@ -30,7 +31,12 @@ function Effect({ version }) {
 export default function VersionsTab({ job }) {
   /** @type {import("../../core/read.js").Read<Versions>} */
   const read = useJob(job, "/versions", "Job", { diffs: true });
-  return loaded(read, "the versions", ({ Versions, Diffs }) => {
+  return loaded(read, "the versions", ({ Versions, Diffs, Submitters }) => {
+    /** @param {Job} version */
+    const submitter = ({ Version }) => {
+      const it = Submitters?.[Version];
+      return it && html` <span class="muted">by</span> <span title=${it.AccessorID}>${it.Name || `token ${short(it.AccessorID)}`}</span>`;
+    };
     const numbers = Versions.map((it) => it.Version);
     /** @type {(name: string) => number | undefined} */
     const named = (name) => numbers.find((it) => String(it) === param(name));
@@ -43,7 +49,7 @@ export default function VersionsTab({ job }) {
         cell: (it) => html`<a href=${jobLink(job, "versions") + queryOf({ version: it.Version })}>Version ${it.Version}</a>
           ${[it.Version === job.Version && "current", it.Stable && "stable", it.Stop && "stopped"].map(label)}`,
       },
-      { title: "Submitted", cell: (it) => html`<${Time} at=${it.SubmitTime} />` },
+      { title: "Submitted", cell: (it) => html`<${Time} at=${it.SubmitTime} />${submitter(it)}` },
       { title: "Tag", cell: ({ VersionTag: it }) => it && html`${it.Name} <span class="muted">${it.Description}</span>` },
       { title: "Changed", kind: "wide muted", cell: (it) => [...new Set(changed(Diffs?.[Versions.indexOf(it)]))].join(", ") },
       {
