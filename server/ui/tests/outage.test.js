@@ -19,7 +19,9 @@ const kill = (name) => process.kill(Number(env(name)), "SIGKILL");
 
 browse("the page goes on with a new leader, and says what is lost", async (page) => {
   await runJob(job("first"));
-  await page.goto("");
+  await page.goto("servers");
+  await page.getByRole("cell", { name: /iB free$/ }).nth(2).waitFor();
+  await page.getByRole("link", { name: "Overview" }).click();
   await page.getByText("1 allocation running").waitFor();
 
   const leader = await api("/status/leader");

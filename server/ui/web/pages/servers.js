@@ -2,9 +2,9 @@
 import { link, nodeLink } from "../core/address.js";
 import { put, request } from "../core/api.js";
 import { ask } from "../core/dialog.js";
-import { count, duration, number } from "../core/format.js";
+import { bytes, count, duration, number } from "../core/format.js";
 import { Table } from "../core/list.js";
-import { Action, Empty, Facts, loaded, Notice, Page, Section, State, Time } from "../core/parts.js";
+import { Action, Bar, Empty, Facts, loaded, Notice, Page, Section, State, Time } from "../core/parts.js";
 import { useRead } from "../core/read.js";
 import { html } from "../lib/core.js";
 import { AgentLog } from "./cluster/agent_log.js";
@@ -70,6 +70,18 @@ const backUp = () => ask({
   },
 });
 
+/** @param {{server: Server}} props The file system of its data directory. */
+function Disk({ server }) {
+  /** @type {Read<{stats: {disk?: {size_bytes: string, available_bytes: string}}}>} */
+  const { data, error } = useRead(server.Status === "alive" ? "/agent/self" : null, { params: { server_id: server.Name }, every: 30_000 });
+  const disk = !error && data?.stats.disk;
+  if (!disk) return none;
+  const [size, free] = [Number(disk.size_bytes), Number(disk.available_bytes)];
+  return html`<${Bar} value=${size - free} max=${size} tone=${free < 0.1 * size ? "warn" : undefined}>
+    <span title="of ${bytes(size)}">${bytes(free)} free</span>
+  <//>`;
+}
+
 /** @type {Column<Server>[]} */
 const COLUMNS = [
   { title: "Server", cell: (it) => html`<a href=${link(["servers", it.Name])}>${it.Name}</a>` },
@@ -78,8 +90,9 @@ const COLUMNS = [
   { title: "Raft index", kind: "number minor", cell: (it) => (it.health ? number(it.health.LastIndex) : none) },
   { title: "Entries behind", kind: "number", cell: (it) => (it.health && !it.isLeader ? number(it.lag) : none) },
   { title: "Last contact", kind: "number", cell: (it) => (it.health && !it.isLeader ? it.health.LastContact.replace(/\.\d+/, "") : none) },
+  { title: "Disk", cell: (it) => html`<${Disk} server=${it} />` },
   { title: "Address", kind: "minor", cell: (it) => html`<code>${it.address}</code>` },
-  { title: "Datacenter", kind: "minor", cell: (it) => it.Tags?.dc },
+  { title: "Datacenter", kind: "minor spare", cell: (it) => it.Tags?.dc },
   { title: "Version", kind: "minor", cell: (it) => it.health?.Version ?? it.Tags?.build },
   {
     title: "Actions",
@@ -140,7 +153,10 @@ export default function Servers({ name, tab }) {
   const server = servers.find((it) => it.Name === name);
   const tabs = [["Overview", link(["servers", name])], ["Agent log", link(["servers", name, "monitor"])]];
   const details = () => server
-    ? html`<${Facts} facts=${[["Role", roleOf(server)], ["Address", server.address], ["Raft index", server.health?.LastIndex]]} />
+    ? html`<${Facts} facts=${[
+          ["Role", roleOf(server)], ["Address", server.address], ["Raft index", server.health?.LastIndex],
+          ["Disk", html`<${Disk} server=${server} />`],
+        ]} />
         <${Pairs} label="Tags" pairs=${server.Tags} />`
     : html`<${Empty} title="No server has this name" />`;
   return html`<${Page} title=${name} state=${server && stateOf(server)} crumbs=${[["Servers", link(["servers"])]]} tabs=${tabs}>
