@@ -1,4 +1,4 @@
-// Signing in, and the pages about access control. The agent has `acl { enabled = true }` and is not bootstrapped.
+// Signing in, and the pages about access control. The agent has access control and an audit log, and is not bootstrapped.
 import assert from "node:assert/strict";
 import { generateKeyPairSync, sign } from "node:crypto";
 import { once } from "node:events";
@@ -203,11 +203,24 @@ browse("policies, roles, tokens and namespaces are created, edited and deleted",
   assert.deepEqual([Quota, Meta], ["small", { owner: "ann" }]);
   await follow(page, "Quotas");
   await page.getByRole("row").filter({ hasText: "small" }).getByText("of 2 GiB").waitFor();
+
+  await follow(page, "Audit log");
+  await page.getByRole("row", { name: /Bootstrap Token PUT \/v1\/namespace\/apps done, 200/ }).first().waitFor();
+  await inspect(page, "audit");
+  await page.getByRole("searchbox").fill("self refused");
+  await page.getByRole("row", { name: "done, 200" }).first().waitFor({ state: "detached" });
+  await page.getByRole("row", { name: "GET /v1/acl/token/self refused, 403" }).first().waitFor();
 });
 
-browse("`orch ui -authenticate` signs in once, and a terminal gets the token", async (page) => {
+browse("`orch ui -authenticate` signs in once; versions and variables name tokens and policies, and a terminal gets the token", async (page) => {
+  await api("/var/nomad/jobs/web", { body: { Items: { colour: "blue" } } });
+  await api("/acl/policy/secrets", { body: { Rules: 'namespace "default" { variables { path "nomad/*" { capabilities = ["read"] } } }' } });
   await runJob(`job "web" {
     task "app" {
+      template {
+        destination = "local/colour"
+        data        = "{{ with nomadVar \\"nomad/jobs/web\\" }}{{ .colour }}{{ end }}"
+      }
       driver = "raw_exec"
       config {
         command = "sleep"
@@ -220,6 +233,13 @@ browse("`orch ui -authenticate` signs in once, and a terminal gets the token", a
   await page.goto(address);
   await heading(page, "web");
   assert.equal(page.url(), `${agent}/ui/jobs/web@default`);
+  await follow(page, "Versions");
+  await page.getByRole("row", { name: /Version 0 .* by Bootstrap Token/ }).waitFor();
+  await follow(page, "Variables");
+  await follow(page, "nomad/jobs/web");
+  await page.getByRole("row", { name: /^web .* reads it$/ }).waitFor();
+  await page.getByRole("row", { name: /^secrets .*read/ }).waitFor();
+  await inspect(page, "variable");
   const other = await page.context().newPage();
   await other.goto("exec/web?namespace=default");
   await other.getByText("connected", { exact: true }).waitFor();

@@ -1,4 +1,4 @@
-// Access control: policies, roles, tokens, namespaces and quotas.
+// Access control: policies, roles, tokens, namespaces, quotas and the audit log.
 import { link, navigate, param, settings } from "../../core/address.js";
 import { get, path, remove } from "../../core/api.js";
 import { ask } from "../../core/dialog.js";
@@ -10,6 +10,7 @@ import { html } from "../../lib/core.js";
 import { submitted, useAnswer } from "../cluster/parts.js";
 import { share } from "../node/room.js";
 import { AclsOff } from "./acls_off.js";
+import { AuditLog } from "./audit.js";
 import { KINDS } from "./kinds.js";
 
 /** @import {Named, Quota, QuotaUsage, Token} from "../cluster/types.js" */
@@ -112,7 +113,7 @@ function Quotas() {
 /** @param {{rest: string}} props `KIND`, `KIND/new` or `KIND/ID`. */
 export default function Access({ rest }) {
   const [asked, id] = rest.split("/");
-  const part = KINDS.has(asked) || asked === "quotas" ? asked : "policies";
+  const part = KINDS.has(asked) || asked === "quotas" || asked === "audit" ? asked : "policies";
   const kind = KINDS.get(part);
   const rights = useRead("/orch/acl/permissions");
   const isOff = !!kind?.route.startsWith("/acl/") && rights.error?.status === 400;
@@ -120,9 +121,10 @@ export default function Access({ rest }) {
     if (id !== "new" || param("stored")) return html`<${One} part=${part} kind=${kind} id=${id} />`;
     return html`<${Page} title="Create a ${kind.noun}" crumbs=${[[kind.title, listLink(part)]]}><${Form} part=${part} kind=${kind} /><//>`;
   }
-  const tabs = [...[...KINDS].map(([name, it]) => [it.title, listLink(name)]), ["Quotas", listLink("quotas")]];
+  const tabs = [...[...KINDS].map(([name, it]) => [it.title, listLink(name)]), ["Quotas", listLink("quotas")], ["Audit log", listLink("audit")]];
   const create = kind && !isOff && !settings.readOnly &&
     html`<a class="button primary" href=${link(["administration", part, "new"])}>Create a ${kind.noun}</a>`;
-  const content = isOff ? html`<${AclsOff} />` : kind ? html`<${KindList} part=${part} kind=${kind} />` : html`<${Quotas} />`;
+  const other = part === "audit" ? AuditLog : Quotas;
+  const content = isOff ? html`<${AclsOff} />` : kind ? html`<${KindList} part=${part} kind=${kind} />` : html`<${other} />`;
   return html`<${Page} title="Access" tabs=${tabs} actions=${create}>${(rights.data || rights.error) && content}<//>`;
 }

@@ -10,6 +10,7 @@ import { html, useState } from "../../lib/core.js";
 import { namespaceTag, pageOf, useAnswer } from "../cluster/parts.js";
 import { Editor } from "./editor.js";
 import { concealed, crumbsOf, folderLink, showButton, variableLink, variableRoute } from "./shared.js";
+import { VariableUse } from "./use.js";
 
 /** @import {Column} from "../../core/list.js" */
 /** @import {Read} from "../../core/read.js" */
@@ -117,7 +118,7 @@ function One({ Path, Namespace }) {
   const actions = data && !settings.readOnly &&
     html`<a class="button" href=${variableLink(data, "edit")}>Edit</a><${Action} kind="danger" onClick=${() => destroy(data)}>Delete<//>`;
   return html`<${Page} title=${Path.split("/").at(-1)} crumbs=${crumbsOf(Path)} actions=${actions}>
-    ${loaded(read, "the variable", (variable) => html`<${Items} variable=${variable} />`)}
+    ${loaded(read, "the variable", (variable) => html`<${Items} variable=${variable} /><${VariableUse} Path=${Path} Namespace=${Namespace} />`)}
   <//>`;
 }
 

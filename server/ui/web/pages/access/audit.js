@@ -1,0 +1,62 @@
+// The end of an agent's audit log.
+import { param, setParams } from "../../core/address.js";
+import { short } from "../../core/format.js";
+import { FilterLine, Table } from "../../core/list.js";
+import { Empty, loaded, State, Time } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html } from "../../lib/core.js";
+import { isSearched, namespaceTag, pageOf } from "../cluster/parts.js";
+
+/** @import {Read} from "../../core/read.js" */
+
+/** @typedef {Record<"Time" | "Operation" | "Endpoint" | "Namespace" | "Token" | "Accessor" | "Address", string>} Request */
+/** @typedef {Request & {Status: number, Allowed: boolean, By: string}} Entry `By` is what decided about it. */
+
+const TAIL = 200;
+const TONES = { refused: "bad", failed: "warn", done: "good" };
+
+/** @param {Entry} it */
+const outcomeOf = (it) => (!it.Allowed ? "refused" : it.Status >= 400 ? "failed" : "done");
+
+/** @type {import("../../core/list.js").Column<Entry>[]} */
+const COLUMNS = [
+  { title: "When", kind: "muted", cell: (it) => html`<${Time} at=${it.Time} />` },
+  { title: "Token", cell: (it) => html`<span title=${it.Accessor}>${it.Token || short(it.Accessor) || "none"}</span>` },
+  {
+    title: "Request",
+    kind: "wide",
+    cell: (it) => html`<code title=${it.Endpoint}>${it.Operation} ${it.Endpoint}</code> ${it.Namespace && namespaceTag(it.Namespace)}`,
+  },
+  { title: "Outcome", cell: (it) => html`<${State} of="${outcomeOf(it)}, ${it.Status}" tone=${TONES[outcomeOf(it)]} />` },
+  { title: "Decided by", kind: "minor", cell: (it) => it.By },
+  { title: "From", kind: "minor", cell: (it) => html`<code>${it.Address}</code>` },
+];
+
+export function AuditLog() {
+  const [server, hasReads] = [param("server"), param("reads") === "true"];
+  /** @type {Read<{Members: {Name: string}[]}>} */
+  const names = useRead("/agent/members");
+  /** @type {Read<Entry[] | null>} */
+  const read = useRead("/orch/audit", { params: { tail: TAIL, server_id: server, writes: !hasReads }, every: 5000 });
+  const found = (read.data ?? []).filter((it) =>
+    isSearched([it.Token, it.Accessor, it.Operation, it.Endpoint, it.Namespace, it.Address, outcomeOf(it)].join(" ")));
+  const [rows, pager] = pageOf(found, "requests");
+  const choose = (/** @type {{target: HTMLSelectElement}} */ event) => setParams({ server: event.target.value, nextToken: "" });
+  const list = () => read.data?.length
+    ? html`${rows.length > 0 && html`<${Table} label="Requests" columns=${COLUMNS} rows=${rows} rowKey=${JSON.stringify} />`}${pager}
+        <p class="muted">Each agent records the requests that are sent to it. These are up to ${TAIL} from the end of its file.</p>`
+    : html`<${Empty} title="No requests"><p>The end of this agent's audit file has no ${hasReads ? "request" : "change and no refusal"}.</p><//>`;
+  return html`<${FilterLine} label="Filter requests" hint="Filter by token, path, address or outcome">
+      <select aria-label="Agent" value=${server} onChange=${choose}>
+        <option value="">This agent</option>${names.data?.Members.map((it) => html`<option value=${it.Name}>${it.Name}</option>`)}
+      </select>
+      <label class="choice">
+        <input type="checkbox" checked=${hasReads} onChange=${() => setParams({ reads: !hasReads, nextToken: "" })} />Also reads
+      </label>
+    <//>
+    ${read.error?.status === 501
+      ? html`<${Empty} title="This agent keeps no audit log">
+          <p>Add <code>audit { enabled = true }</code> to its configuration, and restart it.</p>
+        <//>`
+      : loaded(read, "the audit log", list)}`;
+}
