@@ -234,8 +234,9 @@ impl Bridge {
             fs::write(format!("/proc/sys/net/ipv4/conf/{}/route_localnet", self.name), "1")
         };
         create().map_err(failed(format!("create the bridge {}", self.name)))?;
-        self.rebuild(state)?;
+        // In this order: after a table was replaced, closing any netfilter socket waits about 10 ms for the kernel's clean-up.
         self.admit(state);
+        self.rebuild(state)?;
         state.is_up = true;
         Ok(())
     }
