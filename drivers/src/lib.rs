@@ -19,6 +19,8 @@ pub mod log_times;
 pub mod resolver;
 pub mod spec;
 
+mod start_step;
+
 pub use capabilities::{Capabilities, FsIsolation};
 pub use config::ConfigReader;
 pub use driver::{Driver, Fingerprint, Health};
@@ -29,3 +31,4 @@ pub use spec::{
     LogSpec, Progress, Propagation, TaskDevice, TaskDirs, TaskId, TaskLimits, TaskMount, TaskNetwork, TaskPort,
     TaskSpec,
 };
+pub use start_step::start_step;

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use orch_driver::{Driver, FsIsolation, TaskDevice, TaskMount, TaskSpec};
+use orch_driver::{Driver, FsIsolation, TaskDevice, TaskMount, TaskSpec, start_step};
 use orch_failure::ErrorChain;
 use orch_model::Allocation;
 use orch_model::job::{Task, TaskGroup, check_task_name};
 use orch_thread_safe::ThreadSafe;
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -244,7 +243,7 @@ impl TaskHook for DirectoriesHook {
         let secrets_mib = u64::try_from(configured).ok().filter(|mib| *mib > 0).unwrap_or(SECRETS_MIB);
         let uses_vault = task.vault.is_some();
         let (dir, task) = (setup.dir.clone(), task.name.clone());
-        let created = spawn_blocking(move || {
+        let created = start_step(move || {
             dir.create_shared(searchable)?;
             let reader = match isolation {
                 // The driver rejects unknown users.
@@ -375,7 +374,7 @@ impl TaskHook for UserHook {
         }
         let denylist = setup.context.config.user_denylist.clone();
         let denied = format!("running as {user:?} is not allowed for tasks of the driver {driver:?} on this node");
-        match spawn_blocking(move || users::is_denied(&user, denylist.iter().map(String::as_str))).await {
+        match start_step(move || users::is_denied(&user, denylist.iter().map(String::as_str))).await {
             Ok(false) => Ok(()),
             Ok(true) => Err(PrepareError::Invalid(denied)),
             Err(error) => Err(PrepareError::Setup(error.to_string())),

@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use orch_driver::start_step;
 use orch_template::Sandbox;
-use tokio::task::spawn_blocking;
 
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
 
@@ -26,7 +26,7 @@ impl TaskHook for PayloadHook {
         let dirs = setup.dir.task(&task.name);
         let path = std::path::Path::new("local").join(&config.file);
         let sandbox = Sandbox::new(dirs.task, dirs.shared);
-        match spawn_blocking(move || sandbox.write_file(&path, &content, 0o777)).await {
+        match start_step(move || sandbox.write_file(&path, &content, 0o777)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(PrepareError::Setup(error)),
             Err(error) => Err(PrepareError::Setup(error.to_string())),

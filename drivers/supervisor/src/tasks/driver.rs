@@ -6,9 +6,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orch_driver::{
     Capabilities, Driver, Error, ExecSession, ExecSpec, ExitStatus, Fingerprint, Health, TaskHandle, TaskId, TaskSpec,
-    TaskStats,
+    TaskStats, start_step,
 };
-use tokio::task::JoinError;
+use tokio::task::spawn_blocking;
 
 use super::DriverTasks;
 use crate::client::Handle;
@@ -67,14 +67,6 @@ impl<P: TaskPlanner> SupervisedDriver<P> {
     pub fn new(planner: P, supervisor: Handle) -> Self {
         Self { planner: Arc::new(planner), tasks: DriverTasks::new(P::NAME, supervisor) }
     }
-
-    async fn run_blocking<T: Send + 'static>(
-        &self,
-        call: impl FnOnce(&P) -> T + Send + 'static,
-    ) -> Result<T, JoinError> {
-        let planner = Arc::clone(&self.planner);
-        tokio::task::spawn_blocking(move || call(&planner)).await
-    }
 }
 
 #[async_trait]
@@ -88,7 +80,8 @@ impl<P: TaskPlanner> Driver for SupervisedDriver<P> {
     }
 
     async fn fingerprint(&self) -> Fingerprint {
-        self.run_blocking(P::fingerprint).await.unwrap_or_else(|error| Fingerprint {
+        let planner = Arc::clone(&self.planner);
+        spawn_blocking(move || planner.fingerprint()).await.unwrap_or_else(|error| Fingerprint {
             health: Health::Unhealthy,
             description: format!("fingerprinting failed: {error}"),
             ..Fingerprint::default()
@@ -100,8 +93,8 @@ impl<P: TaskPlanner> Driver for SupervisedDriver<P> {
     }
 
     async fn start(&self, spec: TaskSpec) -> Result<TaskHandle, Error> {
-        let id = spec.id.clone();
-        let planned = self.run_blocking(move |planner| planner.plan(spec)).await;
+        let (id, planner) = (spec.id.clone(), Arc::clone(&self.planner));
+        let planned = start_step(move || planner.plan(spec)).await;
         let PlannedTask { spawn, warnings } =
             planned.unwrap_or_else(|error| Err(Error::failed("preparing the task failed", error)))?;
         let mut handle = self.tasks.start(id, spawn).await?;

@@ -15,13 +15,14 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use orch_driver::start_step;
 use orch_node_api::{Body, Response, token_of};
 use orch_tls::secret_hash;
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
@@ -50,7 +51,7 @@ impl ApiSocket {
         tokens: Arc<Mutex<Vec<Token>>>,
     ) -> io::Result<Self> {
         let secrets = secrets.to_owned();
-        let listener = spawn_blocking(move || bind(&secrets)).await.map_err(io::Error::other)??;
+        let listener = start_step(move || bind(&secrets)).await.map_err(io::Error::other)??;
         let listener = UnixListener::from_std(listener)?;
         let door = Arc::new(Door { context, tokens });
         Ok(Self { _task: AbortOnDropHandle::new(tokio::spawn(serve(listener, door))) })

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use orch_driver::start_step;
 use orch_model::allocation::EventKind;
 use orch_model::ids::Secret;
 use orch_model::job::{Task, WorkloadIdentity};
 use orch_template::Sandbox;
 use parking_lot::Mutex;
 use rand::RngExt as _;
-use tokio::task::spawn_blocking;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
@@ -159,7 +159,7 @@ async fn write_files(setup: &TaskSetup, tokens: &[Token]) -> Result<(), PrepareE
 async fn write_into(setup: &TaskSetup, files: Vec<(String, String)>) -> Result<(), PrepareError> {
     let dirs = setup.dir.task(&setup.task()?.name);
     let sandbox = Sandbox::new(dirs.task, dirs.shared);
-    let written = spawn_blocking(move || {
+    let written = start_step(move || {
         files.iter().try_for_each(|(path, token)| sandbox.write_file(path.as_ref(), token.as_bytes(), 0o644))
     });
     match written.await {
