@@ -56,6 +56,18 @@ impl std::fmt::Debug for PendingStream {
     }
 }
 
+/// Removes a pending stream when its caller stops waiting, also if that is cancelled.
+struct AwaitedStream<'a> {
+    sessions: &'a Sessions,
+    id: &'a str,
+}
+
+impl Drop for AwaitedStream<'_> {
+    fn drop(&mut self) {
+        self.sessions.pending_streams.lock().remove(self.id);
+    }
+}
+
 /// The session of one client.
 #[derive(Debug)]
 pub struct Session {
@@ -224,13 +236,11 @@ impl Sessions {
         let id = Uuid::new_v4().to_string();
         let (opened, stream) = oneshot::channel();
         self.pending_streams.lock().insert(id.clone(), PendingStream(opened));
-        let connection = if session.send(Frame::Open(id.clone())).await {
-            tokio::time::timeout(OPEN_STREAM_TIMEOUT, stream).await.ok().and_then(Result::ok)
-        } else {
-            None
-        };
-        self.pending_streams.lock().remove(&id);
-        connection
+        let _awaited = AwaitedStream { sessions: self, id: &id };
+        if !session.send(Frame::Open(id.clone())).await {
+            return None;
+        }
+        tokio::time::timeout(OPEN_STREAM_TIMEOUT, stream).await.ok()?.ok()
     }
 
     /// Passes a byte stream from a client to the caller of [`Sessions::open_stream`]. Returns `false` if nobody waits
@@ -327,4 +337,21 @@ impl Session {
 
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_is_forgotten_when_its_caller_is_cancelled() {
+        let sessions = Sessions::default();
+        let (frames, mut sent) = mpsc::channel(1);
+        let session = sessions.open(NodeId::from_uuid(Uuid::nil()), 1, &frames);
+        assert!(sessions.open_stream(&session).now_or_never().is_none());
+        assert!(sent.try_recv().is_ok(), "the client was asked");
+        assert!(sessions.pending_streams.lock().is_empty());
+    }
 }
