@@ -148,6 +148,7 @@ impl Server {
             task_runs: Arc::default(),
             server_health: Arc::default(),
             write_limit: WriteLimit::default(),
+            unplaced: Arc::default(),
         });
         let server = Self {
             config,

@@ -26,12 +26,10 @@ impl JobPlanning for ServerControlPlane {
     }
 
     async fn unplaced(&self, state: Arc<State>, jobs: Vec<JobKey>) -> HttpResult<Vec<Vec<Unplaced>>> {
-        tokio::task::spawn_blocking(move || {
-            let (seed, mut memo) = (Seed::new(random_seed()), Memo::new());
-            jobs.iter().map(|job| orch_scheduler::unplaced(&state, job, state.now(), seed, &mut memo)).collect()
-        })
-        .await
-        .map_err(|error| orch_http::Error::internal(error.to_string()))
+        let cache = Arc::clone(&self.unplaced);
+        tokio::task::spawn_blocking(move || cache.get(&state, jobs, Seed::new(random_seed())))
+            .await
+            .map_err(|error| orch_http::Error::internal(error.to_string()))
     }
 
     async fn simulate_drain(&self, state: Arc<State>, node: NodeId, drain: DrainRequest) -> HttpResult<SimulatedDrain> {

@@ -28,9 +28,11 @@ mod keyring;
 mod membership;
 mod operations;
 mod state_access;
+mod unplaced_cache;
 mod volumes;
 mod write_limit;
 
+use self::unplaced_cache::UnplacedCache;
 pub use self::write_limit::WriteLimit;
 
 /// Implements [`ControlPlane`] on this server, each of its traits in a file of its own.
@@ -49,6 +51,7 @@ pub struct ServerControlPlane {
     pub task_runs: Arc<TaskRuns>,
     pub server_health: Arc<HealthHistory>,
     pub write_limit: WriteLimit,
+    pub unplaced: Arc<UnplacedCache>,
 }
 
 impl ControlPlane for ServerControlPlane {}
