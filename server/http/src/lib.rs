@@ -54,8 +54,8 @@ pub use agent::{AclSettings, Admission, Agent, AgentInfo, ParseJob, SearchSettin
 pub use audit::{AuditFilter, AuditStage, AuditTrail};
 pub use control::{Consistency, ControlPlane, Scope, Table, View};
 pub use cross_site::AllowedHosts;
+pub use hop::FORWARDED;
 pub use monitor::{AgentLog, LogMonitor, MonitorOptions};
 pub use orch_node_api::{Body, Error, Kind, LocalNode, Request, Response, error, local};
 pub use router::{Routers, from_address, over_loopback, router, routers};
-pub use routes::forward::FORWARDED;
 pub use ui::{UiFiles, UiLabel, UiSettings, base_path};

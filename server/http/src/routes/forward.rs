@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use http::{HeaderName, HeaderValue};
+use http::HeaderValue;
+use orch_api::RaftServer;
 use orch_model::{AllocId, NodeId};
 
 use crate::call::{Call, Shared};
 use crate::control::{Consistency, ControlPlane};
 use crate::error::{Error, Kind};
+use crate::hop::FORWARDED;
 use crate::local::LocalNode;
 use crate::{Request, Response, ids};
-
-/// Marks requests that a server has forwarded, which prevents forwarding loops.
-pub const FORWARDED: HeaderName = HeaderName::from_static("x-orch-forwarded");
 
 /// More servers than a request passes on its way to a node.
 const TOO_MANY_HOPS: usize = 4;
@@ -96,8 +95,43 @@ async fn ask_leader(call: Call) -> Result<Answerer, Error> {
     upgrades.forward(lease, call.into_request(), send).await.map(Answerer::Forwarded)
 }
 
+/// Forwards the request if `node_id` or `server_id` names another agent.
+pub(crate) async fn for_agent(call: Call) -> Result<Answerer, Error> {
+    match (call.params.get("node_id").is_empty(), call.params.get("server_id").is_empty()) {
+        (true, true) => Ok(Answerer::Here(call)),
+        (false, true) => Ok(match for_node(call).await? {
+            Routed::Local(_, call) => Answerer::Here(call),
+            Routed::Forwarded(response) => Answerer::Forwarded(response),
+        }),
+        (true, false) => for_server(call).await,
+        (false, false) => Err(Error::invalid("Cannot target node and server simultaneously")),
+    }
+}
+
+/// Forwards the request unless `server_id` names this server.
+pub(crate) async fn for_server(call: Call) -> Result<Answerer, Error> {
+    let Some(control) = call.agent.control.clone() else {
+        let shared = Arc::clone(&call.shared);
+        return tunnel(&shared, call.into_request()).await.map(Answerer::Forwarded);
+    };
+    let wanted = call.params.get("server_id");
+    let with_region = format!("{wanted}.{}", call.agent.info.region);
+    let is_wanted = |server: &RaftServer| match wanted {
+        "leader" => server.leader,
+        _ => server.id == wanted || server.node == wanted || server.node == with_region,
+    };
+    let servers = control.raft_configuration(Consistency::Stale).await?.servers;
+    match servers.into_iter().find(is_wanted) {
+        // The leadership may have changed on the way, and the request must not go in circles.
+        Some(server) if server.id == control.server_id() || call.was_forwarded() => Ok(Answerer::Here(call)),
+        Some(server) => ask_server(call, &server.address).await,
+        None if wanted == "leader" => Err(Error::no_leader()),
+        None => Err(Error::invalid(format!("unknown Nomad server {wanted}: see `orch server members`"))),
+    }
+}
+
 /// Forwards a request to the server with this RPC address.
-pub(crate) async fn ask_server(call: Call, address: &str) -> Result<Answerer, Error> {
+async fn ask_server(call: Call, address: &str) -> Result<Answerer, Error> {
     let control = Arc::clone(call.agent.control()?);
     let (upgrades, lease) = (call.upgrades.clone(), Some(call.lease()));
     let send = |mut request: Request| {

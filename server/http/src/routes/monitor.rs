@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt as _, TryStreamExt as _, future, stream};
-use orch_api::{Blob, RaftServer, StreamFrame};
+use orch_api::{Blob, StreamFrame};
 use tracing::level_filters::LevelFilter;
 
 use super::files::{frames_response, plain_response};
-use super::forward::{Answerer, Routed, ask_server, for_node, tunnel};
+use super::forward::{Answerer, for_agent};
 use crate::call::Call;
-use crate::control::Consistency;
 use crate::error::{Error, Kind};
 use crate::local::FrameStream;
 use crate::monitor::MonitorOptions;
@@ -40,7 +39,7 @@ async fn monitor(mut call: Call) -> Result<Response, Error> {
     if is_plain {
         ask_for_frames(&mut call)?;
     }
-    match locate(call).await? {
+    match for_agent(call).await? {
         Answerer::Here(call) => {
             let frames = follow(&call, options)?;
             Ok(if is_plain { plain_response(frames) } else { frames_response(frames) })
@@ -68,40 +67,6 @@ fn options(params: &Params) -> Result<MonitorOptions, Error> {
         as_json: params.flag("log_json")?.unwrap_or(false),
         with_location: params.flag("log_include_location")?.unwrap_or(false),
     })
-}
-
-/// Forwards the request if it names another agent.
-async fn locate(call: Call) -> Result<Answerer, Error> {
-    match (call.params.get("node_id").is_empty(), call.params.get("server_id").is_empty()) {
-        (true, true) => Ok(Answerer::Here(call)),
-        (false, true) => Ok(match for_node(call).await? {
-            Routed::Local(_, call) => Answerer::Here(call),
-            Routed::Forwarded(response) => Answerer::Forwarded(response),
-        }),
-        (true, false) => for_server(call).await,
-        (false, false) => Err(Error::invalid("Cannot target node and server simultaneously")),
-    }
-}
-
-async fn for_server(call: Call) -> Result<Answerer, Error> {
-    let Some(control) = call.agent.control.clone() else {
-        let shared = Arc::clone(&call.shared);
-        return tunnel(&shared, call.into_request()).await.map(Answerer::Forwarded);
-    };
-    let wanted = call.params.get("server_id");
-    let with_region = format!("{wanted}.{}", call.agent.info.region);
-    let is_wanted = |server: &RaftServer| match wanted {
-        "leader" => server.leader,
-        _ => server.id == wanted || server.node == wanted || server.node == with_region,
-    };
-    let servers = control.raft_configuration(Consistency::Stale).await?.servers;
-    match servers.into_iter().find(is_wanted) {
-        // The leadership may have changed on the way, and the request must not go in circles.
-        Some(server) if server.id == control.server_id() || call.was_forwarded() => Ok(Answerer::Here(call)),
-        Some(server) => ask_server(call, &server.address).await,
-        None if wanted == "leader" => Err(Error::no_leader()),
-        None => Err(Error::invalid(format!("unknown Nomad server {wanted}: see `orch server members`"))),
-    }
 }
 
 /// Changes the request to ask for frames if it is forwarded.

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::Body;
 use crate::control::{Consistency, ControlPlane};
-use crate::routes::forward::FORWARDED;
+use crate::hop::FORWARDED;
 
 pub(super) const NODE_PATH: &str = "/v1/client/job-logs";
 
