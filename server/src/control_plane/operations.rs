@@ -69,6 +69,7 @@ impl Operations for ServerControlPlane {
         ]);
         let mut stats = self.task_runs.stats();
         stats.extend([("nomad".to_owned(), nomad), ("raft".to_owned(), self.node.stats())]);
+        stats.extend(disk_stats(&self.config.data_dir).map(|disk| ("disk".to_owned(), disk)));
         stats
     }
 }
@@ -96,4 +97,14 @@ impl ServerControlPlane {
             held: held.collect(),
         }
     }
+}
+
+/// Size and free space of the file system that holds `dir`.
+fn disk_stats(dir: &std::path::Path) -> Option<BTreeMap<String, String>> {
+    let found = nix::sys::statvfs::statvfs(dir).ok()?;
+    let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size()).to_string();
+    Some(BTreeMap::from([
+        ("size_bytes".to_owned(), bytes(found.blocks())),
+        ("available_bytes".to_owned(), bytes(found.blocks_available())),
+    ]))
 }

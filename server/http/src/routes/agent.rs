@@ -4,6 +4,7 @@ use http::StatusCode;
 use orch_api::agent::JoinResponse;
 use orch_api::{AgentHealth, AgentMembers, AgentSelf};
 
+use super::forward::{Answerer, for_server};
 use crate::Response;
 use crate::call::Call;
 use crate::control::Joined;
@@ -16,6 +17,7 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/agent/self", READ, "Configuration and statistics of the agent", own)
             .of_every_agent()
+            .params(&[text("server_id", "ID or name of a server, or `leader`; default: this agent")])
             .answers::<AgentSelf>(),
         Route::get("/v1/agent/health", Access::Anyone, "Health of the agent; status 500 if it is unhealthy", health)
             .of_every_agent()
@@ -39,7 +41,13 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-async fn own(call: Call) -> Result<Response, Error> {
+async fn own(mut call: Call) -> Result<Response, Error> {
+    if !call.params.get("server_id").is_empty() {
+        call = match for_server(call).await? {
+            Answerer::Here(call) => call,
+            Answerer::Forwarded(response) => return Ok(response),
+        };
+    }
     let agent = &call.agent;
     let mut answer = AgentSelf { config: agent.info.config.clone(), ..AgentSelf::default() };
     if let Some(control) = &agent.control {
