@@ -432,6 +432,18 @@ pub struct JobVersionsResponse {
     pub known_leader: bool,
     /// Always empty.
     pub next_token: String,
+    /// By version: who has run, scaled, reverted or stopped the job. Versions that were made without a token are missing.
+    pub submitters: BTreeMap<String, JobSubmitter>,
+}
+
+/// The token or task that has made a version of a job.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct JobSubmitter {
+    /// The name that the token had then, or a description of the task.
+    pub name: String,
+    /// Accessor ID of the token; empty for a task.
+    #[json(rename = "AccessorID")]
+    pub accessor_id: String,
 }
 
 impl JobListStub {

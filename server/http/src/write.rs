@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use orch_model::{EvalId, StateIndex, Timestamp};
-use orch_state::{Command, Committed, Reply};
+use orch_state::{Command, Committed, RULES_WITH_SUBMITTERS, Reply, Submitter};
 use uuid::Uuid;
 
 use crate::Response;
@@ -75,6 +75,21 @@ impl Call {
         }
         let message = "some servers are too old for this request: upgrade all of them first (`orch server members` lists their versions)";
         Err(Error::new(Kind::Unavailable, message))
+    }
+
+    /// The caller, as the author of a version of a job. `None` without a token, or while some server could not store it.
+    pub(crate) async fn submitter(&self) -> Result<Option<Submitter>, Error> {
+        let caller = self.caller();
+        let (accessor, workload) = (caller.accessor(), caller.workload());
+        if accessor.is_none() && workload.is_none() {
+            return Ok(None);
+        }
+        let view = self.agent.control()?.view(Consistency::Stale).await?;
+        let name = match workload {
+            Some(workload) => format!("task {} of job {}", workload.task, workload.job_id),
+            None => accessor.and_then(|id| view.acl_token(&id)).map(|token| token.name.clone()).unwrap_or_default(),
+        };
+        Ok((view.rules() >= RULES_WITH_SUBMITTERS).then_some(Submitter { name, accessor }))
     }
 
     /// Proposes a command. The response is empty except for the index.

@@ -344,6 +344,7 @@ mod tests {
                 eval_id,
                 eval_priority: None,
                 no_shutdown_delay: false,
+                submitter: None,
             };
             self.apply(Command::DeregisterJob(command));
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 use orch_model::allocation::ClientStatus;
-use orch_model::ids::PlanId;
+use orch_model::ids::{AclTokenId, PlanId};
 use orch_model::job::{JobStatus, JobType};
 use orch_model::plan::PlanResult;
 use orch_model::scaling::ScalingEvents;
@@ -114,7 +114,7 @@ impl GroupSummary {
     }
 }
 
-/// The source text of a version of a job, as the user submitted it.
+/// The source text of a version of a job as the user submitted it, and who that was.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Submission {
@@ -125,4 +125,23 @@ pub struct Submission {
     pub variable_flags: BTreeMap<String, String>,
     /// Contents of variable files.
     pub variables: String,
+    /// Needs [`RULES_WITH_SUBMITTERS`](crate::RULES_WITH_SUBMITTERS).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub submitter: Option<Submitter>,
+}
+
+impl Submission {
+    /// Whether it was stored only to name its submitter.
+    pub fn lacks_source(&self) -> bool {
+        self.submitter.is_some() && self.source.is_empty() && self.format.is_empty()
+    }
+}
+
+/// The token or task that has made a version of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Submitter {
+    /// The name that the token had then, or a description of the task.
+    pub name: String,
+    pub accessor: Option<AclTokenId>,
 }

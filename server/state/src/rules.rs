@@ -99,3 +99,6 @@ pub const RULES_WITH_EXTENDED_CRON: u16 = 9;
 
 /// System jobs are evaluated when only `unique.` keys of a node's metadata change.
 pub(crate) const RULES_WITH_UNIQUE_META: u16 = 9;
+
+/// Versions of jobs name the token that made them, and the version of a stop keeps the job's source.
+pub const RULES_WITH_SUBMITTERS: u16 = 9;

@@ -61,6 +61,7 @@ async fn a_running_cluster_can_restore_its_backup() {
         eval_id: EvalId::from_uuid(Uuid::new_v4()),
         eval_priority: None,
         no_shutdown_delay: false,
+        submitter: None,
     };
     plane.propose(Command::DeregisterJob(command)).await.unwrap();
     let jobs = Scope::Table(Table::Jobs);

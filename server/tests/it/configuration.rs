@@ -112,7 +112,14 @@ async fn an_idle_cluster_collects_an_ended_deployment_by_the_configured_threshol
     let has_deployment = async || stale(&plane).await.latest_deployment(&key("web")).is_some();
     wait_for("the job has a deployment", || async { has_deployment().await }).await;
     let eval_id = EvalId::from_uuid(Uuid::new_v4());
-    let stop = DeregisterJob { job: key("web"), purge: false, eval_id, eval_priority: None, no_shutdown_delay: false };
+    let stop = DeregisterJob {
+        job: key("web"),
+        purge: false,
+        eval_id,
+        eval_priority: None,
+        no_shutdown_delay: false,
+        submitter: None,
+    };
     plane.propose(Command::DeregisterJob(stop)).await.unwrap();
     wait_for("the deployment is collected", || async { !has_deployment().await }).await;
     let view = stale(&plane).await;

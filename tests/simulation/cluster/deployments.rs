@@ -109,7 +109,14 @@ impl Cluster {
         let periodic: Vec<_> = self.state.periodic_jobs().map(|row| row.job.key()).collect();
         for job in periodic {
             let eval_id = self.eval_id();
-            let stop = DeregisterJob { job, purge: false, eval_id, eval_priority: None, no_shutdown_delay: false };
+            let stop = DeregisterJob {
+                job,
+                purge: false,
+                eval_id,
+                eval_priority: None,
+                no_shutdown_delay: false,
+                submitter: None,
+            };
             self.propose(Command::DeregisterJob(stop), Proposer::User);
         }
         let now = self.now().wall;
@@ -165,7 +172,7 @@ impl Cluster {
             }
             RolloutAction::RevertJob => {
                 let (key, to_version) = self.random_job_version()?;
-                Command::RevertJob(RevertJob { key, to_version, enforce_prior: None, eval_id })
+                Command::RevertJob(RevertJob { key, to_version, enforce_prior: None, eval_id, submitter: None })
             }
             RolloutAction::SetJobStability => {
                 let (key, version) = self.random_job_version()?;
@@ -184,6 +191,7 @@ impl Cluster {
                     meta: BTreeMap::new(),
                     eval_id,
                     enforce_index: None,
+                    submitter: None,
                 })
             }
             RolloutAction::RescheduleAllocs => {

@@ -148,7 +148,14 @@ impl Cluster {
             UserAction::StopJob | UserAction::PurgeJob => {
                 let purge = action == UserAction::PurgeJob;
                 let no_shutdown_delay = self.chance(30);
-                let stop = |job| DeregisterJob { job, purge, eval_id, eval_priority: None, no_shutdown_delay };
+                let stop = |job| DeregisterJob {
+                    job,
+                    purge,
+                    eval_id,
+                    eval_priority: None,
+                    no_shutdown_delay,
+                    submitter: None,
+                };
                 self.random_job_key().map(|job| Command::DeregisterJob(stop(job)))
             }
             UserAction::EvaluateJob => {

@@ -93,6 +93,7 @@ async fn deregister(call: Call, id: String) -> Result<Response, Error> {
         eval_priority: call.params.eval_priority()?,
         purge,
         no_shutdown_delay: call.params.flag("no_shutdown_delay")?.unwrap_or(false),
+        submitter: call.submitter().await?,
     };
     let written = call.write_job(Command::DeregisterJob(command)).await?;
     let response = JobDeregisterResponse {
@@ -176,7 +177,7 @@ async fn submission(call: Call, id: String) -> Result<Response, Error> {
 /// The submitted source of a version of a job.
 fn submission_of(view: &View, key: &JobKey, version: u64) -> Option<JobSubmission> {
     let job = view.job_versions(key).find(|job| job.version == version)?;
-    let submission = view.submission(&job.version_key())?;
+    let submission = view.submission(&job.version_key()).filter(|submission| !submission.lacks_source())?;
     Some(JobSubmission {
         source: submission.source.clone(),
         format: submission.format.clone(),

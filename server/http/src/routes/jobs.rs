@@ -154,6 +154,9 @@ async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error>
         preserve_counts: request.preserve_counts,
         preserve_resources: request.preserve_resources,
     };
+    if let Some(submitter) = call.submitter().await? {
+        command.submission.get_or_insert_default().submitter = Some(submitter);
+    }
     let view = call.agent.control()?.view(Consistency::Stale).await?;
     if view.rules() < RULES_WITH_JOB_CHECKS {
         command.preserve_early(view.job(&command.job.key()).map(Arc::as_ref));
@@ -190,7 +193,7 @@ fn submission(sent: JobSubmission) -> Submission {
         version: _,
         job_modify_index: _,
     } = sent;
-    Submission { source, format, variable_flags, variables }
+    Submission { source, format, variable_flags, variables, submitter: None }
 }
 
 /// Renders the response to a write of a job.

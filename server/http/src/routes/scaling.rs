@@ -91,7 +91,17 @@ async fn scale(mut call: Call, id: String) -> Result<Response, Error> {
     }
     let ScalingRequest { message, error, meta, enforce_index, job_modify_index, .. } = request;
     let enforce_index = enforce_index.then_some(StateIndex(job_modify_index));
-    let command = commands::ScaleJob { key, group, count, message, error, meta, eval_id: new_eval_id(), enforce_index };
+    let command = commands::ScaleJob {
+        key,
+        group,
+        count,
+        message,
+        error,
+        meta,
+        eval_id: new_eval_id(),
+        enforce_index,
+        submitter: call.submitter().await?,
+    };
     let written = call.write_job(Command::ScaleJob(command)).await.map_err(Error::about_job)?;
     jobs::registered(&call, &written, String::new())
 }

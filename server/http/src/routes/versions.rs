@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use orch_api::job::{
-    JobRegisterResponse, JobRevertRequest, JobStabilityRequest, JobStabilityResponse, JobTagResponse,
+    JobRegisterResponse, JobRevertRequest, JobStabilityRequest, JobStabilityResponse, JobSubmitter, JobTagResponse,
     JobVersionsResponse, TagVersionRequest,
 };
 use orch_model::diff::{self, JobDiff};
 use orch_model::{Job, JobKey};
-use orch_state::{Command, RULES_WITH_VERSION_TAGS, commands};
+use orch_state::{Command, RULES_WITH_VERSION_TAGS, Submitter, commands};
 
 use super::jobs;
 use crate::Response;
@@ -63,6 +63,7 @@ async fn all(call: Call, id: String) -> Result<Response, Error> {
         }
         let diffs = if with_diffs { version_diffs(&versions, &against)? } else { Vec::new() };
         Ok(JobVersionsResponse {
+            submitters: versions.iter().filter_map(|job| submitter(view, job)).collect(),
             versions,
             diffs,
             index: meta.index.0,
@@ -72,6 +73,12 @@ async fn all(call: Call, id: String) -> Result<Response, Error> {
         })
     })
     .await
+}
+
+fn submitter(view: &View, job: &Job) -> Option<(String, JobSubmitter)> {
+    let Submitter { name, accessor } = view.submission(&job.version_key())?.submitter.clone()?;
+    let accessor_id = accessor.map(|id| id.to_string()).unwrap_or_default();
+    Some((job.version.to_string(), JobSubmitter { name, accessor_id }))
 }
 
 /// The retained versions of a job, newest first.
@@ -134,6 +141,7 @@ async fn revert(mut call: Call, id: String) -> Result<Response, Error> {
         to_version: request.job_version,
         enforce_prior: request.enforce_prior_version,
         eval_id: new_eval_id(),
+        submitter: call.submitter().await?,
     };
     let written = call.write_job(Command::RevertJob(command)).await.map_err(Error::about_job)?;
     jobs::registered(&call, &written, String::new())

@@ -121,6 +121,7 @@ async fn deployments_of_an_earlier_incarnation_are_shown_only_where_asked_for() 
         eval_id: eval_id(1002),
         eval_priority: None,
         no_shutdown_delay: false,
+        submitter: None,
     }));
     control.register(job("web"), 1003);
     let router = router(Some(control), None);

@@ -69,3 +69,21 @@ async fn a_version_is_marked_as_stable() {
     assert_eq!(put(&router, "/v1/job/web/stable", r#"{"JobVersion":9}"#).await.status, 404);
     assert_eq!(put(&router, "/v1/job/web/stable", r#"{"JobID":"other"}"#).await.status, 400);
 }
+
+#[tokio::test]
+async fn a_version_names_the_token_that_made_it_and_has_no_source_for_that() {
+    use super::access::{self, ask, new_token, put_policy};
+    let servers = super::small_cluster();
+    put_policy(&servers, "write", r#"namespace "default" { policy = "write" }"#);
+    let (router, (accessor, token)) = (access::router(&servers), new_token(&servers, &["write"], None));
+    let job = serde_json::json!({ "Job": super::larger_job("web") }).to_string();
+    for (method, uri, body) in [("PUT", "/v1/jobs", job), ("DELETE", "/v1/job/web", String::new())] {
+        let answer = ask(&router, method, uri, &token, body).await;
+        assert!(answer.status.is_success(), "{}", answer.body);
+    }
+    let submitters = ask(&router, "GET", "/v1/job/web/versions", &token, "").await.json()["Submitters"].take();
+    let accessors = ["0", "1", "2"].map(|version| submitters[version]["AccessorID"].as_str().map(str::to_owned));
+    assert_eq!(accessors, [None, Some(accessor.to_string()), Some(accessor.to_string())]);
+    let source = ask(&router, "GET", "/v1/job/web/submission?version=1", &token, "").await;
+    assert_eq!(source.status, http::StatusCode::NOT_FOUND);
+}

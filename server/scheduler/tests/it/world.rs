@@ -171,6 +171,7 @@ impl World {
             eval_id,
             eval_priority: None,
             no_shutdown_delay: false,
+            submitter: None,
         }));
     }
 

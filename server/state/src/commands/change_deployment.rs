@@ -196,7 +196,7 @@ fn fail(tx: &mut Tx<'_>, deployment: &Deployment, failure: DeploymentFailure) ->
     };
     tx.set_deployment_status(deployment.id, DeploymentStatus::Failed, reason);
     if let (Rollback::To(_), Some(stable)) = (rollback, stable) {
-        let submission = tx.state.submission(&stable.version_key()).cloned();
+        let submission = super::resubmission(tx, &stable, None);
         write_version(tx, reverted_spec(&stable), submission);
     }
     Ok(())

@@ -4,8 +4,9 @@ use orch_model::evaluation::Trigger;
 use orch_model::{EvalId, JobKey, StateIndex};
 use serde::{Deserialize, Serialize};
 
-use super::{Reply, requested_eval};
-use crate::rules::RULES_WITH_PURGES;
+use super::{Reply, requested_eval, resubmission};
+use crate::row::Submitter;
+use crate::rules::{RULES_WITH_PURGES, RULES_WITH_SUBMITTERS};
 use crate::tx::Tx;
 
 /// Stop a job, and remove it with `purge`. The new evaluation stops its allocations.
@@ -21,6 +22,9 @@ pub struct DeregisterJob {
     /// Skip the shutdown delay of its allocations.
     #[serde(default)]
     pub no_shutdown_delay: bool,
+    /// Needs [`RULES_WITH_SUBMITTERS`](crate::RULES_WITH_SUBMITTERS).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub submitter: Option<Submitter>,
 }
 
 impl DeregisterJob {
@@ -48,7 +52,11 @@ impl DeregisterJob {
             stopped.version = job.version.saturating_add(1);
             stopped.job_modify_index = tx.index;
             stopped.submit_time = tx.now;
+            let (version, submission) = (stopped.version_key(), resubmission(tx, &job, self.submitter.as_ref()));
             tx.put_job(stopped);
+            if let Some(submission) = submission.filter(|_| tx.rules >= RULES_WITH_SUBMITTERS) {
+                tx.state.submissions.insert(version, submission);
+            }
         } else {
             eval.job_modify_index = job.job_modify_index;
         }

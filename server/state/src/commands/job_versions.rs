@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::change_deployment::reverted_spec;
 use super::namespaces::namespace_or_pool_error;
-use super::{Reply, requested_eval, write_version};
+use super::{Reply, requested_eval, resubmission, write_version};
+use crate::row::Submitter;
 use crate::tx::Tx;
 
 /// Mark a version of a job as stable or not. Failed deployments revert to stable versions.
@@ -44,6 +45,9 @@ pub struct RevertJob {
     pub enforce_prior: Option<u64>,
     /// ID of the new evaluation.
     pub eval_id: EvalId,
+    /// Needs [`RULES_WITH_SUBMITTERS`](crate::RULES_WITH_SUBMITTERS).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub submitter: Option<Submitter>,
 }
 
 impl RevertJob {
@@ -78,7 +82,7 @@ impl RevertJob {
         let job = if same_spec(&current, &wanted) {
             current
         } else {
-            let submission = tx.state.submission(&version).cloned();
+            let submission = resubmission(tx, &earlier, self.submitter.as_ref());
             write_version(tx, wanted, submission)
         };
         tx.put_eval(requested_eval(self.eval_id, &job, None, Trigger::JobRegister));

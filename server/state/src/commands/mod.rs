@@ -9,7 +9,7 @@ use orch_model::{Job, JobId, StateIndex};
 use orch_thread_safe::ThreadSafe;
 use serde::{Deserialize, Serialize};
 
-use crate::row::Submission;
+use crate::row::{Submission, Submitter};
 use crate::tx::Tx;
 
 mod acl;
@@ -329,6 +329,17 @@ fn write_version(tx: &mut Tx<'_>, mut job: Job, submission: Option<Arc<Submissio
         tx.state.submissions.insert(version, submission);
     }
     tx.state.job(&key).cloned().expect("the job was written a line above")
+}
+
+/// The submission of a version that is derived from `job`: its source, with the new submitter or none.
+fn resubmission(tx: &Tx<'_>, job: &Job, submitter: Option<&Submitter>) -> Option<Arc<Submission>> {
+    let stored = tx.state.submission(&job.version_key());
+    if stored.and_then(|stored| stored.submitter.as_ref()) == submitter {
+        return stored.cloned();
+    }
+    let source = stored.filter(|stored| !stored.lacks_source()).map(|stored| Submission::clone(stored));
+    (source.is_some() || submitter.is_some())
+        .then(|| Arc::new(Submission { submitter: submitter.cloned(), ..source.unwrap_or_default() }))
 }
 
 /// A job like `parent`, which is a template, with the ID of a child.

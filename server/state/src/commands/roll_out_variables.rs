@@ -4,7 +4,7 @@ use orch_model::evaluation::Trigger;
 use orch_model::{EvalId, JobKey};
 use serde::{Deserialize, Serialize};
 
-use super::{Reply, requested_eval, write_version};
+use super::{Reply, requested_eval, resubmission, write_version};
 use crate::tx::Tx;
 
 /// Write a version of a job that renders the present variables. Ignored if the job has changed, or they have not.
@@ -26,7 +26,7 @@ impl RollOutVariables {
         if job.task_groups == current.task_groups {
             return Reply::Done;
         }
-        let submission = tx.state.submission(&current.version_key()).cloned();
+        let submission = resubmission(tx, &current, None);
         let job = write_version(tx, job, submission);
         if !job.is_template() {
             tx.put_eval(requested_eval(self.eval_id, &job, None, Trigger::JobRegister));

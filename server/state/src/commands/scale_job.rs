@@ -10,7 +10,8 @@ use orch_model::{EvalId, Job, JobKey, StateIndex};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{MAX_GROUP_COUNT, Reply, index_conflict, requested_eval, write_version};
+use super::{MAX_GROUP_COUNT, Reply, index_conflict, requested_eval, resubmission, write_version};
+use crate::row::Submitter;
 use crate::tx::Tx;
 
 /// Change the count of a group, which writes a new version of its job, or only record a scaling event.
@@ -36,6 +37,9 @@ pub struct ScaleJob {
     /// Reject the command unless the job was last written at this index.
     #[serde(default)]
     pub enforce_index: Option<StateIndex>,
+    /// Needs [`RULES_WITH_SUBMITTERS`](crate::RULES_WITH_SUBMITTERS).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub submitter: Option<Submitter>,
 }
 
 impl ScaleJob {
@@ -121,7 +125,7 @@ impl ScaleJob {
         let mut job = Job { version_tag: None, ..current.clone() };
         let scaled = job.task_groups.iter_mut().filter(|group| group.name == self.group);
         scaled.for_each(|group| group.count = i64::from(count));
-        let submission = tx.state.submission(&current.version_key()).cloned();
+        let submission = resubmission(tx, current, self.submitter.as_ref());
         write_version(tx, job, submission)
     }
 

@@ -258,13 +258,23 @@ fn of_deployments_and_versions() -> impl Strategy<Value = Command> {
         .prop_map(|(key, version, stable)| Command::SetJobStability(SetJobStability { key, version, stable }));
     let revert = (key(), 0..4_u64, prop::option::of(0..4_u64), eval_id()).prop_map(
         |(key, to_version, enforce_prior, eval_id)| {
-            Command::RevertJob(RevertJob { key, to_version, enforce_prior, eval_id })
+            Command::RevertJob(RevertJob { key, to_version, enforce_prior, eval_id, submitter: None })
         },
     );
     let count = prop::option::of(prop_oneof![4 => 0..4_u32, 1 => any::<u32>()]);
     let scale = (key(), count, any::<bool>(), eval_id()).prop_map(|(key, count, error, eval_id)| {
         let (group, message, meta) = ("web".into(), String::new(), BTreeMap::default());
-        Command::ScaleJob(ScaleJob { key, group, count, message, error, meta, eval_id, enforce_index: None })
+        Command::ScaleJob(ScaleJob {
+            key,
+            group,
+            count,
+            message,
+            error,
+            meta,
+            eval_id,
+            enforce_index: None,
+            submitter: None,
+        })
     });
     let digest = (index(), any::<u64>()).prop_map(|(at, digest)| Command::CheckDigest(CheckDigest { at, digest }));
     prop_oneof![3 => change, 2 => health, 2 => again, 1 => stability, 1 => revert, 2 => scale, 1 => digest]
@@ -430,7 +440,14 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
     });
     let deregister = (key(), any::<bool>(), eval_id()).prop_map(|(job, purge, eval_id)| {
         let eval_priority = Some(u16::MAX);
-        Command::DeregisterJob(DeregisterJob { job, purge, eval_id, eval_priority, no_shutdown_delay: true })
+        Command::DeregisterJob(DeregisterJob {
+            job,
+            purge,
+            eval_id,
+            eval_priority,
+            no_shutdown_delay: true,
+            submitter: None,
+        })
     });
     let node = (0..6_u32, any::<u32>(), any::<u64>(), any::<u64>()).prop_map(|(number, cpu, memory, seed)| {
         let description =

@@ -166,6 +166,7 @@ impl World {
                         eval_id,
                         eval_priority: None,
                         no_shutdown_delay: purge,
+                        submitter: None,
                     })
                 })
             }
@@ -221,6 +222,7 @@ impl World {
                         meta,
                         eval_id,
                         enforce_index: None,
+                        submitter: None,
                     })
                 })
             }
@@ -228,7 +230,7 @@ impl World {
                 let eval_id = self.eval_id();
                 self.job_at(*at).map(|key| {
                     let to_version = self.state.job(&key).map_or(0, |job| job.version.saturating_sub(*back));
-                    Command::RevertJob(RevertJob { key, to_version, enforce_prior: None, eval_id })
+                    Command::RevertJob(RevertJob { key, to_version, enforce_prior: None, eval_id, submitter: None })
                 })
             }
             Step::Reschedule => {

@@ -181,6 +181,7 @@ fn deregister(job: &str, purge: bool, eval: u128) -> Command {
         eval_id: eval_id(eval),
         eval_priority: None,
         no_shutdown_delay: false,
+        submitter: None,
     })
 }
 

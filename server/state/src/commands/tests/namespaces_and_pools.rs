@@ -58,7 +58,14 @@ fn only_empty_namespaces_and_pools_can_be_deleted() {
     assert_eq!(rejected(&log.apply(delete("apps"))), Some(RejectionKind::Conflict));
     assert_eq!(rejected(&log.apply(delete_pool("edge"))), Some(RejectionKind::Conflict));
     let job = JobKey::new(&"apps".into(), &"web".into());
-    let stop = DeregisterJob { job, purge: true, eval_id: eval_id(2), eval_priority: None, no_shutdown_delay: false };
+    let stop = DeregisterJob {
+        job,
+        purge: true,
+        eval_id: eval_id(2),
+        eval_priority: None,
+        no_shutdown_delay: false,
+        submitter: None,
+    };
     log.apply(Command::DeregisterJob(stop));
     assert_eq!(rejected(&log.apply(delete("apps"))), None);
     assert_eq!(rejected(&log.apply(delete_pool("edge"))), None);

@@ -66,6 +66,7 @@ fn a_job_version_keeps_the_items_that_it_names() {
         to_version: 0,
         enforce_prior: None,
         eval_id: eval_id(3),
+        submitter: None,
     }));
     assert_eq!(pinned(&log), first, "the earlier version comes with its variables");
     log.apply(deregister("web", true, 4));

@@ -24,7 +24,13 @@ fn stable(log: &mut Log, version: u64, stable: bool) -> Applied {
 }
 
 fn revert(log: &mut Log, to_version: u64, enforce_prior: Option<u64>, eval: u128) -> Applied {
-    log.apply(Command::RevertJob(RevertJob { key: key("web"), to_version, enforce_prior, eval_id: eval_id(eval) }))
+    log.apply(Command::RevertJob(RevertJob {
+        key: key("web"),
+        to_version,
+        enforce_prior,
+        eval_id: eval_id(eval),
+        submitter: None,
+    }))
 }
 
 fn kept(log: &Log) -> Vec<u64> {
@@ -74,6 +80,7 @@ fn scale(log: &mut Log, count: Option<u32>, eval: u128) -> Applied {
         meta: [("load".to_owned(), serde_json::json!({"p99": 3}))].into(),
         eval_id: eval_id(eval),
         enforce_index: None,
+        submitter: None,
     }))
 }
 
@@ -150,4 +157,27 @@ fn a_tagged_version_is_kept_until_its_tag_is_removed() {
     assert_eq!(rejected(&tag(&mut log, "golden", None)), None);
     assert_eq!(versions(&log), [13, 14, 15, 16, 17, 18]);
     assert_eq!(rejected(&tag(&mut log, "golden", None)), Some(RejectionKind::NotFound));
+}
+
+#[test]
+fn a_derived_version_keeps_the_source_and_has_its_own_submitter() {
+    let by = |name: &str| Some(crate::Submitter { name: name.into(), accessor: None });
+    let mut log = Log::default();
+    let submission = Some(Submission { source: "text".into(), submitter: by("ana"), ..Submission::default() });
+    log.apply(Command::RegisterJob(Box::new(RegisterJob { submission, ..RegisterJob::new(version(0), eval_id(1)) })));
+    scale(&mut log, Some(5), 2);
+    let (job, eval_id) = (key("web"), eval_id(3));
+    let stop = DeregisterJob {
+        job,
+        purge: false,
+        eval_id,
+        eval_priority: None,
+        no_shutdown_delay: false,
+        submitter: by("bo"),
+    };
+    log.apply(Command::DeregisterJob(stop));
+    let web = key("web");
+    let submissions = log.state.job_versions(&web).map(|job| log.state.submission(&job.version_key()).unwrap());
+    let found: Vec<_> = submissions.map(|it| (it.source.as_str(), it.submitter.clone())).collect();
+    assert_eq!(found, [("text", by("ana")), ("text", None), ("text", by("bo"))]);
 }
