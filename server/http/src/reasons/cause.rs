@@ -64,7 +64,9 @@ fn task_problem(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Pr
     };
     let has_exited = matches!(event, EventKind::Terminated(_));
     let (id, namespace) = (short_id(&alloc.id), &alloc.job.namespace);
-    let command = if has_exited {
+    // A task that the kernel kills has no time to write why.
+    let is_oom_kill = matches!(event, EventKind::Terminated(end) if end.oom_killed);
+    let command = if has_exited && !is_oom_kill {
         command("alloc logs -stderr", namespace, &[&format!("-task={}", task.name), &id])
     } else {
         command("alloc status", namespace, &[&id])

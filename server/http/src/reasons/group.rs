@@ -155,9 +155,9 @@ impl Group<'_> {
 
     /// The reasons that need no report of a task: placement, rollout, and the numbers of allocations.
     fn add_progress(&self, reasons: &mut Reasons) {
+        self.add_lost(reasons);
         self.add_unplaced(reasons);
         self.add_evicted(reasons);
-        self.add_lost(reasons);
         self.add_rollout(reasons);
         let unknown = self.number(ClientStatus::Unknown);
         if unknown > 0 {
@@ -206,11 +206,9 @@ impl Group<'_> {
         if let Some(unknown) = self.excluded.first().and_then(|most| unknown_attribute(nodes, &most.reason)) {
             text.push_str(&format!("; {unknown}"));
         } else if let Some(near_miss) = unplaced.near_misses.first() {
-            text.push_str(&format!(
-                "; it would fit on {} {}",
-                count(near_miss.nodes as usize, "node"),
-                near_miss.change
-            ));
+            let nodes = near_miss.nodes as usize;
+            let change = near_miss.change.replacen("if they ", verb(nodes, "if it ", "if they "), 1);
+            text.push_str(&format!("; it would fit on {} {change}", count(nodes, "node")));
         }
         reasons.add(Weight::Stuck, text, Timestamp::NONE);
     }

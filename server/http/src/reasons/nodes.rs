@@ -73,7 +73,11 @@ impl Group<'_> {
         };
         let text =
             format!("{} {} lost, because {cause}", count(down.len(), "allocation"), verb(down.len(), "is", "are"));
-        reasons.push(Weight::Waiting, Reason { text, command: status_command(first), ..Reason::default() });
+        // Before the obstacles of the other nodes, which are no news. The reason about a volume names its node itself.
+        let is_cause = self.unplaced.is_some() && self.unreachable_volume().is_none();
+        let weight = if is_cause { Weight::Stuck } else { Weight::Waiting };
+        let text = if is_cause { format!("{text}, and no other node can take over") } else { text };
+        reasons.push(weight, Reason { text, command: status_command(first), ..Reason::default() });
     }
 }
 

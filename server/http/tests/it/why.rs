@@ -142,6 +142,15 @@ async fn a_job_names_its_volume_and_the_node_that_has_it() {
 }
 
 #[tokio::test]
+async fn a_lost_node_comes_before_the_obstacles_of_the_others() {
+    let servers = small_cluster();
+    lose_node(&servers);
+    super::job_statuses::put_eval(&servers, "web", 7, EvalStatus::Blocked);
+    let text = "1 allocation is lost, because node \"node-1\" is down, and no other node can take over";
+    assert_eq!(why_web(&servers).await["Summary"], reason(text, Timestamp::NONE, "orch node status 00000000"));
+}
+
+#[tokio::test]
 async fn a_system_job_names_the_node_that_it_has_lost() {
     let servers = Servers::new();
     servers.register(Job { r#type: "system".into(), ..testing::job("web", 1) }, 1000);
