@@ -150,6 +150,18 @@ pub struct ExcludedNodes {
     pub reason: String,
     /// Number of nodes.
     pub nodes: u64,
+    /// At most 20 of them, for a group that lacks nodes now, and a caller that may read nodes.
+    pub examples: Vec<NamedNode>,
+}
+
+/// A node in an explanation.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct NamedNode {
+    /// ID of the node.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// Its name.
+    pub name: String,
 }
 
 /// A change that would let another allocation run on some nodes.

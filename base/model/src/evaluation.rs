@@ -313,6 +313,15 @@ pub struct Unplaced {
     pub explanation: Explanation,
     /// The changes that would help on most nodes, best first.
     pub near_misses: Vec<NearMiss>,
+    /// Some of the ready nodes that `explanation` counts, by its reasons and [`Self::OTHER_DATACENTER`].
+    pub examples: BTreeMap<String, Vec<NodeId>>,
+}
+
+impl Unplaced {
+    /// Number of examples for each reason.
+    pub const MAX_EXAMPLES: usize = 20;
+    /// The reason of nodes in the job's pool, but in none of its datacenters.
+    pub const OTHER_DATACENTER: &'static str = "in another datacenter";
 }
 
 /// A single change that would let another allocation of a group run on some nodes.

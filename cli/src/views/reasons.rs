@@ -84,7 +84,7 @@ mod tests {
             running: 1,
             unplaced: 2,
             reasons: vec![reason.clone()],
-            excluded: vec![ExcludedNodes { reason: "not enough memory".into(), nodes: 4 }],
+            excluded: vec![ExcludedNodes { reason: "not enough memory".into(), nodes: 4, examples: Vec::new() }],
             near_misses: vec![NearMiss { change: "with 120 MiB less memory".into(), nodes: 3 }],
             ..GroupReasons::default()
         };

@@ -33,12 +33,12 @@ pub fn schedule(request: Request<'_>) -> Decision {
     decide(request, None)
 }
 
-/// Like [`schedule`]. Collects in `near_misses` what would give the groups that lack nodes more of them.
-pub(crate) fn decide(request: Request<'_>, near_misses: Option<&mut NearMisses>) -> Decision {
+/// Like [`schedule`]. Collects in `diagnoses` why groups lack nodes, and what would give them more.
+pub(crate) fn decide(request: Request<'_>, diagnoses: Option<&mut Diagnoses>) -> Decision {
     let Request { state, overlay, eval, now, seed, memo } = request;
     // A template has no allocations: only the jobs that are dispatched or launched from it run.
     let job = state.job(&eval.job_key()).map(|job| &**job).filter(|job| !job.is_template());
-    let mut builder = DecisionBuilder::new(state, eval, seed, near_misses);
+    let mut builder = DecisionBuilder::new(state, eval, seed, diagnoses);
     if job.is_some_and(|job| job.kind().is_none()) {
         return builder.fail("the job's type is unknown");
     }
@@ -112,8 +112,8 @@ fn is_all_at_once(job: &Job) -> bool {
     job.all_at_once && !runs_on_every_node(job)
 }
 
-/// Near misses by group.
-pub(crate) type NearMisses = BTreeMap<String, Vec<NearMiss>>;
+/// By group: its near misses, and examples of its excluded nodes.
+pub(crate) type Diagnoses = BTreeMap<String, (Vec<NearMiss>, BTreeMap<String, Vec<NodeId>>)>;
 
 /// Collects the plan and the follow-up evaluations for one evaluation.
 struct DecisionBuilder<'a> {
@@ -130,11 +130,11 @@ struct DecisionBuilder<'a> {
     waits_for: WaitsFor,
     /// Allocations that a deployment must find healthy, for groups that run on every node.
     rollout_totals: BTreeMap<String, usize>,
-    near_misses: Option<&'a mut NearMisses>,
+    diagnoses: Option<&'a mut Diagnoses>,
 }
 
 impl<'a> DecisionBuilder<'a> {
-    fn new(state: &'a State, eval: &'a Evaluation, tie_seed: Seed, near_misses: Option<&'a mut NearMisses>) -> Self {
+    fn new(state: &'a State, eval: &'a Evaluation, tie_seed: Seed, diagnoses: Option<&'a mut Diagnoses>) -> Self {
         let mut drawn = tie_seed;
         let mut seed = Seed::new(drawn.next_u64() ^ state.last_index().0.rotate_left(32));
         let key = eval.job_key();
@@ -154,7 +154,7 @@ impl<'a> DecisionBuilder<'a> {
             disconnect_timeouts: Vec::new(),
             waits_for: WaitsFor::default(),
             rollout_totals: BTreeMap::new(),
-            near_misses,
+            diagnoses,
         }
     }
 
@@ -241,8 +241,10 @@ impl<'a> DecisionBuilder<'a> {
                     quota.clone_into(&mut self.waits_for.quota);
                 }
                 self.outcome.failed.insert(spec.name.clone(), explanation);
-                if let Some(near_misses) = &mut self.near_misses {
-                    near_misses.insert(spec.name.clone(), placer.near_misses(group, versions, &placed.unplaced));
+                if let Some(diagnoses) = &mut self.diagnoses {
+                    let examples = placer.excluded_nodes(group, versions, &placed.unplaced);
+                    diagnoses
+                        .insert(spec.name.clone(), (placer.near_misses(group, versions, &placed.unplaced), examples));
                 }
                 note_feasible_classes(&mut self.waits_for, feasibility, &table, lacks_nodes);
             }

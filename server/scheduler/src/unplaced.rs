@@ -8,7 +8,7 @@ use orch_state::State;
 use crate::memo::Memo;
 use crate::overlay::Overlay;
 use crate::request::Request;
-use crate::schedule::{NearMisses, decide};
+use crate::schedule::{Diagnoses, decide};
 
 /// Schedules a job without carrying out the plan, and reports the groups that lack nodes.
 ///
@@ -18,15 +18,14 @@ pub fn unplaced(state: &State, job: &JobKey, now: Timestamp, mut seed: Seed, mem
     let Some(kind) = stored.kind() else { return Vec::new() };
     let id = EvalId::from_uuid(seed.uuid());
     let eval = Evaluation::new(id, job, stored.priority.try_into().unwrap_or_default(), kind, Trigger::JobRegister);
-    let (overlay, mut near_misses) = (Overlay::default(), NearMisses::new());
+    let (overlay, mut diagnoses) = (Overlay::default(), Diagnoses::new());
     let request = Request { state, overlay: &overlay, eval: &eval, now, seed, memo };
-    let decision = decide(request, Some(&mut near_misses));
+    let decision = decide(request, Some(&mut diagnoses));
     let outcome = decision.eval.outcome.unwrap_or_default();
-    let report = |(group, explanation): (&String, &_)| Unplaced {
-        group: group.clone(),
-        count: outcome.queued.get(group).copied().unwrap_or_default(),
-        explanation: Clone::clone(explanation),
-        near_misses: near_misses.remove(group).unwrap_or_default(),
+    let report = |(group, explanation): (&String, &_)| {
+        let (near_misses, examples) = diagnoses.remove(group).unwrap_or_default();
+        let count = outcome.queued.get(group).copied().unwrap_or_default();
+        Unplaced { group: group.clone(), count, explanation: Clone::clone(explanation), near_misses, examples }
     };
     outcome.failed.iter().map(report).collect()
 }

@@ -41,7 +41,9 @@ pub(crate) fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -
         summary: reasons.first().cloned().unwrap_or_default(),
         reasons,
         cause: problem.map(|problem| problem.cause),
-        excluded: placed.map(|explanation| excluded(explanation, &BTreeMap::new())).unwrap_or_default(),
+        excluded: placed
+            .map(|explanation| excluded(explanation, &BTreeMap::new(), &|_| Vec::new()))
+            .unwrap_or_default(),
         placement: Some(AllocMetric::of_placement(alloc, eval.map(Arc::as_ref))),
     }
 }

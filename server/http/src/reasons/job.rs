@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_api::why::{JobHealth, JobReasons, Reason};
+use orch_api::why::{JobHealth, JobReasons, NamedNode, Reason};
 use orch_model::evaluation::{EvalStatus, Unplaced};
 use orch_model::job::TaskGroup;
-use orch_model::{Allocation, Job, Timestamp};
+use orch_model::{Allocation, Job, Node, Timestamp};
 use orch_state::{JobRow, State};
 
 use super::group::{ExplainedGroup, Group};
@@ -23,7 +23,10 @@ pub(crate) fn explain_job(state: &State, row: &JobRow, unplaced: &[Unplaced], no
     let deployment = state.latest_deployment(&job.key()).filter(|latest| latest.job == job.version_key());
     let explain = |spec: &TaskGroup| {
         let unplaced = unplaced.iter().find(|unplaced| unplaced.group == spec.name);
-        let excluded = unplaced.map(|unplaced| excluded(&unplaced.explanation, &unavailable_nodes(state, job)));
+        let excluded = unplaced.map(|unplaced| {
+            let examples = |reason: &str| examples(state, job, unplaced, reason);
+            excluded(&unplaced.explanation, &unavailable_nodes(state, job), &examples)
+        });
         let (allocs, deployment) = (allocs_of(state, job, spec), deployment.map(Arc::as_ref));
         Group { state, job, spec, allocs, deployment, unplaced, excluded: excluded.unwrap_or_default(), now }.explain()
     };
@@ -86,12 +89,24 @@ fn allocs_of<'s>(state: &'s State, job: &Job, spec: &TaskGroup) -> Vec<&'s Arc<A
     state.allocs_of_job(&job.key()).filter(of_group).collect()
 }
 
-/// The nodes in the job's pool that take no allocations, by reason.
+/// The number of nodes in the job's pool that take no allocations, by reason.
 pub(super) fn unavailable_nodes(state: &State, job: &Job) -> BTreeMap<&'static str, u32> {
     let mut unavailable = BTreeMap::new();
-    let is_in_pool = |pool: &str| matches!(job.node_pool.as_str(), "" | "all") || job.node_pool == pool;
-    for node in state.nodes().filter(|node| !node.is_ready() && is_in_pool(&node.described.node_pool)) {
+    for node in unready_in_pool(state, job) {
         *unavailable.entry(unavailability(node)).or_default() += 1;
     }
     unavailable
+}
+
+fn unready_in_pool<'s>(state: &'s State, job: &'s Job) -> impl Iterator<Item = &'s Arc<Node>> {
+    let is_in_pool = |pool: &str| matches!(job.node_pool.as_str(), "" | "all") || job.node_pool == pool;
+    state.nodes().filter(move |node| !node.is_ready() && is_in_pool(&node.described.node_pool))
+}
+
+/// Some of the nodes that are excluded for `reason`.
+fn examples(state: &State, job: &Job, unplaced: &Unplaced, reason: &str) -> Vec<NamedNode> {
+    let ready = unplaced.examples.get(reason).into_iter().flatten().filter_map(|id| state.node(id));
+    let unready = unready_in_pool(state, job).filter(|node| unavailability(node) == reason);
+    let named = |node: &Arc<Node>| NamedNode { id: node.id.to_string(), name: node.described.name.clone() };
+    ready.chain(unready).take(Unplaced::MAX_EXAMPLES).map(named).collect()
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use orch_api::why::{ExcludedNodes, Reason};
-use orch_model::evaluation::Explanation;
+use orch_api::why::{ExcludedNodes, NamedNode, Reason};
+use orch_model::evaluation::{Explanation, Unplaced};
 use orch_model::{AllocId, Timestamp};
 use orch_state::State;
 
@@ -73,20 +73,27 @@ fn job_name(state: &State, alloc: Option<AllocId>) -> String {
     found.map_or_else(|| "another job".to_owned(), |alloc| format!("job {:?}", alloc.job.id.as_str()))
 }
 
-/// Excluded nodes by reason, the most frequent one first.
-fn excluded(explanation: &Explanation, unavailable: &BTreeMap<&'static str, u32>) -> Vec<ExcludedNodes> {
-    let constraint =
-        |text: &String| if text.contains("${") { format!("constraint {text} not met") } else { text.clone() };
-    let filtered = explanation.constraint_filtered.iter().map(|(text, nodes)| (constraint(text), *nodes));
+/// Excluded nodes by reason, the most frequent one first. `examples` gets a reason as the scheduler words it.
+fn excluded(
+    explanation: &Explanation,
+    unavailable: &BTreeMap<&'static str, u32>,
+    examples: &dyn Fn(&str) -> Vec<NamedNode>,
+) -> Vec<ExcludedNodes> {
+    let filtered = explanation.constraint_filtered.iter().map(|(text, nodes)| {
+        (text.as_str(), text.contains("${").then(|| format!("constraint {text} not met")), *nodes)
+    });
     let exhausted = explanation.dimension_exhausted.iter().map(|(dimension, nodes)| {
         let is_resource = matches!(dimension.as_str(), "cpu" | "memory" | "disk" | "cores" | "devices");
-        (if is_resource { format!("not enough {dimension}") } else { dimension.clone() }, *nodes)
+        (dimension.as_str(), is_resource.then(|| format!("not enough {dimension}")), *nodes)
     });
     let elsewhere = explanation.nodes_in_pool.saturating_sub(explanation.nodes_evaluated);
-    let elsewhere = (elsewhere > 0).then(|| ("in another datacenter".to_owned(), elsewhere));
-    let unavailable = unavailable.iter().map(|(reason, nodes)| ((*reason).to_owned(), *nodes));
-    let all = exhausted.chain(filtered).chain(elsewhere).chain(unavailable);
-    let mut excluded: Vec<_> = all.map(|(reason, nodes)| ExcludedNodes { reason, nodes: u64::from(nodes) }).collect();
+    let elsewhere = (elsewhere > 0).then_some((Unplaced::OTHER_DATACENTER, None, elsewhere));
+    let unavailable = unavailable.iter().map(|(reason, nodes)| (*reason, None, *nodes));
+    let all = exhausted.chain(filtered).chain(elsewhere).chain(unavailable).map(|(reason, reworded, nodes)| {
+        let (examples, nodes) = (examples(reason), u64::from(nodes));
+        ExcludedNodes { reason: reworded.unwrap_or_else(|| reason.to_owned()), nodes, examples }
+    });
+    let mut excluded: Vec<_> = all.collect();
     excluded.sort_by_key(|group| std::cmp::Reverse(group.nodes));
     excluded
 }

@@ -65,7 +65,11 @@ impl Alike<'_> {
                 (DrainOutcome::Moves, format!("{} to {to}{evictions}", word("moves", "move")))
             }
             DrainEffect::NoRoom(explanation) => {
-                let cause = obstacle(state, self.first, &excluded(explanation, &unavailable_nodes(state, job)));
+                let cause = obstacle(
+                    state,
+                    self.first,
+                    &excluded(explanation, &unavailable_nodes(state, job), &|_| Vec::new()),
+                );
                 (DrainOutcome::NoRoom, format!("cannot move: {cause}; {meanwhile}"))
             }
             DrainEffect::Held if deadline == DrainDeadline::Immediate => {

@@ -12,7 +12,7 @@ use crate::Response;
 use crate::call::Call;
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
-use crate::route::{Access, Route};
+use crate::route::{Access, Level, Route};
 use crate::write::now;
 use crate::{ids, query, reasons};
 
@@ -35,7 +35,11 @@ async fn job(call: Call, id: String) -> Result<Response, Error> {
     let scopes = [Table::Jobs, Table::Allocs, Table::Evals].map(|table| Scope::Job(table, key.clone()));
     let (view, meta) = query::view(&call, &scopes).await?;
     let row = view.job_row(&key).ok_or_else(jobs::not_found)?;
-    let explained = explain_jobs(&call, &view, &[row]).await?.pop().ok_or_else(jobs::not_found)?;
+    let mut explained = explain_jobs(&call, &view, &[row]).await?.pop().ok_or_else(jobs::not_found)?;
+    if !call.acl().allows_node(Level::Read) {
+        let excluded = explained.groups.iter_mut().flat_map(|group| &mut group.excluded);
+        excluded.for_each(|nodes| nodes.examples.clear());
+    }
     let mut response = call.answer(&explained)?;
     meta.write_to(response.headers_mut());
     Ok(response)

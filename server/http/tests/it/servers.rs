@@ -304,7 +304,8 @@ impl JobPlanning for Servers {
             ..Explanation::default()
         };
         let near_misses = vec![NearMiss { change: "with 120 MiB less memory".into(), nodes: 2 }];
-        let group = Unplaced { group: "web".into(), count: 2, explanation, near_misses };
+        let examples = BTreeMap::from([("memory".into(), vec![orch_model::testing::node(1).build().id])]);
+        let group = Unplaced { group: "web".into(), count: 2, explanation, near_misses, examples };
         Ok(vec![vec![group]; jobs.len()])
     }
     async fn simulate_drain(

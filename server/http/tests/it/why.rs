@@ -16,7 +16,7 @@ use orch_state::commands::{
 use serde_json::{Value, json};
 
 use super::servers::{Servers, alloc_id, eval_id, placement};
-use super::{get, job, router, small_cluster, uuid};
+use super::{access, get, job, router, small_cluster, uuid};
 
 #[tokio::test]
 async fn a_job_without_enough_nodes_says_what_would_help() {
@@ -24,7 +24,7 @@ async fn a_job_without_enough_nodes_says_what_would_help() {
     let mut blocked = Evaluation::new(eval_id(7), &job("web").key(), 50, JobType::Service, Trigger::QueuedAllocs);
     blocked.status = EvalStatus::Blocked;
     servers.write(Command::PutEvals(PutEvals { evals: vec![blocked] }));
-    let why = get(&router(Some(servers), None), "/v1/orch/job/web/why").await.json();
+    let why = why_web(&servers).await;
     assert_eq!(
         why["Summary"],
         json!({
@@ -37,7 +37,11 @@ async fn a_job_without_enough_nodes_says_what_would_help() {
     assert_eq!(why["Health"], "waiting");
     let group = &why["Groups"][0];
     assert_eq!((&group["Desired"], &group["Unplaced"]), (&json!(2), &json!(2)));
-    assert_eq!(group["Excluded"], json!([{ "Reason": "not enough memory", "Nodes": 3 }]));
+    let examples = json!([{ "ID": uuid(2), "Name": "node-1" }]);
+    assert_eq!(group["Excluded"], json!([{ "Reason": "not enough memory", "Nodes": 3, "Examples": examples }]));
+    let token = access::token_for(&servers, r#"namespace "default" { policy = "read" }"#);
+    let without_nodes = access::ask(&access::router(&servers), "GET", "/v1/orch/job/web/why", &token, "").await.body;
+    assert!(without_nodes.contains("not enough memory") && !without_nodes.contains("node-1"), "{without_nodes}");
     assert_eq!(group["NearMisses"], json!([{ "Change": "with 120 MiB less memory", "Nodes": 2 }]));
 }
 

@@ -24,6 +24,7 @@ use crate::reconcile::{PlacedVersion, PlacementRequest};
 
 mod assignments;
 mod evaluate;
+mod excluded_nodes;
 mod group_context;
 mod near_misses;
 mod pinned;

@@ -77,9 +77,18 @@ pub(crate) fn devices(world: &World) -> Vec<String> {
 /// The groups of a job that lack nodes, with the changes that would help.
 pub(crate) fn unplaced(world: &World, job: &JobKey) -> Vec<String> {
     let mut lines = Vec::new();
-    for Unplaced { group, count, explanation: _, near_misses } in
+    for Unplaced { group, count, explanation, near_misses, examples } in
         orch_scheduler::unplaced(&world.state, job, world.now, Seed::new(1), &mut orch_scheduler::Memo::new())
     {
+        for (reason, nodes) in &examples {
+            let counted = explanation.constraint_filtered.get(reason).or(explanation.dimension_exhausted.get(reason));
+            let counted = counted.map(|nodes| Unplaced::MAX_EXAMPLES.min(*nodes as usize));
+            assert!(counted.is_none_or(|counted| counted == nodes.len()), "{reason}: {nodes:?} in {explanation:?}");
+        }
+        let reasons = explanation.constraint_filtered.keys().chain(explanation.dimension_exhausted.keys());
+        let unnamed: Vec<_> =
+            reasons.filter(|it| !examples.contains_key(*it) && !it.contains("dynamic port")).collect();
+        assert!(unnamed.is_empty(), "no node is named for {unnamed:?}: {examples:?}");
         lines.push(format!("{group} is short of {count}; it would fit"));
         lines.extend(near_misses.iter().map(|near_miss| format!("  on {} {}", near_miss.nodes, near_miss.change)));
     }

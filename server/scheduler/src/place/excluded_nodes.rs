@@ -1,0 +1,70 @@
+//! Names some of the nodes that the explanation of a failed placement only counts.
+
+use std::collections::BTreeMap;
+
+use orch_model::NodeId;
+use orch_model::evaluation::Unplaced;
+use orch_state::fits::has_volume;
+
+use super::evaluate::{FitCache, NodeAdjustment};
+use super::group_context::GroupContext;
+use super::{GroupVersions, Placer};
+use crate::feasible::{ClassVerdict, MISSING_VOLUMES};
+use crate::memo::Feasibility;
+use crate::rank::{Candidate, NO_DELTA};
+use crate::reconcile::PlacementRequest;
+
+impl<'a> Placer<'a> {
+    /// Ready nodes that cannot take another allocation of a group, by the reason that an explanation gives.
+    pub(crate) fn excluded_nodes(
+        &mut self,
+        group: u16,
+        versions: &GroupVersions<'a>,
+        unplaced: &[PlacementRequest<'a>],
+    ) -> BTreeMap<String, Vec<NodeId>> {
+        let mut examples: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
+        let current = versions.newest();
+        let Some(spec) = current.job.task_groups.get(usize::from(current.position)) else { return examples };
+        let index = unplaced.first().map_or(0, |request| request.index);
+        let volumes = self.state.volume_asks(&current.job.key(), spec, index);
+        let feasibility = &current.feasibility;
+        let context = GroupContext::new(group, feasibility, &volumes, &self.planned, &self.table.class_of);
+        let planned = self.planned.by_row().clone();
+        let rows = self.state.usage().chunks().iter().flat_map(|chunk| chunk.iter());
+        for ((row, row_id), class) in rows.zip(0_u32..).zip(&self.table.class_of) {
+            let Some(node) = row.node.as_deref().filter(|_| row.ready) else { continue };
+            let mut candidate = Candidate::new(row, row_id, *class, 0);
+            candidate.delta = planned.get(&row_id).copied().unwrap_or(NO_DELTA);
+            let Some(reason) = self.exclusion(&context, feasibility, &candidate) else { continue };
+            let nodes = examples.entry(reason).or_default();
+            if nodes.len() < Unplaced::MAX_EXAMPLES {
+                nodes.push(node.id);
+            }
+        }
+        examples
+    }
+
+    /// The first rule that a node breaks, in the order in which a scan checks them.
+    fn exclusion(
+        &self,
+        context: &GroupContext<'_>,
+        feasibility: &Feasibility,
+        candidate: &Candidate<'a>,
+    ) -> Option<String> {
+        match feasibility.verdicts.get(candidate.class as usize)? {
+            ClassVerdict::OtherPool => return None,
+            ClassVerdict::OtherDatacenter => return Some(Unplaced::OTHER_DATACENTER.to_owned()),
+            ClassVerdict::Filtered(reason) => return Some(reason.clone()),
+            ClassVerdict::Feasible => {}
+        }
+        if let Some(reason) = feasibility.rules.unmet_constraint(candidate.row.node.as_deref()?) {
+            return Some(reason.to_owned());
+        }
+        if !context.volumes.iter().all(|ask| has_volume(candidate.row, ask).is_ok()) {
+            return Some(MISSING_VOLUMES.to_owned());
+        }
+        let no_room = || self.evaluate(context, candidate, &NodeAdjustment::default(), &mut FitCache::default()).err();
+        let obstacle = context.limits.obstacle(candidate.row_id, candidate.class).or_else(no_room)?;
+        Some(obstacle.text(feasibility))
+    }
+}
