@@ -65,20 +65,20 @@ impl View {
                 jobs.into_iter().map(job).collect()
             }
             Self::Allocations(owner) => {
-                let mut options = options(&[("sort", "modified")]);
-                let quoted = |text: &str| serde_json::Value::from(text).to_string();
-                match owner {
-                    Some(Row { object: Object::Node, id, .. }) => options.filter = format!("NodeID == {}", quoted(id)),
-                    Some(job) => {
-                        options.filter = format!("JobID == {}", quoted(&job.id));
-                        options.namespace = Some(job.namespace.clone());
-                    }
-                    None => {}
-                }
+                let by_change = ("sort", "modified");
+                let options = match owner {
+                    Some(Row { object: Object::Node, id, .. }) => options(&[by_change, ("node_id", id)]),
+                    Some(job) => QueryOptions {
+                        namespace: Some(job.namespace.clone()),
+                        ..options(&[by_change, ("job_id", &job.id)])
+                    },
+                    None => options(&[by_change]),
+                };
                 client.allocations(&options).await?.0.into_iter().map(allocation).collect()
             }
             Self::Nodes => {
-                let (overview, _) = client.overview(&QueryOptions { per_page: 0, ..options(&[]) }).await?;
+                let (overview, _) =
+                    client.overview(&QueryOptions { per_page: 0, ..options(&[("problems", "false")]) }).await?;
                 overview.nodes.unwrap_or_default().into_iter().map(node).collect()
             }
         })

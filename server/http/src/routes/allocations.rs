@@ -6,7 +6,7 @@ use orch_api::allocation::AllocStopResponse;
 use orch_api::{AllocListParts, AllocListStub, Allocation as AllocationShape};
 use orch_model::allocation::ClientStatus;
 use orch_model::evaluation::Trigger;
-use orch_model::{AllocId, Allocation, NodeId};
+use orch_model::{AllocId, Allocation, JobKey, NodeId};
 use orch_state::{Command, commands};
 
 use crate::Response;
@@ -40,7 +40,11 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/allocations", Access::READ_JOB, "List allocations", all)
             .lists::<AllocListStub>()
             .params(&PARTS)
-            .params(&[text("sort", "`modified`: the allocation that changed last comes first")]),
+            .params(&[
+                text("sort", "`modified`: the allocation that changed last comes first"),
+                text("node_id", "Only those of the node with this full ID"),
+                text("job_id", "Only those of this job, in the namespace of the request"),
+            ]),
         Route::get("/v1/allocation/{alloc_id}", READ, "Read an allocation", read_allocation).reads::<AllocationShape>(),
         Route::put("/v1/allocation/{alloc_id}/stop", LIFECYCLE, "Stop an allocation, so that it is replaced", stop)
             .params(&[
@@ -62,8 +66,18 @@ async fn all(call: Call) -> Result<Response, Error> {
         Some(namespace) => Scope::Namespace(Table::Allocs, namespace),
         None => Scope::Table(Table::Allocs),
     };
+    let owner = Owner::parse(&call)?;
     query::list::<AllocListStub>(&call, &[scope], |view, read| {
         let is_wanted = |alloc: &&Arc<Allocation>| read.is_in(&alloc.job.namespace);
+        if let Some(owner) = &owner {
+            let has_prefix =
+                |alloc: &&Arc<Allocation>| read.prefix.is_empty() || alloc.id.to_string().starts_with(&read.prefix);
+            let allocs = owner.allocs(view).into_iter().filter(is_wanted).filter(has_prefix);
+            if is_by_change {
+                return latest_changes(view, read, allocs, parts);
+            }
+            return stubs(view, read, Order::Created, sorted(allocs, |alloc| (alloc.create_index, alloc.id)), parts);
+        }
         if read.prefix.is_empty() && !is_by_change {
             let allocs = view.allocs_by_creation(created_range(read, AllocId::from_uuid));
             return stubs(view, read, Order::Created, allocs.filter(is_wanted).cloned(), parts);
@@ -76,6 +90,31 @@ async fn all(call: Call) -> Result<Response, Error> {
         stubs(view, read, Order::Id, allocs.filter(is_wanted).cloned(), parts)
     })
     .await
+}
+
+/// The node or job that a list is limited to. Unlike a filter, it spares the visit of all other allocations.
+enum Owner {
+    Node(NodeId),
+    Job(JobKey),
+}
+
+impl Owner {
+    fn parse(call: &Call) -> Result<Option<Self>, Error> {
+        let namespace = call.params.namespace();
+        match (call.params.get("node_id"), call.params.get("job_id")) {
+            ("", "") => Ok(None),
+            (node, "") => Ok(Some(Self::Node(ids::parse(node, "node not found")?))),
+            ("", job) if namespace.as_str() != "*" => Ok(Some(Self::Job(JobKey::new(&namespace, &job.into())))),
+            _ => Err(Error::invalid("job_id needs one namespace, and cannot be combined with node_id")),
+        }
+    }
+
+    fn allocs<'v>(&self, view: &'v View) -> Vec<&'v Arc<Allocation>> {
+        match self {
+            Self::Node(node) => view.allocs_of_node(node).collect(),
+            Self::Job(job) => view.allocs_of_job(job).collect(),
+        }
+    }
 }
 
 /// A page of `allocs`, the one that changed last first.

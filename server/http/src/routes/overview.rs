@@ -15,7 +15,7 @@ use crate::control::{Scope, Table, View};
 use crate::error::Error;
 use crate::params::Read;
 use crate::reasons::{self, NodeLoad};
-use crate::route::{Access, Level, Route, flag};
+use crate::route::{Access, Level, Route, flag, text};
 use crate::{Response, query};
 
 const MAX_PROBLEMS: usize = 50;
@@ -31,17 +31,24 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/orch/overview", READ, "Read the problems of jobs and nodes, and how full nodes are", overview)
             .reads::<Overview>()
-            .params(&[flag("nodes", "Include the nodes; default: true")]),
+            .params(&[
+                flag("nodes", "Include the nodes; default: true"),
+                flag("problems", "Include problems, the health of jobs and tiles; default: true"),
+                text("node", "List only the node with this full ID"),
+                text("job", "List only the nodes with an allocation of a job whose ID contains this, in any case"),
+            ]),
     ]
 }
 
 async fn overview(call: Call) -> Result<Response, Error> {
     let lists_nodes = call.params.flag("nodes")?.unwrap_or(true);
+    let lists_problems = call.params.flag("problems")?.unwrap_or(true);
     let (view, meta) = query::view(&call, &scopes(&call.read()?)).await?;
     // After the wait, because permissions may have changed during it.
     let (read, may_read_nodes) = (call.read()?, call.acl().allows_node(Level::Read));
-    let mut problems: Vec<_> = (!view.known_leader).then(reasons::leader_problem).into_iter().collect();
-    let rows = examined_jobs(&view, &read);
+    let mut problems: Vec<_> =
+        (lists_problems && !view.known_leader).then(reasons::leader_problem).into_iter().collect();
+    let rows = if lists_problems { examined_jobs(&view, &read) } else { Vec::new() };
     let mut jobs = BTreeMap::new();
     for (row, explained) in rows.iter().zip(why::explain_jobs(&call, &view, &rows).await?) {
         problems.extend(reasons::job_problem(&view, &row.job, &explained));
@@ -49,12 +56,14 @@ async fn overview(call: Call) -> Result<Response, Error> {
             *jobs.entry(health).or_default() += 1;
         }
     }
-    let (nodes, allocations) = occupied_nodes(&view, &read);
-    if may_read_nodes {
+    let (mut nodes, allocations) = occupied_nodes(&view, &read);
+    if lists_problems && may_read_nodes {
         problems.extend(nodes.iter().filter_map(|it| reasons::node_problem(it.node, it.load)));
     }
     problems.sort_by_key(|(severity, _)| *severity);
-    let has_tiles = nodes.iter().map(|node| node.allocs.len()).sum::<usize>() <= MAX_TILES;
+    let (only_node, job_part) = (call.params.get("node"), call.params.get("job").to_lowercase());
+    nodes.retain(|it| (only_node.is_empty() || it.node.id.to_string() == only_node) && it.has_job(&job_part));
+    let has_tiles = lists_problems && nodes.iter().map(|node| node.allocs.len()).sum::<usize>() <= MAX_TILES;
     let mut response = call.answer(&Overview {
         more_problems: problems.len().saturating_sub(MAX_PROBLEMS) as u64,
         problems: problems.into_iter().take(MAX_PROBLEMS).map(|(_, problem)| problem).collect(),
@@ -135,6 +144,10 @@ fn occupied_nodes<'v>(view: &'v View, read: &Read) -> (Vec<OccupiedNode<'v>>, u6
 }
 
 impl OccupiedNode<'_> {
+    fn has_job(&self, part: &str) -> bool {
+        part.is_empty() || self.allocs.iter().any(|alloc| alloc.job.id.as_str().to_lowercase().contains(part))
+    }
+
     fn row(&self, has_tiles: bool) -> NodeOverview {
         let (node, described, capacity) = (self.node, &self.node.described, self.node.capacity());
         NodeOverview {

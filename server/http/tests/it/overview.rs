@@ -158,3 +158,14 @@ async fn a_token_sees_only_what_it_may_read() {
     let nodes = seen(r#"node { policy = "read" }"#).await;
     assert_eq!((&nodes["Jobs"], &nodes["Nodes"][0]["Tiles"]), (&json!({}), &json!([])));
 }
+
+#[tokio::test]
+async fn nodes_can_be_read_alone_and_chosen_by_id_or_job() {
+    let servers = mixed_cluster();
+    let alone = overview(&servers, "problems=false").await;
+    assert_eq!((&alone["Problems"], &alone["Nodes"][0]["Tiles"]), (&json!([]), &Value::Null));
+    let (own, other) = (format!("node={}", uuid(2)), format!("node={}", uuid(9)));
+    for (query, nodes) in [(own.as_str(), 1), (&other, 0), ("job=CAC", 1), ("job=nothing", 0)] {
+        assert_eq!(overview(&servers, query).await["Nodes"].as_array().unwrap().len(), nodes, "{query}");
+    }
+}

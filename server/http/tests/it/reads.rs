@@ -258,3 +258,22 @@ async fn leader_regions_namespaces_pools_and_health_are_shown() {
     assert_eq!(get(&router, "/v1/agent/health").await.json(), json!({ "server": { "ok": true, "message": "ok" } }));
     assert_eq!(send(&router, Method::HEAD, "/v1/jobs", "").await.status, 200);
 }
+
+#[tokio::test]
+async fn allocations_can_be_limited_to_a_node_or_a_job() {
+    let servers = small_cluster();
+    servers.report(1, orch_model::allocation::ClientStatus::Running, None);
+    servers.report(2, orch_model::allocation::ClientStatus::Running, None);
+    let router = router(Some(servers), None);
+    for (query, expected) in [
+        (format!("node_id={}", uuid(2)), &[1, 2][..]),
+        (format!("node_id={}", uuid(9)), &[]),
+        ("job_id=web&sort=modified".to_owned(), &[2, 1]),
+        ("job_id=web&per_page=1".to_owned(), &[1]),
+        ("job_id=other".to_owned(), &[]),
+    ] {
+        let found = get(&router, &format!("/v1/allocations?{query}")).await.json();
+        let ids: Vec<_> = found.as_array().unwrap().iter().map(|alloc| alloc["ID"].as_str().unwrap()).collect();
+        assert_eq!(ids, expected.iter().map(|number| uuid(*number).to_string()).collect::<Vec<_>>(), "{query}");
+    }
+}
