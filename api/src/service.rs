@@ -6,6 +6,27 @@ use orch_go_json::GoJson;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// A service with the numbers of its instances.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct ServiceSummary {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub service_name: String,
+    /// Tags of all its instances.
+    pub tags: Vec<String>,
+    /// Number of instances.
+    pub instances: u64,
+    /// Number of instances whose status is `passing` or `warning`.
+    pub ready: u64,
+    /// IDs of the jobs of its instances.
+    pub jobs: Vec<String>,
+    /// Address of a ready instance, or else of any.
+    pub address: String,
+    /// Port of that instance.
+    pub port: u16,
+}
+
 /// The latest result of a health check.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct CheckResult {

@@ -1,10 +1,11 @@
 //! The catalogue of services.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use orch_api::service::{CheckResult, NodeAddress};
+use orch_api::service::{CheckResult, NodeAddress, ServiceSummary};
+use orch_model::allocation::ServiceStatus;
 use orch_model::service::{NamespaceServices, ServiceRegistration, choose};
-use orch_model::{AllocId, Allocation};
+use orch_model::{AllocId, Allocation, Namespace};
 use orch_state::by_namespace;
 
 use super::allocations::{self, MISSING};
@@ -27,6 +28,13 @@ pub(crate) fn routes() -> Vec<Route> {
     const CHOOSE: &str = "Only some instances: `2|key` are two that are always the same for this key, if possible";
     vec![
         Route::get("/v1/services", READ, "List the services that have instances", all).lists::<NamespaceServices>(),
+        Route::get(
+            "/v1/orch/services",
+            Access::READ_JOB,
+            "List services with the numbers of their instances",
+            summaries,
+        )
+        .lists::<ServiceSummary>(),
         Route::get("/v1/service/{service_name*}", READ, "List the instances of a service", instances)
             .lists::<ServiceRegistration>()
             .params(&[text("choose", CHOOSE)]),
@@ -64,12 +72,15 @@ pub(crate) fn routes_for_clients() -> Vec<Route> {
     ]
 }
 
-async fn all(call: Call) -> Result<Response, Error> {
-    let scope = match call.read()?.namespace {
+fn scope(call: &Call) -> Result<Scope, Error> {
+    Ok(match call.read()?.namespace {
         Some(namespace) => Scope::Namespace(Table::Services, namespace),
         None => Scope::Table(Table::Services),
-    };
-    query::list::<NamespaceServices>(&call, &[scope], |view, read| {
+    })
+}
+
+async fn all(call: Call) -> Result<Response, Error> {
+    query::list::<NamespaceServices>(&call, &[scope(&call)?], |view, read| {
         let services = view.services().filter(|(namespace, _)| read.is_in(namespace));
         page(
             read,
@@ -83,6 +94,45 @@ async fn all(call: Call) -> Result<Response, Error> {
         )
     })
     .await
+}
+
+async fn summaries(call: Call) -> Result<Response, Error> {
+    query::list::<ServiceSummary>(&call, &[scope(&call)?], |view, read| {
+        let services =
+            view.services().filter(|(namespace, name)| read.is_in(namespace) && name.starts_with(&read.prefix));
+        let services: Vec<_> = services.map(|(namespace, name)| (namespace.clone(), name.to_owned())).collect();
+        let row = |(namespace, name): &(Namespace, String)| summary(view, namespace, name);
+        page(
+            read,
+            services,
+            &Rows {
+                key: &|(namespace, name): &(Namespace, String)| Key::Namespaced(namespace.to_string(), name.clone()),
+                full: &|service| to_value(&row(service)),
+                fields: field_names::<ServiceSummary>(),
+                row: &row,
+            },
+        )
+    })
+    .await
+}
+
+fn summary(view: &View, namespace: &Namespace, name: &str) -> ServiceSummary {
+    let instances: Vec<_> = view.instances_of_service(namespace, name).collect();
+    let is_ready = |status| matches!(status, ServiceStatus::Passing | ServiceStatus::Warning);
+    let ready: Vec<_> = instances.iter().filter(|instance| is_ready(instance.status())).collect();
+    let example = ready.first().copied().or(instances.first()).map(ServiceRegistration::of).unwrap_or_default();
+    let jobs: BTreeSet<_> = instances.iter().map(|instance| instance.alloc.job.id.as_str()).collect();
+    let tags: BTreeSet<_> = instances.iter().flat_map(|instance| instance.tags()).collect();
+    ServiceSummary {
+        namespace: namespace.to_string(),
+        service_name: example.service_name,
+        tags: tags.into_iter().collect(),
+        instances: instances.len() as u64,
+        ready: ready.len() as u64,
+        jobs: jobs.into_iter().map(str::to_owned).collect(),
+        address: example.address,
+        port: example.port,
+    }
 }
 
 async fn instances(call: Call, name: String) -> Result<Response, Error> {
