@@ -34,7 +34,9 @@ pub(super) async fn keep_ingress(
         return;
     };
     let (sender, secrets) = watch::channel(IngressSecrets::default());
-    let keeper = Keeper { config, catalog: client.catalog(), secrets, launcher };
+    let recorder = client.clone();
+    let on_traffic = Box::new(move |requests| recorder.record_traffic(requests));
+    let keeper = Keeper { config, catalog: client.catalog(), secrets, launcher, on_traffic };
     tokio::join!(keeper.run(), client.follow_ingress_secrets(&sender));
 }
 

@@ -38,6 +38,7 @@ pub mod scaling;
 pub mod search;
 pub mod service;
 pub mod stats;
+pub mod usage;
 pub mod variable;
 pub mod volume;
 pub mod why;

@@ -164,3 +164,41 @@ impl RootKeyMeta {
         }
     }
 }
+
+/// The tasks and policies that concern the path of a variable.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct VariableUse {
+    /// At most 100 tasks that name the path or own it, of jobs that the caller may read. Those that name it come first.
+    pub tasks: Vec<VariableTask>,
+    /// Number of further tasks.
+    pub more_tasks: u64,
+    /// The policies that grant something for the path; `null` without access control or a management token.
+    pub policies: Option<Vec<VariablePolicy>>,
+}
+
+/// A task that names a variable, or that may read it by its identity alone.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct VariableTask {
+    /// Namespace of its job.
+    pub namespace: String,
+    /// ID of its job.
+    #[json(rename = "JobID")]
+    pub job_id: String,
+    /// Name of its group.
+    pub group: String,
+    /// Its name.
+    pub task: String,
+    /// Whether a template or a `secret` block has the path written out.
+    pub reads: bool,
+    /// Whether access control lets it read the variable.
+    pub allowed: bool,
+}
+
+/// A policy that grants something for a variable.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct VariablePolicy {
+    /// Name of the policy.
+    pub name: String,
+    /// Some of `list`, `read`, `write` and `destroy`.
+    pub capabilities: Vec<String>,
+}

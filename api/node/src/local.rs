@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::Stream;
 use orch_api::job_logs::NodeLogQuery;
 use orch_api::service::CheckResult;
+use orch_api::usage::NodeUsageReport;
 pub use orch_api::volume::{HostVolumeInfo, HostVolumeRequest};
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth, StreamFrame};
 use orch_model::allocation::{ScheduleOverride, SchedulePause};
@@ -133,6 +134,9 @@ pub trait LocalNode: Send + Sync + 'static {
 
     /// Measures the resource usage of the machine.
     async fn host_stats(&self) -> Result<HostStats, Error>;
+
+    /// Measures all running allocations, and lists the recent requests of the node's ingress proxy.
+    async fn usage(&self) -> NodeUsageReport;
 
     /// Metadata of the node.
     fn metadata(&self) -> NodeMetadata;

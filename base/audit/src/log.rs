@@ -57,6 +57,11 @@ impl AuditLog {
         Ok(Self { queue, path, guarantee, is_dropping: AtomicBool::new(false) })
     }
 
+    /// The file that is being written.
+    pub fn path(&self) -> &std::path::Path {
+        &self.path
+    }
+
     /// Writes a record. With [`Guarantee::Enforced`], returns when it is on the disk, and fails if that is impossible.
     pub async fn write(&self, record: Map<String, Value>) -> Result<(), AuditError> {
         let failed = |reason: &str| AuditError { path: self.path.clone(), reason: reason.to_owned() };

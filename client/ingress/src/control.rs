@@ -4,8 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::time::Duration;
 
 use orch_api::ingress::IngressSecrets;
+use orch_api::usage::RouteRequests;
 use orch_model::service::ServiceRegistration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -62,6 +64,18 @@ pub(crate) struct Series {
     pub(crate) durations: Vec<(f64, usize)>,
 }
 
+impl Series {
+    /// The requests as the API counts them; `None` for those that matched no route.
+    pub(crate) fn into_route_requests(self) -> Option<RouteRequests> {
+        let Self { namespace, service, route, version: _, status, durations } = self;
+        let micros = |seconds| u64::try_from(Duration::try_from_secs_f64(seconds).ok()?.as_micros()).ok();
+        let durations: Vec<_> =
+            durations.into_iter().filter_map(|(seconds, count)| Some((micros(seconds)?, count as u64))).collect();
+        let errors = if status >= 500 { durations.iter().map(|(_, count)| count).sum() } else { 0 };
+        (!service.is_empty()).then_some(RouteRequests { namespace, service, route, errors, durations })
+    }
+}
+
 pub(crate) async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> io::Result<()> {
     let body = serde_json::to_vec(message)?;
     let length = u32::try_from(body.len()).map_err(io::Error::other)?;
@@ -77,4 +91,24 @@ pub(crate) async fn receive<T: DeserializeOwned>(stream: &mut (impl AsyncRead + 
     let mut body = vec![0; usize::try_from(length).map_err(io::Error::other)?];
     stream.read_exact(&mut body).await?;
     Ok(serde_json::from_slice(&body)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn statuses_from_500_are_errors_and_requests_without_a_route_do_not_count() {
+        let series = |service: &str, status| Series {
+            service: service.into(),
+            status,
+            durations: vec![(0.25, 2), (1.0, 1)],
+            ..Series::default()
+        };
+        let counted = |series: Series| series.into_route_requests().map(|it| (it.errors, it.durations));
+        let durations = vec![(250_000, 2), (1_000_000, 1)];
+        assert_eq!(counted(series("shop", 499)), Some((0, durations.clone())));
+        assert_eq!(counted(series("shop", 500)), Some((3, durations)));
+        assert_eq!(counted(series("", 404)), None);
+    }
 }

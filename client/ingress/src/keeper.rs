@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_api::ingress::{Certificate, IngressSecrets};
+use orch_api::usage::RouteRequests;
 use orch_catalog::{Catalog, Instances, Interest};
 use orch_ingress_tags::ask_for_ingress;
 use orch_model::service::ServiceRegistration;
@@ -18,7 +19,7 @@ use tracing::{info, warn};
 
 use crate::auth_services::FollowedAuthServices;
 use crate::child::{Launcher, reach};
-use crate::control::{self, Certificates, Report, Update};
+use crate::control::{self, Certificates, Report, Series, Update};
 use crate::table::PATIENCE;
 use crate::{CertificateFiles, Config, metrics, ports};
 
@@ -51,6 +52,8 @@ pub struct Keeper {
     /// What the servers have for nodes with ingress.
     pub secrets: watch::Receiver<IngressSecrets>,
     pub launcher: Box<dyn Launcher>,
+    /// Gets the requests that the proxy has carried, every few seconds.
+    pub on_traffic: Box<dyn Fn(Vec<RouteRequests>) + Send + Sync>,
 }
 
 impl std::fmt::Debug for Keeper {
@@ -189,11 +192,21 @@ impl Keeper {
                     certificates = self.certificates().await;
                 }
                 report = next_report(proxy.as_mut()) => match report {
-                    Some(report) => take(report, &mut reported),
+                    Some(report) => self.take(report, &mut reported),
                     // It has ended.
                     None => proxy = None,
                 }
             }
+        }
+    }
+
+    /// Records requests, and logs once what is wrong with the tags of services.
+    fn take(&self, report: Report, reported: &mut BTreeSet<String>) {
+        report.traffic.iter().for_each(metrics::record);
+        (self.on_traffic)(report.traffic.into_iter().filter_map(Series::into_route_requests).collect());
+        if let Some(warnings) = report.warnings {
+            warnings.difference(reported).for_each(|warning| warn!("ingress: {warning}"));
+            *reported = warnings;
         }
     }
 
@@ -303,15 +316,6 @@ async fn next_change(
     drop(changes.changed().await);
     if let Some(end) = paused_until.filter(|end| *end > Instant::now()) {
         drop(tokio::time::timeout_at(end, losses.changed()).await);
-    }
-}
-
-/// Records requests, and logs once what is wrong with the tags of services.
-fn take(report: Report, reported: &mut BTreeSet<String>) {
-    report.traffic.iter().for_each(metrics::record);
-    if let Some(warnings) = report.warnings {
-        warnings.difference(reported).for_each(|warning| warn!("ingress: {warning}"));
-        *reported = warnings;
     }
 }
 

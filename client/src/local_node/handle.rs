@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::Router;
 use orch_api::ingress::IngressSecrets;
+use orch_api::usage::RouteRequests;
 use orch_catalog::Catalog;
 use orch_model::node::NodeDescription;
 use orch_model::{AllocId, NodeId};
@@ -16,6 +17,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use super::dir_watch::MAX_WATCHES;
 use super::error::RequestError;
+use super::usage_report::UsageReporter;
 use crate::alloc::dir::AllocDir;
 use crate::alloc::registry::{AllocView, Registry};
 use crate::alloc::usage::TaskMeter;
@@ -38,6 +40,7 @@ pub struct Handle {
     pub(super) leaving: Arc<AtomicBool>,
     pub(super) task_meter: Arc<TaskMeter>,
     pub(super) host_meter: Arc<HostMeter>,
+    pub(super) usage: Arc<UsageReporter>,
     /// Limits the number of watched log directories.
     pub(super) dir_watches: Arc<Semaphore>,
     pub(super) job_logs: NodeLogs,
@@ -62,9 +65,11 @@ impl Handle {
         leaving: Arc<AtomicBool>,
     ) -> Self {
         let alloc_dir = context.config.alloc_dir.clone();
+        let meter = || TaskMeter::new(Arc::clone(&context), registry.clone());
         Self {
             job_logs: NodeLogs::new(alloc_dir.clone(), registry.clone(), Arc::clone(&context.log_archive)),
-            task_meter: Arc::new(TaskMeter::new(Arc::clone(&context), registry.clone())),
+            task_meter: Arc::new(meter()),
+            usage: Arc::new(UsageReporter::new(meter(), registry.clone())),
             host_meter: Arc::new(HostMeter::new(context.clock, alloc_dir, context.description.clone())),
             dir_watches: Arc::new(Semaphore::new(MAX_WATCHES)),
             context,
@@ -88,6 +93,11 @@ impl Handle {
     /// Keeps `secrets` current for a proxy of this node, until the future is dropped.
     pub async fn follow_ingress_secrets(&self, secrets: &watch::Sender<IngressSecrets>) {
         crate::services::ingress_secrets::follow(&self.context, secrets).await;
+    }
+
+    /// Records requests that the ingress proxy of this node has carried.
+    pub fn record_traffic(&self, requests: Vec<RouteRequests>) {
+        self.usage.traffic.lock().record(tokio::time::Instant::now(), requests);
     }
 
     /// The keeper of the relay. Groups with networks of their own have neither DNS nor upstreams unless it runs.

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use futures::TryStreamExt;
 use orch_api::job_logs::NodeLogQuery;
 use orch_api::service::CheckResult;
+use orch_api::usage::NodeUsageReport;
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth};
 use orch_model::allocation::{ClientStatus, ScheduleOverride, SchedulePause};
 use orch_model::node::NodeDescription;
@@ -28,6 +29,7 @@ mod handle;
 mod leave;
 mod logs;
 mod port_forward;
+mod usage_report;
 
 pub use self::handle::Handle;
 pub(crate) use self::handle::HandleChannels;
@@ -238,6 +240,10 @@ impl LocalNode for Handle {
     async fn host_stats(&self) -> Result<HostStats, Error> {
         let meter = Arc::clone(&self.host_meter);
         Ok(blocking(move || Ok(meter.measure())).await?)
+    }
+
+    async fn usage(&self) -> NodeUsageReport {
+        self.usage.report().await
     }
 
     fn metadata(&self) -> NodeMetadata {

@@ -22,7 +22,7 @@ impl Workload {
     }
 
     /// Whether the path is one of the four whose variables each task of the job, the group or this task alone may read.
-    pub(crate) fn owns(&self, namespace: &str, path: &str) -> bool {
+    pub fn owns(&self, namespace: &str, path: &str) -> bool {
         let Some(rest) = path.strip_prefix("nomad/jobs") else { return false };
         let Self { job_id, group, task, .. } = self;
         // A job's id may contain slashes, so the path is compared as a whole.

@@ -30,6 +30,7 @@ use crate::params::{Params, Read, Visible};
 use crate::route::{Access, Route, Shape};
 use crate::signing::Signers;
 use crate::upgrade::Upgrades;
+use crate::usage_survey::UsageSurveys;
 use crate::{Body, Request, Response, limits};
 
 pub(crate) const INDEX: HeaderName = HeaderName::from_static("x-nomad-index");
@@ -55,6 +56,7 @@ pub(crate) struct Shared {
     pub(crate) providers: Providers,
     /// The connections that were upgraded from HTTP to another protocol.
     pub(crate) upgrades: Arc<Upgrades>,
+    pub(crate) usage: UsageSurveys,
     /// When the agent began to answer.
     pub(crate) started: Instant,
 }

@@ -44,10 +44,12 @@ mod router;
 mod routes;
 mod signing;
 mod table;
+mod task_variables;
 mod telemetry;
 mod ui;
 mod unread_body;
 mod upgrade;
+mod usage_survey;
 mod write;
 
 pub use agent::{AclSettings, Admission, Agent, AgentInfo, ParseJob, SearchSettings};

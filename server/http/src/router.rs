@@ -25,6 +25,7 @@ use crate::signing::Signers;
 use crate::table::Table;
 use crate::unread_body::UnreadBody;
 use crate::upgrade::Upgrades;
+use crate::usage_survey::UsageSurveys;
 use crate::{Request, Response, gzip, limits, table, telemetry, ui};
 
 /// The routers of an agent's HTTP API.
@@ -57,6 +58,7 @@ pub fn routers(agent: Agent) -> Routers {
         parsers: Arc::new(Semaphore::new(limits::HCL_PARSERS)),
         monitors: Arc::new(Semaphore::new(limits::MONITORS)),
         upgrades: Arc::new(Upgrades::new()),
+        usage: UsageSurveys::new(),
         started: Instant::now(),
     });
     let router = |audience| {

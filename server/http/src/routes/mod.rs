@@ -12,6 +12,7 @@ mod acl_roles;
 mod acl_tokens;
 mod agent;
 mod allocations;
+mod audit_log;
 mod certificates;
 mod client;
 mod deployments;
@@ -44,6 +45,8 @@ mod scaling_policies;
 mod search;
 mod services;
 mod status;
+mod usage;
+mod variable_use;
 mod variables;
 mod versions;
 mod volumes;
@@ -90,13 +93,23 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
                 acl_login::routes(),
             ],
         ),
-        section("Variables", vec![variables::routes()]),
+        section("Variables", vec![variables::routes(), variable_use::routes()]),
         section("Workload identities", vec![identities::routes()]),
         section("Services", vec![services::routes()]),
         section("Events", vec![events::routes()]),
         section("Volumes", vec![volumes::routes()]),
         section("Agents and servers", vec![agent::routes(), monitor::routes(), metrics::routes(), status::routes()]),
-        section("Operation", vec![overview::routes(), operator::routes(), keyring::routes(), certificates::routes()]),
+        section(
+            "Operation",
+            vec![
+                overview::routes(),
+                usage::routes(),
+                audit_log::routes(),
+                operator::routes(),
+                keyring::routes(),
+                certificates::routes(),
+            ],
+        ),
         section("Search and description", vec![search::routes(), fuzzy_search::routes(), description::routes()]),
     ]
 });
@@ -119,6 +132,6 @@ pub(crate) static CLIENTS: LazyLock<Vec<Route>> = LazyLock::new(|| {
 ///
 /// Their requests are for the agent that gets them: a client must not forward them to a server.
 pub(crate) static SERVERS: LazyLock<Vec<Route>> = LazyLock::new(|| {
-    let routes = [volumes::routes_between_agents(), job_logs::routes_between_agents()];
+    let routes = [volumes::routes_between_agents(), job_logs::routes_between_agents(), usage::routes_between_agents()];
     routes.into_iter().flatten().map(Route::of_every_agent).collect()
 });

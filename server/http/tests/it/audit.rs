@@ -15,6 +15,12 @@ use super::servers::Servers;
 use super::{agent, job, small_cluster};
 
 fn router(servers: &Arc<Servers>, path: &Path, filters: Vec<AuditFilter>) -> axum::Router {
+    let mut agent = agent(Some(Arc::clone(servers)), None, None);
+    agent.info.acl.enabled = true;
+    router_of(agent, path, filters)
+}
+
+fn router_of(mut agent: orch_http::Agent, path: &Path, filters: Vec<AuditFilter>) -> axum::Router {
     let file = AuditFile {
         path: path.to_owned(),
         guarantee: Guarantee::Enforced,
@@ -23,8 +29,6 @@ fn router(servers: &Arc<Servers>, path: &Path, filters: Vec<AuditFilter>) -> axu
         rotate_after: Duration::ZERO,
         max_files: 0,
     };
-    let mut agent = agent(Some(Arc::clone(servers)), None, None);
-    agent.info.acl.enabled = true;
     let trail = AuditTrail { log: AuditLog::open(file).unwrap(), filters, address: "10.0.0.1:4646".into() };
     agent.audit = Some(Arc::new(trail));
     orch_http::router(agent)
@@ -78,4 +82,23 @@ async fn a_request_that_cannot_be_recorded_is_refused_before_it_has_an_effect() 
     assert!(refused.body.contains("the request was refused: cannot write the audit log"), "{}", refused.body);
     assert!(refused.body.contains("os error"), "what the system said: {}", refused.body);
     assert!(!servers.state().job(&job("web").key()).unwrap().stop);
+}
+
+#[tokio::test]
+async fn the_end_of_the_log_can_be_read_newest_first() {
+    let (servers, dir) = (small_cluster(), tempfile::tempdir().unwrap());
+    let path = dir.path().join("audit.log");
+    let with_tokens = router(&servers, &path, Vec::new());
+    let token = token_for(&servers, r#"namespace "default" { policy = "write" }"#);
+    for (method, uri) in [("DELETE", "/v1/job/web"), ("GET", "/v1/jobs"), ("GET", "/v1/orch/audit")] {
+        ask(&with_tokens, method, uri, &token, "").await;
+    }
+    let open = router_of(agent(Some(servers), None, None), &path, vec![AuditFilter::default()]);
+    let read = async |query: &str| {
+        let rows = ask(&open, "GET", &format!("/v1/orch/audit?{query}"), "", "").await.json();
+        let line = |row: &Value| format!("{} {} {}", row["Operation"], row["Endpoint"], row["Status"]).replace('"', "");
+        rows.as_array().unwrap().iter().map(line).collect::<Vec<_>>()
+    };
+    assert_eq!(read("tail=2").await, ["GET /v1/orch/audit 403", "GET /v1/jobs 200"]);
+    assert_eq!(read("writes=true").await, ["GET /v1/orch/audit 403", "DELETE /v1/job/web 200"]);
 }

@@ -109,6 +109,9 @@ impl LocalNode for FakeNode {
     fn job_logs(&self, query: NodeLogQuery, filter: LineFilter) -> LogLineStream {
         super::job_logs::lines_of(self, &query, &filter)
     }
+    async fn usage(&self) -> orch_api::usage::NodeUsageReport {
+        super::usage::report_of(self)
+    }
     async fn checks(&self, _: AllocId) -> Result<Vec<CheckResult>, Error> {
         let check = CheckResult { id: "c1".into(), status: "success".into(), ..CheckResult::default() };
         Ok(vec![check])

@@ -56,7 +56,7 @@ fn node_id(number: u32) -> NodeId {
 }
 
 /// Job `web`, with allocation N on node N for each N up to `nodes`.
-async fn cluster(nodes: u32) -> Arc<Servers> {
+pub async fn cluster(nodes: u32) -> Arc<Servers> {
     let servers = Servers::new();
     assert_eq!(servers.register(testing::job("web", 9), 1000).create_index.0, CREATED);
     for number in 1..=nodes {

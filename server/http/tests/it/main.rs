@@ -33,6 +33,8 @@ mod routing;
 mod scaling;
 mod servers;
 mod ui;
+mod usage;
+mod variable_use;
 mod variables;
 mod versions;
 mod volumes;

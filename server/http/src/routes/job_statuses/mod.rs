@@ -43,7 +43,10 @@ const PARAMS: [Param; 5] = [
     flag("include_children", "Include dispatched and launched jobs"),
     text("parent", "Only the children of the job with this ID"),
     flag("counts", "Instead of `Allocs`: `Health`, `Cause`, `Wanted`, `Counts`, `Images` and `Restarts`"),
-    text("sort", "`name`, `health` (worst first), `changed` (newest first), `running` or `restarts` (most first)"),
+    text(
+        "sort",
+        "`name`, `health` (worst first), `changed` (newest first), `running`, `restarts`, `cpu` or `memory` (most first)",
+    ),
     text("search", "Words that must each be part of the ID, name, namespace, type or health"),
 ];
 
@@ -105,6 +108,10 @@ async fn list(call: &Call, selection: Selection) -> Result<Response, Error> {
         if filter.as_ref().map_or(Ok(true), |filter| filter.matches(&view, &job, now))? {
             matching.push(job);
         }
+    }
+    if matches!(sort, Sort::Cpu | Sort::Memory) {
+        let survey = call.usage.current(call.agent.control()?).await?;
+        matching.iter_mut().for_each(|job| job.used = survey.jobs.get(&job.row.job.key()).copied().unwrap_or_default());
     }
     let total = matching.len();
     let mut page = sort.page(&view, &read, matching, now)?;

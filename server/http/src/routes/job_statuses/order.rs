@@ -24,6 +24,9 @@ pub(super) enum Sort {
     Changed,
     Running,
     Restarts,
+    /// Most used first. The jobs must have been measured.
+    Cpu,
+    Memory,
 }
 
 /// The place of a job in an order: a number of which the highest comes first, then name, namespace and ID.
@@ -38,7 +41,11 @@ impl Sort {
             "changed" => Ok(Self::Changed),
             "running" => Ok(Self::Running),
             "restarts" => Ok(Self::Restarts),
-            _ => Err(Error::invalid(format!("Invalid sort {text:?}: use name, health, changed, running or restarts"))),
+            "cpu" => Ok(Self::Cpu),
+            "memory" => Ok(Self::Memory),
+            _ => Err(Error::invalid(format!(
+                "Invalid sort {text:?}: use name, health, changed, running, restarts, cpu or memory"
+            ))),
         }
     }
 
@@ -51,6 +58,8 @@ impl Sort {
             Self::Changed => job.submit_time.0.try_into().unwrap_or(0),
             Self::Running => listed.counts(state).running,
             Self::Restarts => listed.restarts(state, now),
+            Self::Cpu => listed.used.mhz,
+            Self::Memory => listed.used.bytes,
         };
         (Reverse(rank), [job.name.as_str(), job.namespace.as_str(), job.id.as_str()])
     }

@@ -11,6 +11,8 @@ use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Deployment, Job, Nanos, Timestamp};
 use orch_state::{JobRow, State};
 
+use crate::usage_survey::Used;
+
 /// Time for which a restart is counted.
 const RESTART_WINDOW: Nanos = Nanos::from_secs(3600);
 
@@ -19,11 +21,13 @@ pub(super) struct ListedJob<'s> {
     pub(super) row: &'s JobRow,
     /// `None` until they are needed.
     pub(super) reasons: Option<Box<JobReasons>>,
+    /// Zero unless the order depends on it.
+    pub(super) used: Used,
 }
 
 impl<'s> ListedJob<'s> {
     pub(super) fn new(row: &'s JobRow) -> Self {
-        Self { row, reasons: None }
+        Self { row, reasons: None, used: Used::default() }
     }
 
     pub(super) fn health(&self) -> Option<JobHealth> {

@@ -1,0 +1,103 @@
+//! The node's answer to servers that collect usage and traffic. Tasks are measured only when a server asks.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use orch_api::usage::{MeasuredAlloc, NodeUsageReport, RouteRequests, TRAFFIC_SECONDS};
+use tokio::time::Instant;
+
+use crate::alloc::registry::{AllocView, Registry};
+use crate::alloc::usage::{TaskMeter, TaskUsage};
+
+/// Shortest time that CPU usage is averaged over.
+const MIN_INTERVAL: Duration = Duration::from_millis(300);
+/// Longest such time. An older measurement says little about the present.
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
+/// Allocations that are measured at a time.
+const CONCURRENT_ALLOCS: usize = 8;
+
+#[derive(Debug)]
+pub(super) struct UsageReporter {
+    meter: TaskMeter,
+    registry: Registry,
+    /// When the tasks were last measured. It is held during a measurement.
+    measured: tokio::sync::Mutex<Option<Instant>>,
+    pub(super) traffic: parking_lot::Mutex<RecentTraffic>,
+}
+
+impl UsageReporter {
+    pub(super) fn new(meter: TaskMeter, registry: Registry) -> Self {
+        Self { meter, registry, measured: tokio::sync::Mutex::default(), traffic: parking_lot::Mutex::default() }
+    }
+
+    pub(super) async fn report(&self) -> NodeUsageReport {
+        let mut measured = self.measured.lock().await;
+        let previous = match *measured {
+            Some(previous) if previous.elapsed() < MAX_INTERVAL => previous,
+            Some(_) | None => {
+                self.measure_all().await;
+                *measured.insert(Instant::now())
+            }
+        };
+        tokio::time::sleep_until(previous + MIN_INTERVAL).await;
+        let allocations = self.measure_all().await;
+        *measured = Some(Instant::now());
+        NodeUsageReport { allocations, routes: self.traffic.lock().list(Instant::now()) }
+    }
+
+    async fn measure_all(&self) -> Vec<MeasuredAlloc> {
+        let each: Vec<_> = self.registry.running().into_iter().map(|view| self.measure(view)).collect();
+        let measured: Vec<_> = stream::iter(each).buffer_unordered(CONCURRENT_ALLOCS).collect().await;
+        measured.into_iter().flatten().collect()
+    }
+
+    /// `None` if the driver cannot measure the allocation.
+    async fn measure(&self, view: AllocView) -> Option<MeasuredAlloc> {
+        let tasks = self.meter.measure(&view, None).await.ok()?;
+        let bytes = |TaskUsage { stats, .. }: &TaskUsage| match stats.memory_rss {
+            0 => stats.memory_usage,
+            rss => rss,
+        };
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a float cast saturates")]
+        let mhz = tasks.iter().map(|task| task.usage.cpu_stats.total_ticks).sum::<f64>().round() as u64;
+        Some(MeasuredAlloc { id: view.alloc.id.to_string(), mhz, bytes: tasks.iter().map(bytes).sum() })
+    }
+}
+
+/// The reports of the ingress proxy from the last [`TRAFFIC_SECONDS`], oldest first.
+#[derive(Debug, Default)]
+pub(super) struct RecentTraffic(VecDeque<(Instant, Vec<RouteRequests>)>);
+
+impl RecentTraffic {
+    pub(super) fn record(&mut self, now: Instant, requests: Vec<RouteRequests>) {
+        self.expire(now);
+        self.0.push_back((now, requests));
+    }
+
+    fn list(&mut self, now: Instant) -> Vec<RouteRequests> {
+        self.expire(now);
+        self.0.iter().flat_map(|(_, requests)| requests).cloned().collect()
+    }
+
+    fn expire(&mut self, now: Instant) {
+        self.0.retain(|(time, _)| now.duration_since(*time).as_secs() < TRAFFIC_SECONDS.into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_count_for_a_minute() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut traffic = RecentTraffic::default();
+        for second in [0, 30] {
+            traffic.record(at(second), vec![RouteRequests { errors: second, ..RouteRequests::default() }]);
+        }
+        let mut listed = |second| traffic.list(at(second)).iter().map(|it| it.errors).collect::<Vec<_>>();
+        assert_eq!([listed(59), listed(60), listed(90)], [vec![0, 30], vec![30], vec![]]);
+    }
+}
