@@ -54,13 +54,17 @@ fn allocations_logs_files_and_the_terminal() {
 
 #[test]
 fn nodes_servers_services_variables_and_volumes() {
-    on_a_dev_agent("cluster");
+    let cluster = Cluster::empty();
+    let mut agent = cluster.agent("dev", address::claim(), Role::Dev, "");
+    agent.configure(&format!("ingress {{\n  entrypoint \"web\" {{\n    address = \"{}:8081\"\n  }}\n}}\n", agent.ip));
+    agent.start();
+    browse("cluster", &cluster, &agent, &[]);
 }
 
 #[test]
 fn signing_in_and_access_control() {
     let cluster = Cluster::empty();
-    browse("access", &cluster, &dev(&cluster, "acl { enabled = true }"), &[]);
+    browse("access", &cluster, &dev(&cluster, "acl { enabled = true }\naudit { enabled = true }"), &[]);
 }
 
 #[test]
