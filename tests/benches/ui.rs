@@ -1,4 +1,4 @@
-//! The web UI in Chromium, with 50 jobs and 10,000 allocations on 100 simulated nodes. `server/ui/tests/bench.js` measures.
+//! The web UI in Chromium, with 50 jobs and 10,000 allocations on 100 simulated nodes. `server/ui/tests/bench` measures.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,12 +15,13 @@ fn main() -> Result<()> {
         cluster.api().register(&fleet::job(&format!("job-{number}"), 200, 0))?;
     }
     let status = Command::new("node")
-        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../server/ui/tests/bench.js"))
+        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../server/ui/tests/bench/main.js"))
         .env("ORCH_ADDR", format!("http://{}", cluster.api().address()))
+        .env("ORCH_PID", cluster.servers[0].pid().to_string())
         .env("ORCH_BIN", binary())
         .env("PEER_IP", address::claim().to_string())
         .env("TMPDIR", cluster.dir())
         .status();
-    ensure!(status.context("running node")?.success(), "bench.js failed");
+    ensure!(status.context("running node")?.success(), "the benchmarks in the browser failed");
     Ok(())
 }
