@@ -168,7 +168,7 @@ impl RootKeyMeta {
 /// The tasks and policies that concern the path of a variable.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct VariableUse {
-    /// At most 100 tasks that name the path or own it, of jobs that the caller may read. Those that name it come first.
+    /// At most 100 tasks of readable jobs: first tasks that reference the path, then tasks with implicit access to it.
     pub tasks: Vec<VariableTask>,
     /// Number of further tasks.
     pub more_tasks: u64,

@@ -65,7 +65,7 @@ pub(crate) struct Series {
 }
 
 impl Series {
-    /// The requests as the API counts them; `None` for those that matched no route.
+    /// Converts the series for the traffic API; `None` if its requests matched no route.
     pub(crate) fn into_route_requests(self) -> Option<RouteRequests> {
         let Self { namespace, service, route, version: _, status, durations } = self;
         let micros = |seconds| u64::try_from(Duration::try_from_secs_f64(seconds).ok()?.as_micros()).ok();
