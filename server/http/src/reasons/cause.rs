@@ -35,11 +35,11 @@ pub(super) enum ProblemKind {
 
 /// The most telling problem of an allocation.
 pub(super) fn problem_of(alloc: &Allocation, now: Timestamp) -> Option<Problem> {
-    let mut tasks: Vec<_> = alloc.task_group()?.tasks.iter().zip(&*alloc.tasks).collect();
-    // The others were stopped because of it.
-    tasks.sort_by_key(|(_, state)| !state.failed);
-    let of_tasks = tasks.iter().filter_map(|(task, state)| task_problem(alloc, task, state));
-    let missed_deadline = || tasks.iter().find_map(|(task, state)| missed_deadline(alloc, task, state));
+    let all = alloc.task_group()?.tasks.iter().zip(&*alloc.tasks);
+    // A failed task comes first: the others were stopped because of it.
+    let mut tasks = all.clone().filter(|(_, state)| state.failed).chain(all.filter(|(_, state)| !state.failed));
+    let of_tasks = tasks.clone().filter_map(|(task, state)| task_problem(alloc, task, state));
+    let missed_deadline = || tasks.find_map(|(task, state)| missed_deadline(alloc, task, state));
     // Checks of the group cannot pass before its main tasks run.
     let unready = slow_prestart(alloc, now).or_else(|| check_problem(alloc));
     of_tasks.chain(unready).min_by_key(|problem| problem.kind).or_else(missed_deadline)

@@ -1,8 +1,11 @@
 //! What keeps the allocations of a group on a draining node.
 
+use std::collections::BTreeMap;
+
 use orch_api::why::{ExcludedNodes, Reason};
 use orch_model::job::JobType;
-use orch_model::{Allocation, Timestamp};
+use orch_model::node::Drain;
+use orch_model::{Allocation, NodeId, Timestamp};
 use orch_scheduler::drain::{AwaitedAlloc, awaited_by_drain};
 use orch_state::State;
 
@@ -10,6 +13,13 @@ use super::cause::problem_of;
 use super::command::short_id;
 use super::group::Group;
 use super::{Weight, count, verb};
+
+/// The drains in progress. Few nodes have one, so a lookup here is cheaper than one among all nodes.
+pub(crate) type Drains = BTreeMap<NodeId, Drain>;
+
+pub(crate) fn drains(state: &State) -> Drains {
+    state.nodes().filter_map(|node| Some((node.id, node.drain?))).collect()
+}
 
 /// The state of a group's allocations on draining nodes.
 pub(super) struct Draining {
@@ -22,7 +32,7 @@ pub(super) struct Draining {
 impl Group<'_> {
     pub(super) fn draining(&self) -> Option<Draining> {
         let drain_of = |alloc: &Allocation| {
-            let drain = self.state.node(&alloc.node_id).filter(|_| !alloc.is_client_terminal())?.drain;
+            let drain = self.drains.get(&alloc.node_id).filter(|_| !alloc.is_client_terminal());
             drain.filter(|drain| !(drain.ignore_system_jobs && self.runs_on_every_node()))
         };
         let leaving: Vec<&Allocation> =

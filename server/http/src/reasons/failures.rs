@@ -45,12 +45,14 @@ enum Outlook {
 impl Group<'_> {
     /// The most frequent failure comes first.
     pub(super) fn failures(&self) -> Vec<Failure> {
-        let mut current: Vec<_> = self.allocs.iter().filter(|it| it.next.is_none() && !it.desired.is_stop()).collect();
-        current.sort_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
-        let mut by_text: BTreeMap<(Outlook, Option<String>), Alike> = BTreeMap::new();
-        for alloc in current {
+        let mut troubled = Vec::new();
+        for alloc in self.allocs.iter().filter(|it| it.next.is_none() && !it.desired.is_stop()) {
             let problem = problem_of(alloc, self.now);
-            let Some((outlook, at)) = self.outlook(alloc, problem.as_ref()) else { continue };
+            troubled.extend(self.outlook(alloc, problem.as_ref()).map(|next| (alloc.create_index, problem, next)));
+        }
+        troubled.sort_by_key(|(created, ..)| std::cmp::Reverse(*created));
+        let mut by_text: BTreeMap<(Outlook, Option<String>), Alike> = BTreeMap::new();
+        for (_, problem, (outlook, at)) in troubled {
             let text = problem.as_ref().map(|problem| problem.cause.text.clone());
             let alike = by_text.entry((outlook, text)).or_insert(Alike { outlook, number: 0, at, problem });
             (alike.number, alike.at) = (alike.number + 1, alike.at.min(at));
@@ -103,7 +105,7 @@ impl Group<'_> {
                 Some(format!("{allocations} failed and {} for a replacement", verb(number, "waits", "wait")))
             }
             Outlook::Restart => Some(format!("{allocations} {} for a restart", verb(number, "waits", "wait"))),
-            Outlook::Unready => Some(format!("{} of {} ready", self.ready(), self.desired())),
+            Outlook::Unready => Some(format!("{} of {} ready", self.tally.ready, self.desired())),
             Outlook::Unchanged => None,
         };
         let cause = problem.as_ref().map(|problem| &problem.cause);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use orch_api::AllocMetric;
 use orch_api::why::{Cause, ExcludedNodes, GroupReasons, JobHealth, NearMiss, Reason};
-use orch_model::allocation::{ClientStatus, ServiceStatus, StopReason};
+use orch_model::allocation::{ClientStatus, StopReason};
 use orch_model::deployment::{DeploymentStatus, GroupRollout, Rollback};
 use orch_model::evaluation::Unplaced;
 use orch_model::job::{HealthCheck, JobType, TaskGroup, TaskWindows};
@@ -13,9 +13,11 @@ use orch_model::{Allocation, Deployment, Job, Nanos, Timestamp};
 use orch_state::State;
 
 use super::attributes::unknown_attribute;
-use super::cause::{ProblemKind, running_prestart};
+use super::cause::ProblemKind;
 use super::command::{command, short_id};
+use super::drain::Drains;
 use super::failures::Failure;
+use super::tally::Tally;
 use super::{Reasons, Weight, count, job_name, verb};
 
 /// A group with everything that explains its state.
@@ -24,6 +26,8 @@ pub(super) struct Group<'s> {
     pub(super) job: &'s Job,
     pub(super) spec: &'s TaskGroup,
     pub(super) allocs: Vec<&'s Arc<Allocation>>,
+    pub(super) tally: Tally,
+    pub(super) drains: &'s Drains,
     /// The latest deployment, if it is one of the current version.
     pub(super) deployment: Option<&'s Deployment>,
     pub(super) unplaced: Option<&'s Unplaced>,
@@ -70,11 +74,9 @@ impl Group<'_> {
         let rollout = self.deployment.filter(|deployment| deployment.groups.contains_key(&self.spec.name));
         let has_failed = !failures.iter().all(waits_for_data)
             || rollout.is_some_and(|deployment| deployment.status == DeploymentStatus::Failed);
-        let is_short = !failures.is_empty() || self.unplaced.is_some() || self.number(ClientStatus::Unknown) > 0;
-        let (ready, desired) = (self.ready(), self.desired());
-        let done = self.number_where(|alloc| alloc.client_status == ClientStatus::Complete || alloc.is_paused());
-        let has_been_ready =
-            |alloc: &Allocation| alloc.service_instances().any(|it| it.status() == ServiceStatus::Critical);
+        let is_short = !failures.is_empty() || self.unplaced.is_some() || self.tally.unknown > 0;
+        let (ready, desired) = (self.tally.ready, self.desired());
+        let done = self.tally.complete + self.tally.paused;
         if (has_failed || is_short) && ready > 0 {
             JobHealth::Degraded
         } else if has_failed {
@@ -85,24 +87,19 @@ impl Group<'_> {
             JobHealth::ScaledToZero
         } else if rollout.is_some_and(Deployment::is_active) {
             if self.job.version > 0 { JobHealth::Deploying } else { JobHealth::Starting }
-        } else if self.number(ClientStatus::Complete) >= desired {
+        } else if self.tally.complete >= desired {
             JobHealth::Complete
         } else if ready + done >= desired {
             JobHealth::Healthy
-        } else if self.number_where(has_been_ready) > 0 {
+        } else if self.tally.critical > 0 {
             JobHealth::Degraded
         } else {
             JobHealth::Starting
         }
     }
 
-    /// Number of allocations that run and pass their checks.
-    pub(super) fn ready(&self) -> usize {
-        self.number_where(|alloc| alloc.is_ready() && running_prestart(alloc).is_none())
-    }
-
     fn report(self, reasons: Vec<Reason>, holds_drain: Option<Reason>) -> GroupReasons {
-        let running = self.number(ClientStatus::Running);
+        let running = self.tally.running;
         let unplaced = self.unplaced.map_or(0, |unplaced| unplaced.count);
         GroupReasons {
             name: self.spec.name.clone(),
@@ -127,21 +124,8 @@ impl Group<'_> {
         outcome.placed.get(&self.spec.name).map(AllocMetric::of)
     }
 
-    /// Number of allocations with this status, of those that should run. Canaries that run beside the others do not
-    /// count.
-    fn number(&self, status: ClientStatus) -> usize {
-        self.number_where(|alloc| alloc.client_status == status)
-    }
-
-    /// The same for any condition.
-    fn number_where(&self, condition: impl Fn(&Allocation) -> bool) -> usize {
-        let runs_beside = |alloc: &Allocation| alloc.canary && !self.runs_on_every_node();
-        let counts = |alloc: &&&Arc<Allocation>| !alloc.desired.is_stop() && !runs_beside(alloc) && condition(alloc);
-        self.allocs.iter().filter(counts).count()
-    }
-
     pub(super) fn runs_on_every_node(&self) -> bool {
-        matches!(self.job.kind(), Some(JobType::System | JobType::Sysbatch))
+        runs_on_every_node(self.job)
     }
 
     /// Number of allocations that the group should have.
@@ -159,16 +143,16 @@ impl Group<'_> {
         self.add_unplaced(reasons);
         self.add_evicted(reasons);
         self.add_rollout(reasons);
-        let unknown = self.number(ClientStatus::Unknown);
+        let unknown = self.tally.unknown;
         if unknown > 0 {
             let text = format!("{} {} on disconnected nodes", count(unknown, "allocation"), verb(unknown, "is", "are"));
             reasons.add(Weight::Waiting, text, Timestamp::NONE);
         }
-        let paused = self.number_where(Allocation::is_paused);
+        let paused = self.tally.paused;
         if paused > 0 {
             self.add_paused(reasons, paused);
         }
-        let starting = self.number(ClientStatus::Pending) - paused;
+        let starting = self.tally.pending - paused;
         if starting > 0 {
             let text = format!("{} {} starting", count(starting, "allocation"), verb(starting, "is", "are"));
             reasons.add(Weight::Waiting, text, Timestamp::NONE);
@@ -300,9 +284,9 @@ impl Group<'_> {
     }
 
     fn add_normal(&self, reasons: &mut Reasons) {
-        let (running, complete) = (self.number(ClientStatus::Running), self.number(ClientStatus::Complete));
+        let (running, complete) = (self.tally.running, self.tally.complete);
         let desired = self.desired();
-        let overdue = self.allocs.iter().filter(|alloc| alloc.exceeded_max_run()).count();
+        let overdue = self.tally.overdue;
         if overdue > 0 {
             let text =
                 format!("{} ended by max_run_duration", count(overdue, "allocation") + verb(overdue, " was", " were"));
@@ -319,6 +303,10 @@ impl Group<'_> {
         };
         reasons.add(Weight::Normal, text, Timestamp::NONE);
     }
+}
+
+pub(super) fn runs_on_every_node(job: &Job) -> bool {
+    matches!(job.kind(), Some(JobType::System | JobType::Sysbatch))
 }
 
 /// The reason of a deployment whose canaries wait for a user.

@@ -9,12 +9,20 @@ use orch_model::job::TaskGroup;
 use orch_model::{Allocation, Job, Node, Timestamp};
 use orch_state::{JobRow, State};
 
+use super::drain::Drains;
 use super::group::{ExplainedGroup, Group};
 use super::nodes::unavailability;
+use super::tally::Tally;
 use super::{Weight, excluded};
 
 /// The health of a job, and its reasons; `unplaced` are its groups that lack nodes.
-pub(crate) fn explain_job(state: &State, row: &JobRow, unplaced: &[Unplaced], now: Timestamp) -> JobReasons {
+pub(crate) fn explain_job(
+    state: &State,
+    drains: &Drains,
+    row: &JobRow,
+    unplaced: &[Unplaced],
+    now: Timestamp,
+) -> JobReasons {
     let job = &row.job;
     if let Some(summary) = without_allocs(job, now) {
         let health = if job.stop { JobHealth::Stopped } else { JobHealth::Healthy };
@@ -28,7 +36,8 @@ pub(crate) fn explain_job(state: &State, row: &JobRow, unplaced: &[Unplaced], no
             excluded(&unplaced.explanation, &unavailable_nodes(state, job), &examples)
         });
         let (allocs, deployment) = (allocs_of(state, job, spec), deployment.map(Arc::as_ref));
-        Group { state, job, spec, allocs, deployment, unplaced, excluded: excluded.unwrap_or_default(), now }.explain()
+        let (tally, excluded) = (Tally::of(job, &allocs), excluded.unwrap_or_default());
+        Group { state, job, spec, allocs, tally, drains, deployment, unplaced, excluded, now }.explain()
     };
     let groups: Vec<_> = job.task_groups.iter().map(explain).collect();
     let first = groups.iter().filter(|group| !group.report.reasons.is_empty()).min_by_key(|group| group.weight);

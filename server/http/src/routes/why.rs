@@ -56,9 +56,10 @@ pub(super) async fn explain_jobs(call: &Call, view: &View, rows: &[&JobRow]) -> 
         let groups = call.agent.control()?.unplaced(view.state.clone(), blocked.clone()).await?;
         unplaced.extend(blocked.into_iter().zip(groups));
     }
-    let now = now();
+    let (drains, now) = (reasons::drains(view), now());
     let explain = |row: &&JobRow| {
-        reasons::explain_job(view, row, unplaced.get(&row.job.key()).map(Vec::as_slice).unwrap_or_default(), now)
+        let unplaced = unplaced.get(&row.job.key()).map(Vec::as_slice).unwrap_or_default();
+        reasons::explain_job(view, &drains, row, unplaced, now)
     };
     Ok(rows.iter().map(explain).collect())
 }

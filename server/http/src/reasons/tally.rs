@@ -1,0 +1,49 @@
+//! The allocations of a group, counted in one pass.
+
+use std::sync::Arc;
+
+use orch_model::allocation::{ClientStatus, ServiceStatus};
+use orch_model::{Allocation, Job};
+
+use super::cause::running_prestart;
+use super::group::runs_on_every_node;
+
+/// Numbers of allocations that should run. Canaries that run beside the others count in `overdue` only.
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    /// Includes the paused ones.
+    pub(super) pending: usize,
+    pub(super) paused: usize,
+    pub(super) running: usize,
+    /// Running, and passing their checks.
+    pub(super) ready: usize,
+    /// With a service that was ready and now fails its check.
+    pub(super) critical: usize,
+    pub(super) complete: usize,
+    /// Ended by `max_run_duration`.
+    pub(super) overdue: usize,
+    pub(super) unknown: usize,
+}
+
+impl Tally {
+    pub(super) fn of(job: &Job, allocs: &[&Arc<Allocation>]) -> Self {
+        let (mut tally, counts_canaries) = (Self::default(), runs_on_every_node(job));
+        for alloc in allocs.iter().filter(|alloc| !alloc.desired.is_stop()) {
+            tally.overdue += usize::from(alloc.client_status == ClientStatus::Complete && alloc.exceeded_max_run());
+            if alloc.canary && !counts_canaries {
+                continue;
+            }
+            match alloc.client_status {
+                ClientStatus::Pending => tally.pending += 1,
+                ClientStatus::Running => tally.running += 1,
+                ClientStatus::Complete => tally.complete += 1,
+                ClientStatus::Unknown => tally.unknown += 1,
+                ClientStatus::Failed | ClientStatus::Lost => {}
+            }
+            tally.paused += usize::from(alloc.is_paused());
+            tally.ready += usize::from(alloc.is_ready() && running_prestart(alloc).is_none());
+            tally.critical += usize::from(alloc.service_instances().any(|it| it.status() == ServiceStatus::Critical));
+        }
+        tally
+    }
+}
