@@ -3,6 +3,7 @@
 use std::fmt;
 
 use orch_go_json::GoJson;
+use orch_model::allocation::ClientStatus;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -105,6 +106,8 @@ pub struct GroupReasons {
     pub running: u64,
     /// Number of allocations that have no node.
     pub unplaced: u64,
+    /// The allocations that should run, canaries included, by version and status. The newest version comes first.
+    pub counts: Vec<VersionCount>,
     /// All reasons, the most important one first.
     pub reasons: Vec<Reason>,
     /// The reason among them that keeps allocations on a draining node; `null` if nothing does.
@@ -115,6 +118,17 @@ pub struct GroupReasons {
     pub near_misses: Vec<NearMiss>,
     /// The latest placement of the group, with the scores of the best nodes; `null` if it is no longer known.
     pub placement: Option<AllocMetric>,
+}
+
+/// The allocations of a group that have the same version and status.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct VersionCount {
+    /// Version of the job.
+    pub job_version: u64,
+    /// Status on their nodes.
+    pub client_status: ClientStatus,
+    /// Number of allocations.
+    pub count: u64,
 }
 
 /// Why an allocation is in its present state, and on its node.

@@ -1,10 +1,11 @@
 //! Why a group of a job is in its present state.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_api::AllocMetric;
-use orch_api::why::{Cause, ExcludedNodes, GroupReasons, JobHealth, NearMiss, Reason};
+use orch_api::why::{Cause, ExcludedNodes, GroupReasons, JobHealth, NearMiss, Reason, VersionCount};
 use orch_model::allocation::{ClientStatus, StopReason};
 use orch_model::deployment::{DeploymentStatus, GroupRollout, Rollback};
 use orch_model::evaluation::Unplaced;
@@ -101,11 +102,18 @@ impl Group<'_> {
     fn report(self, reasons: Vec<Reason>, holds_drain: Option<Reason>) -> GroupReasons {
         let running = self.tally.running;
         let unplaced = self.unplaced.map_or(0, |unplaced| unplaced.count);
+        let counts = self.tally.by_version.iter();
+        let counts = counts.map(|(&(Reverse(job_version), client_status), &count)| VersionCount {
+            job_version,
+            client_status,
+            count,
+        });
         GroupReasons {
             name: self.spec.name.clone(),
             desired: u64::try_from(self.desired()).unwrap_or(u64::MAX),
             running: u64::try_from(running).unwrap_or(u64::MAX),
             unplaced: u64::from(unplaced),
+            counts: counts.collect(),
             reasons,
             holds_drain,
             near_misses: self

@@ -1,5 +1,7 @@
 //! The allocations of a group, counted in one pass.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, ServiceStatus};
@@ -8,7 +10,7 @@ use orch_model::{Allocation, Job};
 use super::cause::running_prestart;
 use super::group::runs_on_every_node;
 
-/// Numbers of allocations that should run. Canaries that run beside the others count in `overdue` only.
+/// Numbers of allocations that should run. Canaries that run beside the others count in `overdue` and `by_version` only.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     /// Includes the paused ones.
@@ -23,6 +25,8 @@ pub(super) struct Tally {
     /// Ended by `max_run_duration`.
     pub(super) overdue: usize,
     pub(super) unknown: usize,
+    /// Without those that were replaced.
+    pub(super) by_version: BTreeMap<(Reverse<u64>, ClientStatus), u64>,
 }
 
 impl Tally {
@@ -30,6 +34,9 @@ impl Tally {
         let (mut tally, counts_canaries) = (Self::default(), runs_on_every_node(job));
         for alloc in allocs.iter().filter(|alloc| !alloc.desired.is_stop()) {
             tally.overdue += usize::from(alloc.client_status == ClientStatus::Complete && alloc.exceeded_max_run());
+            if alloc.next.is_none() {
+                *tally.by_version.entry((Reverse(alloc.job.version), alloc.client_status)).or_default() += 1;
+            }
             if alloc.canary && !counts_canaries {
                 continue;
             }

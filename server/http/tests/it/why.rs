@@ -89,6 +89,8 @@ async fn a_paused_canary_is_not_one_of_the_allocations_that_should_run() {
         servers.report(number, ClientStatus::Running, None);
     }
     let why = get(&router(Some(servers), None), "/v1/orch/job/web/why").await.json();
+    let counted = |status: &str, count: u64| json!({ "JobVersion": 0, "ClientStatus": status, "Count": count });
+    assert_eq!(why["Groups"][0]["Counts"], json!([counted("pending", 1), counted("running", 2)]));
     let reasons = why["Groups"][0]["Reasons"].as_array().unwrap();
     assert_eq!(
         reasons.iter().map(|reason| &reason["Text"]).collect::<Vec<_>>(),
