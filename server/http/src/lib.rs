@@ -32,6 +32,7 @@ mod lenient;
 mod limits;
 mod list;
 mod monitor;
+mod natural_order;
 mod openapi;
 mod params;
 mod query;

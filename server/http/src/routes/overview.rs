@@ -13,6 +13,7 @@ use super::why;
 use crate::call::Call;
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
+use crate::natural_order::Natural;
 use crate::params::Read;
 use crate::reasons::{self, NodeLoad};
 use crate::route::{Access, Level, Route, flag, text};
@@ -139,7 +140,7 @@ fn occupied_nodes<'v>(view: &'v View, read: &Read) -> (Vec<OccupiedNode<'v>>, u6
         }
     }
     let mut nodes: Vec<_> = nodes.into_values().collect();
-    nodes.sort_by_key(|&OccupiedNode { node, .. }| (&node.described.name, node.id));
+    nodes.sort_by_key(|&OccupiedNode { node, .. }| (Natural(&node.described.name), node.id));
     (nodes, running)
 }
 

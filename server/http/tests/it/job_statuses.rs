@@ -156,6 +156,16 @@ async fn pages_follow_each_order_in_both_directions() {
 }
 
 #[tokio::test]
+async fn numbers_in_names_are_ordered_by_value_across_pages() {
+    let servers = mixed_cluster();
+    for (id, eval) in [("job-10", 2000), ("job-2", 2001), ("job-1", 2002)] {
+        servers.register(testing::job(id, 1), eval);
+    }
+    let listed = paged(&router(Some(servers), None), "/v1/jobs/statuses?sort=name&prefix=job").await;
+    assert_eq!(listed, ["job-1", "job-2", "job-10"]);
+}
+
+#[tokio::test]
 async fn the_token_is_the_modify_index_unless_jobs_share_it() {
     let servers = mixed_cluster();
     let router = router(Some(servers.clone()), None);

@@ -10,6 +10,7 @@ use orch_state::State;
 use super::row::ListedJob;
 use crate::error::Error;
 use crate::list::Page;
+use crate::natural_order::Natural;
 use crate::params::Read;
 
 /// An order of jobs. Equal ones are ordered by name, namespace and ID.
@@ -30,7 +31,7 @@ pub(super) enum Sort {
 }
 
 /// The place of a job in an order: a number of which the highest comes first, then name, namespace and ID.
-type Position<'j> = (Reverse<u64>, [&'j str; 3]);
+type Position<'j> = (Reverse<u64>, [Natural<'j>; 3]);
 
 impl Sort {
     pub(super) fn parse(text: &str) -> Result<Self, Error> {
@@ -61,7 +62,7 @@ impl Sort {
             Self::Cpu => listed.used.mhz,
             Self::Memory => listed.used.bytes,
         };
-        (Reverse(rank), [job.name.as_str(), job.namespace.as_str(), job.id.as_str()])
+        (Reverse(rank), [job.name.as_str(), job.namespace.as_str(), job.id.as_str()].map(Natural))
     }
 
     /// The page of `jobs` that `read` asks for.
@@ -84,7 +85,7 @@ impl Sort {
         let next_token = jobs.get(size).map(|((Reverse(rank), names), _)| {
             // Nomad's token is the index alone, which is only exact between jobs with different indexes.
             let is_unique = jobs[size - 1].0.0 != Reverse(*rank);
-            let names = names.map(|name| BASE64_URL_SAFE_NO_PAD.encode(name));
+            let names = names.map(|name| BASE64_URL_SAFE_NO_PAD.encode(name.0));
             if self == Self::Modified && is_unique { rank.to_string() } else { format!("{rank}.{}", names.join(".")) }
         });
         Ok(Page { items: jobs.into_iter().take(size).map(|(_, job)| job).collect(), next_token })
@@ -108,7 +109,7 @@ impl Token {
 
     /// Whether `position` is before, at or after the token.
     fn compare(&self, (rank, names): &Position<'_>) -> Ordering {
-        let by_names = || names.iter().copied().take(self.names.len()).cmp(self.names.iter().map(String::as_str));
+        let by_names = || names.iter().copied().take(self.names.len()).cmp(self.names.iter().map(|it| Natural(it)));
         rank.cmp(&Reverse(self.rank)).then_with(by_names)
     }
 }
