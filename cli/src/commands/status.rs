@@ -4,6 +4,7 @@ use anyhow::bail;
 use orch_api::search::SearchRequest;
 
 use super::{alloc, deployment, eval, job, node};
+use crate::browser::UiFlag;
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE};
 use crate::output::Verbose;
@@ -15,11 +16,15 @@ pub(crate) struct StatusArgs {
     id: Option<String>,
     #[command(flatten)]
     verbose: Verbose,
+    #[command(flatten)]
+    ui: UiFlag,
 }
 
 pub(crate) async fn run(context: &Context, args: StatusArgs) -> CommandResult {
-    let verbose = args.verbose;
-    let Some(id) = args.id else { return job::status::run(context, job::status::JobStatusArgs::list(verbose)).await };
+    let (verbose, ui) = (args.verbose, args.ui);
+    let Some(id) = args.id else {
+        return job::status::run(context, job::status::JobStatusArgs::list(verbose, ui)).await;
+    };
     let request = SearchRequest { prefix: id.clone(), context: "all".to_owned(), ..SearchRequest::default() };
     let response = context.client.search(&request).await?;
     let all: Vec<(&str, &String)> =
@@ -43,12 +48,12 @@ pub(crate) async fn run(context: &Context, args: StatusArgs) -> CommandResult {
         }
     };
     match kind {
-        "jobs" => job::status::run(context, job::status::JobStatusArgs::of(id, verbose)).await,
-        "allocs" => alloc::status::run(context, alloc::status::AllocStatusArgs::of(id, verbose)).await,
-        "evals" => eval::status::run(context, eval::status::EvalStatusArgs::of(id, verbose)).await,
-        "nodes" => node::status::run(context, node::status::NodeStatusArgs::of(id, verbose)).await,
+        "jobs" => job::status::run(context, job::status::JobStatusArgs::of(id, verbose, ui)).await,
+        "allocs" => alloc::status::run(context, alloc::status::AllocStatusArgs::of(id, verbose, ui)).await,
+        "evals" => eval::status::run(context, eval::status::EvalStatusArgs::of(id, verbose, ui)).await,
+        "nodes" => node::status::run(context, node::status::NodeStatusArgs::of(id, verbose, ui)).await,
         "deployment" => {
-            deployment::status::run(context, deployment::status::DeploymentStatusArgs::of(id, verbose)).await
+            deployment::status::run(context, deployment::status::DeploymentStatusArgs::of(id, verbose, ui)).await
         }
         other => bail!("{id:?} is in the {other}, which have no status command yet"),
     }

@@ -37,15 +37,8 @@ pub(crate) struct AllocStatusArgs {
 
 impl AllocStatusArgs {
     /// For one allocation, with the defaults of the other options.
-    pub(crate) fn of(alloc: &str, verbose: Verbose) -> Self {
-        Self {
-            allocation: Some(alloc.to_owned()),
-            short: false,
-            stats: false,
-            json: false,
-            ui: UiFlag::default(),
-            verbose,
-        }
+    pub(crate) fn of(alloc: &str, verbose: Verbose, ui: UiFlag) -> Self {
+        Self { allocation: Some(alloc.to_owned()), short: false, stats: false, json: false, ui, verbose }
     }
 }
 

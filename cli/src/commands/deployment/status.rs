@@ -43,15 +43,8 @@ fn parse_wait(text: &str) -> anyhow::Result<Duration> {
 
 impl DeploymentStatusArgs {
     /// For one deployment, with the defaults of the other options.
-    pub(crate) fn of(deployment: &str, verbose: Verbose) -> Self {
-        Self {
-            deployment: Some(deployment.to_owned()),
-            monitor: false,
-            wait: monitor::WAIT,
-            json: false,
-            ui: UiFlag::default(),
-            verbose,
-        }
+    pub(crate) fn of(deployment: &str, verbose: Verbose, ui: UiFlag) -> Self {
+        Self { deployment: Some(deployment.to_owned()), monitor: false, wait: monitor::WAIT, json: false, ui, verbose }
     }
 }
 

@@ -28,8 +28,8 @@ pub(crate) struct EvalStatusArgs {
 
 impl EvalStatusArgs {
     /// For one evaluation, with the defaults of the other options.
-    pub(crate) fn of(eval: &str, verbose: Verbose) -> Self {
-        Self { eval: eval.to_owned(), monitor: false, json: false, ui: UiFlag::default(), verbose }
+    pub(crate) fn of(eval: &str, verbose: Verbose, ui: UiFlag) -> Self {
+        Self { eval: eval.to_owned(), monitor: false, json: false, ui, verbose }
     }
 }
 

@@ -40,21 +40,13 @@ pub(crate) struct JobStatusArgs {
 
 impl JobStatusArgs {
     /// For one job, with the defaults of the other options.
-    pub(crate) fn of(job: &str, verbose: Verbose) -> Self {
-        Self {
-            job: Some(job.to_owned()),
-            short: false,
-            evals: false,
-            all_allocs: false,
-            json: false,
-            ui: UiFlag::default(),
-            verbose,
-        }
+    pub(crate) fn of(job: &str, verbose: Verbose, ui: UiFlag) -> Self {
+        Self { job: Some(job.to_owned()), short: false, evals: false, all_allocs: false, json: false, ui, verbose }
     }
 
     /// For the list of jobs.
-    pub(crate) fn list(verbose: Verbose) -> Self {
-        Self { job: None, short: false, evals: false, all_allocs: false, json: false, ui: UiFlag::default(), verbose }
+    pub(crate) fn list(verbose: Verbose, ui: UiFlag) -> Self {
+        Self { job: None, short: false, evals: false, all_allocs: false, json: false, ui, verbose }
     }
 }
 

@@ -52,7 +52,7 @@ pub(crate) struct NodeStatusArgs {
 
 impl NodeStatusArgs {
     /// For one node, with the defaults of the other options.
-    pub(crate) fn of(node: &str, verbose: Verbose) -> Self {
+    pub(crate) fn of(node: &str, verbose: Verbose, ui: UiFlag) -> Self {
         Self {
             node: Some(node.to_owned()),
             own: false,
@@ -63,7 +63,7 @@ impl NodeStatusArgs {
             stats: false,
             filter: String::new(),
             json: false,
-            ui: UiFlag::default(),
+            ui,
             verbose,
         }
     }
