@@ -89,4 +89,8 @@ fn a_job_is_tagged_restarted_stopped_and_started_again() {
     api.wait_running("web", 2, SOON);
     let refused = cli.run(["job", "start", "web"]);
     assert!(refused.status != Some(0) && refused.stderr.contains("has not been stopped"), "{refused:?}");
+
+    cli.ok(["job", "stop", "-detach", "flaky"]);
+    cli.ok(["job", "start", "-detach", "flaky"]);
+    assert_eq!(api.get("/v1/job/flaky/submission?version=2").unwrap()["Source"], flaky);
 }

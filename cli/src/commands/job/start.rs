@@ -34,7 +34,12 @@ pub(crate) async fn run(context: &Context, args: JobStartArgs) -> CommandResult 
             bail!("Job {:?} has not been stopped", found.id);
         }
         job.stop = false;
-        let request = JobRegisterRequest { job: Some(Arc::new(job)), ..JobRegisterRequest::default() };
+        let submission = match context.client.job_submission(&found.id, job.version, &QueryOptions::default()).await {
+            Ok((submission, _)) => Some(submission),
+            Err(error) if error.is_not_found() => None,
+            Err(error) => return Err(error.into()),
+        };
+        let request = JobRegisterRequest { job: Some(Arc::new(job)), submission, ..JobRegisterRequest::default() };
         let register = async || context.client.register_job(&request).await;
         let started = retry::idempotent_write(register).await;
         let response = started.with_context(|| format!("cannot start job {:?}", found.id))?;
