@@ -58,6 +58,8 @@ fn log_shell_and_restart_are_a_key_away() {
     };
 
     type_and_see("", "1/1");
+    // The memory in use.
+    type_and_see("", " MiB");
     type_and_see("l", "hello from web");
     type_and_see("\u{3}", "Press a key");
     type_and_see(" ", "[1 Jobs]");

@@ -13,6 +13,11 @@ use crate::operator::{
 use crate::overview::Overview;
 use crate::quota::{QuotaSpec, QuotaUsage};
 use crate::search::{SearchRequest, SearchResponse};
+use crate::usage::UsageRow;
+
+const USAGE: &str = "/v1/orch/usage";
+/// Keeps an address below the 8 KiB that proxies allow.
+const IDS_PER_REQUEST: usize = 150;
 
 /// The log that [`Client::monitor`] follows. The default is that of the agent itself, at the level `info`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -33,6 +38,26 @@ impl Client {
     /// The cluster's problems, the health of its jobs, and how full its nodes are.
     pub async fn overview(&self, options: &QueryOptions) -> Result<(Overview, QueryMeta), Error> {
         self.get("/v1/orch/overview", options).await
+    }
+
+    /// The CPU and memory that the allocations of each job use now.
+    pub async fn usage_of_jobs(&self, options: &QueryOptions) -> Result<Vec<UsageRow>, Error> {
+        Ok(self.get_with(USAGE, options, &[("by", "job")]).await?.0)
+    }
+
+    /// The CPU and memory that the allocations on each node use now.
+    pub async fn usage_of_nodes(&self, options: &QueryOptions) -> Result<Vec<UsageRow>, Error> {
+        Ok(self.get_with(USAGE, options, &[("by", "node")]).await?.0)
+    }
+
+    /// The CPU and memory that these allocations use now. An allocation that its node has not measured is missing.
+    pub async fn usage_of_allocations(&self, ids: &[&str], options: &QueryOptions) -> Result<Vec<UsageRow>, Error> {
+        let mut rows = Vec::new();
+        for ids in ids.chunks(IDS_PER_REQUEST) {
+            let params: Vec<_> = ids.iter().map(|id| ("alloc", *id)).chain([("by", "allocation")]).collect();
+            rows.extend(self.get_with::<Vec<UsageRow>>(USAGE, options, &params).await?.0);
+        }
+        Ok(rows)
     }
 
     /// Configuration and statistics of the agent.

@@ -1,5 +1,8 @@
 //! The lists of `orch top`, read from the agent.
 
+use std::collections::HashMap;
+use std::time::Duration;
+
 use orch_api::AllocListStub;
 use orch_api::client::{Client, Error, QueryOptions};
 use orch_api::job_statuses::JobStatusRow;
@@ -10,6 +13,12 @@ use crate::output::{ago, mebibytes, short_id};
 
 /// A list is cut after so many rows; the worst jobs and the newest changes come first.
 pub(super) const MAX_ROWS: u32 = 500;
+
+/// Time that a list waits for its usage. A server answers late while it waits for a node that is cut off.
+const USAGE_PATIENCE: Duration = Duration::from_millis(500);
+
+/// The position of the columns of CPU and memory in each list.
+const USAGE_COLUMN: usize = 4;
 
 /// One of the lists.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,9 +53,21 @@ pub(super) enum Object {
 impl View {
     pub(super) const fn heading(&self) -> &'static [&'static str] {
         match self {
-            Self::Jobs => &["Job", "Namespace", "Health", "Running", "Restarts", "Cause"],
-            Self::Allocations(_) => &["ID", "Name", "Status", "Version", "Node", "Restarts", "Changed"],
-            Self::Nodes => &["Node", "Status", "Datacenter", "Pool", "Allocations", "MHz reserved", "Memory reserved"],
+            Self::Jobs => &["Job", "Namespace", "Health", "Running", "MHz", "Memory", "Restarts", "Cause"],
+            Self::Allocations(_) => {
+                &["ID", "Name", "Status", "Version", "MHz", "Memory", "Node", "Restarts", "Changed"]
+            }
+            Self::Nodes => &[
+                "Node",
+                "Status",
+                "Datacenter",
+                "Pool",
+                "MHz",
+                "Memory",
+                "MHz reserved",
+                "Memory reserved",
+                "Allocations",
+            ],
         }
     }
 
@@ -59,7 +80,7 @@ impl View {
             params: params.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
             ..QueryOptions::default()
         };
-        Ok(match self {
+        let mut rows: Vec<Row> = match self {
             Self::Jobs => {
                 let (jobs, _) = client.job_statuses(&options(&[("counts", "true"), ("sort", "health")])).await?;
                 jobs.into_iter().map(job).collect()
@@ -81,7 +102,32 @@ impl View {
                     client.overview(&QueryOptions { per_page: 0, ..options(&[("problems", "false")]) }).await?;
                 overview.nodes.unwrap_or_default().into_iter().map(node).collect()
             }
-        })
+        };
+        self.add_usage(client, &QueryOptions { namespace, ..QueryOptions::default() }, &mut rows).await;
+        Ok(rows)
+    }
+
+    /// A list is shown without figures if they are late, or if the agent is too old to have them.
+    async fn add_usage(&self, client: &Client, options: &QueryOptions, rows: &mut [Row]) {
+        let read = async {
+            match self {
+                Self::Jobs => client.usage_of_jobs(options).await,
+                Self::Allocations(_) => {
+                    let ids: Vec<_> = rows.iter().map(|row| row.id.as_str()).collect();
+                    client.usage_of_allocations(&ids, options).await
+                }
+                Self::Nodes => client.usage_of_nodes(options).await,
+            }
+        };
+        let usage = tokio::time::timeout(USAGE_PATIENCE, read).await.ok().and_then(Result::ok).unwrap_or_default();
+        let usage: HashMap<_, _> = usage.iter().map(|used| ((&used.namespace, &used.id), used)).collect();
+        for row in rows {
+            let cells = match usage.get(&(&row.namespace, &row.id)) {
+                Some(used) => [used.cpu.to_string(), mebibytes(used.memory_mb)],
+                None => ["-", "-"].map(str::to_owned),
+            };
+            row.cells.splice(USAGE_COLUMN..USAGE_COLUMN, cells);
+        }
     }
 }
 
@@ -134,9 +180,9 @@ fn node(node: NodeOverview) -> Row {
         state.clone(),
         node.datacenter,
         node.node_pool,
-        node.allocations.to_string(),
         format!("{}/{}", node.reserved_cpu, node.cpu),
         format!("{}/{}", mebibytes(node.reserved_memory_mb), mebibytes(node.memory_mb)),
+        node.allocations.to_string(),
     ];
     Row { object: Object::Node, id: node.id, name: node.name, namespace: String::new(), state, cells }
 }
