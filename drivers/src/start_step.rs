@@ -28,11 +28,29 @@ pub async fn start_step<T: Send + 'static>(step: impl FnOnce() -> T + Send + 'st
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Barrier};
+    use std::sync::{Arc, Barrier, mpsc};
+    use std::task::{Context, Waker};
 
+    use tokio::sync::RwLock;
     use tokio::task::JoinSet;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_burst_of_steps_gets_a_limited_number_of_threads() {
+        let (gate, (sender, ran)) = (Arc::new(RwLock::new(())), mpsc::channel());
+        let closed = gate.write().await;
+        let mut steps = Vec::new();
+        for _ in 0..CONCURRENT_STEPS + 4 {
+            let (gate, sender) = (Arc::clone(&gate), sender.clone());
+            let mut step = Box::pin(start_step(move || sender.send(*gate.blocking_read())));
+            assert!(step.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+            steps.push(step);
+        }
+        // Only steps that have a thread outlive their futures.
+        drop((steps, sender, closed));
+        assert!((1..=CONCURRENT_STEPS).contains(&ran.iter().count()));
+    }
 
     #[tokio::test]
     async fn steps_that_hang_do_not_hold_up_others() {
