@@ -34,7 +34,8 @@ impl LogMonitor for OneLine {
     }
 }
 
-fn named(name: &'static str, agent: Agent) -> Router {
+fn named(name: &'static str, mut agent: Agent) -> Router {
+    agent.info.config = serde_json::json!({ "NodeName": name });
     orch_http::router(Agent { log: Some(Arc::new(FakeLog(name))), ..agent })
 }
 
@@ -97,6 +98,12 @@ async fn every_agent_reaches_the_log_of_every_other_and_the_metadata_of_nodes() 
         (&leader, of_node.as_str(), "client"),
     ] {
         assert_eq!(first_chunk(asked, &format!("plain=true&{query}")).await, format!("{expected} info false\n"));
+    }
+    for (asked, server, expected) in
+        [(&client, "leader", "leader"), (&client, "two", "follower"), (&follower, "", "follower")]
+    {
+        let described = get(asked, &format!("/v1/agent/self?server_id={server}")).await.json();
+        assert_eq!(described["config"]["NodeName"], expected);
     }
     let body = format!(r#"{{"NodeID":"{id}", "Meta":{{"a":"1", "b":null}}}}"#);
     let applied = put(&leader, "/v1/client/metadata", &body).await.json();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::StatusCode;
-use orch_model::job::Template;
+use orch_model::job::{Task, Template};
 use orch_model::testing;
 use serde_json::{Value, json};
 
@@ -35,6 +35,17 @@ async fn tasks_that_name_a_variable_come_before_those_that_own_it() {
     let found = get(&router(Some(cluster()), None), USE).await.json();
     assert_eq!(tasks(&found), json!([["web", true, true], ["db", false, true]]));
     assert_eq!(found["Policies"], Value::Null);
+}
+
+#[tokio::test]
+async fn tasks_beyond_the_first_100_are_only_counted() {
+    let servers = Servers::new();
+    let mut job = testing::job("db", 1);
+    let task = job.task_groups[0].tasks[0].clone();
+    job.task_groups[0].tasks = (0..103).map(|number| Task { name: format!("t{number}"), ..task.clone() }).collect();
+    servers.register(job, 1000);
+    let found = get(&router(Some(servers), None), USE).await.json();
+    assert_eq!((found["Tasks"].as_array().map(Vec::len), &found["MoreTasks"]), (Some(100), &json!(3)));
 }
 
 #[tokio::test]
