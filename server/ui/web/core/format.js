@@ -1,14 +1,13 @@
 // Numbers and times as text.
 
-// Made once: `toLocaleString` and `localeCompare` with options build such an object at each call.
-const NUMBERS = new Intl.NumberFormat("en-US", { maximumFractionDigits: 1 });
-const NAMES = new Intl.Collator("en", { numeric: true });
+/** @param {number} value Not through `Intl`, whose first use loads locale data and delays the first page. */
+export const number = (value) => String(Math.round(value * 10) / 10).replace(/\B(?=(\d{3})+\b)/g, ",");
 
-/** @param {number} value */
-export const number = (value) => NUMBERS.format(value);
+/** @type {Intl.Collator | undefined} Made once: `localeCompare` with options builds one at each call. */
+let collator;
 
 /** @type {(a: string, b: string) => number} Sorts `web-2` before `web-10`. */
-export const compareNames = (a, b) => NAMES.compare(a, b);
+export const compareNames = (a, b) => (collator ??= new Intl.Collator("en", { numeric: true })).compare(a, b);
 
 /** @type {(amount: number, noun: string, plural?: string) => string} */
 export const count = (amount, noun, plural = `${noun}s`) => `${number(amount)} ${amount === 1 ? noun : plural}`;

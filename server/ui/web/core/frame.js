@@ -6,13 +6,18 @@ import { duration } from "./format.js";
 import { DESTINATIONS, isPaletteOpen, showKeys } from "./keys.js";
 import { Icon, Notice, State, now } from "./parts.js";
 import { hasLeader, useRead } from "./read.js";
-import { lostAt, token } from "./session.js";
+import { isTokenKnown, lostAt, token } from "./session.js";
 
 /** @import {Read} from "./read.js" */
+
+const LOGO = new URL("../icon.svg", import.meta.url).href;
 
 /** `light`, `dark`, or empty for the system's choice. */
 export const theme = preference("theme", "");
 effect(() => void (document.documentElement.style.colorScheme = theme.value));
+
+/** @param {string} route The frame's reads wait for the token of other tabs, which also lets the page's own go first. */
+const afterToken = (route) => (isTokenKnown.value ? route : null);
 
 function Navigation() {
   const here = address.value.parts[0] ?? "";
@@ -27,7 +32,7 @@ function Navigation() {
 
 function NamespaceChoice() {
   /** @type {Read<{Name: string}[]>} */
-  const read = useRead("/namespaces", { watch: ["Namespace"] });
+  const read = useRead(afterToken("/namespaces"), { watch: ["Namespace"] });
   const names = new Set(["*", ...(read.data ?? []).map((it) => it.Name), namespace()]);
   return html`<select aria-label="Namespace" value=${namespace()} onChange=${(/** @type {any} */ event) => chooseNamespace(event.target.value)}>
     ${[...names].map((name) => html`<option value=${name}>${name === "*" ? "All namespaces" : name}</option>`)}
@@ -36,7 +41,7 @@ function NamespaceChoice() {
 
 function Account() {
   /** @type {Read<{AccessorID: string, Name: string}>} */
-  const { data, error } = useRead("/acl/token/self");
+  const { data, error } = useRead(afterToken("/acl/token/self"));
   if (data?.AccessorID === "acls-disabled" || error?.status === 400 || !(data || error)) return null;
   const name = token.value && data ? data.Name || "Your token" : "Sign in";
   return html`<a class="button account" href=${link(["settings", "tokens"])}><${Icon} name="access" /><span>${name}</span></a>`;
@@ -44,7 +49,7 @@ function Account() {
 
 function Outage() {
   // Nothing announces that the leader is gone: without one, there are no events.
-  useRead("/namespace/default", { every: 5000 });
+  useRead(afterToken("/namespace/default"), { every: 5000 });
   if (lostAt.value) {
     const age = duration(Math.max(now.value - lostAt.value, 0));
     return html`<${Notice} tone="warn" title="No connection to the agent"><p>What you see is ${age} old. The page keeps trying.</p><//>`;
@@ -74,7 +79,7 @@ export function Frame({ children }) {
       <button type="button" class="icon-button menu" aria-label="Menu" aria-expanded=${isMenuOpen} onClick=${() => setMenuOpen(!isMenuOpen)}>
         <${Icon} name="menu" />
       </button>
-      <a class="brand" href=${link([])}><img src=${new URL("../icon.svg", import.meta.url)} alt="" width="24" height="24" /><span>orch</span></a>
+      <a class="brand" href=${link([])}><img src=${LOGO} alt="" width="24" height="24" /><span>orch</span></a>
       ${text && html`<span class="label" style=${{ backgroundColor: background, color }}>${text}</span>`}
       <button type="button" class="find" aria-label="Find anything Ctrl K" onClick=${() => (isPaletteOpen.value = true)}>
         <${Icon} name="search" /><span>Find anything </span><kbd>Ctrl K</kbd>

@@ -1,6 +1,6 @@
 // Data that stays current: read once, and again after each change that concerns it.
-import { signal, useEffect, useState } from "../lib/core.js";
-import { ApiError, apiUrl, json, request } from "./api.js";
+import { signal, useLayoutEffect, useState } from "../lib/core.js";
+import { ApiError, apiUrl, request } from "./api.js";
 import { listeners, token } from "./session.js";
 
 /** @import {Params} from "./address.js" */
@@ -50,18 +50,25 @@ export function useRead(route, { params = {}, watch = [], every, keep = false } 
   const secret = token.value;
   const [state, setState] = useState(/** @type {Partial<Read<T>> & {url?: string, secret?: string}} */ ({}));
 
-  useEffect(() => {
+  // Unlike `useEffect`, this sends the request before the browser lays out and paints the page.
+  useLayoutEffect(() => {
     if (route === null) return;
     const ended = new AbortController();
-    let [isReading, isOutdated] = [false, false];
+    let [isReading, isOutdated, isRefused] = [false, false, false];
+    /** @type {string | undefined} */
+    let lastContent;
     const reload = async () => {
       isOutdated = true;
       if (isReading || document.hidden) return;
       isReading = true;
       while (isOutdated && !ended.signal.aborted) {
         isOutdated = false;
-        const answer = await read(route, params, ended.signal);
+        const { content, ...answer } = await read(route, params, ended.signal);
         if (ended.signal.aborted) return;
+        // An equal answer is not rendered again, unless it is polled: charts add a point for each.
+        if (content && content === lastContent && !every) continue;
+        lastContent = content;
+        isRefused = answer.error?.status === 403;
         cache.delete(url);
         if (answer.headers) cache.set(url, { data: answer.data, headers: answer.headers });
         if (cache.size > CACHED_ANSWERS) cache.delete(cache.keys().next().value ?? "");
@@ -75,7 +82,8 @@ export function useRead(route, { params = {}, watch = [], every, keep = false } 
       if (!changes || changes.some((change) => watch.some((watched) => matches(watched, change)))) void reload();
     };
     listeners.add(listener);
-    const timer = every && setInterval(reload, every);
+    // A refused read is not polled, because each attempt is a line in the audit log.
+    const timer = every && setInterval(() => isRefused || reload(), every);
     void reload();
     return () => {
       ended.abort();
@@ -93,15 +101,16 @@ export function useRead(route, { params = {}, watch = [], every, keep = false } 
  * @param {string} route
  * @param {Params} params
  * @param {AbortSignal} ended
- * @returns {Promise<{data?: any, headers?: Headers, error?: ApiError}>}
+ * @returns {Promise<{data?: any, headers?: Headers, content?: string, error?: ApiError}>} `content` is all that a page can show of it.
  */
 async function read(route, params, ended) {
   try {
     // A stale read comes from the state that sent the event, and works without a leader.
     const response = await request(route, { params: { stale: true, ...params }, signal: ended });
-    const leader = response.headers.get("X-Nomad-KnownLeader");
+    const [text, { headers }] = [(await response.text()) || "null", response];
+    const leader = headers.get("X-Nomad-KnownLeader");
     if (leader) hasLeader.value = leader === "true";
-    return { data: await json(response), headers: response.headers };
+    return { data: JSON.parse(text), headers, content: [headers.get("X-Nomad-NextToken"), headers.get("X-Orch-Total"), text].join() };
   } catch (error) {
     return { error: error instanceof ApiError ? error : new ApiError(0, "The answer of the agent broke off") };
   }
