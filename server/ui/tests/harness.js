@@ -101,7 +101,7 @@ export function browse(name, body, options) {
 }
 
 /**
- * Checks the page as it is: axe finds nothing in light and dark, and at 390 px nothing sticks out.
+ * Checks the page as it is: axe finds nothing in light and dark, and at 390 px nothing sticks out or is cut off.
  * With UI_SCREENSHOTS, the three views are saved in that directory.
  * @param {Page} page
  * @param {string} name
@@ -125,5 +125,7 @@ export async function inspect(page, name) {
   await page.setViewportSize({ width: 390, height: 780 });
   await page.waitForFunction(() => document.documentElement.scrollWidth <= innerWidth && innerWidth === 390);
   await save("-narrow");
+  const cut = await page.locator(".table, .tabs").evaluateAll((all) => all.filter((it) => it.scrollWidth > it.clientWidth).map((it) => it.ariaLabel));
+  assert.deepEqual(cut, [], `${name}, narrow`);
   await page.setViewportSize(size);
 }

@@ -27,10 +27,13 @@ import { useRead } from "./read.js";
  * @property {Column<T>[]} columns
  * @property {(row: T) => string} rowKey
  * @property {(row: T) => string} [rowName] For the labels of tick boxes; default: the key.
+ * @property {(row: T) => unknown} [rowInputs] All that a row's cells show. While its JSON stays the same, the row is not rendered again.
  * @property {{label: string, run: (rows: T[]) => unknown}[]} [bulk] What can be done to ticked rows.
  */
 
 const PAGE_ROWS = 50;
+/** Tables with this many columns have less padding. */
+const DENSE_COLUMNS = 10;
 
 /**
  * `rows` in the order in which they were last shown, while `isHeld`. New rows wait.
@@ -62,29 +65,36 @@ function Heading({ column, defaultSort }) {
  * @template T
  * @param {TableProps<T> & {rows: T[], defaultSort?: string}} props
  */
-export function Table({ label, columns, rows, rowKey, rowName = rowKey, bulk = [], defaultSort }) {
+export function Table({ label, columns, rows, rowKey, rowName = rowKey, rowInputs, bulk = [], defaultSort }) {
   const [hasPointer, setPointer] = useState(false);
   const [hasFocus, setFocus] = useState(false);
   const [ticked, setTicked] = useState(/** @type {string[]} */ ([]));
   const shown = useSteadyOrder(rows, rowKey, (hasPointer || hasFocus) && !hasNotes());
   const chosen = shown.filter((row) => ticked.includes(rowKey(row)));
   const canTick = bulk.length > 0 && !settings.readOnly;
-  /** @type {(name: string, isOn: boolean, next: string[]) => Children} */
+  /** @type {(name: string, isOn: boolean, next: (ticked: string[]) => string[]) => Children} */
   const box = (name, isOn, next) => html`<input type="checkbox" aria-label="Select ${name}" checked=${isOn} onChange=${() => setTicked(next)} />`;
+  // Preact skips an element that is the same object as in the last render.
+  const rendered = useRef(/** @type {Map<string, Children>} */ (new Map()));
+  const earlier = rendered.current;
+  rendered.current = new Map();
   /** @param {T} row */
   const line = (row) => {
     const key = rowKey(row);
     const isTicked = ticked.includes(key);
-    return html`<tr key=${key}>
-      ${canTick && html`<td class="tick">${box(rowName(row), isTicked, isTicked ? ticked.filter((it) => it !== key) : [...ticked, key])}</td>`}
-      ${columns.map((column) => html`<td class=${column.kind}>${column.cell(row)}</td>`)}
+    const inputs = rowInputs && JSON.stringify([key, isTicked, rowInputs(row)]);
+    const element = (inputs && earlier.get(inputs)) ?? html`<tr key=${key}>
+      ${canTick && html`<td class="tick">${box(rowName(row), isTicked, (all) => (isTicked ? all.filter((it) => it !== key) : [...all, key]))}</td>`}
+      ${columns.map((column) => html`<td class=${column.kind} data-title=${column.title}>${column.cell(row)}</td>`)}
     </tr>`;
+    if (inputs) rendered.current.set(inputs, element);
+    return element;
   };
   const areAllTicked = chosen.length === shown.length;
   return html`<div class="table card" tabindex="0" role="group" aria-label=${label}>
-      <table aria-label=${label}>
+      <table aria-label=${label} class=${columns.length + Number(canTick) >= DENSE_COLUMNS ? "dense" : undefined}>
         <thead><tr>
-          ${canTick && html`<th class="tick">${box("all", areAllTicked, areAllTicked ? [] : shown.map(rowKey))}</th>`}
+          ${canTick && html`<th class="tick">${box("all", areAllTicked, () => (areAllTicked ? [] : shown.map(rowKey)))}</th>`}
           ${columns.map((column) => html`<${Heading} column=${column} defaultSort=${defaultSort} />`)}
         </tr></thead>
         <tbody onPointerMove=${() => setPointer(true)} onPointerLeave=${() => setPointer(false)}

@@ -37,9 +37,9 @@ function running({ Counts: { Running }, Wanted, Health }) {
 }
 
 /** @param {JobStatus} job The cause of its trouble, else what it runs. */
-function details({ Cause, Health, Images }) {
+function details({ Cause, Health, Images, Type }) {
   const isTroubled = ["warn", "bad", "busy"].includes(toneOf(Health));
-  const images = (Images ?? []).join(", ");
+  const images = Images?.join(", ") || `${Type} job`;
   return Cause && isTroubled ? Cause : html`<span class="muted one-line" title=${images}>${images}</span>`;
 }
 
@@ -77,7 +77,8 @@ const COLUMNS = [
 /** @param {import("../core/list.js").TableProps<JobStatus> & {rows: JobStatus[]}} props */
 function JobTable({ columns, ...table }) {
   const usageOf = useUsage("job", table.rows);
-  return html`<${Table} ...${table} columns=${columns.toSpliced(4, 0, ...usageColumns(usageOf, { canSort: true }))} />`;
+  return html`<${Table} ...${table} columns=${columns.toSpliced(4, 0, ...usageColumns(usageOf, { canSort: true }))}
+    rowInputs=${(/** @type {JobStatus} */ job) => [job, usageOf(job)]} />`;
 }
 
 /**
