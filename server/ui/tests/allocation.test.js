@@ -228,6 +228,25 @@ browse("ticked allocations are restarted, and a stopped one leads to its replace
   await see(page, "Previous allocation");
 });
 
+browse("pages say so if nodes do not answer", async (page) => {
+  const lines = [12, 2, 3, 4].map((number) => JSON.stringify({ Error: `node n${number} does not answer: connection reset` }));
+  await page.route("**/v1/orch/job-logs?*", (route) => route.fulfill({ body: `${lines.join("\n")}\n{}\n` }));
+  await page.goto("logs/shop@default");
+  await see(page, "4 nodes do not answer: n2, n3, n4 and 1 more.");
+  assert(await page.getByText("connection reset").first().isHidden());
+  await page.getByText("What the agent says").click();
+  await see(page, "node n12 does not answer: connection reset");
+
+  const [{ ID }] = (await api("/job/shop/allocations")).filter((/** @type {AllocationStub} */ it) => it.ClientStatus === "running");
+  await page.route("**/stats?*", (route) => route.fulfill({ status: 500, body: "no path to the node" }));
+  await page.goto(`allocations/${ID}`);
+  await see(page, "CPU and memory are not known");
+  assert.equal(await page.getByRole("figure").count(), 0);
+  await page.route("**/v1/client/fs/**", (route) => route.fulfill({ status: 404, body: "No path to node" }));
+  await page.getByRole("link", { name: "Files" }).first().click();
+  await see(page, "The node does not answer");
+});
+
 browse("a failed allocation says why, and its log outlives it", async (page) => {
   const [{ ID }] = await allocations("crash", "failed", 1);
   await page.goto(`allocations/${ID}`);

@@ -63,7 +63,9 @@ export function Time({ at }) {
   if (!ms) return html`<span class="muted">–</span>`;
   const age = Math.max(now.value, Date.now()) - ms;
   const text = Math.abs(age) < 2000 ? "now" : age > 0 ? `${duration(age)} ago` : `in ${duration(age)}`;
-  return html`<time datetime=${new Date(ms).toISOString()} title=${new Date(ms).toLocaleString()}>${text}</time>`;
+  // Formatting a local time is slow, and this runs each second for each row.
+  const describe = (/** @type {{target: HTMLElement}} */ event) => (event.target.title = new Date(ms).toLocaleString());
+  return html`<time datetime=${new Date(ms).toISOString()} onPointerEnter=${describe}>${text}</time>`;
 }
 
 /** @param {{text: string, what: string}} props */
@@ -163,6 +165,7 @@ export const Empty = ({ title, children }) => html`<div class="empty card"><stro
 /** @param {{error: unknown, what?: string}} props `what` is the thing that could not be read. */
 export function Failure({ error, what }) {
   const { status, message } = /** @type {{status?: number, message: string}} */ (error);
+  if (message === "No path to node") return html`<div role="alert"><${Notice} tone="warn" title="The node does not answer" /></div>`;
   if (status === 404 && what) return html`<${Empty} title="Cannot find ${what}"><p>It may have been removed. The agent says: ${message}</p><//>`;
   if (status !== 403 || !/^(Permission denied|ACL token)/.test(message)) return html`<div role="alert"><${Notice} tone="bad" title=${message} /></div>`;
   if (!isTokenKnown.value) return null;

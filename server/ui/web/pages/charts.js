@@ -104,6 +104,6 @@ export function LiveChart({ title, value, limit = 0, limitName = "", format = nu
       <strong>${typeof shown === "number" ? format(shown) : "–"}</strong>
       <span class="muted">${time ? `at ${clock(time)}` : limit > 0 && share}</span>
     </figcaption>
-    <div class="plot" ref=${element} aria-hidden="true" />
+    <div class="plot ${value === undefined && !points.current.length ? "unknown" : ""}" ref=${element} aria-hidden="true" />
   </figure>`;
 }

@@ -118,7 +118,7 @@ export function Overview({ alloc, task }) {
   return html`<${Cause} alloc=${alloc} />
     <${Details} alloc=${alloc} task=${task && tasks[0]} />
     ${stats.error && html`<${Notice} tone="warn" title="CPU and memory are not known"><p>${stats.error.message}</p><//>`}
-    ${running.length > 0 && html`<div class="columns usage">
+    ${running.length > 0 && (stats.data || !stats.error) && html`<div class="columns usage">
       <${LiveChart} title="CPU" value=${usage?.ResourceUsage.CpuStats.TotalTicks} limit=${reserved.cpu} limitName="reserved" format=${megahertz}
         at=${usage} />
       <${LiveChart} title="Memory" value=${usage && memoryOf(usage)} limit=${reserved.memory} limitName="reserved" format=${bytes} at=${usage} />

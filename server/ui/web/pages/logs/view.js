@@ -1,6 +1,6 @@
 // The log of a job, an allocation or a task, with its controls.
 import { param, preference, setParams } from "../../core/address.js";
-import { count, number, short } from "../../core/format.js";
+import { compareNames, count, number, short } from "../../core/format.js";
 import { Failure, loadStyle, Notice, State } from "../../core/parts.js";
 import { token } from "../../core/session.js";
 import { html, useEffect, useMemo, useState } from "../../lib/core.js";
@@ -15,7 +15,7 @@ await loadStyle(new URL("logs.css", import.meta.url));
 
 const wrapping = preference("wrap", "true");
 const MAX_CHOICES = 200;
-const MAX_REASONS = 3;
+const MAX_NAMED_NODES = 3;
 /** @type {Record<string, import("../../core/parts.js").Tone>} */
 const TONES = { loading: "busy", live: "good", disconnected: "warn" };
 
@@ -25,10 +25,16 @@ const asText = ({ time, alloc, task, stream, text }) =>
 
 /** @param {{missing: Map<string, string>}} props */
 function Missing({ missing }) {
-  const reasons = [...new Set(missing.values())];
-  return reasons.length > 0 && html`<${Notice} tone="warn" title="Some output is missing">
-    ${reasons.slice(0, MAX_REASONS).map((reason) => html`<p>${reason}</p>`)}
-    ${reasons.length > MAX_REASONS && html`<p class="muted">And ${count(reasons.length - MAX_REASONS, "other reason")}.</p>`}
+  const all = [...new Set(missing.values())];
+  const silent = all.flatMap((it) => /^node (.+?) (?:does not answer|is down)/.exec(it)?.[1] ?? []).sort(compareNames);
+  const more = silent.length > MAX_NAMED_NODES ? ` and ${number(silent.length - MAX_NAMED_NODES)} more` : "";
+  const summary = `${count(silent.length, "node does", "nodes do")} not answer: ${silent.slice(0, MAX_NAMED_NODES).join(", ")}${more}.`;
+  return all.length > 0 && html`<${Notice} tone="warn" title="Some output is missing">
+    ${silent.length > 0 && html`<p>${summary}</p>`}
+    <details open=${all.length > silent.length}>
+      <summary class="muted">What the agent says</summary>
+      <div class="log-reasons" tabindex="0">${all.map((reason) => html`<p>${reason}</p>`)}</div>
+    </details>
   <//>`;
 }
 
