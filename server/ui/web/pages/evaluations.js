@@ -8,18 +8,12 @@ import { useRead } from "../core/read.js";
 import { html } from "../lib/core.js";
 import { AllocationList } from "./allocation/list.js";
 import { byId, jobOf, namespaceTag } from "./cluster/parts.js";
+import { resultOf } from "./job/evaluation_result.js";
 
 /** @import {Column} from "../core/list.js" */
 /** @import {Counts, Evaluation, PlacementFailure} from "./cluster/types.js" */
 
 const STATUSES = ["pending", "blocked", "complete", "failed", "canceled"];
-
-/** @param {Evaluation} it */
-function result({ FailedTGAllocs, StatusDescription }) {
-  const groups = Object.keys(FailedTGAllocs ?? {});
-  if (groups.length) return html`<span class="toned warn">Could not place ${groups.join(", ")}</span>`;
-  return html`<span class="muted" title=${StatusDescription}>${StatusDescription}</span>`;
-}
 
 /** @param {Evaluation} it From its creation to its end, with the time that it waited. */
 function took({ Status, CreateTime, ModifyTime }) {
@@ -33,7 +27,7 @@ const COLUMNS = [
   { title: "Job", cell: (it) => html`${jobOf(it)} ${namespaceTag(it.Namespace)}` },
   { title: "Trigger", cell: (it) => it.TriggeredBy },
   { title: "Status", cell: (it) => html`<${State} of=${it.Status} />` },
-  { title: "Result", kind: "wide", cell: result },
+  { title: "Result", kind: "wide", cell: resultOf },
   { title: "Took", kind: "number minor", cell: took },
   { title: "Created", kind: "minor", cell: (it) => html`<${Time} at=${it.CreateTime} />` },
 ];

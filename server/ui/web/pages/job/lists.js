@@ -7,6 +7,7 @@ import { html } from "../../lib/core.js";
 import { AllocationList } from "../allocation/list.js";
 import { TICKED_INSTANCES } from "../services/bulk.js";
 import { route, watching } from "./api.js";
+import { resultOf } from "./evaluation_result.js";
 
 /** @import {Column} from "../../core/list.js" */
 /** @import {Deployment, Evaluation, Instance, Job, Rollout} from "./types.js" */
@@ -67,7 +68,7 @@ const EVALUATIONS = [
   { title: "Evaluation", cell: (it) => html`<${Id} id=${it.ID} href=${link(["evaluations"], { currentEval: it.ID })} />` },
   { title: "Status", cell: (it) => html`<${State} of=${it.Status} />` },
   { title: "Trigger", cell: (it) => it.TriggeredBy },
-  { title: "Result", kind: "wide", cell: (it) => (it.FailedTGAllocs ? `Not placed: ${Object.keys(it.FailedTGAllocs)}` : it.StatusDescription) },
+  { title: "Result", kind: "wide", cell: resultOf },
   { title: "Created", cell: (it) => html`<${Time} at=${it.CreateTime} />` },
 ];
 

@@ -51,7 +51,7 @@ export default function VersionsTab({ job }) {
       },
       { title: "Submitted", cell: (it) => html`<${Time} at=${it.SubmitTime} />${submitter(it)}` },
       { title: "Tag", cell: ({ VersionTag: it }) => it && html`${it.Name} <span class="muted">${it.Description}</span>` },
-      { title: "Changed", kind: "wide muted", cell: (it) => [...new Set(changed(Diffs?.[Versions.indexOf(it)]))].join(", ") },
+      { title: "Changed", kind: "wide muted", cell: (it) => [...new Set(changed(Diffs?.[Versions.indexOf(it)]))].join(", ") || (it.Version ? "–" : "First version") },
       {
         title: "Actions",
         kind: "actions",

@@ -1,0 +1,13 @@
+// The result of an evaluation, as a cell of a list.
+import { html } from "../../lib/core.js";
+
+/**
+ * A related evaluation has neither `FailedTGAllocs` nor `QueuedAllocations`.
+ * @param {{Status: string, StatusDescription?: string, BlockedEval?: string, FailedTGAllocs?: object | null, QueuedAllocations?: object}} it
+ */
+export function resultOf({ Status, StatusDescription, BlockedEval, FailedTGAllocs, QueuedAllocations }) {
+  const unplaced = Object.keys(FailedTGAllocs ?? {}).join(", ") || (BlockedEval && "every allocation");
+  if (unplaced) return html`<span class="toned warn">Could not place ${unplaced}</span>`;
+  const text = StatusDescription || (Status === "pending" ? "Waits for its turn" : QueuedAllocations ? "Nothing is left to place" : "–");
+  return html`<span class="muted" title=${text}>${text}</span>`;
+}
