@@ -136,7 +136,7 @@ browse("a job in trouble says why, and is tried again", async (page) => {
   await page.getByRole("region", { name: "Why app is not placed" }).getByRole("link", { name: (await api("/nodes"))[0].Name, exact: true }).waitFor();
   await inspect(page, "job-not-placed");
   await openTab(page, "Evaluations");
-  await page.getByRole("table", { name: "Evaluations" }).getByText("Not placed: app").first().waitFor();
+  await page.getByRole("table", { name: "Evaluations" }).getByText("Could not place app").first().waitFor();
   await openTab(page, "Variables");
   await api("/var/nomad/jobs/huge/app", { body: { Items: { key: "value" } } });
   await page.getByRole("link", { name: "nomad/jobs/huge/app" }).waitFor();
@@ -286,4 +286,30 @@ browse("an example runs as a template, with an action, a periodic job runs now, 
   await confirm(page, "Dispatch");
   const child = await api(`/job/${await page.getByRole("heading", { name: /^convert\/dispatch-/ }).innerText()}`);
   assert.deepEqual([child.Meta, Buffer.from(child.Payload, "base64").toString()], [{ file: "cat.png" }, "grüß"]);
+});
+
+browse("a job with too many allocations for cells counts them by state and version", async (page) => {
+  for (const memory of [16, 17]) await runJob(spec("large", { memory }));
+  await page.route("**/v1/orch/job/large/why?*", async (route) => {
+    const json = await api("/orch/job/large/why");
+    const counts = [[1, "running", 1200], [1, "pending", 50], [0, "running", 750]];
+    Object.assign(json.Groups[0], { Desired: 2000, Counts: counts.map(([JobVersion, ClientStatus, Count]) => ({ JobVersion, ClientStatus, Count })) });
+    await route.fulfill({ json });
+  });
+  await page.goto("jobs/large@default");
+  for (const text of [/^1,200 running$/, /^50 pending$/, /^750 running, version 0$/]) await sees(page, text);
+  assert.equal(await page.locator("a.job-cell").count(), 0);
+  await inspect(page, "job-large");
+  await openTab(page, "Evaluations");
+  await sees(page, "Nothing is left to place");
+  await page.locator("tbody time").first().hover();
+  await page.locator("tbody time[title*=':']").waitFor();
+});
+
+browse("the list of jobs waits for no script that the page does not name", async (page) => {
+  await page.goto("jobs");
+  await page.getByRole("table", { name: "Jobs" }).waitFor();
+  const named = await page.locator("link, script").evaluateAll((all) => all.map((/** @type {any} */ it) => it.href ?? it.src));
+  const loaded = await page.evaluate(() => performance.getEntriesByType("resource").map((it) => it.name));
+  assert.deepEqual(loaded.filter((it) => it.endsWith(".js") && !named.includes(it) && !/(palette|worker)\.js$/.test(it)), []);
 });

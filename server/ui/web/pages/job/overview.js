@@ -141,40 +141,46 @@ export function Overview({ job, why, tab }) {
 }
 
 const MAX_CELLS = 500;
+/** Of a group. Each allocation may have its own, such as one that names its port. */
+const MAX_REASONS = 5;
 /** Tabs hide the pages of groups with these names. */
 const TAB_NAMES = /^(dispatch|allocations|clients|definition|versions|deployments|evaluations|services|variables)(\/|$)/;
 
 /** @type {(task: Task) => string} */
 const program = ({ Config }) => String(Config?.image ?? Config?.module ?? Config?.command ?? "");
 
-/** @type {(it: Allocation, job: Job) => [classes: string, words: string]} */
+/** @type {(it: Pick<Allocation, "ClientStatus" | "JobVersion"> & Partial<Allocation>, job: Job) => [classes: string, words: string]} */
 function look({ ClientStatus, DeploymentStatus, JobVersion }, job) {
   const state = ClientStatus === "running" && DeploymentStatus?.Healthy === false ? "unhealthy" : ClientStatus;
   const [mark, words] = DeploymentStatus?.Canary ? ["canary", ", canary"] : JobVersion < job.Version ? ["old", `, version ${JobVersion}`] : ["", ""];
   return [`${toneOf(state)} ${mark}`, state + words];
 }
 
-/** @param {{job: Job, why: Why, group: Group, allocations?: Allocation[], scaling?: Scale}} props One of the last two. */
-function GroupCard({ job, why, group, allocations, scaling }) {
-  const { Desired = 0, Running = 0, Unplaced = 0, Reasons } = why.Groups?.find((it) => it.Name === group.Name) ?? {};
+/** @param {{job: Job, why: Why, group: Group, allocations?: Allocation[], isLarge: boolean}} props A large job has counts in place of cells. */
+function GroupCard({ job, why, group, allocations, isLarge }) {
+  const { Desired = 0, Running = 0, Unplaced = 0, Counts, Reasons } = why.Groups?.find((it) => it.Name === group.Name) ?? {};
   const own = (allocations ?? []).filter((it) => it.TaskGroup === group.Name).sort(byName);
   /** @type {Map<string, [classes: string, amount: number]>} */
   const legend = new Map();
-  const cells = own.map((it) => {
+  /** @type {(it: Parameters<typeof look>[0], amount: number) => string[]} */
+  const counted = (it, amount) => {
     const [classes, words] = look(it, job);
-    legend.set(words, [classes, (legend.get(words)?.[1] ?? 0) + 1]);
+    legend.set(words, [classes, (legend.get(words)?.[1] ?? 0) + amount]);
+    return [classes, words];
+  };
+  const cells = own.map((it) => {
+    const [classes, words] = counted(it, 1);
     const label = `${it.Name} on ${it.NodeName}: ${words}`;
     // The keyboard reaches allocations through the group's list, and need not pass hundreds of cells.
     return html`<a key=${it.ID} class="job-cell ${classes}" href=${allocationLink(it.ID)} tabindex="-1" title=${label} aria-label=${label} />`;
   });
-  const counts = scaling?.TaskGroups[group.Name];
-  if (counts) legend.set("running", ["good", counts.Running]).set("pending or unknown", ["busy", counts.Placed - counts.Running]);
+  if (isLarge) for (const it of Counts ?? []) counted(it, it.Count);
   if (allocations) cells.push(...Array.from({ length: Unplaced }, () => html`<span class="job-cell warn unplaced" title="Not placed" />`));
   legend.set("not placed", ["warn unplaced", Unplaced]);
   const entries = [...legend].filter(([, [, amount]]) => amount);
   const href = TAB_NAMES.test(group.Name) ? jobLink(job, "allocations") + queryOf({ taskGroup: group.Name }) : jobLink(job, group.Name);
   const isShownAbove = (/** @type {string} */ text) => why.Summary.Text.endsWith(text) || text === why.FailingDeployment?.Text;
-  const others = Reasons?.filter(({ Text }) => !isShownAbove(Text) && !/^\d+ of \d+ allocations? runs?$/.test(Text));
+  const others = (Reasons ?? []).filter(({ Text }) => !isShownAbove(Text) && !/^\d+ of \d+ allocations? runs?$/.test(Text));
   return html`<div class="card padded stack" data-row>
     <div class="job-group">
       <h3><a href=${href}>${group.Name}</a></h3>
@@ -183,11 +189,14 @@ function GroupCard({ job, why, group, allocations, scaling }) {
       ${!job.Stop && !job.ParentID && html`<${Action} small label="Scale ${group.Name}" onClick=${() => scale(job, group)}>Scale<//>`}
     </div>
     ${cells.length > 0 && html`<div class="job-cells">${cells}</div>`}
+    ${isLarge && entries.length > 0 &&
+    html`<div class="job-shares">${entries.map(([, [classes, flexGrow]]) => html`<i class="job-cell ${classes}" style=${{ flexGrow }} />`)}</div>`}
     ${entries.length > 0 &&
     html`<p class="job-legend muted">
       ${entries.map(([words, [classes, amount]]) => html`<span><i class="job-cell ${classes}" />${number(amount)} ${words}</span>`)}
     </p>`}
-    ${others?.map((it) => html`<p>${withShortIds(it.Text)}</p>`)}
+    ${others.slice(0, MAX_REASONS).map((it) => html`<p>${withShortIds(it.Text)}</p>`)}
+    ${others.length > MAX_REASONS && html`<p class="muted">And ${count(others.length - MAX_REASONS, "other reason")}.</p>`}
   </div>`;
 }
 
@@ -199,9 +208,7 @@ function Groups({ job, why, groups }) {
   const filter = job.Stop ? `ClientStatus == "running"` : `DesiredStatus == "run" and NextAllocation == "" and (${current})`;
   /** @type {Read<Allocation[]>} */
   const allocations = useJob(job, isLarge ? null : "/allocations", "Allocation", { filter, task_states: "false", per_page: 2 * MAX_CELLS });
-  /** @type {Read<Scale>} */
-  const scaling = useJob(job, isLarge ? "/scale" : null, "Allocation");
-  const shared = { job, why, allocations: allocations.data, scaling: scaling.data };
+  const shared = { job, why, allocations: allocations.data, isLarge };
   return groups.map((it) => html`<${GroupCard} key=${it.Name} group=${it} ...${shared} />`);
 }
 

@@ -61,6 +61,8 @@ export interface GroupReasons {
   Desired: number;
   Running: number;
   Unplaced: number;
+  /** Older servers do not send it. */
+  Counts?: { JobVersion: number; ClientStatus: string; Count: number }[] | null;
   Reasons: Reason[] | null;
   Excluded: Exclusion[] | null;
   NearMisses: { Change: string; Nodes: number }[] | null;
