@@ -101,6 +101,9 @@ const COLUMNS = [
   },
 ];
 
+/** A single server has no leader to lag behind. */
+const COLUMNS_OF_ONE = COLUMNS.filter((it) => !["Entries behind", "Last contact"].includes(it.title));
+
 /** @type {Column<HeldNode>[]} */
 const HELD = [
   { title: "Node", kind: "wide", cell: (it) => html`<a href=${nodeLink(it.ID)}>${it.Name}</a>` },
@@ -135,8 +138,10 @@ function Quorum({ cluster: { Healthy, FailureTolerance, Servers } }) {
   const subject = !Healthy ? "Not all servers are" : Servers.length === 1 ? "The only server is" : `All ${Servers.length} servers are`;
   const text = FailureTolerance
     ? `The cluster keeps a leader if ${count(FailureTolerance, "more server fails", "more servers fail")}.`
-    : "If one more voter fails, nothing can be changed until it returns. Three healthy servers survive the loss of one.";
-  return html`<${Notice} tone=${!Healthy ? "warn" : FailureTolerance ? "good" : "idle"} title="${subject} healthy"><p>${text}</p><//>`;
+    : Servers.length === 1
+      ? "If it fails, tasks keep running, but nothing can be changed until it returns. Three servers survive the loss of one."
+      : "If one more voter fails, nothing can be changed until it returns. Three healthy servers survive the loss of one.";
+  return html`<${Notice} tone=${Healthy ? "good" : "warn"} title="${subject} healthy"><p>${text}</p><//>`;
 }
 
 /** @param {{name?: string, tab?: string}} props */
@@ -146,7 +151,8 @@ export default function Servers({ name, tab }) {
     return html`<${Page} title="Servers" actions=${html`<button type="button" class="button" onClick=${backUp}>Download a backup</button>`}>
       ${loaded(members, "the servers", () => html`${cluster && html`<${Quorum} cluster=${cluster} />`}
         ${error && html`<${Notice} tone="idle" title="Health and lag are not known"><p>The agent says: ${error.message}</p><//>`}
-        <${Table} label="Servers" columns=${COLUMNS} rows=${servers} rowKey=${(/** @type {Server} */ it) => it.Name} />
+        <${Table} label="Servers" columns=${servers.length > 1 ? COLUMNS : COLUMNS_OF_ONE} rows=${servers}
+          rowKey=${(/** @type {Server} */ it) => it.Name} />
         <${BrakeSection} />`)}
     <//>`;
   }
