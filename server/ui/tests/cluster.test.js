@@ -192,6 +192,8 @@ browse("servers show their leader and log, and give a backup", async (page) => {
   await page.goto("servers");
   await row(page, "leader").getByText("healthy").waitFor();
   await page.getByText("holds no node").waitFor();
+  await page.getByText("If it fails, tasks keep running").waitFor();
+  assert.equal(await page.getByRole("columnheader", { name: "Entries behind" }).count(), 0);
   await inspect(page, "servers");
   await press(page, "Download a backup");
   const [download] = await Promise.all([page.waitForEvent("download"), confirm(page, "Download")]);
@@ -247,4 +249,22 @@ browse("a node shows its use, takes metadata, and is drained after a preview", a
   await press(page, "Add a node");
   await page.getByRole("button", { name: "Create a join token" }).click();
   await page.getByText(/^ORCH_JOIN_TOKEN=orch1\.\S+ orch agent -client .* -servers=\S+:\d+$/).waitFor();
+});
+
+browse("the first page asks for a node if there is none; of many, it counts the full ones and draws boxes that open them", async (page) => {
+  const overview = await api("/orch/overview");
+  let nodes = 0;
+  await page.route("**/v1/orch/overview?*", (route) => {
+    const Nodes = Array.from({ length: nodes }, (_, index) => ({ ...overview.Nodes[0], ID: `id-${index}`, Name: `node-${index}` }));
+    const Problems = Nodes.slice(0, 40).map(({ ID, Name }) => ({ Kind: "node", ID, Name, State: "full" }));
+    return route.fulfill({ json: { ...overview, Nodes, Problems } });
+  });
+  await page.goto("");
+  await page.locator(".page-head + *").getByRole("link", { name: "Add a node" }).waitFor();
+  nodes = 100;
+  await page.reload();
+  const boxes = page.getByRole("img", { name: /^100 nodes/ }).and(page.locator("[height]"));
+  await page.getByRole("region", { name: "What needs you" }).getByRole("listitem").getByRole("link", { name: "40 nodes" }).waitFor();
+  await boxes.click({ position: { x: 75, y: 40 } });
+  await page.waitForURL("**/clients/id-1");
 });

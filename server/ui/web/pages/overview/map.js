@@ -1,5 +1,5 @@
 // The map: nodes by pool and datacenter, filled by what is reserved and used on them.
-import { allocationLink, link, namespace, navigate, nodeLink } from "../../core/address.js";
+import { allocationLink, namespace, navigate, nodeLink } from "../../core/address.js";
 import { compareNames, count, mebibytes, megahertz, number } from "../../core/format.js";
 import { theme } from "../../core/frame.js";
 import { FilterLine, searchText } from "../../core/list.js";
@@ -14,7 +14,8 @@ import { html, useEffect, useRef } from "../../lib/core.js";
 const MAX_CARDS = 60;
 /** More allocations on a node are only counted. */
 const MAX_TILES = 120;
-const BOX = { width: 22, height: 22, gap: 3 };
+/** In pixels. Boxes grow until all together are `mapHeight` high, and name their number of allocations from the size `counted`. */
+const BOX = { min: 20, counted: 28, max: 64, gap: 4, mapHeight: 280 };
 
 /** @param {NodeRow} node */
 const stateOf = (node) => (node.Status !== "ready" ? node.Status : node.Draining ? "draining" : node.Eligible ? "ready" : "ineligible");
@@ -42,13 +43,22 @@ function NodeCard({ node, used, toneOfTile }) {
   </li>`;
 }
 
-/** @param {HTMLCanvasElement} canvas */
-const columnsOf = (canvas) => Math.max(Math.floor((canvas.clientWidth + BOX.gap) / (BOX.width + BOX.gap)), 1);
+/**
+ * The columns of boxes that fill the width of `canvas`, and the distance from one box to the next.
+ * @type {(canvas: HTMLCanvasElement, total: number) => [columns: number, step: number]}
+ */
+function gridOf({ clientWidth: width }, total) {
+  const wanted = Math.min(Math.max(Math.sqrt((width * BOX.mapHeight) / total), BOX.min), BOX.max);
+  const columns = Math.max(Math.floor(width / wanted), 1);
+  return [columns, (width + BOX.gap) / columns];
+}
 
-/** @type {(canvas: HTMLCanvasElement, nodes: NodeRow[], usageOf: UsageOf) => void} */
-function draw(canvas, nodes, usageOf) {
-  const columns = columnsOf(canvas);
-  const height = Math.ceil(nodes.length / columns) * (BOX.height + BOX.gap) - BOX.gap;
+/** @typedef {{nodes: NodeRow[], total: number, usageOf: UsageOf}} Boxes `total` counts the nodes of all groups, whose boxes have one size. */
+
+/** @type {(canvas: HTMLCanvasElement, boxes: Boxes) => void} */
+function draw(canvas, { nodes, total, usageOf }) {
+  const [columns, step] = gridOf(canvas, total);
+  const [size, height] = [Math.round(step - BOX.gap), Math.ceil(Math.ceil(nodes.length / columns) * step - BOX.gap)];
   canvas.style.height = `${height}px`;
   [canvas.width, canvas.height] = [canvas.clientWidth * devicePixelRatio, height * devicePixelRatio];
   const pen = canvas.getContext("2d");
@@ -56,33 +66,35 @@ function draw(canvas, nodes, usageOf) {
   pen.scale(devicePixelRatio, devicePixelRatio);
   // A canvas does not know `light-dark()`, so an element resolves the colours.
   const resolve = (/** @type {string} */ name) => ((canvas.style.color = `var(--${name})`), getComputedStyle(canvas).color);
-  const colours = Object.fromEntries(["line", "accent", "busy", "warn", "bad", "surface"].map((name) => [name, resolve(name)]));
-  Object.assign(pen, { font: "bold 13px sans-serif", textAlign: "center", textBaseline: "middle" });
+  const colours = Object.fromEntries(["raised", "accent", "busy", "warn", "bad", "surface", "text"].map((name) => [name, resolve(name)]));
+  Object.assign(pen, { font: `12px ${getComputedStyle(canvas).fontFamily}`, textAlign: "center", textBaseline: "middle" });
   for (const [index, node] of nodes.entries()) {
-    const [x, y] = [(index % columns) * (BOX.width + BOX.gap), Math.floor(index / columns) * (BOX.height + BOX.gap)];
-    const tone = toneOf(stateOf(node));
-    pen.fillStyle = colours[tone] ?? colours.line ?? "";
-    pen.fillRect(x, y, BOX.width, BOX.height);
-    if (tone === "good") {
-      const used = usageOf(node);
-      pen.fillStyle = colours.accent ?? "";
-      for (const [alpha, cpu = 0, memory = 0] of [[0.35, node.ReservedCPU, node.ReservedMemoryMB], [1, used?.CPU, used?.MemoryMB]]) {
-        const filled = BOX.height * Math.min(Math.max(cpu / (node.CPU || 1), memory / (node.MemoryMB || 1)), 1);
-        pen.globalAlpha = alpha ?? 1;
-        pen.fillRect(x, y + BOX.height - filled, BOX.width, filled);
-      }
-    } else {
-      pen.fillStyle = colours.surface ?? "";
-      pen.fillText(tone === "bad" ? "×" : tone === "busy" ? "↓" : "!", x + BOX.width / 2, y + BOX.height / 2 + 1);
-    }
+    const [x, y] = [Math.round((index % columns) * step), Math.round(Math.floor(index / columns) * step)];
+    const [tone, used] = [toneOf(stateOf(node)), usageOf(node)];
+    /** @type {(colour: string, share: number, alpha?: number) => void} From the bottom. */
+    const fill = (colour, share, alpha = 1) => {
+      Object.assign(pen, { fillStyle: colours[colour] ?? colours.raised, globalAlpha: alpha });
+      pen.beginPath();
+      pen.roundRect(x, y + size * (1 - share), size, size * share, share > 0.9 ? 4 : [0, 0, 4, 4]);
+      pen.fill();
+    };
+    const shareOf = (cpu = 0, memory = 0) => Math.min(Math.max(cpu / (node.CPU || 1), memory / (node.MemoryMB || 1)), 1);
+    const solid = tone === "good" ? shareOf(used?.CPU, used?.MemoryMB) : 1;
+    fill("raised", 1);
+    fill("accent", shareOf(node.ReservedCPU, node.ReservedMemoryMB), 0.35);
+    fill(tone === "good" ? "accent" : tone, solid);
+    const sign = { good: "", idle: "!", warn: "!", bad: "×", busy: "↓" }[tone];
+    pen.fillStyle = colours[solid > 0.5 ? "surface" : "text"] ?? "";
+    pen.fillText(size < BOX.counted ? sign : `${sign} ${node.Allocations}`.trim(), x + size / 2, y + size / 2 + 1);
   }
 }
 
-/** @param {{nodes: NodeRow[], usageOf: UsageOf}} props */
-function NodeBoxes({ nodes, usageOf }) {
+/** @param {Boxes} props */
+function NodeBoxes(props) {
+  const { nodes, total } = props;
   const element = useRef(/** @type {HTMLCanvasElement | null} */ (null));
   useEffect(() => {
-    const redraw = () => element.current && draw(element.current, nodes, usageOf);
+    const redraw = () => element.current && draw(element.current, props);
     const ended = new AbortController();
     addEventListener("resize", redraw, { signal: ended.signal });
     matchMedia("(prefers-color-scheme: dark)").addEventListener("change", redraw, { signal: ended.signal });
@@ -90,9 +102,9 @@ function NodeBoxes({ nodes, usageOf }) {
     return () => ended.abort();
   }, [nodes, theme.value]);
   /** @param {MouseEvent} event */
-  const nodeAt = ({ offsetX, offsetY }) => {
-    const [columns, column] = [element.current ? columnsOf(element.current) : 0, Math.floor(offsetX / (BOX.width + BOX.gap))];
-    return column < columns ? nodes[Math.floor(offsetY / (BOX.height + BOX.gap)) * columns + column] : undefined;
+  const nodeAt = ({ target, offsetX, offsetY }) => {
+    const [columns, step] = gridOf(/** @type {HTMLCanvasElement} */ (target), total);
+    return nodes[Math.floor(offsetY / step) * columns + Math.floor(offsetX / step)];
   };
   /** @param {MouseEvent} event */
   const describe = (event) => {
@@ -129,9 +141,6 @@ function useFiltered(nodes) {
 /** @param {{nodes: NodeRow[], problems: Problem[], usageOf: UsageOf}} props */
 export function ClusterMap({ nodes, problems, usageOf }) {
   const shown = useFiltered(nodes).sort((a, b) => compareNames(a.Name, b.Name));
-  if (!nodes.length) {
-    return html`<${Empty} title="No nodes yet"><p>Jobs run on nodes.</p><a class="button" href=${link(["clients"])}>Add a node</a><//>`;
-  }
   /** @type {Map<string, NodeRow[]>} */
   const groups = new Map();
   for (const node of shown) {
@@ -146,14 +155,15 @@ export function ClusterMap({ nodes, problems, usageOf }) {
     ${[...groups].sort(([a], [b]) => a.localeCompare(b)).map(([title, own]) => html`<div class="stack" key=${title}>
       <h3>${title} <span class="muted">· ${count(own.length, "node")} · ${count(own.reduce((sum, it) => sum + it.Allocations, 0), "allocation")}</span></h3>
       ${shown.length > MAX_CARDS
-        ? html`<${NodeBoxes} nodes=${own} usageOf=${usageOf} />`
+        ? html`<${NodeBoxes} nodes=${own} total=${shown.length} usageOf=${usageOf} />`
         : html`<ul class="nodes">
             ${own.map((node) => html`<${NodeCard} key=${node.ID} node=${node} used=${usageOf(node)} toneOfTile=${toneOfTile} />`)}
           </ul>`}
     </div>`)}
     ${shown.length > MAX_CARDS &&
     html`<p class="muted">
-      A box is a node, filled by CPU or memory, whichever is fuller: pale is reserved, solid is used. × is down, ↓ draining, ! takes no new work.
+      A box is a node, and its number counts allocations. It fills with CPU or memory, whichever is fuller: pale is reserved, solid is used.<br />
+      × is down, ↓ draining, ! takes no new work.
     </p>`}
   <//>`;
 }

@@ -1,7 +1,7 @@
 // The first page: what needs a person, and where everything runs.
 import { jobLink, link, logsLink, namespace, nodeLink } from "../../core/address.js";
 import { count, mebibytes, megahertz, number, withShortIds } from "../../core/format.js";
-import { Action, Bar, Command, Notice, Page, Section, State, Time, loadStyle, loaded } from "../../core/parts.js";
+import { Action, Bar, Command, Notice, Page, Section, State, Time, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { NoJobs } from "../jobs.js";
@@ -10,8 +10,6 @@ import { LastChanges } from "./changes.js";
 import { ClusterMap } from "./map.js";
 
 /** @import {NodeRow, Overview, Problem} from "./types.js" */
-
-await loadStyle(new URL("overview.css", import.meta.url));
 
 /** @param {string} text Its timestamps become times relative to the present. */
 const withTimes = (text) =>
@@ -41,11 +39,29 @@ function ProblemRow({ problem }) {
   </li>`;
 }
 
+/** More full nodes share one row: the scheduler fills nodes one by one, so a busy cluster has many. */
+const MAX_FULL_NODES = 3;
+
+/** @param {{nodes: Problem[], isAll: boolean}} props */
+const FullNodes = ({ nodes, isAll }) => html`<li data-row>
+  <${State} of="full" />
+  <div class="problem-text">
+    <a href=${link(["clients"], { sort: "reservedCpu" })}>${!isAll && "At least "}${count(nodes.length, "node")}</a>
+    <p>They have little or no room left: ${nodes.slice(0, MAX_FULL_NODES).map((it) => it.Name).join(", ")} and others</p>
+  </div>
+</li>`;
+
 /** @param {{overview: Overview}} props */
 function Problems({ overview: { Problems, MoreProblems } }) {
   if (!Problems?.length) return html`<${Notice} tone="good" title="Nothing needs you" />`;
+  const full = Problems.filter((it) => it.State === "full");
+  const isFolded = full.length > MAX_FULL_NODES;
+  const single = Problems.filter((it) => !isFolded || it.State !== "full");
   return html`<${Section} title="What needs you">
-    <ul class="problems card">${Problems.map((it) => html`<${ProblemRow} key="${it.Kind} ${it.ID}@${it.Namespace}" problem=${it} />`)}</ul>
+    <ul class="problems card">
+      ${single.map((it) => html`<${ProblemRow} key="${it.Kind} ${it.ID}@${it.Namespace}" problem=${it} />`)}
+      ${isFolded && html`<${FullNodes} nodes=${full} isAll=${!MoreProblems} />`}
+    </ul>
     ${MoreProblems > 0 && html`<p>${number(MoreProblems)} more: see the <a href=${link(["jobs"])}>jobs</a> and <a href=${link(["clients"])}>nodes</a>.</p>`}
   <//>`;
 }
@@ -82,13 +98,19 @@ function Figures({ overview: { Jobs, Nodes, Allocations }, usageOf }) {
   </dl>`;
 }
 
+const NoNodes = () => html`<${Notice} tone="warn" title="No nodes yet" actions=${html`<a class="button" href=${link(["clients"])}>Add a node</a>`}>
+  <p>Jobs run on nodes, and wait until one has joined.</p>
+<//>`;
+
 /** @param {{overview: Overview}} props */
 function Content({ overview }) {
   const usageOf = useUsage("node", overview.Nodes ?? []);
   const hasJobs = Object.values(overview.Jobs ?? {}).some(Boolean);
-  return html`${(hasJobs || !!overview.Problems?.length) && html`<${Problems} overview=${overview} />`}
+  // Without nodes no job can run, so adding one comes first.
+  return html`${overview.Nodes?.length === 0 && html`<${NoNodes} />`}
+    ${(hasJobs || !!overview.Problems?.length) && html`<${Problems} overview=${overview} />`}
     ${hasJobs ? html`<${Figures} overview=${overview} usageOf=${usageOf} />` : html`<${NoJobs} />`}
-    ${overview.Nodes && html`<${ClusterMap} nodes=${overview.Nodes} problems=${overview.Problems ?? []} usageOf=${usageOf} />`}
+    ${!!overview.Nodes?.length && html`<${ClusterMap} nodes=${overview.Nodes} problems=${overview.Problems ?? []} usageOf=${usageOf} />`}
     ${hasJobs && html`<${LastChanges} />`}`;
 }
 
