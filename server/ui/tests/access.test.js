@@ -206,6 +206,7 @@ browse("policies, roles, tokens and namespaces are created, edited and deleted",
 
   await follow(page, "Audit log");
   await page.getByRole("row", { name: /Bootstrap Token PUT \/v1\/namespace\/apps done, 200/ }).first().waitFor();
+  await page.getByText(/^last of \d+ refused reads$/).first().waitFor();
   await inspect(page, "audit");
   await page.getByRole("searchbox").fill("self refused");
   await page.getByRole("row", { name: "done, 200" }).first().waitFor({ state: "detached" });

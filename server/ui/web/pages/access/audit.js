@@ -1,6 +1,6 @@
 // The end of an agent's audit log.
 import { param, setParams } from "../../core/address.js";
-import { short } from "../../core/format.js";
+import { number, short } from "../../core/format.js";
 import { FilterLine, Table } from "../../core/list.js";
 import { Empty, loaded, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
@@ -10,23 +10,35 @@ import { isSearched, namespaceTag, pageOf } from "../cluster/parts.js";
 /** @import {Read} from "../../core/read.js" */
 
 /** @typedef {Record<"Time" | "Operation" | "Endpoint" | "Namespace" | "Token" | "Accessor" | "Address", string>} Request */
-/** @typedef {Request & {Status: number, Allowed: boolean, By: string}} Entry `By` is what decided about it. */
+/** @typedef {Request & {Status: number, Allowed: boolean, By: string, times?: number}} Entry `By` is what decided about it. */
 
-const TAIL = 200;
+const TAIL = 1000;
 const TONES = { refused: "bad", failed: "warn", done: "good" };
 
 /** @param {Entry} it */
 const outcomeOf = (it) => (!it.Allowed ? "refused" : it.Status >= 400 ? "failed" : "done");
 
+/** @param {Entry[]} entries The refused reads of one token and host become one row, the newest: a signed-out browser sends many. */
+function foldRefusedReads(entries) {
+  /** @type {Map<unknown, Entry>} */
+  const rows = new Map();
+  for (const it of entries) {
+    const key = it.Operation === "GET" && !it.Allowed ? `${it.Accessor} ${it.Address.replace(/:\d+$/, "")}` : it;
+    const row = rows.get(key) ?? it;
+    rows.set(key, { ...row, times: (row.times ?? 0) + 1 });
+  }
+  return [...rows.values()];
+}
+
+/** @param {Entry} it */
+const request = ({ Operation, Endpoint, Namespace, times = 1 }) => html`${times > 1 && html`<span class="tag">last of ${number(times)} refused reads</span> `}
+  <code title=${Endpoint}>${Operation} ${Endpoint}</code> ${Namespace && namespaceTag(Namespace)}`;
+
 /** @type {import("../../core/list.js").Column<Entry>[]} */
 const COLUMNS = [
   { title: "When", kind: "muted", cell: (it) => html`<${Time} at=${it.Time} />` },
   { title: "Token", cell: (it) => html`<span title=${it.Accessor}>${it.Token || short(it.Accessor) || "none"}</span>` },
-  {
-    title: "Request",
-    kind: "wide",
-    cell: (it) => html`<code title=${it.Endpoint}>${it.Operation} ${it.Endpoint}</code> ${it.Namespace && namespaceTag(it.Namespace)}`,
-  },
+  { title: "Request", kind: "wide", cell: request },
   { title: "Outcome", cell: (it) => html`<${State} of="${outcomeOf(it)}, ${it.Status}" tone=${TONES[outcomeOf(it)]} />` },
   { title: "Decided by", kind: "minor", cell: (it) => it.By },
   { title: "From", kind: "minor", cell: (it) => html`<code>${it.Address}</code>` },
@@ -40,18 +52,18 @@ export function AuditLog() {
   const read = useRead("/orch/audit", { params: { tail: TAIL, server_id: server, writes: !hasReads }, every: 5000 });
   const found = (read.data ?? []).filter((it) =>
     isSearched([it.Token, it.Accessor, it.Operation, it.Endpoint, it.Namespace, it.Address, outcomeOf(it)].join(" ")));
-  const [rows, pager] = pageOf(found, "requests");
+  const [rows, pager] = pageOf(hasReads ? found : foldRefusedReads(found), "requests");
   const choose = (/** @type {{target: HTMLSelectElement}} */ event) => setParams({ server: event.target.value, nextToken: "" });
   const list = () => read.data?.length
     ? html`${rows.length > 0 && html`<${Table} label="Requests" columns=${COLUMNS} rows=${rows} rowKey=${JSON.stringify} />`}${pager}
-        <p class="muted">Each agent records the requests that are sent to it. These are up to ${TAIL} from the end of its file.</p>`
+        <p class="muted">Each agent records the requests that are sent to it. These are up to ${number(TAIL)} from the end of its file.</p>`
     : html`<${Empty} title="No requests"><p>The end of this agent's audit file has no ${hasReads ? "request" : "change and no refusal"}.</p><//>`;
   return html`<${FilterLine} label="Filter requests" hint="Filter by token, path, address or outcome">
       <select aria-label="Agent" value=${server} onChange=${choose}>
         <option value="">This agent</option>${names.data?.Members.map((it) => html`<option value=${it.Name}>${it.Name}</option>`)}
       </select>
       <label class="choice">
-        <input type="checkbox" checked=${hasReads} onChange=${() => setParams({ reads: !hasReads, nextToken: "" })} />Also reads
+        <input type="checkbox" checked=${hasReads} onChange=${() => setParams({ reads: !hasReads, nextToken: "" })} />Every read
       </label>
     <//>
     ${read.error?.status === 501
