@@ -268,7 +268,9 @@ impl<'a> GcStep<'a> {
     }
 
     fn is_job_collectable(&mut self, row: &JobRow, key: &JobKey) -> bool {
-        let ended = row.status == JobStatus::Dead && row.live_evals == 0 && row.evaluated;
+        // A service without allocations has failed or is scaled to 0, and is still wanted.
+        let is_over = row.job.stop || matches!(row.job.kind(), Some(JobType::Batch | JobType::Sysbatch));
+        let ended = is_over && row.status == JobStatus::Dead && row.live_evals == 0 && row.evaluated;
         if !ended || row.job.create_index == StateIndex(0) || !self.is_old(row.job.submit_time, self.config.jobs) {
             return false;
         }
@@ -478,6 +480,18 @@ mod tests {
         world.stop("db");
         assert_eq!(collected(&world, 0), (1, 1));
         assert_eq!(collected(&world_with_lost_alloc("system"), 0), (1, 1));
+    }
+
+    #[test]
+    fn a_service_without_allocations_stays_until_it_is_stopped() {
+        let mut world = World::default();
+        world.register("a");
+        world.complete_all();
+        assert!(world.state.jobs().all(|row| row.status == JobStatus::Dead));
+        assert!(world.pass(ROWS, &GcConfig::default(), true).0.jobs.is_empty());
+        world.stop("a");
+        world.complete_all();
+        assert_eq!(world.pass(ROWS, &GcConfig::default(), true).0.jobs.len(), 1);
     }
 
     #[test]

@@ -51,7 +51,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 "Time after which a node that is down is removed; default `24h`",
             ),
             supported("job_gc_interval", Kind::Duration, "Interval of garbage collection; default `5m`"),
-            supported("job_gc_threshold", Kind::Duration, "Time after which a dead job is removed; default `4h`"),
+            supported(
+                "job_gc_threshold",
+                Kind::Duration,
+                "Time after which a stopped job or an ended batch job is removed; default `4h`",
+            ),
             supported(
                 "eval_gc_threshold",
                 Kind::Duration,
