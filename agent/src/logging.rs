@@ -109,10 +109,10 @@ fn filter(level: LogLevel, monitored: LevelFilter) -> Targets {
     let library = if level == LogLevel::Trace { LevelFilter::DEBUG } else { own.min(LevelFilter::WARN) };
     // Its warnings repeat with each heartbeat to a lost server. The leader logs the loss once.
     let openraft = if own >= LevelFilter::DEBUG { library } else { own.min(LevelFilter::ERROR) };
-    let libraries = ["h2", "hyper", "hyper_util", "rustls", "tokio_rustls", "tonic", "tower"];
     Targets::new()
-        .with_default(own)
-        .with_targets(libraries.map(|name| (name, library)))
+        .with_default(library)
+        // A prefix, which the names of all our crates have.
+        .with_target("orch", own)
         .with_target("openraft", openraft)
         .with_target("bollard", own.min(LevelFilter::ERROR))
         // It logs each certificate that it refuses, such as in every run of a health check. Callers report the error.
@@ -182,7 +182,7 @@ mod tests {
         assert!(!emits_debug());
         let mut verbose = monitor(LevelFilter::TRACE);
         tracing::debug!(task = "web", "detail");
-        tracing::debug!(target: "h2", "frame");
+        tracing::debug!(target: "any_library", "frame");
         tracing::warn!("odd");
         let lines = verbose.next_lines().await;
         assert!(lines.contains("detail: task=web alloc.run=alloc_id=7\n") && lines.lines().count() == 2, "{lines}");
