@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use orch_tests::api::text;
 use orch_tests::cli::binary;
 use orch_tests::{Agent, Cluster, Role, address};
 
@@ -112,4 +113,13 @@ fn the_ui_can_be_switched_off() {
     let agent = dev(&cluster, "ui { enabled = false }");
     let page = orch_tests::http::get(agent.api().address(), "/ui/", SOON).unwrap();
     assert!(page.contains("switched off"), "{page}");
+}
+
+#[test]
+fn the_command_ui_finds_a_node_by_its_name() {
+    let cluster = Cluster::empty();
+    let agent = cluster.dev();
+    let node = agent.api().get("/v1/nodes").unwrap()[0].take();
+    let printed = agent.cli().ok(["ui", "-show-url", &text(&node["Name"])]);
+    assert!(printed.contains(&format!("/ui/clients/{}", text(&node["ID"]))), "{printed}");
 }

@@ -6,11 +6,11 @@ use orch_api::search::SearchRequest;
 use crate::browser::{self, Page};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::terminal;
+use crate::{resolve, terminal};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct UiArgs {
-    /// ID of a job, node, allocation or evaluation, or a prefix of it; the overview if omitted
+    /// ID of a job, node, allocation or evaluation, a prefix of it, or the name of a node; the overview if omitted
     id: Option<String>,
     /// Sign the browser in with your token, through a secret that works once
     #[arg(long)]
@@ -52,7 +52,12 @@ async fn find(context: &Context, id: &str) -> anyhow::Result<(&'static str, Stri
     let all: Vec<_> = ["jobs", "nodes", "allocs", "evals"].into_iter().flat_map(of_kind).collect();
     match (all.iter().find(|(_, found)| found == id), all.as_slice()) {
         (Some(one), _) | (None, [one]) => Ok(one.clone()),
-        (None, []) => bail!("no job, node, allocation or evaluation has an ID that begins with {id:?}"),
+        (None, []) => match resolve::node(context, id).await {
+            Ok(node) => Ok(("nodes", node.id)),
+            Err(error) => {
+                Err(error.context(format!("no job, node, allocation or evaluation has an ID that begins with {id:?}")))
+            }
+        },
         (None, _) => {
             let ids: Vec<_> = all.iter().map(|(_, found)| found.as_str()).collect();
             bail!("several IDs begin with {id:?}: {}", ids.join(", "))
