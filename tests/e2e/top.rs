@@ -61,8 +61,7 @@ fn log_shell_and_restart_are_a_key_away() {
     // The memory in use.
     type_and_see("", " MiB");
     type_and_see("l", "hello from web");
-    type_and_see("\u{3}", "Press a key");
-    type_and_see(" ", "[1 Jobs]");
+    type_and_see("q", "[1 Jobs]");
     type_and_see("\r", &alloc.id[..8]);
     // The prompt of root's shell.
     type_and_see("e", "# ");

@@ -4,7 +4,7 @@ use std::io;
 
 use anyhow::Context as _;
 use orch_api::TtySize;
-use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 
 /// A terminal in raw mode, which passes on each key as it is pressed. Dropping this restores the old settings.
 #[derive(Debug)]
@@ -15,9 +15,18 @@ pub(crate) struct RawMode {
 impl RawMode {
     /// Puts the terminal of standard input into raw mode.
     pub(crate) fn enter() -> anyhow::Result<Self> {
+        Self::with(Termios::make_raw)
+    }
+
+    /// Passes on keys at once and without an echo, but leaves output and Ctrl+C as they are.
+    pub(crate) fn for_keys() -> anyhow::Result<Self> {
+        Self::with(|settings| settings.local_modes -= LocalModes::ICANON | LocalModes::ECHO)
+    }
+
+    fn with(change: fn(&mut Termios)) -> anyhow::Result<Self> {
         let original = tcgetattr(io::stdin()).context("cannot read the terminal's settings")?;
         let mut raw = original.clone();
-        raw.make_raw();
+        change(&mut raw);
         tcsetattr(io::stdin(), OptionalActions::Now, &raw).context("cannot change the terminal's settings")?;
         Ok(Self { original })
     }

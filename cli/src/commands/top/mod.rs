@@ -6,10 +6,12 @@ mod rows;
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, IsTerminal as _};
 use std::os::fd::AsFd as _;
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use tokio::net::unix::pipe::Receiver;
+use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::board::{Board, Effect, Key};
@@ -51,7 +53,7 @@ pub(crate) async fn run(context: &Context) -> CommandResult {
     // Ctrl+C ends a command that has the terminal, and must not end this one too.
     let _interrupts = signal(SignalKind::interrupt()).context("cannot handle signals")?;
     while let Some(words) = show(context, &mut board, &keyboard).await? {
-        if !hand_over(&words).await? {
+        if !hand_over(&words, &keyboard).await? {
             terminal::out("\nPress a key to go back.");
             let raw = RawMode::enter()?;
             keys(&keyboard).await?;
@@ -113,14 +115,39 @@ async fn keys(keyboard: &Receiver) -> anyhow::Result<Vec<Key>> {
 }
 
 /// Runs a command of orch with this command's general options. Returns whether the user has ended it, and so has seen its output.
-async fn hand_over(words: &[String]) -> anyhow::Result<bool> {
+async fn hand_over(words: &[String], keyboard: &Receiver) -> anyhow::Result<bool> {
     let program = std::env::current_exe().context("cannot find the orch binary")?;
     let options = general_options(std::env::args_os().skip(1).collect());
-    let is_log = words.iter().any(|word| word == "-f");
-    terminal::line(if is_log { "==> Ctrl+C goes back" } else { "" });
-    let status = tokio::process::Command::new(program).args(options).args(words).status().await;
-    let succeeded = status.context("cannot run orch")?.success();
+    let mut command = Command::new(program);
+    command.args(options).args(words);
+    if words.iter().any(|word| word == "-f") {
+        return follow_log(&mut command, keyboard).await;
+    }
+    terminal::line("");
+    let succeeded = command.status().await.context("cannot run orch")?.success();
     Ok(succeeded && words.get(1).is_some_and(|verb| verb == "exec"))
+}
+
+/// Shows a log until it ends or the user leaves it. Returns whether the user has.
+async fn follow_log(command: &mut Command, keyboard: &Receiver) -> anyhow::Result<bool> {
+    let mut interrupts = signal(SignalKind::interrupt()).context("cannot handle signals")?;
+    let _keys = RawMode::for_keys()?;
+    terminal::line("==> q or Esc goes back");
+    let mut child = command.stdin(Stdio::null()).kill_on_drop(true).spawn().context("cannot run orch")?;
+    loop {
+        tokio::select! {
+            biased;
+            _ = interrupts.recv() => break,
+            pressed = keys(keyboard) => {
+                if pressed?.iter().any(|key| matches!(key, Key::Escape | Key::Letter('q'))) {
+                    break;
+                }
+            }
+            _ = child.wait() => return Ok(false),
+        }
+    }
+    child.kill().await.context("cannot end the log")?;
+    Ok(true)
 }
 
 /// The arguments without the command's name. `top` may also be the value of a flag.
