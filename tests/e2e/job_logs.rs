@@ -39,6 +39,11 @@ fn logs_are_searched_after_garbage_collection_and_go_with_a_purge_that_their_nod
         ensure!(!api.get_text("/v1/jobs")?.contains("collected"), "the job still exists");
         Ok(())
     });
+    assert_eq!(cli.ok(["job", "logs", "-since", "2d", "-grep", "^warn", "collected"]), before);
+    for (pattern, expected) in [("(", "grep "), ("absent", "no node has matching lines")] {
+        let refused = cli.run(["job", "logs", "-grep", pattern, "collected"]);
+        assert!(refused.stderr.contains(expected), "{refused:?}");
+    }
     let alloc = api.allocs("purged").unwrap().remove(0).id;
     cli.ok(["job", "stop", "-detach", "purged"]);
     wait_kept(3, &|| api.get_text(&format!("/v1/client/allocation/{alloc}/gc")).map(drop));

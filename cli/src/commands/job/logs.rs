@@ -31,7 +31,7 @@ pub(crate) struct JobLogsArgs {
     /// Number of lines to show from the end of the log
     #[arg(short = 'n', value_name = "lines")]
     lines: Option<u64>,
-    /// Show only lines since then: a duration such as 10m, or a time in RFC 3339
+    /// Show only lines since then: a duration such as 10m or 7d, or a time in RFC 3339
     #[arg(long, value_name = "time")]
     since: Option<String>,
     /// Show only lines that this regular expression matches
@@ -69,10 +69,13 @@ pub(super) async fn run(context: &Context, args: JobLogsArgs) -> CommandResult {
 async fn show(context: &Context, args: &JobLogsArgs) -> anyhow::Result<()> {
     let found = resolve::job(context, &args.job).await;
     // Nodes keep logs of jobs that the servers have collected, and a token may read logs without listing jobs.
-    if !found.as_ref().is_ok_and(|found| found.id == args.job)
-        && let Ok(mut log) = context.client.job_logs(&args.job, &args.options()).await
-    {
-        return print(PastLines::read(&mut log).await?, log, args).await;
+    if !found.as_ref().is_ok_and(|found| found.id == args.job) {
+        match context.client.job_logs(&args.job, &args.options()).await {
+            Ok(mut log) => return print(PastLines::read(&mut log).await?, log, args).await,
+            // The search is at fault or has no match, which says more than that the job is unknown.
+            Err(error) if found.is_err() && args.is_search() => return Err(error.into()),
+            Err(_) => {}
+        }
     }
     let found = found?;
     let context = context.in_namespace(&found.namespace);

@@ -46,7 +46,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 text("task", "Only this task"),
                 text("alloc", "Only allocations whose ID starts with this"),
                 text("type", "`stdout` or `stderr`; default: both"),
-                text("since", "Only lines since then: a duration such as `10m`, or a time in RFC 3339"),
+                text("since", "Only lines since then: a duration such as `10m` or `7d`, or a time in RFC 3339"),
                 text("grep", "Only lines that this regular expression matches"),
                 number("tail", "Number of past lines; default: 1,000"),
                 flag("follow", "Continue with new lines, also of allocations that start later"),
@@ -169,12 +169,15 @@ fn parse(params: &Params) -> Result<NodeLogQuery, Error> {
 }
 
 fn since(text: &str) -> Result<Time, Error> {
-    if let Some(ago) = text.parse::<Nanos>().ok().filter(|ago| ago.0 >= 0 && !text.is_empty()) {
+    // Durations have no days, but logs are kept for days.
+    let hours = text.strip_suffix('d').and_then(|days| days.parse::<u16>().ok()).map(|days| u32::from(days) * 24);
+    let duration = hours.map_or_else(|| text.to_owned(), |hours| format!("{hours}h"));
+    if let Some(ago) = duration.parse::<Nanos>().ok().filter(|ago| ago.0 >= 0 && !text.is_empty()) {
         return Ok(Time(now().plus(Nanos(-ago.0))));
     }
     serde_json::from_value(json!(text)).map_err(|_| {
         Error::invalid(format!(
-            "since must be a duration such as 10m or a time such as 2030-01-02T03:04:05Z, not {text:?}"
+            "since must be a duration such as 10m or 7d, or a time such as 2030-01-02T03:04:05Z, not {text:?}"
         ))
     })
 }
