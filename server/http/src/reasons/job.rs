@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use orch_api::why::{JobHealth, JobReasons, NamedNode, Reason};
 use orch_model::evaluation::{EvalStatus, Unplaced};
-use orch_model::job::TaskGroup;
+use orch_model::job::{JobStatus, TaskGroup};
 use orch_model::{Allocation, Job, Node, Timestamp};
 use orch_state::{JobRow, State};
 
@@ -24,6 +24,9 @@ pub(crate) fn explain_job(
     now: Timestamp,
 ) -> JobReasons {
     let job = &row.job;
+    if let Some(reasons) = failed_launch(state, drains, job, now) {
+        return reasons;
+    }
     if let Some(summary) = without_allocs(job, now) {
         let health = if job.stop { JobHealth::Stopped } else { JobHealth::Healthy };
         return JobReasons { summary, groups: Vec::new(), health: Some(health), cause: None, failing_deployment: None };
@@ -69,6 +72,26 @@ fn summary(group: &ExplainedGroup, job: &Job) -> Reason {
         reason.text = format!("Group {:?}: {}", group.report.name, reason.text);
     }
     reason
+}
+
+/// The health and cause that a periodic job takes from its last ended launch, if that has failed.
+fn failed_launch(state: &State, drains: &Drains, job: &Job, now: Timestamp) -> Option<JobReasons> {
+    if !follows_launches(job) {
+        return None;
+    }
+    let key = job.key();
+    let ended = state.children_of(&key).filter(|child| child.status == JobStatus::Dead);
+    let last =
+        ended.max_by_key(|child| child.job.create_index).filter(|last| last.job.create_index > job.create_index)?;
+    let JobReasons { summary, health, cause, .. } = explain_job(state, drains, last, &[], now);
+    let summary = Reason { text: format!("The last launch has failed: {}", summary.text), ..summary };
+    let has_failed = matches!(health, Some(JobHealth::Failing | JobHealth::Degraded));
+    has_failed.then_some(JobReasons { summary, health, cause, groups: Vec::new(), failing_deployment: None })
+}
+
+/// Whether the job's health is that of its last ended launch.
+pub(crate) fn follows_launches(job: &Job) -> bool {
+    job.is_periodic() && !job.is_parameterized() && !job.stop
 }
 
 /// The only reason of a job that has no allocations of its own.

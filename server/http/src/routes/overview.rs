@@ -6,7 +6,7 @@ use orch_api::overview::{AllocTile, NodeOverview, Overview};
 use orch_model::allocation::ClientStatus;
 use orch_model::job::JobStatus;
 use orch_model::node::Eligibility;
-use orch_model::{Allocation, Namespace, Node, NodeId};
+use orch_model::{Allocation, JobKey, Namespace, Node, NodeId};
 use orch_state::JobRow;
 
 use super::why;
@@ -87,7 +87,7 @@ fn scopes(read: &Read) -> Vec<Scope> {
 
 /// All jobs that users have submitted, and of the children of each the newest and the oldest unfinished ones.
 ///
-/// So a launch that has failed is a problem until the next one.
+/// So a dispatched job that has failed is a problem until the next one. An ended launch is reported by its parent.
 fn examined_jobs<'v>(view: &'v View, read: &Read) -> Vec<&'v JobRow> {
     let mut rows = Vec::new();
     let mut families: BTreeMap<(&Namespace, &str), Vec<&JobRow>> = BTreeMap::new();
@@ -97,9 +97,10 @@ fn examined_jobs<'v>(view: &'v View, read: &Read) -> Vec<&'v JobRow> {
             parent => families.entry((&row.job.namespace, parent)).or_default().push(row),
         }
     }
-    for mut children in families.into_values() {
+    for ((namespace, parent), mut children) in families {
         children.sort_by_key(|row| row.job.create_index);
-        let newest = children.pop();
+        let parent = view.job(&JobKey::new(namespace, &parent.into()));
+        let newest = children.pop_if(|_| !parent.is_some_and(|parent| reasons::follows_launches(parent)));
         let live = children.into_iter().filter(|row| row.status != JobStatus::Dead);
         rows.extend(live.take(MAX_LIVE_CHILDREN).chain(newest));
     }

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, StopReason};
 use orch_model::deployment::GroupRollout;
-use orch_model::evaluation::EvalStatus;
-use orch_model::job::ParameterizedJobConfig;
+use orch_model::evaluation::{EvalStatus, Evaluation};
+use orch_model::job::{ParameterizedJobConfig, PeriodicConfig};
 use orch_model::node::NodeStatus;
 use orch_model::plan::{Placement, Plan, Stop};
 use orch_model::units::{MebiBytes, Usage};
 use orch_model::{Deployment, DeploymentId, Job, JobKey, StateIndex, testing};
 use orch_state::Command;
-use orch_state::commands::{NodeTransition, NodeTransitions};
+use orch_state::commands::{NodeTransition, NodeTransitions, PutEvals};
 use serde_json::{Value, json};
 
 use super::access::{self, ask, token_for};
@@ -140,6 +140,29 @@ async fn a_dispatched_job_that_fails_is_a_problem_but_is_not_counted() {
     servers.report(1, ClientStatus::Failed, None);
     let found = overview(&servers, "").await;
     assert_eq!((&found["Problems"][0]["ID"], &found["Jobs"]), (&json!(child), &json!({ "healthy": 1 })));
+}
+
+#[tokio::test]
+async fn a_periodic_job_fails_until_a_later_launch_has_succeeded() {
+    let servers = Servers::new();
+    let batch = |id: &str| Job { r#type: "batch".into(), ..testing::job(id, 1) };
+    let periodic = Some(PeriodicConfig { spec: "@daily".into(), ..PeriodicConfig::default() });
+    servers.register(Job { periodic, ..batch("backup") }, 1000);
+    for (number, status, expected) in [
+        (1, ClientStatus::Failed, &["job backup failing"][..]),
+        (2, ClientStatus::Running, &["job backup failing"]),
+        (3, ClientStatus::Complete, &[]),
+    ] {
+        let id = format!("backup/periodic-{number}");
+        let key = servers.register(Job { parent_id: "backup".into(), ..batch(&id) }, 1000 + number).key();
+        servers.place(&id, 1000 + number, &[number]);
+        servers.report(number, status, None);
+        let state = servers.state();
+        let evals =
+            state.evals_of_job(&key).map(|eval| Evaluation { status: EvalStatus::Complete, ..(**eval).clone() });
+        servers.write(Command::PutEvals(PutEvals { evals: evals.collect() }));
+        assert_eq!(problems(&overview(&servers, "").await), expected, "launch {number}");
+    }
 }
 
 #[tokio::test]

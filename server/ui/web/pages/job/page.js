@@ -70,7 +70,8 @@ export default function JobPage({ job: name, tab }) {
   const key = splitNamespace(name);
   /** @type {Read<Job>} */
   const read = useJob(key, "", "Job");
-  const watch = watching(key, "Job Allocation Deployment Evaluation Service");
+  // A periodic job has the health of its last launch.
+  const watch = read.data?.Periodic ? ["Job"] : watching(key, "Job Allocation Deployment Evaluation Service");
   /** @type {Read<Why>} */
   const { data: why } = useRead(path`/orch/job/${key.ID}/why`, { params: { namespace: key.Namespace }, watch });
   const job = read.data;
