@@ -51,10 +51,15 @@ impl Group<'_> {
     pub(super) fn explain(self) -> ExplainedGroup {
         let (failures, draining) = (self.failures(), self.draining());
         let failing_deployment = self.failing_deployment();
-        let health = self.health(&failures);
+        // Without a failure, an unhealthy allocation is one that has recovered after its deadline.
+        let late = self.unhealthy_in_deployment().filter(|_| failing_deployment.is_some() && failures.is_empty());
+        let health = if late.is_some() { JobHealth::Degraded } else { self.health(&failures) };
         let cause = failures.first().and_then(|failure| Some(failure.problem.as_ref()?.cause.clone()));
         let mut reasons = Reasons::default();
         failures.into_iter().for_each(|failure| reasons.push(Weight::Problem, failure.reason));
+        if let Some(late) = late {
+            reasons.push(Weight::Stuck, late_reason(late));
+        }
         let holds_drain = draining.as_ref().filter(|draining| draining.is_held).map(|draining| draining.reason.clone());
         if let Some(draining) = draining {
             reasons.push(draining.weight, draining.reason);
@@ -272,12 +277,7 @@ impl Group<'_> {
         let deployment = self.deployment.filter(|deployment| deployment.status == DeploymentStatus::Running)?;
         let rollout = deployment.groups.get(&self.spec.name).filter(|rollout| !rollout.has_enough_healthy())?;
         let is_manual = self.spec.update.as_ref().is_some_and(|update| update.health() == Some(HealthCheck::Manual));
-        let is_unhealthy = |alloc: &Allocation| {
-            alloc.deployment_id == Some(deployment.id)
-                && (alloc.is_unhealthy() || alloc.client_status == ClientStatus::Failed)
-        };
-        let mut current = self.allocs.iter().filter(|alloc| alloc.next.is_none() && !alloc.desired.is_stop());
-        if is_manual || rollout.progress_deadline <= Nanos::ZERO || !current.any(|alloc| is_unhealthy(alloc)) {
+        if is_manual || rollout.progress_deadline <= Nanos::ZERO || self.unhealthy_in_deployment().is_none() {
             return None;
         }
         let then = match self.state.rollback_of(deployment) {
@@ -289,6 +289,14 @@ impl Group<'_> {
             until: rollout.require_progress_by.into(),
             command: command("deployment fail", &self.job.namespace, &[&short_id(&deployment.id)]),
         })
+    }
+
+    /// An allocation that should run, and that the running deployment has found unhealthy.
+    fn unhealthy_in_deployment(&self) -> Option<&Allocation> {
+        let deployment = self.deployment.filter(|deployment| deployment.status == DeploymentStatus::Running)?;
+        let mut current = self.allocs.iter().filter(|alloc| alloc.next.is_none() && !alloc.desired.is_stop());
+        let is_unhealthy = |alloc: &Allocation| alloc.is_unhealthy() || alloc.client_status == ClientStatus::Failed;
+        current.find(|alloc| alloc.deployment_id == Some(deployment.id) && is_unhealthy(alloc)).map(|alloc| &***alloc)
     }
 
     fn add_normal(&self, reasons: &mut Reasons) {
@@ -315,6 +323,17 @@ impl Group<'_> {
 
 pub(super) fn runs_on_every_node(job: &Job) -> bool {
     matches!(job.kind(), Some(JobType::System | JobType::Sysbatch))
+}
+
+fn late_reason(alloc: &Allocation) -> Reason {
+    let id = short_id(&alloc.id);
+    Reason {
+        text: format!(
+            "Allocation {id} was not healthy in time, and its deployment cannot succeed until it is replaced"
+        ),
+        command: command("alloc stop", &alloc.job.namespace, &[&id]),
+        ..Reason::default()
+    }
 }
 
 /// The reason of a deployment whose canaries wait for a user.

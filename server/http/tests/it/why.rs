@@ -71,6 +71,26 @@ async fn the_state_of_a_job_follows_its_allocations() {
 }
 
 #[tokio::test]
+async fn an_allocation_that_recovers_after_its_deadline_must_be_replaced() {
+    let servers = Servers::new();
+    let key = servers.register(job("late"), 1000).key();
+    let plan = servers.plan(&key, 1000);
+    let rollout =
+        GroupRollout { desired_total: 1, progress_deadline: Nanos::from_secs(600), ..GroupRollout::default() };
+    let groups = [("web".to_owned(), rollout)];
+    let id = DeploymentId::from_uuid(uuid(500));
+    let deployment = Some(Deployment::new(id, plan.job.clone(), StateIndex(0), 50, groups.into()));
+    servers.commit(Plan { placements: vec![Placement { deployment: Some(id), ..placement(1) }], deployment, ..plan });
+    servers.report(1, ClientStatus::Running, Some(false));
+    let why = get(&router(Some(servers), None), "/v1/orch/job/late/why").await.json();
+    assert_eq!(
+        (&why["Health"], &why["Summary"]["Command"]),
+        (&json!("degraded"), &json!("orch alloc stop 00000000")),
+        "{why}"
+    );
+}
+
+#[tokio::test]
 async fn a_paused_canary_is_not_one_of_the_allocations_that_should_run() {
     let servers = small_cluster();
     let plan = servers.plan(&job("web").key(), 1000);
