@@ -234,7 +234,7 @@ browse("a node shows its use, takes metadata, and is drained after a preview", a
   await inspect(page, "nodes");
   await page.getByRole("checkbox", { name: `Select ${node.Name}` }).check();
   await press(page, "Drain");
-  await page.getByRole("dialog").getByRole("row").filter({ hasText: "shop" }).getByText("no room", { exact: true }).waitFor();
+  await page.getByRole("dialog").getByRole("row").filter({ hasText: "shop" }).getByText("cannot move", { exact: true }).waitFor();
   await inspect(page, "drain");
   assert.equal((await stored()).DrainStrategy, null);
   await page.getByLabel("Deadline").selectOption("4 hours");

@@ -20,7 +20,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::put(
             "/v1/orch/node/{node_id}/drain-preview",
             Access::Node(Level::Write),
-            "Show where a drain would move the allocations of a node, without changing anything",
+            "Show where a drain would move the allocations of a node, and change nothing. The body is that of a drain",
             preview,
         )
         .takes::<NodeDrainRequest>()

@@ -37,11 +37,14 @@ async function putEach(nodes, route, body) {
   if (failed.length) throw new Error(`Done, except for:\n${failed.map(({ error, name }) => `${name}: ${error.message}`).join("\n")}`);
 }
 
+/** @param {DrainMove} move */
+const isStuck = (move) => move.Outcome === "no_room";
+
 /** @type {Column<DrainMove>[]} */
 const MOVES = [
   { title: "Job and group", cell: (it) => html`${it.JobID} <span class="muted">${it.Group}</span> ${namespaceTag(it.Namespace)}` },
   { title: "Count", kind: "number", cell: (it) => it.Count },
-  { title: "Outcome", cell: (it) => html`<${State} of=${it.Outcome.replaceAll("_", " ")} tone=${OUTCOMES[it.Outcome] ?? "idle"} />` },
+  { title: "Outcome", cell: (it) => html`<${State} of=${isStuck(it) ? "cannot move" : it.Outcome.replaceAll("_", " ")} tone=${OUTCOMES[it.Outcome] ?? "idle"} />` },
   { title: "Details", kind: "wide wrap", cell: (it) => it.Text },
 ];
 
@@ -51,11 +54,12 @@ function Preview({ node, body, all }) {
   const read = useAnswer(() => put(path`/orch/node/${node.ID}/drain-preview`, body), JSON.stringify(body));
   return html`${all.length > 1 && html`<h3>${node.Name}</h3>`}${loaded(read, "the preview", ({ Moves }) => {
     if (!Moves?.length) return html`<p class="muted">No allocation that you may read runs on ${node.Name}.</p>`;
-    const stuck = Moves.reduce((sum, it) => sum + (it.Outcome === "no_room" ? it.Count : 0), 0);
+    const stuck = Moves.reduce((sum, it) => sum + (isStuck(it) ? it.Count : 0), 0);
     const closing = all.filter(({ Name }) => Name !== node.Name && Moves.some((it) => it.Nodes?.includes(Name)));
     return html`${closing.length > 0 && html`<${Notice} tone="bad" title="This counts on ${named(closing)}, which you also drain" />`}
-      ${stuck > 0 && html`<${Notice} tone="bad" title="No other node has room for ${count(stuck, "allocation")}" />`}
-      <${Table} label="Allocations of ${node.Name}" columns=${MOVES} rows=${Moves} rowKey=${JSON.stringify} />`;
+      ${stuck > 0 && html`<${Notice} tone="bad" title="No other node can take ${count(stuck, "allocation")}" />`}
+      <${Table} label="Allocations of ${node.Name}" columns=${MOVES} rowKey=${JSON.stringify}
+        rows=${Moves.toSorted((a, b) => Number(isStuck(b)) - Number(isStuck(a)))} />`;
   })}`;
 }
 
