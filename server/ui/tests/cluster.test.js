@@ -175,6 +175,9 @@ browse("a volume is created, freed of its claim, and deleted", async (page) => {
   await row(page, "running").waitFor();
   await page.getByRole("table", { name: "Claims" }).waitFor();
   await inspect(page, "volume");
+  await press(page, "Delete");
+  await page.getByRole("dialog").getByText("notes is in use").waitFor();
+  await page.keyboard.press("Escape");
   await api("/job/notes", { method: "DELETE" });
   await page.getByText("No allocation uses it").waitFor();
   await press(page, "Free the claim of notes");

@@ -65,7 +65,10 @@ const create = () => ask({
 });
 
 /** @param {Volume} volume */
-const destroy = ({ ID, Name, Namespace, PluginID, HostPath }) => ask({
+const destroy = ({ ID, Name, Namespace, PluginID, HostPath, Allocations }) => ask(Allocations?.length ? {
+  title: `${Name} is in use`,
+  body: html`<p>It can be deleted when its allocations have ended. Stop their jobs first.</p>`,
+} : {
   title: `Delete ${Name}?`,
   body: html`<p>${PluginID ? "Deletes all data in" : "The cluster forgets the volume. The data stays in"} <code>${HostPath}</code>.</p>`,
   action: "Delete",
