@@ -222,15 +222,21 @@ browse("a job is edited with its variables, and a version that changed meanwhile
   assert.equal((await api("/job/notes")).Version, 1);
 
   await submit(source.replace("cpu    = 10", "cpu    = 12"));
-  await press(page, "Plan");
   await sees(page, "CPU: 10 → 12");
   await press(page, "Plan");
   await sees(page, "CPU: 12 → 10");
+
+  await press(page, "Back to the text");
+  await submit(source.replace("cpu    = 10", "cpu    = 13"));
+  await press(page, "Plan");
+  await sees(page, "CPU: 12 → 13");
+  await press(page, "Plan");
+  await sees(page, "CPU: 13 → 10");
   await press(page, "Run");
   await confirm(page, "Run");
   const [task] = (await api("/job/notes")).TaskGroups[0].Tasks;
   assert.deepEqual([task.Resources.MemoryMB, task.Env.TEXT], [24, "a${x}b"]);
-  assert.match((await api("/job/notes/submission?version=3")).Source, /memory = 24/);
+  assert.match((await api("/job/notes/submission?version=4")).Source, /memory = 24/);
 });
 
 browse("an example runs as a template, with an action, a periodic job runs now, and an uploaded one is dispatched", async (page) => {

@@ -83,11 +83,12 @@ export function Submit({ draft, setDraft, edited, tools }) {
       /** @type {Plan} */
       const plan = await putJob(job, "/plan", { Job: job, Diff: true });
       if (own !== turn.current) return;
-      const isOutdated = isEdited && draft.index !== plan.JobModifyIndex;
+      // A conflict that is on the screen shows all changes up to now.
+      const isOutdated = isEdited && !conflict && draft.index !== plan.JobModifyIndex;
       setError(null);
       setConflict(isOutdated ? { job, index: draft.index ?? 0 } : null);
-      if (isOutdated) setDraft({ ...draft, index: plan.JobModifyIndex });
-      else setPlanned({ job, plan });
+      if (isEdited) setDraft({ ...draft, index: plan.JobModifyIndex });
+      if (!isOutdated) setPlanned({ job, plan });
       scrollTo(0, 0);
     } catch (failure) {
       if (own === turn.current) setError(/** @type {Error} */ (failure));

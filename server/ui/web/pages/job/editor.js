@@ -98,8 +98,12 @@ export function Editor({ label, text, problems = [], onChange }) {
     if (text !== latest.current.text) view.current?.dispatch({ changes: { from: 0, to: view.current.state.doc.length, insert: text } });
   }, [text]);
   useLayoutEffect(() => {
-    const state = view.current?.state;
-    if (state) view.current?.dispatch(cm.setDiagnostics(state, problems.map((it) => diagnostic(state.doc, it))));
+    if (!view.current) return;
+    const { state, hasFocus } = view.current;
+    const found = problems.map((it) => diagnostic(state.doc, it));
+    view.current.dispatch(cm.setDiagnostics(state, found));
+    // Not while the user types elsewhere in the text.
+    if (found[0] && !hasFocus) view.current.dispatch({ effects: cm.EditorView.scrollIntoView(found[0].from, { y: "center" }) });
   }, [JSON.stringify(problems)]);
   return html`<div class="card job-editor" ref=${host} />`;
 }
