@@ -126,7 +126,7 @@ browse("a job's log merges its allocations, and is searched, followed and saved"
   await press(page, "Regex");
   await page.getByLabel("Search the log").fill("(");
   await page.getByRole("alert").getByText("Invalid regular expression").waitFor();
-  await page.getByLabel("Search the log").fill("^(listen|scrap)ing");
+  await page.getByLabel("Search the log").fill("(?i)^(listen|scrap)ing");
   await page.getByLabel("Hide lines with").fill("img");
   await see(page, "2 of 6 lines");
   assert.match(await download(page), /^(\S+Z [\da-f]{8} metrics stdout scraping\n){2}$/);
@@ -156,7 +156,7 @@ browse("a job's log merges its allocations, and is searched, followed and saved"
 
   // The first lines are no longer among the last 1,000.
   await page.goto(`logs/shop@default?search=LISTENING&alloc=${second.slice(0, 8)}`);
-  await see(page, "No line matches");
+  await see(page, "No match in the last lines");
   await press(page, "Search all kept lines");
   await see(page, "1 line");
 });

@@ -10,8 +10,8 @@ import { MAX_LINES } from "./feed.js";
 /** @type {Option[]} */
 const RANGES = [["", "Last 1,000 lines"], ["15m", "Last 15 minutes"], ["1h", "Last hour"], ["24h", "Last 24 hours"], ["all", "All kept lines"]];
 
-/** @param {string} name Of a parameter with a text to look for. */
-const sourceOf = (name) => (param("regex") ? param(name) : param(name).replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"));
+/** @param {string} name Of a parameter with a text to look for. `(?i)`, as `job logs -grep` takes it, is implied. */
+const sourceOf = (name) => (param("regex") ? param(name).replace(/^\(\?i\)/, "") : param(name).replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"));
 
 /** The patterns of the search. Case is ignored. */
 export const patternSources = () => [sourceOf("search"), sourceOf("hide")];

@@ -45,6 +45,7 @@ function NoLines({ feed, isFiltered }) {
     feed.error?.status === 404 ? ["No lines", "The servers do not know this job, and no node has kept matching lines of it."]
     : feed.error ? ["The log cannot be read", ""]
     : feed.missing.size ? ["No lines have arrived", "The note above says which nodes did not send theirs."]
+    : isFiltered && !param("since") ? ["No match in the last lines", "Older lines were not searched: choose a range, or search all kept lines."]
     : isFiltered ? ["No line matches", "New lines that match appear here."]
     : [param("since") ? "No output in this range" : "No output yet", "Lines appear here when a task writes to stdout or stderr."];
   return html`<div class="log-none empty"><strong>${title}</strong><p>${text}</p></div>`;
