@@ -30,8 +30,10 @@ browse("the page goes on with a new leader, and says what is lost", async (page)
   await runJob(job("second"));
   await page.getByText("2 allocations running").waitFor();
 
-  kill("NODE");
   const problems = page.getByRole("region", { name: "What needs you" }).getByRole("listitem");
+  await problems.filter({ hasText: "If one more voter fails" }).getByText("unhealthy", { exact: true }).waitFor();
+
+  kill("NODE");
   await problems.filter({ has: page.getByRole("link", { name: "c1", exact: true }) }).getByText("down", { exact: true }).waitFor();
   await problems.filter({ hasText: "Down since" }).locator("time").waitFor();
   await page.getByRole("region", { name: "Last changes" }).getByText("Lost, because its node is down").first().waitFor();

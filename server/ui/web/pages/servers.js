@@ -9,6 +9,7 @@ import { useRead } from "../core/read.js";
 import { html } from "../lib/core.js";
 import { AgentLog } from "./cluster/agent_log.js";
 import { byId, none, Pairs } from "./cluster/parts.js";
+import { useServerHealth } from "./cluster/server_health.js";
 
 /** @import {Column} from "../core/list.js" */
 /** @import {Read} from "../core/read.js" */
@@ -25,18 +26,14 @@ function useServers() {
   const members = useRead("/agent/members", POLLED);
   /** @type {Read<string>} */
   const leader = useRead("/status/leader", POLLED);
-  /** @type {Read<AutopilotHealth>} */
-  const { data, error } = useRead("/operator/autopilot/health", POLLED);
-  // An unhealthy cluster answers with status 429 and the usual body.
-  /** @type {AutopilotHealth | undefined} */
-  const cluster = !error ? data : error.status === 429 && error.message.startsWith("{") ? JSON.parse(error.message) : undefined;
+  const { cluster, error } = useServerHealth(POLLED.every);
   const newest = cluster?.Servers.find((it) => it.Leader)?.LastIndex ?? 0;
   const servers = (members.data?.Members ?? []).toSorted((a, b) => a.Name.localeCompare(b.Name)).map((member) => {
     const address = `${member.Addr.includes(":") ? `[${member.Addr}]` : member.Addr}:${member.Tags?.port ?? member.Port}`;
     const health = cluster?.Servers.find((it) => it.Name === member.Name);
     return { ...member, address, health, isLeader: health?.Leader ?? leader.data === address, lag: Math.max(newest - (health?.LastIndex ?? 0), 0) };
   });
-  return { members, servers, cluster, error: cluster ? undefined : error };
+  return { members, servers, cluster, error };
 }
 
 /** @param {Server} it */

@@ -4,6 +4,7 @@ import { count, mebibytes, megahertz, number, withShortIds } from "../../core/fo
 import { Action, Bar, Command, Notice, Page, Section, State, Time, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
+import { useServerHealth } from "../cluster/server_health.js";
 import { NoJobs } from "../jobs.js";
 import { useUsage } from "../usage.js";
 import { LastChanges } from "./changes.js";
@@ -38,6 +39,8 @@ function ProblemRow({ problem }) {
     </div>
   </li>`;
 }
+
+const SERVERS_EVERY_MS = 10_000;
 
 /** More full nodes share one row: the scheduler fills nodes one by one, so a busy cluster has many. */
 const MAX_FULL_NODES = 3;
@@ -102,15 +105,24 @@ const NoNodes = () => html`<${Notice} tone="warn" title="No nodes yet" actions=$
   <p>Jobs run on nodes, and wait until one has joined.</p>
 <//>`;
 
+/** @type {() => Problem[]} */
+function useServerProblems() {
+  const { cluster } = useServerHealth(SERVERS_EVERY_MS);
+  const risk = cluster?.FailureTolerance ? "" : ". If one more voter fails, nothing can be changed";
+  const problem = { Kind: "server", State: "unhealthy", Text: `Does not answer the leader, or lags behind it${risk}`, Command: "orch server members" };
+  return (cluster?.Servers ?? []).filter((it) => !it.Healthy).map(({ ID, Name }) => /** @type {Problem} */ ({ ...problem, ID, Name }));
+}
+
 /** @param {{overview: Overview}} props */
-function Content({ overview }) {
+function Content({ overview: read }) {
+  const overview = { ...read, Problems: [...useServerProblems(), ...(read.Problems ?? [])] };
   const usageOf = useUsage("node", overview.Nodes ?? []);
   const hasJobs = Object.values(overview.Jobs ?? {}).some(Boolean);
   // Without nodes no job can run, so adding one comes first.
   return html`${overview.Nodes?.length === 0 && html`<${NoNodes} />`}
-    ${(hasJobs || !!overview.Problems?.length) && html`<${Problems} overview=${overview} />`}
+    ${(hasJobs || !!overview.Problems.length) && html`<${Problems} overview=${overview} />`}
     ${hasJobs ? html`<${Figures} overview=${overview} usageOf=${usageOf} />` : html`<${NoJobs} />`}
-    ${!!overview.Nodes?.length && html`<${ClusterMap} nodes=${overview.Nodes} problems=${overview.Problems ?? []} usageOf=${usageOf} />`}
+    ${!!overview.Nodes?.length && html`<${ClusterMap} nodes=${overview.Nodes} problems=${overview.Problems} usageOf=${usageOf} />`}
     ${hasJobs && html`<${LastChanges} />`}`;
 }
 
