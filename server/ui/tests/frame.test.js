@@ -155,8 +155,16 @@ browse("`orch ui` names the page of a job, whose ID stays text", async (page) =>
   await page.getByRole("heading", { name: id, level: 1 }).waitFor();
   await page.getByRole("navigation", { name: "Main" }).getByRole("link", { name: "Jobs" }).click();
   await row(page, id).waitFor();
-  const shown = await orch(["job", "status", "-ui", id], { browser: "/missing" });
-  assert(shown.includes(`Open this address: ${address}`), shown);
+  for (const command of [["job", "status"], ["status"]]) {
+    const shown = await orch([...command, "-ui", id], { browser: "/missing" });
+    assert(shown.includes(`Open this address: ${address}`), shown);
+  }
+  await page.keyboard.press("Control+k");
+  await page.getByRole("combobox", { name: "Find anything" }).fill("log gone");
+  await page.keyboard.press("Enter");
+  await page.waitForURL("**/logs/gone@default");
+  await page.goto("jobs/gone");
+  await page.getByRole("link", { name: "Kept log" }).waitFor();
   await page.goto("no/such/page");
   await page.getByText("There is no page at this address").waitFor();
 });

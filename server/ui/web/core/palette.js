@@ -1,6 +1,6 @@
 // The palette: finds pages, objects and actions by a few letters.
-import { html, useEffect, useState } from "../lib/core.js";
-import { allocationLink, jobLink, link, logsLink, navigate, nodeLink, settings } from "./address.js";
+import { html, useEffect, useLayoutEffect, useState } from "../lib/core.js";
+import { allocationLink, jobLink, link, logsLink, namespace, navigate, nodeLink, settings } from "./address.js";
 import { get, json, quote, request } from "./api.js";
 import { Modal } from "./dialog.js";
 import { short } from "./format.js";
@@ -65,10 +65,12 @@ function byId(text) {
 
 /** @type {(text: string) => Promise<Entry[]>} For "restart web", "stop web" and "logs web". */
 async function byVerb(text) {
-  const [, verb, name] = /^(restart|stop|logs?)\s+(.+)/i.exec(text) ?? [];
+  const [, verb, name] = /^(restart|stop|logs?)\s+(..+)/i.exec(text) ?? [];
   if (!verb || !name) return [];
   const action = verb.toLowerCase();
   const jobs = ((await fuzzy(name, "jobs")).jobs ?? []).slice(0, MAX_OF_KIND).map(jobOf);
+  // Nodes may have kept the log of a job that the servers have collected.
+  if (!jobs.length && action.startsWith("log")) jobs.push({ ID: name, Namespace: namespace().replace("*", "default") });
   if (action !== "restart" && action !== "stop") return jobs.map((job) => opens(`Log of ${job.ID}`, `In ${job.Namespace}`, "jobs", logsLink(job)));
   return (settings.readOnly ? [] : jobs).map((job) => ({
     text: `${action === "stop" ? "Stop" : "Restart"} ${job.ID}…`,
@@ -99,6 +101,7 @@ function useFound(text) {
 export function Palette() {
   const [typed, setTyped] = useState("");
   const [position, setPosition] = useState(0);
+  const [isChosen, setIsChosen] = useState(false);
   const text = typed.trim();
   const found = useFound(text);
   const entries = [...FIXED.filter((it) => it.text.toLowerCase().includes(text.toLowerCase())), ...(found?.entries ?? [])];
@@ -109,15 +112,21 @@ export function Palette() {
   const onKeyDown = (event) => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step && entries.length) setPosition((position + step + entries.length) % entries.length);
-    else if (event.key === "Enter") choose(entries[position]);
+    else if (event.key === "Enter") setIsChosen(true);
     else return;
     event.preventDefault();
   };
+  // An Enter that is faster than the search waits for its result.
+  useLayoutEffect(() => {
+    if (!isChosen || !(entries.length || found)) return;
+    setIsChosen(false);
+    choose(entries[position]);
+  });
   useEffect(() => document.getElementById(`entry-${position}`)?.scrollIntoView({ block: "nearest" }), [position]);
   return html`<${Modal} label="Find anything" kind="palette" onClose=${close}>
     <input type="text" role="combobox" aria-label="Find anything" aria-controls="entries" aria-expanded=${entries.length > 0} autocomplete="off"
       aria-activedescendant=${entries.length ? `entry-${position}` : undefined} placeholder="A job, node, variable, ID, or “restart web”"
-      onInput=${(/** @type {any} */ event) => (setTyped(event.target.value), setPosition(0))} onKeyDown=${onKeyDown} />
+      onInput=${(/** @type {any} */ event) => (setTyped(event.target.value), setPosition(0), setIsChosen(false))} onKeyDown=${onKeyDown} />
     <ul id="entries" role="listbox" aria-label="Results" hidden=${!entries.length}>
       ${entries.map((entry, index) => html`<li id="entry-${index}" role="option" aria-selected=${index === position}
         onClick=${() => choose(entry)} onPointerMove=${() => setPosition(index)}>

@@ -76,7 +76,8 @@ export default function JobPage({ job: name, tab }) {
   const { data: why } = useRead(path`/orch/job/${key.ID}/why`, { params: { namespace: key.Namespace }, watch });
   const job = read.data;
   const crumbs = [["Jobs", link(["jobs"])], ...(job?.ParentID ? [[job.ParentID, jobLink({ ...key, ID: job.ParentID })]] : [])];
-  if (!job) return html`<${Page} title=${key.ID} crumbs=${crumbs}>${loaded(read, "the job", () => null)}<//>`;
+  const keptLog = read.error?.status === 404 && html`<a class="button" data-key="l" href=${logsLink(key)}>Kept log</a>`;
+  if (!job) return html`<${Page} title=${key.ID} crumbs=${crumbs} actions=${keptLog}>${loaded(read, "the job", () => null)}<//>`;
 
   const [first = "", ...rest] = tab.split("/");
   const group = job.TaskGroups.find((it) => it.Name === tab);
