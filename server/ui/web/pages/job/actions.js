@@ -17,7 +17,8 @@ const SETTLE_MS = 1000;
 const PLAN_DELAY_MS = 300;
 
 /** @type {(jobs: Key[]) => string} */
-const named = (jobs) => (jobs.length === 1 && jobs[0] ? jobs[0].ID : count(jobs.length, "job"));
+const named = ([job, ...more]) =>
+  more.length || !job ? count(more.length + 1, "job") : job.Namespace === "default" ? job.ID : `${job.ID} in ${job.Namespace}`;
 /** @type {(jobs: Key[]) => unknown} */
 const listed = (jobs) => jobs.length > 1 && html`<p class="muted">${jobs.map((it) => `${it.ID}@${it.Namespace}`).join(", ")}</p>`;
 
@@ -56,7 +57,7 @@ async function askAbout(title, jobs, statuses, question) {
 /** @param {Key[]} jobs */
 export const stop = (jobs) =>
   askAbout(`Stop ${named(jobs)}?`, jobs, "running|pending|unknown", (text) => ({
-    body: html`<p>${text ? `This stops ${text}.` : "No allocation runs now. Runs that were already launched or dispatched go on."}</p>
+    body: html`<p>${text ? `This stops ${text}.` : "No allocation runs now. If the job has launched or dispatched runs, those go on."}</p>
       <p>A stopped job keeps its versions, and can be started again.</p>${listed(jobs)}`,
     action: "Stop",
     danger: true,
@@ -72,7 +73,7 @@ export const stop = (jobs) =>
 
 /** @param {Key} job */
 export const purge = (job) =>
-  askAbout(`Purge ${job.ID}?`, [job], "running|pending|unknown", (text) => ({
+  askAbout(`Purge ${named([job])}?`, [job], "running|pending|unknown", (text) => ({
     body: html`<p>This ${text && `stops ${text}, and `}removes the job with all its versions. It cannot be undone.</p>`,
     action: "Purge",
     danger: true,

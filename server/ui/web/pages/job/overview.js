@@ -1,5 +1,5 @@
 // The state of a job and its cause, the deployment in progress, and groups with their allocations as cells.
-import { allocationLink, externalLink, jobLink, link, logsLink, nodeLink, queryOf, settings } from "../../core/address.js";
+import { allocationLink, externalLink, jobLink, link, logsLink, navigate, nodeLink, queryOf, settings } from "../../core/address.js";
 import { quote } from "../../core/api.js";
 import { count, mebibytes, megahertz, number, short, withShortIds } from "../../core/format.js";
 import { Table } from "../../core/list.js";
@@ -32,10 +32,14 @@ function Summary({ job, why: { Summary, Cause, Health, Groups: groups } }) {
   const title = isAllWell ? `${count(running, "allocation runs", "allocations run")} in ${groups?.length} groups` : withShortIds(Summary.Text);
   const tone = toneOf(Health ?? "");
   const command = Summary.Command || Cause?.Command;
+  // After a failed deployment, only a new version replaces allocations.
+  const retry = Summary.Text.includes("its deployment has failed")
+    ? html`<${Action} onClick=${() => navigate(`${jobLink(job, "definition")}?isEditing=true`)}>Edit the job<//>`
+    : !isTemplate(job) && html`<${Action} onClick=${() => tryAgain(job)}>Try again now<//>`;
   const actions = html`${Cause &&
     html`${Cause.Task && html`<a class="button" href=${logsLink(job, { alloc: Cause.Allocation, task: Cause.Task })}>Log of ${Cause.Task}</a>`}
       <a class="button" href=${allocationLink(Cause.Allocation)}>Allocation ${short(Cause.Allocation)}</a>`}
-    <${Action} onClick=${() => tryAgain(job)}>Try again now<//>`;
+    ${retry}`;
   return html`<${Notice} tone=${tone} title=${title} actions=${(Cause || tone === "warn" || tone === "bad") && actions}>
     ${Cause && !Summary.Text.includes(Cause.Text) && html`<p>${Cause.Text}</p>`}
     ${Summary.Until && html`<p>${nextStep(job, Summary.Text)} <${Time} at=${Summary.Until} /></p>`}

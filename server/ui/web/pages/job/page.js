@@ -1,5 +1,5 @@
 // The page of a job: its heading, and the tab that the address names.
-import { jobLink, link, logsLink, param, splitNamespace } from "../../core/address.js";
+import { jobLink, link, logsLink, param, settings, splitNamespace } from "../../core/address.js";
 import { path } from "../../core/api.js";
 import { Action, Empty, Page, Time, loadStyle, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
@@ -50,8 +50,8 @@ function tabsOf(job, name) {
 /** @type {(job: Job, why?: Why) => unknown} */
 function actions(job, why) {
   const runs = why?.Groups?.some((it) => it.Running);
-  return html`${!isTemplate(job) && html`<a class="button" data-key="l" href=${logsLink(job)}>Log</a>`}
-    ${runs &&
+  return html`<a class="button" data-key="l" href=${logsLink(job)}>Log</a>
+    ${runs && !settings.readOnly &&
     html`<a class="button" data-key="e" href=${link(["exec", job.ID], { namespace: job.Namespace })}>Shell</a>
       <${Action} onClick=${() => restart([job])}>Restart<//>`}
     ${job.Stop
@@ -60,7 +60,7 @@ function actions(job, why) {
         (job.ParameterizedJob && !job.Dispatched
           ? html`<${Action} kind="primary" onClick=${() => dispatch(job)}>Dispatch<//>`
           : html`<${Action} kind="primary" onClick=${() => runNow(job)}>Run now<//>`)}
-    ${job.Stop || job.Status === "dead"
+    ${job.Stop || (job.Status === "dead" && job.Type.endsWith("batch"))
       ? html`<${Action} kind="danger" onClick=${() => purge(job)}>Purge<//>`
       : html`<${Action} kind="danger" onClick=${() => stop([job])}>Stop<//>`}`;
 }
