@@ -79,6 +79,7 @@ impl Group<'_> {
             |failure: &Failure| failure.problem.as_ref().is_some_and(|it| it.kind == ProblemKind::Data);
         let rollout = self.deployment.filter(|deployment| deployment.groups.contains_key(&self.spec.name));
         let has_failed = !failures.iter().all(waits_for_data)
+            || self.has_collected_failures()
             || rollout.is_some_and(|deployment| deployment.status == DeploymentStatus::Failed);
         let is_short = !failures.is_empty() || self.unplaced.is_some() || self.tally.unknown > 0;
         let (ready, desired) = (self.tally.ready, self.desired());
@@ -152,6 +153,11 @@ impl Group<'_> {
 
     /// The reasons that need no report of a task: placement, rollout, and the numbers of allocations.
     fn add_progress(&self, reasons: &mut Reasons) {
+        if self.has_collected_failures() {
+            let text = "The allocations have failed, were not replaced, and are garbage collected".to_owned();
+            let command = command("job eval", &self.job.namespace, &[self.job.id.as_str()]);
+            reasons.push(Weight::Stuck, Reason { text, command, ..Reason::default() });
+        }
         self.add_lost(reasons);
         self.add_unplaced(reasons);
         self.add_evicted(reasons);
@@ -171,6 +177,16 @@ impl Group<'_> {
             reasons.add(Weight::Waiting, text, Timestamp::NONE);
         }
         self.add_normal(reasons);
+    }
+
+    /// Whether a service should have allocations, but has none and waits for none.
+    fn has_collected_failures(&self) -> bool {
+        let is_idle = || self.state.job_row(&self.job.key()).is_some_and(|row| row.evaluated && row.live_evals == 0);
+        self.allocs.is_empty()
+            && self.spec.count > 0
+            && self.job.kind() == Some(JobType::Service)
+            && !self.deployment.is_some_and(Deployment::is_active)
+            && is_idle()
     }
 
     fn add_unplaced(&self, reasons: &mut Reasons) {

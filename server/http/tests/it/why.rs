@@ -15,6 +15,7 @@ use orch_state::commands::{
 };
 use serde_json::{Value, json};
 
+use super::job_statuses::put_eval;
 use super::servers::{Servers, alloc_id, eval_id, placement};
 use super::{access, get, job, router, small_cluster, uuid};
 
@@ -68,6 +69,15 @@ async fn the_state_of_a_job_follows_its_allocations() {
     servers.report(2, ClientStatus::Failed, None);
     assert_eq!(health().await, "failing");
     assert_eq!(get(&router, "/v1/orch/job/none/why").await.status, 404);
+}
+
+#[tokio::test]
+async fn a_service_is_failing_after_its_failed_allocations_are_collected() {
+    let servers = Servers::new();
+    servers.register(job("web"), 1000);
+    put_eval(&servers, "web", 1000, EvalStatus::Complete);
+    let why = why_web(&servers).await;
+    assert_eq!((&why["Health"], &why["Summary"]["Command"]), (&json!("failing"), &json!("orch job eval web")));
 }
 
 #[tokio::test]
