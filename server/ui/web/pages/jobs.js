@@ -62,7 +62,9 @@ const COLUMNS = [
   {
     title: "Job",
     sort: "name",
-    cell: (job) => html`<a href=${jobLink(job)} title=${job.ID}>${job.ID}</a> ${job.Namespace !== "default" && html`<span class="tag">${job.Namespace}</span>`}`,
+    cell: (job) => html`<div class="long-name">
+      <a href=${jobLink(job)}>${job.ID}</a> ${job.Namespace !== "default" && html`<span class="tag">${job.Namespace}</span>`}
+    </div>`,
   },
   { title: "Health", sort: "health", cell: (job) => html`<${State} of=${job.Health} />` },
   { title: "Running", sort: "running", cell: running },
