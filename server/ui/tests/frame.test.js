@@ -169,6 +169,16 @@ browse("`orch ui` names the page of a job, whose ID stays text", async (page) =>
   await page.getByText("There is no page at this address").waitFor();
 });
 
+browse("a long name does not push the buttons out of the list, whose rows go on below the window", async (page) => {
+  const ids = Array.from({ length: 12 }, (_, number) => `a-rather-long-name-of-a-nightly-job-${number}`);
+  for (const id of ids) await runJob(job(id, "exec sleep 900", { group: "count = 0" }));
+  await page.setViewportSize({ width: 1360, height: 300 });
+  await page.goto("jobs?search=rather&sort=name");
+  await row(page, ids[11] ?? "").waitFor();
+  assert(await page.getByRole("group", { name: "Jobs" }).evaluate((table) => table.scrollWidth <= table.clientWidth));
+  for (const id of ids) await api(`/job/${id}?purge=true`, { method: "DELETE" });
+});
+
 // A browser has six connections to one host, for all its tabs.
 browse("seven tabs follow the cluster", async (page) => {
   const tabs = [page];

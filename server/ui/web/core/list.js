@@ -34,6 +34,7 @@ import { useRead } from "./read.js";
 const PAGE_ROWS = 50;
 /** Tables with this many columns have less padding. */
 const DENSE_COLUMNS = 10;
+const ROW_PIXELS = 34;
 
 /**
  * `rows` in the order in which they were last shown, while `isHeld`. New rows wait.
@@ -70,6 +71,9 @@ export function Table({ label, columns, rows, rowKey, rowName = rowKey, rowInput
   const [hasFocus, setFocus] = useState(false);
   const [ticked, setTicked] = useState(/** @type {string[]} */ ([]));
   const shown = useSteadyOrder(rows, rowKey, (hasPointer || hasFocus) && !hasNotes());
+  // The rows that fit the window are painted first, and the others a frame later.
+  const [drawn, setDrawn] = useState(Math.ceil(innerHeight / ROW_PIXELS));
+  useEffect(() => void (shown.length > drawn && setDrawn(Infinity)));
   const chosen = shown.filter((row) => ticked.includes(rowKey(row)));
   const canTick = bulk.length > 0 && !settings.readOnly;
   /** @type {(name: string, isOn: boolean, next: (ticked: string[]) => string[]) => Children} */
@@ -99,7 +103,7 @@ export function Table({ label, columns, rows, rowKey, rowName = rowKey, rowInput
         </tr></thead>
         <tbody onPointerMove=${() => setPointer(true)} onPointerLeave=${() => setPointer(false)}
           onFocusIn=${(/** @type {any} */ event) => setFocus(event.target.matches("a:focus-visible"))} onFocusOut=${() => setFocus(false)}>
-          ${shown.map(line)}
+          ${shown.slice(0, drawn).map(line)}
         </tbody>
       </table>
     </div>
