@@ -150,3 +150,35 @@ fn drain_until_explained(agent: &Agent) -> String {
     assert!(drain.wait().unwrap().success());
     shown
 }
+
+#[test]
+fn the_causes_of_a_failed_deployment_and_of_a_failed_launch_outlast_garbage_collection() {
+    let cluster = Cluster::empty();
+    let dev = cluster.dev();
+    let (api, cli) = (dev.api(), dev.cli());
+    let failing = |id: &str, extra: &str| {
+        jobs::shell(id, 1, "exit 7", extra).replace("attempts = 10", "attempts = 0").replace("\"delay\"", "\"fail\"")
+    };
+    let nightly = "  type = \"batch\"\n  periodic { crons = [\"0 0 29 2 *\"] }\n  group";
+    cluster.run_job_on(&dev, &failing("api", FIRST_FAILURE_IS_FINAL));
+    cluster.run_job_on(&dev, &failing("backup", "reschedule { attempts = 0 }").replacen("  group", nightly, 1));
+    cli.ok(["job", "periodic", "force", "-detach", "backup"]);
+    // Jobs are collected after allocations, and in the order of their IDs.
+    cluster.run_job_on(&dev, &jobs::shell("witness", 0, "true", ""));
+    cli.ok(["job", "stop", "-detach", "witness"]);
+    let causes_are_known = || {
+        for job in ["api", "backup"] {
+            let why = cli.ok(["job", "why", job]);
+            ensure!(why.contains("exited with code 7"), "{why}");
+        }
+        ensure!(api.get("/v1/job/api")?["Status"] == "dead");
+        Ok(())
+    };
+    wait_for("both jobs have failed", SOON, causes_are_known);
+    wait_for("a stopped job is collected", SOON, || {
+        cli.ok(["system", "gc"]);
+        ensure!(!api.get_text("/v1/jobs")?.contains("witness"));
+        Ok(())
+    });
+    causes_are_known().unwrap();
+}

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use orch_model::allocation::ClientStatus;
-use orch_model::deployment::Deployment;
+use orch_model::deployment::{Deployment, DeploymentStatus};
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::{JobStatus, JobType};
 use orch_model::node::NodeStatus;
@@ -212,7 +212,39 @@ impl<'a> GcStep<'a> {
         }
         let kind = alloc.job.kind();
         let limit = if kind == Some(JobType::Batch) { self.config.batch_evals } else { self.config.evals };
-        self.is_old(alloc.modify_time, limit) && self.state.may_forget_alloc(alloc) && !self.is_awaited(alloc)
+        self.is_old(alloc.modify_time, limit)
+            && self.state.may_forget_alloc(alloc)
+            && !self.is_awaited(alloc)
+            && !self.explains_failed_deployment(alloc)
+    }
+
+    /// Whether a failed allocation is the only record of why a job that is still wanted does not run.
+    fn explains_failed_deployment(&self, alloc: &Allocation) -> bool {
+        let is_current = |deployment: &Deployment| {
+            self.state.job(deployment.job_key()).is_some_and(|job| job.version_key() == deployment.job)
+        };
+        let deployment = alloc.deployment_id.and_then(|id| self.state.deployment(&id));
+        alloc.client_status == ClientStatus::Failed
+            && alloc.next.is_none()
+            && deployment.is_some_and(|it| it.status == DeploymentStatus::Failed && is_current(it))
+    }
+
+    /// Whether a job is the last ended launch of a periodic job, and has failed. Its parent's health depends on it.
+    fn is_last_failed_launch(&mut self, row: &JobRow, key: &JobKey) -> bool {
+        let parent = JobKey::new(&key.namespace, &row.job.parent_id.as_str().into());
+        let has_failed = |alloc: &Allocation| alloc.client_status == ClientStatus::Failed && alloc.next.is_none();
+        if !self
+            .state
+            .job(&parent)
+            .is_some_and(|parent| parent.is_periodic() && !parent.is_parameterized() && !parent.stop)
+            || !self.state.allocs_of_job(key).any(|alloc| has_failed(alloc))
+        {
+            return false;
+        }
+        !self.state.children_of(&parent).any(|other| {
+            self.visited += 1;
+            other.status == JobStatus::Dead && other.job.create_index > row.job.create_index
+        })
     }
 
     /// Whether a lost allocation has to be kept, because it goes on if its node returns.
@@ -290,7 +322,7 @@ impl<'a> GcStep<'a> {
             self.visited += 1;
             last = last.max(eval.modify_time);
         }
-        self.is_old(last, self.config.jobs)
+        self.is_old(last, self.config.jobs) && !self.is_last_failed_launch(row, key)
     }
 
     fn is_node_collectable(&mut self, node: &Node) -> bool {
