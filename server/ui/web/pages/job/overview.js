@@ -35,7 +35,7 @@ function Summary({ job, why: { Summary, Cause, Health, Groups: groups } }) {
   // After a failed deployment, only a new version replaces allocations.
   const retry = Summary.Text.includes("its deployment has failed")
     ? html`<${Action} onClick=${() => navigate(`${jobLink(job, "definition")}?isEditing=true`)}>Edit the job<//>`
-    : !isTemplate(job) && html`<${Action} onClick=${() => tryAgain(job)}>Try again now<//>`;
+    : !isTemplate(job) && !command?.includes("alloc stop") && html`<${Action} onClick=${() => tryAgain(job)}>Try again now<//>`;
   const actions = html`${Cause &&
     html`${Cause.Task && html`<a class="button" href=${logsLink(job, { alloc: Cause.Allocation, task: Cause.Task })}>Log of ${Cause.Task}</a>`}
       <a class="button" href=${allocationLink(Cause.Allocation)}>Allocation ${short(Cause.Allocation)}</a>`}
