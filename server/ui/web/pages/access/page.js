@@ -36,6 +36,9 @@ function Form({ part, kind, item }) {
     body: html`<p>${kind.afterChange}</p>`,
     action: item ? "Save" : "Create",
     run: async () => {
+      // These routes have no check-and-set, and an old form could bring back a revoked right.
+      const stored = item && (await get(kind.route + path`/${kind.id(item)}`));
+      if (JSON.stringify(stored) !== JSON.stringify(item)) throw new Error(`The ${kind.noun} has changed meanwhile: reload the page, and edit it again`);
       const created = await kind.save(form, item);
       navigate(listLink(part));
       if (created) showSecret(created);
