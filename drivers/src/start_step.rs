@@ -38,7 +38,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_burst_of_steps_gets_a_limited_number_of_threads() {
-        let (gate, (sender, ran)) = (Arc::new(RwLock::new(())), mpsc::channel());
+        let (gate, (sender, ran)) = (Arc::new(RwLock::new(true)), mpsc::channel());
         let closed = gate.write().await;
         let mut steps = Vec::new();
         for _ in 0..CONCURRENT_STEPS + 4 {
