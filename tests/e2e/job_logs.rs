@@ -20,6 +20,9 @@ fn logs_are_searched_after_garbage_collection_and_go_with_a_purge_that_their_nod
             Ok(())
         });
     }
+    cluster.run_job(&jobs::shell("purged-too", 0, "true", ""));
+    let ambiguous = cli.run(["job", "logs", "-grep", "started", "purge"]);
+    assert!(ambiguous.stderr.contains("purged-too"), "{ambiguous:?}");
     let warnings = || cli.ok(["job", "logs", "-since", "1h", "-grep", "^warn", "collected"]);
     let before = warnings();
     assert_eq!((before.lines().count(), before.matches(" main | warning ").count()), (2, 2), "{before}");

@@ -72,8 +72,10 @@ async fn show(context: &Context, args: &JobLogsArgs) -> anyhow::Result<()> {
     if !found.as_ref().is_ok_and(|found| found.id == args.job) {
         match context.client.job_logs(&args.job, &args.options()).await {
             Ok(mut log) => return print(PastLines::read(&mut log).await?, log, args).await,
-            // The search is at fault or has no match, which says more than that the job is unknown.
-            Err(error) if found.is_err() && args.is_search() => return Err(error.into()),
+            // The search is at fault or has no match. The lookup's error may still list the jobs that a prefix matches.
+            Err(error) if found.is_err() && args.is_search() => {
+                return if error.is_not_found() { found.map(drop).context(error) } else { Err(error.into()) };
+            }
             Err(_) => {}
         }
     }
