@@ -25,7 +25,7 @@ pub(super) struct Tally {
     /// Ended by `max_run_duration`.
     pub(super) overdue: usize,
     pub(super) unknown: usize,
-    /// Without those that were replaced.
+    /// Excludes replaced allocations.
     pub(super) by_version: BTreeMap<(Reverse<u64>, ClientStatus), u64>,
 }
 
