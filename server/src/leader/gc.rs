@@ -233,10 +233,7 @@ impl<'a> GcStep<'a> {
     fn is_last_failed_launch(&mut self, row: &JobRow, key: &JobKey) -> bool {
         let parent = JobKey::new(&key.namespace, &row.job.parent_id.as_str().into());
         let has_failed = |alloc: &Allocation| alloc.client_status == ClientStatus::Failed && alloc.next.is_none();
-        if !self
-            .state
-            .job(&parent)
-            .is_some_and(|parent| parent.is_periodic() && !parent.is_parameterized() && !parent.stop)
+        if !self.state.job_row(&parent).is_some_and(|parent| parent.follows_launches())
             || !self.state.allocs_of_job(key).any(|alloc| has_failed(alloc))
         {
             return false;

@@ -65,6 +65,11 @@ impl JobRow {
         Job { status: self.status, modify_index: self.modify_index, ..(*self.job).clone() }
     }
 
+    /// Whether the job's health is that of its last ended launch.
+    pub fn follows_launches(&self) -> bool {
+        self.job.is_periodic() && !self.job.is_parameterized() && !self.job.stop
+    }
+
     /// The status that follows from the counts.
     pub fn derived_status(&self) -> JobStatus {
         // These stay, whether or not something of them runs now.

@@ -24,7 +24,9 @@ pub(crate) fn explain_job(
     now: Timestamp,
 ) -> JobReasons {
     let job = &row.job;
-    if let Some(reasons) = failed_launch(state, drains, job, now) {
+    if row.follows_launches()
+        && let Some(reasons) = failed_launch(state, drains, job, now)
+    {
         return reasons;
     }
     if let Some(summary) = without_allocs(job, now) {
@@ -76,9 +78,6 @@ fn summary(group: &ExplainedGroup, job: &Job) -> Reason {
 
 /// The health and cause that a periodic job takes from its last ended launch, if that has failed.
 fn failed_launch(state: &State, drains: &Drains, job: &Job, now: Timestamp) -> Option<JobReasons> {
-    if !follows_launches(job) {
-        return None;
-    }
     let key = job.key();
     let ended = state.children_of(&key).filter(|child| child.status == JobStatus::Dead);
     let last =
@@ -87,11 +86,6 @@ fn failed_launch(state: &State, drains: &Drains, job: &Job, now: Timestamp) -> O
     let summary = Reason { text: format!("The last launch has failed: {}", summary.text), ..summary };
     let has_failed = matches!(health, Some(JobHealth::Failing | JobHealth::Degraded));
     has_failed.then_some(JobReasons { summary, health, cause, groups: Vec::new(), failing_deployment: None })
-}
-
-/// Whether the job's health is that of its last ended launch.
-pub(crate) fn follows_launches(job: &Job) -> bool {
-    job.is_periodic() && !job.is_parameterized() && !job.stop
 }
 
 /// The only reason of a job that has no allocations of its own.

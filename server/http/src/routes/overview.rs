@@ -99,8 +99,8 @@ fn examined_jobs<'v>(view: &'v View, read: &Read) -> Vec<&'v JobRow> {
     }
     for ((namespace, parent), mut children) in families {
         children.sort_by_key(|row| row.job.create_index);
-        let parent = view.job(&JobKey::new(namespace, &parent.into()));
-        let newest = children.pop_if(|_| !parent.is_some_and(|parent| reasons::follows_launches(parent)));
+        let parent = view.job_row(&JobKey::new(namespace, &parent.into()));
+        let newest = children.pop_if(|_| !parent.is_some_and(|parent| parent.follows_launches()));
         let live = children.into_iter().filter(|row| row.status != JobStatus::Dead);
         rows.extend(live.take(MAX_LIVE_CHILDREN).chain(newest));
     }
