@@ -1,7 +1,7 @@
 // Prepares the files of the web UI for the binary. Usage: node bundle.js DIRECTORY, in which the libraries are installed.
 //
-// Each module in `web/lib` becomes one file with the libraries that it exports. Our own files stay
-// apart, and only lose their comments and long names.
+// Each module in `web/lib` becomes one file with the libraries that it exports. Our own modules are joined too, because a
+// browser spends more time on a request than on a small module: `app.js` gets all that it imports at once, and each page its own.
 import { createHash } from "node:crypto";
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
@@ -33,13 +33,49 @@ function licence(directory) {
 
 /** @type {Map<string, Uint8Array>} */
 const files = new Map();
-for (const path of filesBelow("web")) {
-  if (path.startsWith("web/lib/") || path.endsWith(".d.ts")) continue;
-  const loader = path.endsWith(".js") ? "js" : path.endsWith(".css") ? "css" : null;
-  const source = readFileSync(path);
-  const options = /** @type {const} */ ({ minify: true, charset: "utf8", format: loader === "js" ? "esm" : undefined, sourcefile: path });
-  files.set(relative("web", path), loader ? Buffer.from(esbuild.transformSync(source, { ...options, loader }).code) : source);
+for (const path of filesBelow("web")) if (!/\.(js|css|ts)$/.test(path)) files.set(relative("web", path), readFileSync(path));
+
+const WEB = resolve("web");
+
+/**
+ * Joins our own modules. Libraries stay apart.
+ * @param {import("esbuild").BuildOptions} options
+ * @param {(module: string, isLazy: boolean) => string | undefined} [fileOf] The file that has an imported module, if it is not joined.
+ */
+async function joinModules(options, fileOf) {
+  /** @param {import("esbuild").OnResolveArgs} imported */
+  const leaveApart = ({ path, resolveDir, kind }) => {
+    const module = relative(WEB, resolve(resolveDir, path));
+    const file = module.startsWith("lib/") ? module : fileOf?.(module, kind === "dynamic-import");
+    return file && kind !== "entry-point" ? { path: `./${file}`, external: true } : undefined;
+  };
+  const plugins = [{ name: "leave apart", setup: (/** @type {import("esbuild").PluginBuild} */ build) => build.onResolve({ filter: /\.js$/ }, leaveApart) }];
+  const form = /** @type {const} */ ({ bundle: true, format: "esm", minify: true, charset: "utf8", metafile: true, write: false });
+  return esbuild.build({ absWorkingDir: WEB, outdir: WEB, plugins, ...options, ...form });
 }
+
+/** @type {(built: {outputFiles: import("esbuild").OutputFile[]}) => void} */
+const keep = ({ outputFiles }) => outputFiles.forEach((file) => files.set(relative(WEB, file.path), file.contents));
+
+/** @type {(module: string) => string} All joined scripts lie in one directory, so that an import is the same in each. */
+const nameOf = (module) => module.replace(/\.js$/, "").replaceAll("/", "-");
+
+/** @type {Set<string>} The modules that `app.js` loads on demand. */
+const lazy = new Set();
+/** @type {(module: string, isLazy: boolean) => string | undefined} */
+const lazyFile = (module, isLazy) => (isLazy ? (lazy.add(module), `${nameOf(module)}.js`) : undefined);
+const frame = Object.keys((await joinModules({ entryPoints: ["app.js"] }, lazyFile)).metafile.inputs);
+
+// `app.js` exports all that its modules do. A name that two of them export is an error of the build.
+const separate = await joinModules({ entryPoints: frame }, (module) => module);
+const exported = Object.values(separate.metafile.outputs).map(({ entryPoint, exports }) => {
+  return `export { ${exports.filter((name) => name !== "default").join()} } from "./${entryPoint}";`;
+});
+const stdin = { contents: `import "./app.js";\n${exported.join("\n")}`, resolveDir: WEB };
+keep(await joinModules({ stdin, outdir: undefined, outfile: "app.js", allowOverwrite: true }, lazyFile));
+const pages = [...lazy].sort().map((module) => ({ in: module, out: nameOf(module) }));
+keep(await joinModules({ entryPoints: pages, splitting: true }, (module) => (frame.includes(module) ? "app.js" : undefined)));
+keep(await joinModules({ entryPoints: ["worker.js", "styles.css", "pages/charts.css", "pages/exec/exec.css"], allowOverwrite: true }));
 
 // Copied, so that imports resolve to the installed libraries and not to those of a checkout's own `npm ci`.
 const entries = join(out, "lib");

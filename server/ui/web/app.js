@@ -62,6 +62,8 @@ async function exchangeOneTimeToken() {
 
 const App = () => html`<${Frame}>${page.value}<//>`;
 
-await exchangeOneTimeToken();
-address.subscribe(() => void open());
-render(html`<${App} />`, /** @type {HTMLElement} */ (document.getElementById("app")));
+// No `await` at the top level: in the binary, pages import this module.
+void exchangeOneTimeToken().then(() => {
+  address.subscribe(() => void open());
+  render(html`<${App} />`, /** @type {HTMLElement} */ (document.getElementById("app")));
+});

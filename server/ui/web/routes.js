@@ -1,14 +1,16 @@
 // Which page an address opens. Nomad's addresses lead to the page that answers the same question.
+import Jobs from "./pages/jobs.js";
+import Overview from "./pages/overview/page.js";
 
 /**
  * A page's default export gets the parts that its pattern names. `*name` is the rest of the path, with its slashes.
- * @typedef {() => Promise<{default: (params: any) => import("preact").ComponentChildren}>} Loader
+ * @typedef {{default: (params: any) => import("preact").ComponentChildren}} PageModule
  */
 
-/** @type {[patterns: string, load: Loader][]} The first match counts. */
+/** @type {[patterns: string, load: () => Promise<PageModule>][]} The first match counts. The pages where visits begin come with the frame. */
 const ROUTES = [
-  ["/ topology", () => import("./pages/overview/page.js")],
-  ["jobs", () => import("./pages/jobs.js")],
+  ["/ topology", async () => ({ default: Overview })],
+  ["jobs", async () => ({ default: Jobs })],
   ["jobs/run/*rest", () => import("./pages/job/run.js")],
   ["jobs/:job/*tab", () => import("./pages/job/page.js")],
   ["logs/:job", () => import("./pages/logs/page.js")],

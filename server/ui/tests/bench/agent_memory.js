@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { browse, env, eventually } from "../harness.js";
-import { FILES, download, figure, open } from "./shared.js";
+import { downloadAll, figure, open } from "./shared.js";
 
 /** Time for the agent to finish its work, and for its allocator to return freed memory. */
 const SETTLE_MS = 3000;
@@ -28,7 +28,7 @@ browse("memory of the agent", async (page) => {
     await eventually("the agent answers", () => fetch(`${origin}/v1/jobs`).then((answer) => answer.ok, () => false));
     const before = await mebibytes(server.pid);
     for (const path of ["topology", "jobs", "clients", "servers"]) await open(page, `${origin}/ui/${path}`);
-    for (const file of FILES) await download(page, file);
+    await downloadAll(page);
     await page.close();
     const after = await mebibytes(server.pid);
     for (const kind of /** @type {const} */ (["RSS", "anonymous"])) {

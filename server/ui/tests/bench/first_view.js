@@ -2,6 +2,7 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { agent, api, browse, env, eventually } from "../harness.js";
@@ -9,7 +10,7 @@ import { browserOf, figure, percentile } from "./shared.js";
 
 /** @import {Page} from "playwright-core" */
 
-const ROUNDS = 3;
+const ROUNDS = 5;
 
 /**
  * Milliseconds from the start of the navigation until a job is in the list: without cached files, then with them.
@@ -52,10 +53,19 @@ async function startNomad() {
   return { origin, stop: () => (process.kill("SIGKILL"), once(process, "exit")) };
 }
 
+/** Serves a page that is nothing but one such link: its time is the browser's own. */
+async function startBarePage() {
+  const html = "<!doctype html><table><tbody><tr><td><a href='/ui/jobs/job-0'>job-0</a></table>";
+  const server = createServer((_, response) => response.writeHead(200, { "Content-Type": "text/html" }).end(html));
+  await once(server.listen(0, env("PEER_IP")).unref(), "listening");
+  return `http://${env("PEER_IP")}:${/** @type {import("node:net").AddressInfo} */ (server.address()).port}`;
+}
+
 browse("first view", async (page) => {
   const nomad = process.env.ORCH_PEERS ? await startNomad() : null;
   const cases = [
     { name: "orch", origin: agent, latency: 0, target: "≤ 400 / 200 ms" },
+    { name: "a page of one link", origin: await startBarePage(), latency: 0, target: "none" },
     ...(nomad ? [{ name: "Nomad", origin: nomad.origin, latency: 0, target: "≥ 3 × orch" }] : []),
     { name: "orch, 80 ms away", origin: agent, latency: 80, target: "≤ 1000 / 500 ms" },
   ].map((it) => ({ ...it, times: /** @type {number[][]} */ ([]) }));

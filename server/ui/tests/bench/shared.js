@@ -1,6 +1,5 @@
 // What the benchmarks share. Importing it waits until the cluster runs all its allocations.
 import assert from "node:assert/strict";
-import { readdirSync } from "node:fs";
 import { api, eventually } from "../harness.js";
 
 /** @import {Browser, Page} from "playwright-core" */
@@ -30,18 +29,20 @@ export async function open(page, address) {
   await page.locator(".loading").first().waitFor({ state: "detached" });
 }
 
-/** The scripts and styles below `web`, libraries included. */
-export const FILES = readdirSync(new URL("../../web", import.meta.url), { recursive: true, encoding: "utf8" }).filter((it) => /\.(js|css)$/.test(it));
-
 /**
- * Downloads one of `FILES`, and returns its size as it is sent.
+ * Downloads all scripts and styles, libraries included, and returns the size of each as it is sent.
  * @param {Page} page Any page of the agent.
- * @param {string} file
  */
-export async function download(page, file) {
+export async function downloadAll(page) {
   const script = await page.locator("script[src]").evaluate((/** @type {HTMLScriptElement} */ it) => it.src);
-  const response = await fetch(new URL(file, script));
-  assert(response.ok, `the binary has no ${file}: build it from this checkout`);
-  await response.arrayBuffer();
-  return Number(response.headers.get("content-length"));
+  const sizes = new Map([["app.js", 0], ["styles.css", 0]]);
+  for (const file of sizes.keys()) {
+    const response = await fetch(new URL(file, script));
+    assert(response.ok, `the binary has no ${file}`);
+    sizes.set(file, Number(response.headers.get("content-length")));
+    const text = await response.text();
+    const named = file.startsWith("lib/") ? [] : text.matchAll(/"(?:\.\/)?([\w/-]+\.(?:js|css))"/g);
+    for (const [, name = ""] of named) sizes.set(name, sizes.get(name) ?? 0);
+  }
+  return sizes;
 }

@@ -12,6 +12,10 @@ import { signal } from "../lib/core.js";
 /** @type {Settings} */
 export const settings = JSON.parse(document.querySelector("meta[name=orch-settings]")?.getAttribute("content") ?? "");
 const ROOT = `${settings.base}/ui/`;
+const SCRIPT = /** @type {HTMLScriptElement} */ (document.querySelector("script[src]")).src;
+
+/** @type {(file: string) => string} The address of a file below `web`. `import.meta.url` would change when modules are joined. */
+export const asset = (file) => new URL(file, SCRIPT).href;
 
 function current() {
   // Split before decoding: the ID of a job may contain slashes.

@@ -1,6 +1,6 @@
 // What surrounds every page: navigation, namespace, who is signed in, and the state of the connection.
 import { effect, html, useEffect, useState } from "../lib/core.js";
-import { address, chooseNamespace, externalLink, link, namespace, preference, settings } from "./address.js";
+import { address, asset, chooseNamespace, externalLink, link, namespace, preference, settings } from "./address.js";
 import { Dialogs } from "./dialog.js";
 import { duration } from "./format.js";
 import { DESTINATIONS, isPaletteOpen, showKeys } from "./keys.js";
@@ -9,8 +9,6 @@ import { hasLeader, useRead } from "./read.js";
 import { isTokenKnown, lostAt, token } from "./session.js";
 
 /** @import {Read} from "./read.js" */
-
-const LOGO = new URL("../icon.svg", import.meta.url).href;
 
 /** `light`, `dark`, or empty for the system's choice. */
 export const theme = preference("theme", "");
@@ -79,7 +77,7 @@ export function Frame({ children }) {
       <button type="button" class="icon-button menu" aria-label="Menu" aria-expanded=${isMenuOpen} onClick=${() => setMenuOpen(!isMenuOpen)}>
         <${Icon} name="menu" />
       </button>
-      <a class="brand" href=${link([])}><img src=${LOGO} alt="" width="24" height="24" /><span>orch</span></a>
+      <a class="brand" href=${link([])}><img src=${asset("icon.svg")} alt="" width="24" height="24" /><span>orch</span></a>
       ${text && html`<span class="label" style=${{ backgroundColor: background, color }}>${text}</span>`}
       <button type="button" class="find" aria-label="Find anything Ctrl K" onClick=${() => (isPaletteOpen.value = true)}>
         <${Icon} name="search" /><span>Find anything </span><kbd>Ctrl K</kbd>

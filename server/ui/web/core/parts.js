@@ -1,6 +1,6 @@
 // The pieces that pages are made of.
 import { html, signal, useEffect, useId, useState } from "../lib/core.js";
-import { address, link, settings } from "./address.js";
+import { address, asset, link, settings } from "./address.js";
 import { duration, millis, short } from "./format.js";
 import { isTokenKnown, token } from "./session.js";
 
@@ -188,8 +188,8 @@ export function loaded(read, what, render) {
 }
 
 /**
- * Loads the style sheet of a page: `await loadStyle(new URL("job.css", import.meta.url))` at the top of its module.
- * @param {URL} url
+ * Loads a style sheet that is not part of `styles.css`: that of a library, or one that overrides it.
+ * @param {string} file Below `web`.
  */
-export const loadStyle = (url) =>
-  new Promise((onload, onerror) => document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href: url, onload, onerror })));
+export const loadStyle = (file) =>
+  new Promise((onload, onerror) => document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href: asset(file), onload, onerror })));

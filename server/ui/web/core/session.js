@@ -1,6 +1,6 @@
 // This tab's side of the hub: the token, the state of the connection, and changes in the cluster.
 import { signal } from "../lib/core.js";
-import { settings } from "./address.js";
+import { asset, settings } from "./address.js";
 
 /** @import {Change, FromHub, ToHub} from "./hub.js" */
 
@@ -38,7 +38,7 @@ function receive(message) {
 /** @returns {MessagePort} */
 function connect() {
   if ("SharedWorker" in globalThis) {
-    const url = new URL("../worker.js", import.meta.url).href;
+    const url = asset("worker.js");
     // The policy makes only this one address, whatever it is asked for.
     const policy = /** @type {any} */ (globalThis).trustedTypes?.createPolicy("orch", { createScriptURL: () => url });
     return new SharedWorker(policy?.createScriptURL("") ?? url, { type: "module" }).port;

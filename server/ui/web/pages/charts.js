@@ -4,7 +4,7 @@ import { loadStyle } from "../core/parts.js";
 import { uPlot } from "../lib/charts.js";
 import { html, useEffect, useRef, useState } from "../lib/core.js";
 
-await Promise.all(["../lib/charts.css", "charts.css"].map((file) => loadStyle(new URL(file, import.meta.url))));
+await Promise.all(["lib/charts.css", "pages/charts.css"].map(loadStyle));
 
 /** Bounds of the time axis, in seconds. */
 const [MIN_SPAN, MAX_SPAN] = [60, 600];

@@ -1,4 +1,5 @@
 // Choices that this browser remembers.
+import { asset } from "../core/address.js";
 import { theme } from "../core/frame.js";
 import { Page, Section } from "../core/parts.js";
 import { html } from "../lib/core.js";
@@ -13,5 +14,5 @@ export default () => html`<${Page} title="Settings" note="They are kept in this 
       </label>`)}
     </div>
   <//>
-  <p><a href=${new URL("../licences.txt", import.meta.url)}>Licences of the libraries in these pages</a></p>
+  <p><a href=${asset("licences.txt")}>Licences of the libraries in these pages</a></p>
 <//>`;

@@ -2,7 +2,7 @@
 import { allocationLink, jobLink, link, logsLink, setParams } from "../../core/address.js";
 import { path } from "../../core/api.js";
 import { short } from "../../core/format.js";
-import { Action, Empty, loaded, loadStyle, Page } from "../../core/parts.js";
+import { Action, Empty, loaded, Page } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html, useEffect } from "../../lib/core.js";
 import { LogView } from "../logs/view.js";
@@ -13,8 +13,6 @@ import { groupOf, isActive, isUnreplaced, jobOf, runningTasks, stateOf, taskStat
 
 /** @import {Read} from "../../core/read.js" */
 /** @import {Allocation, AllocationStub} from "./types.d.ts" */
-
-await loadStyle(new URL("allocation.css", import.meta.url));
 
 const ID_LENGTH = 36;
 

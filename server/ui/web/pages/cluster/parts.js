@@ -2,14 +2,12 @@
 import { jobLink, param, setParams } from "../../core/address.js";
 import { number } from "../../core/format.js";
 import { FilterLine, searchText, Table } from "../../core/list.js";
-import { Empty, loadStyle } from "../../core/parts.js";
+import { Empty } from "../../core/parts.js";
 import { token } from "../../core/session.js";
 import { html, useEffect, useId, useState } from "../../lib/core.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Read} from "../../core/read.js" */
-
-await loadStyle(new URL("cluster.css", import.meta.url));
 
 export const none = html`<span class="muted">–</span>`;
 

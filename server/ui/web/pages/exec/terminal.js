@@ -5,7 +5,7 @@
 import { loadStyle } from "../../core/parts.js";
 import { FitAddon, Terminal } from "../../lib/terminal.js";
 
-await Promise.all(["../../lib/terminal.css", "exec.css"].map((file) => loadStyle(new URL(file, import.meta.url))));
+await Promise.all(["lib/terminal.css", "pages/exec/exec.css"].map(loadStyle));
 
 let openTerminals = 0;
 

@@ -1,7 +1,7 @@
 // The page of a job: its heading, and the tab that the address names.
 import { jobLink, link, logsLink, param, settings, splitNamespace } from "../../core/address.js";
 import { path } from "../../core/api.js";
-import { Action, Empty, Page, Time, loadStyle, loaded } from "../../core/parts.js";
+import { Action, Empty, Page, Time, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html, useEffect, useState } from "../../lib/core.js";
 import { dispatch, purge, restart, runNow, start, stop } from "./actions.js";
@@ -11,8 +11,6 @@ import { Allocations, Deployments, Evaluations, Services, Variables } from "./li
 
 /** @import {Read} from "../../core/read.js" */
 /** @import {Job, Why} from "./types.js" */
-
-await loadStyle(new URL("job.css", import.meta.url));
 
 /** @type {(load: () => Promise<{default: unknown}>) => (props: object) => unknown} For tabs with large libraries. */
 const lazy = (load) => (props) => {

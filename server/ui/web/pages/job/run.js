@@ -1,15 +1,13 @@
 // The page that runs a new job, starting from an example, a template or a file.
 import { link, namespace, param, settings } from "../../core/address.js";
 import { note } from "../../core/dialog.js";
-import { Command, Empty, Page, loadStyle } from "../../core/parts.js";
+import { Command, Empty, Page } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html, useRef, useState } from "../../lib/core.js";
 import { Submit, drafts } from "./definition.js";
 import { Templates } from "./templates.js";
 
 /** @import {Draft} from "./types.js" */
-
-await loadStyle(new URL("job.css", import.meta.url));
 
 const MAX_FILE_BYTES = 1024 * 1024;
 

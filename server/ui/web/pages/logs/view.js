@@ -1,7 +1,7 @@
 // The log of a job, an allocation or a task, with its controls.
 import { param, preference, setParams } from "../../core/address.js";
 import { compareNames, count, number, short } from "../../core/format.js";
-import { Failure, loadStyle, Notice, State } from "../../core/parts.js";
+import { Failure, Notice, State } from "../../core/parts.js";
 import { token } from "../../core/session.js";
 import { html, useEffect, useMemo, useState } from "../../lib/core.js";
 import { LogFeed } from "./feed.js";
@@ -10,8 +10,6 @@ import { Choice, compileSearch, patternSources, rangeParams, SearchLine } from "
 import { LogWindow } from "./window.js";
 
 /** @import {Line} from "./feed.js" */
-
-await loadStyle(new URL("logs.css", import.meta.url));
 
 const wrapping = preference("wrap", "true");
 const MAX_CHOICES = 200;
