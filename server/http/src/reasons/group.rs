@@ -260,19 +260,12 @@ impl Group<'_> {
         let Some(deployment) = self.deployment else { return };
         let Some(rollout) = deployment.groups.get(&self.spec.name) else { return };
         let id = deployment.id;
-        let stuck_until = |text: String, verb: &str| Reason {
-            text,
-            command: command(verb, &self.job.namespace, &[&short_id(&id)]),
-            ..Reason::default()
-        };
         match deployment.status {
-            DeploymentStatus::Paused => {
-                let text = format!("Deployment {id} is paused until it is resumed");
-                reasons.push(Weight::Stuck, stuck_until(text, "deployment resume"));
-            }
+            DeploymentStatus::Paused => reasons.push(Weight::Stuck, pause_reason(deployment)),
             DeploymentStatus::Failed => {
                 let text = format!("Deployment {id}: {}", deployment.description());
-                reasons.push(Weight::Stuck, stuck_until(text, "deployment status"));
+                let command = command("deployment status", &self.job.namespace, &[&short_id(&id)]);
+                reasons.push(Weight::Stuck, Reason { text, command, ..Reason::default() });
             }
             DeploymentStatus::Running if !rollout.has_enough_healthy() => {
                 reasons.add(
@@ -357,6 +350,14 @@ pub(super) fn promotion_reason(deployment: &Deployment) -> Reason {
     Reason {
         text: format!("The canaries are healthy and wait for the promotion of deployment {}", deployment.id),
         command: command("deployment promote", &deployment.job_key().namespace, &[&short_id(&deployment.id)]),
+        ..Reason::default()
+    }
+}
+
+pub(super) fn pause_reason(deployment: &Deployment) -> Reason {
+    Reason {
+        text: format!("Deployment {} is paused until it is resumed", deployment.id),
+        command: command("deployment resume", &deployment.job_key().namespace, &[&short_id(&deployment.id)]),
         ..Reason::default()
     }
 }

@@ -10,7 +10,7 @@ use orch_model::{Deployment, Job, Node, Timestamp};
 use orch_state::State;
 
 use super::command::command;
-use super::group::promotion_reason;
+use super::group::{pause_reason, promotion_reason};
 use super::nodes::status_command;
 use super::{count, verb};
 
@@ -26,7 +26,8 @@ pub(crate) enum Severity {
     FailingJob,
     DegradedJob,
     WaitingJob,
-    Promotion,
+    /// One that is paused, or whose canaries wait for their promotion.
+    HeldDeployment,
     Drain,
     /// A node without allocations, such as one that was drained and then shut down.
     LostEmptyNode,
@@ -72,8 +73,12 @@ pub(crate) fn job_problem(state: &State, job: &Job, reasons: &JobReasons) -> Opt
         JobHealth::Degraded => Severity::DegradedJob,
         JobHealth::Waiting => Severity::WaitingJob,
         JobHealth::Deploying | JobHealth::Starting | JobHealth::Healthy => {
-            let deployment = state.active_deployment(&job.key()).filter(|active| awaits_promotion(active))?;
-            return Some((Severity::Promotion, problem(ProblemSubject::Deployment, promotion_reason(deployment))));
+            let reason = match state.active_deployment(&job.key())? {
+                active if active.status == DeploymentStatus::Paused => pause_reason(active),
+                active if awaits_promotion(active) => promotion_reason(active),
+                _ => return None,
+            };
+            return Some((Severity::HeldDeployment, problem(ProblemSubject::Deployment, reason)));
         }
         JobHealth::Complete | JobHealth::ScaledToZero | JobHealth::Stopped => return None,
     };

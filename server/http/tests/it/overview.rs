@@ -129,6 +129,19 @@ async fn healthy_canaries_wait_for_their_promotion() {
 }
 
 #[tokio::test]
+async fn a_paused_deployment_waits_to_be_resumed() {
+    let servers = small_cluster();
+    let (id, plan) = (DeploymentId::from_uuid(uuid(500)), servers.plan(&job("web").key(), 1000));
+    let rollout = GroupRollout { desired_total: 2, ..GroupRollout::default() };
+    let deployment = Deployment::new(id, plan.job.clone(), StateIndex(0), 50, [("web".to_owned(), rollout)].into());
+    servers.commit(Plan { deployment: Some(deployment), ..plan });
+    assert_eq!(overview(&servers, "").await["Problems"], json!([]));
+    let body = json!({ "DeploymentID": id.to_string(), "Pause": true }).to_string();
+    put(&router(Some(servers.clone()), None), &format!("/v1/deployment/pause/{id}"), &body).await;
+    assert_eq!(overview(&servers, "").await["Problems"][0]["Command"], "orch deployment resume 00000000");
+}
+
+#[tokio::test]
 async fn a_dispatched_job_that_fails_is_a_problem_but_is_not_counted() {
     let servers = Servers::new();
     let parameterized_job = Some(ParameterizedJobConfig::default());
