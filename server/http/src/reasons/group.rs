@@ -218,10 +218,9 @@ impl Group<'_> {
         let nodes = self.state.nodes().map(|node| &*node.described);
         if let Some(unknown) = self.excluded.first().and_then(|most| unknown_attribute(nodes, &most.reason)) {
             text.push_str(&format!("; {unknown}"));
-        } else if let Some(near_miss) = unplaced.near_misses.first() {
-            let nodes = near_miss.nodes as usize;
-            let change = near_miss.change.replacen("if they ", verb(nodes, "if it ", "if they "), 1);
-            text.push_str(&format!("; it would fit on {} {change}", count(nodes, "node")));
+        } else if let Some(nearest) = unplaced.near_misses.first() {
+            let nodes = count(nearest.nodes as usize, "node");
+            text.push_str(&format!("; it would fit on {nodes} {}", near_miss(nearest).change));
         }
         reasons.add(Weight::Stuck, text, Timestamp::NONE);
     }
@@ -373,5 +372,6 @@ fn healthy_so_far(rollout: &GroupRollout, version: u64) -> String {
 }
 
 fn near_miss(near_miss: &orch_model::evaluation::NearMiss) -> NearMiss {
-    NearMiss { change: near_miss.change.clone(), nodes: u64::from(near_miss.nodes) }
+    let change = near_miss.change.replacen("if they ", verb(near_miss.nodes as usize, "if it ", "if they "), 1);
+    NearMiss { change, nodes: u64::from(near_miss.nodes) }
 }
