@@ -4,9 +4,11 @@ use super::rows::{MAX_ROWS, Object, Row, View};
 use crate::output::{Style, Table, printable};
 
 const SHELL: &str = "command -v bash >/dev/null && exec bash; exec sh";
-const HELP: &str = "1-3 lists  ↑↓ move  Enter open  Esc back  / filter  l log  e shell  r restart  q quit";
+const HELP: &str = "1-3 lists  Enter open  Esc back  / filter  l log  e shell  r restart  q quit";
 /// Title, heading and the last line.
 const FIXED_LINES: usize = 3;
+/// A narrower terminal leaves out the minor columns of a list.
+const WIDE: usize = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Key {
@@ -156,10 +158,15 @@ impl Board {
     }
 
     /// Exactly `height` lines, if that is more than the fixed ones. The terminal cuts those that are too wide.
-    pub(super) fn render(&self, height: usize, style: Style) -> Vec<String> {
+    pub(super) fn render(&self, height: usize, width: usize, style: Style) -> Vec<String> {
         let (shown, position) = (self.shown(), self.position());
-        let mut table = Table::new(self.view.heading());
-        shown.iter().for_each(|row| table.row(row.cells.clone()));
+        let hidden = if width < WIDE { self.view.minor_columns() } else { &[] };
+        let is_shown = |column: &&str| !hidden.contains(column);
+        let heading = self.view.heading();
+        let mut table = Table::new(heading.iter().copied().filter(is_shown));
+        for row in &shown {
+            table.row(heading.iter().zip(&row.cells).filter(|(column, _)| is_shown(column)).map(|(_, cell)| cell));
+        }
         let table = table.render(Style::Plain);
         let mut table = table.lines();
         let mut lines = vec![self.title(style), style.bold(&format!("  {}", table.next().unwrap_or_default()))];
@@ -271,20 +278,26 @@ mod tests {
         let mut board = board(&["a", "b", "c"]);
         press(&mut board, "j");
         board.update(jobs(&["c", "a", "b"]));
-        assert_eq!(board.render(5, Style::Plain)[2..4], ["> b", ""]);
+        assert_eq!(board.render(5, WIDE, Style::Plain)[2..4], ["> b", ""]);
+    }
+
+    #[test]
+    fn a_narrow_terminal_keeps_the_cause() {
+        let heading = board(&["api"]).render(5, 80, Style::Plain).remove(1);
+        assert_eq!(heading.split_whitespace().collect::<Vec<_>>(), ["Job", "Health", "Running", "Cause"]);
     }
 
     #[test]
     fn letters_of_a_filter_are_no_commands() {
         let mut board = board(&["api", "query"]);
         assert_eq!(press(&mut board, "/Quex\u{7f}r\r"), []);
-        assert_eq!(board.render(5, Style::Plain)[2..4], ["> query", ""]);
+        assert_eq!(board.render(5, WIDE, Style::Plain)[2..4], ["> query", ""]);
     }
 
     #[test]
     fn an_error_keeps_the_rows_and_no_text_controls_the_terminal() {
         let mut board = board(&["a\u{1b}[2J"]);
         board.update(Err("gone\n".into()));
-        assert_eq!(board.render(4, Style::Plain)[2..], ["> a\\u{1b}[2J", "gone\\n"]);
+        assert_eq!(board.render(4, WIDE, Style::Plain)[2..], ["> a\\u{1b}[2J", "gone\\n"]);
     }
 }

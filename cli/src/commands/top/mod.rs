@@ -71,8 +71,10 @@ async fn show(context: &Context, board: &mut Board, keyboard: &Receiver) -> anyh
     let _screen = FullScreen::enter()?;
     let mut reading = Box::pin(read(context, board.view.clone(), Duration::ZERO));
     loop {
-        let height = raw_mode::size().and_then(|size| usize::try_from(size.height).ok()).unwrap_or(24);
-        terminal::out(format!("\u{1b}[H{}\u{1b}[K", board.render(height, context.style).join("\u{1b}[K\r\n")));
+        let size = raw_mode::size().and_then(|it| usize::try_from(it.height).ok().zip(usize::try_from(it.width).ok()));
+        let (height, width) = size.unwrap_or((24, usize::MAX));
+        let lines = board.render(height, width, context.style);
+        terminal::out(format!("\u{1b}[H{}\u{1b}[K", lines.join("\u{1b}[K\r\n")));
         tokio::select! {
             rows = &mut reading => {
                 board.update(rows);

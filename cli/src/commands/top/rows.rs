@@ -71,6 +71,15 @@ impl View {
         }
     }
 
+    /// The columns that give way to the others in a narrow terminal.
+    pub(super) const fn minor_columns(&self) -> &'static [&'static str] {
+        match self {
+            Self::Jobs => &["Namespace", "MHz", "Memory", "Restarts"],
+            Self::Allocations(_) => &["Version", "Changed"],
+            Self::Nodes => &["Datacenter", "Pool"],
+        }
+    }
+
     pub(super) async fn read(&self, client: &Client) -> Result<Vec<Row>, Error> {
         let namespace = Some("*".to_owned()).filter(|_| client.config().namespace.is_empty());
         let options = |params: &[(&str, &str)]| QueryOptions {
