@@ -155,6 +155,10 @@ fn every_agent_asks_for_tokens() {
         assert!(run(agent, token, &["node", "status"]).stderr.contains("Permission denied"));
         assert!(run(agent, "", &["job", "status"]).stderr.contains("Permission denied"));
     }
+    // Nodes may have kept the logs of a job that the servers do not know, so that is no reason to say "not found".
+    fs::write(&policy, r#"namespace "default" { policy = "read" }"#).unwrap();
+    ok(first, manager, &["acl", "policy", "apply", "deploy", policy.to_str().unwrap()]);
+    assert!(run(first, token, &["job", "logs", "collected"]).stderr.contains("Permission denied"));
     ok(first, manager, &["acl", "token", "delete", accessor]);
     for agent in agents {
         wait_for(&format!("{} has forgotten the token", agent.name), SOON, || {

@@ -72,8 +72,8 @@ async fn show(context: &Context, args: &JobLogsArgs) -> anyhow::Result<()> {
     if !found.as_ref().is_ok_and(|found| found.id == args.job) {
         match context.client.job_logs(&args.job, &args.options()).await {
             Ok(mut log) => return print(PastLines::read(&mut log).await?, log, args).await,
-            // The search is at fault or has no match. The lookup's error may still list the jobs that a prefix matches.
-            Err(error) if found.is_err() && args.is_search() => {
+            // The token or the search is at fault, or no line matches. The lookup's error may list the jobs of a prefix.
+            Err(error) if found.is_err() && (args.is_search() || (error.is_refusal() && !error.is_not_found())) => {
                 return if error.is_not_found() { found.map(drop).context(error) } else { Err(error.into()) };
             }
             Err(_) => {}
