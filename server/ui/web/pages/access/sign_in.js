@@ -53,7 +53,10 @@ async function returnFromProvider() {
   const begun = JSON.parse(tabStorage?.getItem(BEGUN_LOGIN) ?? "null");
   tabStorage?.removeItem(BEGUN_LOGIN);
   if (!begun) throw new Error("This tab has not begun that login: sign in again");
-  if (refusal) throw new Error(`The provider says: ${refusal}`);
+  if (refusal) {
+    setParams({ back: begun.back });
+    throw new Error(`The provider says: ${refusal}`);
+  }
   const { AuthMethodName, ClientNonce, remember, back } = begun;
   const granted = await anonymously("/acl/oidc/complete-auth", { AuthMethodName, ClientNonce, RedirectURI, Code, State, Iss });
   enter(granted.SecretID, remember, back);
