@@ -107,6 +107,14 @@ browse("a token that may only read is checked, returns to the page, changes noth
   await heading(page, "Sign in");
 });
 
+browse("a token signs in while only stale reads are answered", async (page) => {
+  await page.route((url) => url.pathname.startsWith("/v1/") && !url.searchParams.has("stale"), (route) => route.fulfill({ status: 500, body: "No cluster leader" }));
+  await page.goto("settings/tokens");
+  await page.getByLabel("JWT", { exact: true }).waitFor();
+  await signIn(page, root);
+  await heading(page, "Your token");
+});
+
 browse("a remembered token stays in the tab's storage until it signs out, and `back` does not lead out of the UI", async (page) => {
   await page.goto("settings/tokens?back=/ui/../v1/jobs");
   await page.getByLabel("Remember in this tab").check();

@@ -3,7 +3,7 @@ import { externalLink, link, navigate, param, setParams } from "../../core/addre
 import { json, request } from "../../core/api.js";
 import { millis } from "../../core/format.js";
 import { Command, Facts, Id, loaded, Notice, Page, Section, Time } from "../../core/parts.js";
-import { useRead } from "../../core/read.js";
+import { hasLeader, useRead } from "../../core/read.js";
 import { isTokenKnown, setToken, tabStorage, token } from "../../core/session.js";
 import { html, signal, useState } from "../../lib/core.js";
 import { entered, Field, submitted, tags, useAnswer } from "../cluster/parts.js";
@@ -19,9 +19,9 @@ const attempt = signal(/** @type {{isBusy?: boolean, error?: Error}} */ ({}));
 
 /**
  * A request without the present token, which may have expired.
- * @type {(route: string, body?: object) => Promise<any>}
+ * @type {(route: string, body: object) => Promise<any>}
  */
-const anonymously = (route, body) => request(route, { method: body ? "PUT" : "GET", body, secret: "" }).then(json);
+const anonymously = (route, body) => request(route, { method: "PUT", body, secret: "" }).then(json);
 
 /** @param {() => Promise<unknown>} steps */
 async function signIn(steps) {
@@ -67,7 +67,7 @@ if (param("code") || param("state") || param("error")) void signIn(returnFromPro
 
 function Forms() {
   /** @type {Read<AuthMethod[]>} */
-  const { data } = useAnswer(() => anonymously("/acl/auth-methods"), "");
+  const { data } = useAnswer(() => request("/acl/auth-methods", { params: { stale: true }, secret: "" }).then(json), "");
   const [remember, setRemember] = useState(false);
   const isFirst = (/** @type {AuthMethod} */ it) => Number(it.Name === param("jwtAuthMethod")) * 2 + Number(it.Default);
   const methods = (/** @type {string} */ type) => (data ?? []).filter((it) => it.Type === type).sort((a, b) => isFirst(b) - isFirst(a));
@@ -75,7 +75,11 @@ function Forms() {
   const withToken = submitted((form) => signIn(async () => {
     const secret = entered(form, "secret");
     if (!/^[!-~]+$/.test(secret)) throw new Error("A token has no spaces or accents: paste its secret ID");
-    await request("/acl/token/self", { secret });
+    // A stale read works without a leader, when the pages are needed most. A new token may not have reached this server yet.
+    await request("/acl/token/self", { secret, params: { stale: true } }).catch((error) => {
+      if (!hasLeader.peek()) throw error;
+      return request("/acl/token/self", { secret });
+    });
     enter(secret, remember, param("back"));
   }));
   const withJwt = submitted((form) => signIn(async () => {
