@@ -40,6 +40,9 @@ browse("the page goes on with a new leader, and says what is lost", async (page)
 
   kill("OTHER");
   await page.getByRole("status").getByText("The cluster has no leader").waitFor();
+  await page.getByRole("link", { name: "Jobs", exact: true }).click();
+  await page.getByRole("link", { name: "Overview" }).click();
+  await problems.locator(".bad").getByText("no leader", { exact: true }).waitFor();
 
   kill("OWN");
   await page.getByRole("status").getByText("No connection to the agent").waitFor();

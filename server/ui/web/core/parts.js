@@ -40,7 +40,7 @@ const STATES = [
   ["good", "healthy running ready alive successful success passing leader valid"],
   ["busy", "starting deploying pending initializing draining"],
   ["warn", "waiting degraded blocked paused unknown disconnected full ineligible unplaced"],
-  ["bad", "failing failed failure lost down unhealthy critical expired"],
+  ["bad", "failing failed failure lost down unhealthy critical expired no_leader"],
 ];
 
 /** @type {(state: string) => Tone} */
@@ -51,7 +51,7 @@ export const toneOf = (state) => STATES.find(([, words]) => words.split(" ").inc
  * @param {{of: string, tone?: Tone}} props
  */
 export const State = ({ of, tone = toneOf(of) }) =>
-  html`<span class="state ${tone}"><${Icon} name=${tone} />${of === "scaled_to_zero" ? "scaled to 0" : of}</span>`;
+  html`<span class="state ${tone}"><${Icon} name=${tone} />${of === "scaled_to_zero" ? "scaled to 0" : of.replace("_", " ")}</span>`;
 
 /** The present time, to the second. */
 export const now = signal(Date.now());

@@ -2,6 +2,7 @@
 import { param, preference, setParams } from "../../core/address.js";
 import { compareNames, count, number, short } from "../../core/format.js";
 import { Failure, Notice, State } from "../../core/parts.js";
+import { hasLeader } from "../../core/read.js";
 import { token } from "../../core/session.js";
 import { html, useEffect, useMemo, useState } from "../../lib/core.js";
 import { LogFeed } from "./feed.js";
@@ -28,7 +29,7 @@ function Missing({ missing }) {
   const more = silent.length > MAX_NAMED_NODES ? ` and ${number(silent.length - MAX_NAMED_NODES)} more` : "";
   const summary = `${count(silent.length, "node does", "nodes do")} not answer: ${silent.slice(0, MAX_NAMED_NODES).join(", ")}${more}.`;
   return all.length > 0 && html`<${Notice} tone="warn" title="Some output is missing">
-    ${silent.length > 0 && html`<p>${summary}</p>`}
+    ${silent.length > 0 && html`<p>${hasLeader.value ? summary : "Servers cannot reach any node while the cluster has no leader."}</p>`}
     <details open=${all.length > silent.length}>
       <summary class="muted">What the agent says</summary>
       <div class="log-reasons" tabindex="0">${all.map((reason) => html`<p>${reason}</p>`)}</div>
