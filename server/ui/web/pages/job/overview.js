@@ -33,7 +33,8 @@ function Summary({ job, why: { Summary, Cause, Health, Groups: groups } }) {
   const tone = toneOf(Health ?? "");
   const command = Summary.Command || Cause?.Command;
   // After a failed deployment, only a new version replaces allocations.
-  const retry = Summary.Text.includes("its deployment has failed")
+  const isFailedDeployment = !!command?.includes("deployment status");
+  const retry = isFailedDeployment || Summary.Text.includes("its deployment has failed")
     ? html`<${Action} onClick=${() => navigate(`${jobLink(job, "definition")}?isEditing=true`)}>Edit the job<//>`
     : !isTemplate(job) && !command?.includes("alloc stop") && html`<${Action} onClick=${() => tryAgain(job)}>Try again now<//>`;
   const actions = html`${Cause &&
@@ -42,6 +43,7 @@ function Summary({ job, why: { Summary, Cause, Health, Groups: groups } }) {
     ${retry}`;
   return html`<${Notice} tone=${tone} title=${title} actions=${(Cause || tone === "warn" || tone === "bad") && actions}>
     ${Cause && !Summary.Text.includes(Cause.Text) && html`<p>${Cause.Text}</p>`}
+    ${isFailedDeployment && html`<p>A deployment stays failed, also if its tasks recover. The next version of the job begins a new one.</p>`}
     ${Summary.Until && html`<p>${nextStep(job, Summary.Text)} <${Time} at=${Summary.Until} /></p>`}
     ${command && html`<${Command} text=${command} />`}
   <//>`;
