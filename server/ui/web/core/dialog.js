@@ -90,7 +90,7 @@ function Dialog({ asked }) {
         <input autocomplete="off" onInput=${(/** @type {any} */ event) => setTyped(event.target.value)} />
       </label>`}
       ${error && html`<${Failure} error=${error} />`}
-      <div class="row end">
+      <div class="row end choices">
         <button type="button" class="button" autofocus onClick=${close}>${asked.action ? "Cancel" : "Close"}</button>
         ${asked.action && html`<button class="button ${asked.danger ? "danger solid" : "primary"}" disabled=${isLocked}>${asked.action}</button>`}
       </div>
