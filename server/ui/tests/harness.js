@@ -101,7 +101,7 @@ export function browse(name, body, options) {
 }
 
 /**
- * Checks the page as it is: axe finds nothing in light and dark, and at 390 px nothing sticks out or is cut off.
+ * Checks the page as it is: axe finds nothing in light and dark, no table is cut off, and at 390 px nothing sticks out.
  * With UI_SCREENSHOTS, the three views are saved in that directory.
  * @param {Page} page
  * @param {string} name
@@ -122,6 +122,7 @@ export async function inspect(page, name) {
     await save(colorScheme === "dark" ? "-dark" : "");
     assert.deepEqual(findings, [], `${name}, ${colorScheme}`);
   }
+  await page.waitForFunction(() => [...document.querySelectorAll(".table, td.wrap")].every((it) => it.scrollWidth <= it.clientWidth));
   await page.setViewportSize({ width: 390, height: 780 });
   await page.waitForFunction(() => document.documentElement.scrollWidth <= innerWidth && innerWidth === 390);
   await save("-narrow");

@@ -111,6 +111,19 @@ browse("a job is restarted one by one, scaled, stopped, started as it was, and p
   await assert.rejects(api("/job/shop"), /404/);
 });
 
+browse("long names and causes leave the buttons of each row in sight", async (page) => {
+  const id = "the-nightly-report-of-all-the-warehouses";
+  const task = 'driver = "raw_exec"\n config {\n command = "/opt/reports/a-program-that-is-missing"\n}';
+  await runJob(spec(id, { job: 'type = "batch"', group: 'restart {\n attempts = 0\n mode = "fail"\n}', task }).replace(/update .*/, ""));
+  const [node] = await api("/nodes");
+  for (const [name, path] of Object.entries({ "jobs-long": "jobs", "node-long": `clients/${node.ID}` })) {
+    await page.goto(path);
+    await page.getByRole("row", { name: /warehouses.*is-missing/ }).first().waitFor();
+    await inspect(page, name);
+  }
+  await orch(["job", "stop", "-detach", "-purge", id]);
+});
+
 browse("a job in trouble says why, and is tried again", async (page) => {
   const group = 'restart {\n attempts = 0\n mode = "fail"\n}\n reschedule {\n attempts = 0\n unlimited = false\n}';
   const batch = 'type = "batch"';

@@ -15,8 +15,8 @@ import { useRead } from "./read.js";
  * @typedef {object} Column
  * @property {string} title
  * @property {(row: T) => Children} cell The first link of a row is the one that `j`, `k` and Enter use.
- * @property {string} [kind] Classes: `number` aligns right, `wide` takes the free room, `minor` goes on a narrow screen,
- *   `spare` on all but a wide one, `actions`.
+ * @property {string} [kind] Classes: `number` aligns right, `wide` takes the free room, `minor` goes where room lacks,
+ *   `spare` on all but a wide screen, `actions`.
  * @property {string} [sort] Value of the parameter `sort`.
  */
 
@@ -51,6 +51,31 @@ function useSteadyOrder(rows, rowKey, isHeld) {
   return order.current.map((key) => /** @type {T} */ (byKey.get(key)));
 }
 
+/**
+ * Leaves out minor columns, the last first, while the table is wider than its box. Its contents decide that, which no style sheet knows.
+ * @template T
+ * @param {Column<T>[]} columns
+ */
+function useFittingColumns(columns) {
+  const table = useRef(/** @type {HTMLElement | null} */ (null));
+  const [dropped, setDropped] = useState(0);
+  const minor = columns.filter((it) => it.kind?.includes("minor"));
+  useEffect(() => {
+    const [element, ended] = [table.current, new AbortController()];
+    const observer = new ResizeObserver(() => {
+      const box = element?.parentElement;
+      if (!box || box.scrollWidth <= box.clientWidth || dropped >= minor.length) return;
+      observer.disconnect();
+      setDropped(dropped + 1);
+    });
+    if (element) observer.observe(element);
+    addEventListener("resize", () => setDropped(0), { signal: ended.signal });
+    return () => (observer.disconnect(), ended.abort());
+  }, [dropped, minor.length]);
+  const hidden = minor.toReversed().slice(0, dropped);
+  return { table, fitting: columns.filter((it) => !hidden.includes(it)) };
+}
+
 /** @param {{column: Column<any>, defaultSort?: string}} props */
 function Heading({ column, defaultSort }) {
   const { title, kind, sort } = column;
@@ -74,6 +99,7 @@ export function Table({ label, columns, rows, rowKey, rowName = rowKey, rowInput
   // The rows that fit the window are painted first, and the others a frame later.
   const [drawn, setDrawn] = useState(Math.ceil(innerHeight / ROW_PIXELS));
   useEffect(() => void (shown.length > drawn && setDrawn(Infinity)));
+  const { table, fitting } = useFittingColumns(columns);
   const chosen = shown.filter((row) => ticked.includes(rowKey(row)));
   const canTick = bulk.length > 0 && !settings.readOnly;
   /** @type {(name: string, isOn: boolean, next: (ticked: string[]) => string[]) => Children} */
@@ -86,20 +112,20 @@ export function Table({ label, columns, rows, rowKey, rowName = rowKey, rowInput
   const line = (row) => {
     const key = rowKey(row);
     const isTicked = ticked.includes(key);
-    const inputs = rowInputs && JSON.stringify([key, isTicked, rowInputs(row)]);
+    const inputs = rowInputs && JSON.stringify([key, isTicked, fitting.length, rowInputs(row)]);
     const element = (inputs && earlier.get(inputs)) ?? html`<tr key=${key}>
       ${canTick && html`<td class="tick">${box(rowName(row), isTicked, (all) => (isTicked ? all.filter((it) => it !== key) : [...all, key]))}</td>`}
-      ${columns.map((column) => html`<td class=${column.kind} data-title=${column.title}>${column.cell(row)}</td>`)}
+      ${fitting.map((column) => html`<td class=${column.kind} data-title=${column.title}>${column.cell(row)}</td>`)}
     </tr>`;
     if (inputs) rendered.current.set(inputs, element);
     return element;
   };
   const areAllTicked = chosen.length === shown.length;
   return html`<div class="table card" tabindex="0" role="group" aria-label=${label}>
-      <table aria-label=${label} class=${columns.length + Number(canTick) >= DENSE_COLUMNS ? "dense" : undefined}>
+      <table ref=${table} aria-label=${label} class=${columns.length + Number(canTick) >= DENSE_COLUMNS ? "dense" : undefined}>
         <thead><tr>
           ${canTick && html`<th class="tick">${box("all", areAllTicked, () => (areAllTicked ? [] : shown.map(rowKey)))}</th>`}
-          ${columns.map((column) => html`<${Heading} column=${column} defaultSort=${defaultSort} />`)}
+          ${fitting.map((column) => html`<${Heading} column=${column} defaultSort=${defaultSort} />`)}
         </tr></thead>
         <tbody onPointerMove=${() => setPointer(true)} onPointerLeave=${() => setPointer(false)}
           onFocusIn=${(/** @type {any} */ event) => setFocus(event.target.matches("a:focus-visible"))} onFocusOut=${() => setFocus(false)}>

@@ -1,6 +1,6 @@
 // The list of jobs.
 import { jobLink, link, logsLink, namespace, param, preference, setParams, settings } from "../core/address.js";
-import { number } from "../core/format.js";
+import { number, withShortIds } from "../core/format.js";
 import { List, searchText, Table } from "../core/list.js";
 import { Action, Bar, Command, Empty, Icon, Page, State, Time, toneOf } from "../core/parts.js";
 import { html } from "../lib/core.js";
@@ -40,7 +40,7 @@ function running({ Counts: { Running }, Wanted, Health }) {
 function details({ Cause, Health, Images, Type }) {
   const isTroubled = ["warn", "bad", "busy"].includes(toneOf(Health));
   const images = Images?.join(", ") || `${Type} job`;
-  return Cause && isTroubled ? Cause : html`<span class="muted one-line" title=${images}>${images}</span>`;
+  return Cause && isTroubled ? html`<span class="cause">${withShortIds(Cause)}</span>` : html`<span class="muted one-line" title=${images}>${images}</span>`;
 }
 
 /** @param {JobStatus} job With its deployment, unless that has succeeded. */

@@ -18,8 +18,11 @@ const tasksOf = (alloc) => Object.values(alloc.TaskStates ?? {});
 /** @param {AllocationStub} alloc */
 function details(alloc) {
   const { text, failed } = newsOf(alloc);
-  return html`<span class=${failed ? "" : "muted"} title=${text}>${text}</span>`;
+  return failed ? html`<span class="cause">${text}</span>` : html`<span class="muted one-line" title=${text}>${text}</span>`;
 }
+
+/** @param {AllocationStub} alloc */
+const job = (alloc) => html`<div class="long-name"><a href=${jobLink(jobOf(alloc))} title="Namespace ${alloc.Namespace}">${alloc.JobID}</a></div>`;
 
 /** @param {AllocationStub} alloc */
 const state = (alloc) => html`<${State} of=${stateOf(alloc)} />
@@ -63,10 +66,10 @@ export function AllocationList({ showJob, showNode, ...list }) {
   /** @type {(Column<AllocationStub> | false | undefined)[]} */
   const columns = [
     { title: "Allocation", cell: (alloc) => html`<${Id} id=${alloc.ID} href=${allocationLink(alloc.ID)} />` },
-    showJob && { title: "Job", cell: (alloc) => html`<a href=${jobLink(jobOf(alloc))} title="Namespace ${alloc.Namespace}">${alloc.JobID}</a>` },
+    showJob && { title: "Job", cell: job },
     { title: "Group", cell: (alloc) => html`${alloc.TaskGroup}<span class="muted">${/\[\d+\]$/.exec(alloc.Name)?.[0]}</span>` },
     { title: "State", cell: state },
-    { title: "Cause, or last event", kind: "wide", cell: details },
+    { title: "Cause, or last event", kind: "wide wrap", cell: details },
     showNode && { title: "Node", cell: (alloc) => html`<a href=${nodeLink(alloc.NodeID)}>${alloc.NodeName || short(alloc.NodeID)}</a>` },
     { title: "Version", kind: "number minor", cell: (alloc) => alloc.JobVersion },
     { title: "Restarts", kind: "number minor", cell: restarts },
