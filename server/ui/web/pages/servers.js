@@ -2,13 +2,13 @@
 import { link, nodeLink } from "../core/address.js";
 import { put, request } from "../core/api.js";
 import { ask } from "../core/dialog.js";
-import { bytes, count, duration, number } from "../core/format.js";
+import { count, duration, number } from "../core/format.js";
 import { Table } from "../core/list.js";
-import { Action, Bar, Empty, Facts, loaded, Notice, Page, Section, State, Time } from "../core/parts.js";
+import { Action, Empty, Facts, loaded, Notice, Page, Section, State, Time } from "../core/parts.js";
 import { useRead } from "../core/read.js";
 import { html } from "../lib/core.js";
 import { AgentLog } from "./cluster/agent_log.js";
-import { byId, none, Pairs } from "./cluster/parts.js";
+import { byId, DiskBar, none, Pairs } from "./cluster/parts.js";
 import { useServerHealth } from "./cluster/server_health.js";
 
 /** @import {Column} from "../core/list.js" */
@@ -72,11 +72,7 @@ function Disk({ server }) {
   /** @type {Read<{stats: {disk?: {size_bytes: string, available_bytes: string}}}>} */
   const { data, error } = useRead(server.Status === "alive" ? "/agent/self" : null, { params: { server_id: server.Name }, every: 30_000 });
   const disk = !error && data?.stats.disk;
-  if (!disk) return none;
-  const [size, free] = [Number(disk.size_bytes), Number(disk.available_bytes)];
-  return html`<${Bar} value=${size - free} max=${size} tone=${free < 0.1 * size ? "warn" : undefined}>
-    <span title="of ${bytes(size)}">${bytes(free)} free</span>
-  <//>`;
+  return disk ? html`<${DiskBar} size=${Number(disk.size_bytes)} free=${Number(disk.available_bytes)} />` : none;
 }
 
 /** @type {Column<Server>[]} */

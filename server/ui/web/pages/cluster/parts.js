@@ -1,8 +1,8 @@
 // Pieces that the pages about nodes, servers, services, variables, volumes and access share.
 import { jobLink, param, setParams } from "../../core/address.js";
-import { number } from "../../core/format.js";
+import { bytes, number } from "../../core/format.js";
 import { FilterLine, searchText, Table } from "../../core/list.js";
-import { Empty } from "../../core/parts.js";
+import { Bar, Empty } from "../../core/parts.js";
 import { token } from "../../core/session.js";
 import { html, useEffect, useId, useState } from "../../lib/core.js";
 
@@ -111,3 +111,8 @@ export function Pairs({ label, pairs, actions, tools }) {
 
 /** @param {{ID: string}} row */
 export const byId = (row) => row.ID;
+
+/** @param {{size: number, free: number}} props In bytes. */
+export const DiskBar = ({ size, free }) => html`<${Bar} value=${size - free} max=${size} tone=${free < 0.1 * size ? "warn" : undefined}>
+  <span title="of ${bytes(size)}">${bytes(free)} free</span>
+<//>`;

@@ -23,7 +23,7 @@ export interface ClusterNode extends NodeStub {
 }
 export interface HostStats {
   Timestamp: number; Uptime: number; CPUTicksConsumed: number; Memory: { Total: number; Used: number };
-  AllocDirStats: { Size: number; Used: number };
+  AllocDirStats: { Size: number; Available: number };
 }
 export interface NodeMetadata { Meta: Texts | null; Dynamic: Record<string, string | null> | null }
 export interface DrainMove { Namespace: string; JobID: string; Group: string; Count: number; Outcome: string; Nodes: string[] | null; Text: string }

@@ -9,11 +9,11 @@ import { html } from "../../lib/core.js";
 import { AllocationList } from "../allocation/list.js";
 import { LiveChart } from "../charts.js";
 import { AgentLog } from "../cluster/agent_log.js";
-import { Pairs } from "../cluster/parts.js";
+import { DiskBar, Pairs } from "../cluster/parts.js";
 import { useUsage } from "../usage.js";
 import { cancelDrain, drain, setEligibility } from "./actions.js";
 import { Metadata } from "./metadata.js";
-import { reservedCpu, reservedMemory, share, stateOf, useNodes } from "./room.js";
+import { reservedCpu, reservedMemory, stateOf, useNodes } from "./room.js";
 
 /** @import {Column} from "../../core/list.js" */
 /** @import {Read} from "../../core/read.js" */
@@ -58,7 +58,7 @@ function Summary({ node }) {
     ]} />
     ${read.error && html`<${Notice} tone="warn" title="The node does not say what it uses"><p>${read.error.message}</p><//>`}
     ${stats &&
-    html`<${Section} title="Usage of the machine" aside=${html`Disk ${share(stats.AllocDirStats.Used, stats.AllocDirStats.Size, bytes)}`}><div class="columns">
+    html`<${Section} title="Usage of the machine" aside=${html`Disk <${DiskBar} size=${stats.AllocDirStats.Size} free=${stats.AllocDirStats.Available} />`}><div class="columns">
       <${LiveChart} title="CPU" value=${stats.CPUTicksConsumed} limit=${resources?.Cpu.CpuShares} limitName="total"
         format=${megahertz} at=${stats.Timestamp} />
       <${LiveChart} title="Memory" value=${stats.Memory.Used} limit=${stats.Memory.Total} limitName="total" format=${bytes} at=${stats.Timestamp} />
