@@ -10,6 +10,9 @@ import { isTokenKnown, lostAt, token } from "./session.js";
 
 /** @import {Read} from "./read.js" */
 
+/** Below this width, the top bar has no room for long words. */
+const NARROW_PIXELS = 500;
+
 /** `light`, `dark`, or empty for the system's choice. */
 export const theme = preference("theme", "");
 effect(() => void (document.documentElement.style.colorScheme = theme.value));
@@ -33,7 +36,7 @@ function NamespaceChoice() {
   const read = useRead(afterToken("/namespaces"), { watch: ["Namespace"] });
   const names = new Set(["*", ...(read.data ?? []).map((it) => it.Name), namespace()]);
   return html`<select aria-label="Namespace" value=${namespace()} onChange=${(/** @type {any} */ event) => chooseNamespace(event.target.value)}>
-    ${[...names].map((name) => html`<option value=${name}>${name === "*" ? "All namespaces" : name}</option>`)}
+    ${[...names].map((name) => html`<option value=${name}>${name === "*" ? (innerWidth < NARROW_PIXELS ? "All" : "All namespaces") : name}</option>`)}
   </select>`;
 }
 

@@ -109,5 +109,5 @@ export function Variables({ job: { ID, ParentID, Namespace } }) {
   const command = html`<${Command} text="orch var put -namespace=${Namespace} ${own} KEY=VALUE" />`;
   return html`<${List} label="Variables" route="/vars" params=${{ namespace: Namespace, prefix: "nomad/jobs", filter }} watch=${["Variable"]}
     columns=${columns} rowKey=${(/** @type {{Path: string}} */ it) => it.Path}
-    empty=${empty("No variables that you may list", `Its tasks may read ${own}, and their own paths below it.`, command)} />`;
+    empty=${empty("No variables", `Its tasks may read ${own}, and their own paths below it. Only those that you may list are shown.`, command)} />`;
 }
