@@ -13,7 +13,7 @@ use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::RecordType;
 use orch_tests::report::{self, Times};
 use orch_tests::steady_load::SteadyLoad;
-use orch_tests::{Cluster, http, jobs, wait_for};
+use orch_tests::{Agent, Cluster, Role, address, http, jobs, wait_for};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -85,12 +85,18 @@ fn figure(what: &str, times: Vec<Duration>, target: &str) {
 }
 
 fn to_a_proxy() -> Result<()> {
-    let mut cluster = Cluster::builder().servers(3).clients(1).start();
-    let mut agent = cluster.next_client("default_ineligible = true");
-    let (api, edge) = (cluster.api(), SocketAddr::from((agent.ip, 8081)));
-    agent.configure(&format!("ingress {{\n  entrypoint \"web\" {{ address = \"{edge}\" }}\n}}\n"));
-    agent.start();
-    cluster.clients.push(agent);
+    let mut cluster = Cluster::builder().servers(3).start();
+    // Clients choose their server at random, and the leader saves them two hops. So each run takes the longest way.
+    let leader = cluster.wait_leader();
+    let [first, second] = [1, 2].map(|offset| &cluster.servers[(leader + offset) % 3]);
+    let client = |name, server: &Agent, hcl| {
+        cluster.agent(name, address::claim(), Role::Client { servers: vec![server.ip] }, hcl)
+    };
+    let (worker, proxy) = (client("c1", first, ""), client("c2", second, "default_ineligible = true"));
+    let (api, edge) = (first.api(), SocketAddr::from((proxy.ip, 8081)));
+    proxy.configure(&format!("ingress {{\n  entrypoint \"web\" {{ address = \"{edge}\" }}\n}}\n"));
+    cluster.clients.extend([worker, proxy]);
+    cluster.clients.iter_mut().for_each(Agent::start);
     let register = |id: &str, port| api.register(&job(id, 1, service("shop", "urlprefix-/", port, "http", 1)));
     register("steady", instance()?.0)?;
     wait_for("the proxy answers", SOON, || http::get(edge, "/", SOON));
