@@ -40,6 +40,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // Jobs are indexed by the routes in their tags.
     ("orch-state", &["orch-ingress-tags", "orch-model"]),
     ("orch-scheduler", &["orch-go-syntax", "orch-model", "orch-state"]),
+    // Decides on counts from the state and from reports, as the scheduler decides on nodes.
+    ("orch-autoscaler", &["orch-model", "orch-state"]),
+    // A client of somebody else's service, which knows nothing of policies.
+    ("orch-prometheus", &["orch-http-client", "orch-model"]),
     // Policies are text that users write; what they permit does not depend on the state.
     ("orch-acl", &["orch-hcl"]),
     // Tokens depend on keys and the clock only; the servers store the keys.
@@ -85,6 +89,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             // Replaces the files of the data directory atomically.
             "orch-host",
             "orch-failure",
+            "orch-autoscaler",
+            "orch-prometheus",
             "orch-kms",
             "orch-acme",
             // Which host names services ask for.
@@ -179,6 +185,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-tls",
             // The keys of the `consul` block.
             "orch-consul",
+            // The keys of `apm` blocks.
+            "orch-prometheus",
             // The keys of `keyring` blocks.
             "orch-kms",
             // Settings of the authority for certificates of services.
@@ -217,6 +225,7 @@ const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-acl", &["tokio", "openraft", "rand"]),
     ("orch-identity", &["tokio", "openraft"]),
     ("orch-scheduler", &["tokio", "openraft", "rand"]),
+    ("orch-autoscaler", &["tokio", "openraft", "rand"]),
     ("orch-api", &["axum"]),
 ];
 
@@ -258,6 +267,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "proto",
     "server",
     "server/acl",
+    "server/autoscaler",
     "integrations/acme",
     "server/identity",
     "integrations/kms",

@@ -372,6 +372,11 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
             default_priority: config.http.job_default_priority,
             max_priority: config.http.job_max_priority,
             max_count: config.http.job_max_count,
+            metric_sources: config
+                .server
+                .as_ref()
+                .filter(|server| !server.autoscaler.is_off)
+                .map(|server| server.autoscaler.sources.keys().cloned().collect()),
             drivers: NAMES.to_vec(),
             driver_options: OPTIONS,
             vaults: config.vault.admitted.clone(),

@@ -36,7 +36,8 @@ pub(super) async fn keep_ingress(
     let (sender, secrets) = watch::channel(IngressSecrets::default());
     let recorder = client.clone();
     let on_traffic = Box::new(move |requests| recorder.record_traffic(requests));
-    let keeper = Keeper { config, catalog: client.catalog(), secrets, launcher, on_traffic };
+    let keeper =
+        Keeper { config, catalog: client.catalog(), secrets, launcher, on_traffic, load: client.load_reports() };
     tokio::join!(keeper.run(), client.follow_ingress_secrets(&sender));
 }
 

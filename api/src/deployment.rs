@@ -72,6 +72,22 @@ pub struct DeploymentState {
     pub healthy_allocs: u64,
     /// Number of unhealthy allocations.
     pub unhealthy_allocs: u64,
+    /// Present if the canaries are judged by their traffic.
+    #[json(omit_empty)]
+    pub analysis: Option<AnalysisState>,
+}
+
+/// Progress of a canary analysis.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct AnalysisState {
+    /// The canaries' share of the requests in each step, in percent.
+    pub steps: Vec<u64>,
+    /// Index of the present step, from 0.
+    pub step: u64,
+    /// Start of that step; zero until all canaries are healthy.
+    pub step_started: Time,
+    /// The figures with which the canaries have failed, if they have.
+    pub failure: String,
 }
 
 /// Request to pause or resume a deployment.
@@ -134,7 +150,7 @@ impl Deployment {
             job_spec_index,
             priority,
             status,
-            reason,
+            reason: _,
             groups,
             create_index,
             modify_index,
@@ -152,7 +168,7 @@ impl Deployment {
             is_multiregion: false,
             task_groups: groups.iter().map(|(name, group)| (name.clone(), DeploymentState::of(group))).collect(),
             status: *status,
-            status_description: reason.to_string(),
+            status_description: deployment.description(),
             eval_priority: u64::from(*priority),
             create_index: create_index.0,
             modify_index: modify_index.0,
@@ -176,6 +192,7 @@ impl DeploymentState {
             healthy,
             unhealthy,
             placed_canaries,
+            analysis,
         } = rollout;
         Self {
             auto_revert: *auto_revert,
@@ -189,6 +206,12 @@ impl DeploymentState {
             placed_allocs: u64::from(*placed),
             healthy_allocs: u64::from(*healthy),
             unhealthy_allocs: u64::from(*unhealthy),
+            analysis: analysis.as_ref().map(|analysis| AnalysisState {
+                steps: analysis.shares.iter().copied().map(u64::from).collect(),
+                step: u64::try_from(analysis.step).unwrap_or(u64::MAX),
+                step_started: Time(analysis.since),
+                failure: analysis.failure.clone(),
+            }),
         }
     }
 }

@@ -21,7 +21,7 @@ use tracing::{info, warn};
 
 use crate::alloc::registry::Registry;
 use crate::alloc::usage::TaskMeter;
-use crate::alloc::{disk_watch, hooks, telemetry};
+use crate::alloc::{disk_watch, hooks, load, telemetry};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::context::Context;
@@ -107,6 +107,7 @@ impl Client {
         let (events, events_receiver) = mpsc::channel(QUEUE);
         let (messages, messages_receiver) = mpsc::channel(QUEUE);
         let (requests, requests_receiver) = mpsc::channel(QUEUE);
+        let (load, load_receiver) = mpsc::channel(QUEUE);
         let contact = Arc::new(ServerContact::new(stored.meta.last_contact, config.contact_timeout));
         let router = Arc::new(OnceLock::new());
         let leaving = Arc::<AtomicBool>::default();
@@ -127,6 +128,7 @@ impl Client {
             log_archive: Arc::new(LogArchive::new(&config.state_dir, config.log_retention)),
             vaults: Arc::new(VaultClusters::open(&config.vaults)?),
             catalog: Arc::default(),
+            load,
             networks,
             foreign_ports: ForeignPorts::default(),
             probes: Probes::default(),
@@ -148,6 +150,7 @@ impl Client {
             discovered,
             events,
             messages: messages_receiver,
+            load: load_receiver,
             contact: Arc::clone(&contact),
             connected,
             catalog: Arc::clone(&context.catalog),
@@ -216,6 +219,7 @@ impl Service {
         others.spawn(fingerprint::vault::watch(Arc::clone(&context.vaults), description.clone(), stop_others.clone()));
         others.spawn(catalogue::serve_dns(Arc::clone(&context), stop_others.clone()));
         others.spawn(until(&stop_others, catalogue::keep_on_disk(Arc::clone(&context))));
+        others.spawn(until(&stop_others, load::report_usage(Arc::clone(&context), registry.clone())));
         others.spawn(until(&stop_others, retention::enforce(Arc::clone(&context))));
         others.spawn(until(&stop_others, context.foreign_ports.clone().publish(description.clone())));
         others.spawn(until(&stop_others, consul::keep(Arc::clone(&context), description.clone())));

@@ -9,9 +9,10 @@ use orch_catalog::Catalog;
 use orch_devices::Devices;
 use orch_driver::Driver;
 use orch_model::NodeId;
+use orch_model::load::Load;
 use orch_model::node::NodeDescription;
 use orch_thread_safe::ThreadSafe;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 use tonic::transport::Channel;
 
@@ -46,6 +47,8 @@ pub(crate) struct Context {
     pub(crate) vaults: Arc<VaultClusters>,
     /// The services that this node follows.
     pub(crate) catalog: Arc<Catalog>,
+    /// Takes reports of load for the leader.
+    pub(crate) load: mpsc::Sender<Load>,
     pub(crate) consul: ConsulWorkloads,
     pub(crate) networks: Networks,
     pub(crate) foreign_ports: ForeignPorts,

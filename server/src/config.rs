@@ -1,5 +1,6 @@
 //! Configuration of a server, validated by `orch-config`.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use orch_kms::KmsSettings;
 use orch_model::ids::Secret;
+use orch_prometheus::Prometheus;
 use orch_thread_safe::ThreadSafe;
 use orch_tls::{ApiCertificate, JoinToken, OperatorCertificate};
 
@@ -56,6 +58,18 @@ pub struct Config {
     pub acme: Option<orch_acme::Settings>,
     /// Node pools whose nodes get the certificates for services; all if it is empty.
     pub ingress_pools: Vec<String>,
+    pub autoscaler: AutoscalerConfig,
+}
+
+/// Settings of the built-in autoscaler.
+#[derive(Debug, Clone, Default)]
+pub struct AutoscalerConfig {
+    /// Whether policies are left to a separate autoscaler.
+    pub is_off: bool,
+    /// The most allocations of a job; 0 for no limit.
+    pub job_limit: i64,
+    /// The sources of external queries, by name.
+    pub sources: BTreeMap<String, Arc<Prometheus>>,
 }
 
 impl Config {

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
-const COUNTERS: [(&str, &str); 14] = [
+const COUNTERS: [(&str, &str); 15] = [
+    ("nomad.nomad.autoscaler.changes", "Changes of counts that the autoscaler has proposed, by result"),
     ("nomad.fsm.applied", "Applied log entries, by command"),
     ("nomad.fsm.panics", "Log entries whose application panicked; each is a bug"),
     ("nomad.raft.propose_failed", "Failed proposals, by command"),
@@ -24,7 +25,8 @@ const COUNTERS: [(&str, &str); 14] = [
     ("nomad.nomad.state.diverged", "Times that this server's state differed from the leader's; each is a bug"),
 ];
 
-const GAUGES: [(&str, &str); 17] = [
+const GAUGES: [(&str, &str); 18] = [
+    ("nomad.nomad.autoscaler.policies", "Policies that the autoscaler follows"),
     ("nomad.rpc.plain_text", "1 for each connected node without a certificate, 0 once it has one, by node"),
     ("nomad.raft.apply_lag", "Log entries of this server that are not applied yet"),
     ("nomad.nomad.blocking_queries", "Blocking queries waiting on this server"),
@@ -173,6 +175,16 @@ pub(crate) fn deployments(watched: usize, in_flight: usize) {
 
 pub(crate) fn deployment_failed() {
     counter!("nomad.nomad.deployments.failed").increment(1);
+}
+
+// Autoscaling
+
+pub(crate) fn autoscaler_policies(policies: usize) {
+    gauge!("nomad.nomad.autoscaler.policies").set(count(policies));
+}
+
+pub(crate) fn autoscaled(failed: bool) {
+    counter!("nomad.nomad.autoscaler.changes", "result" => if failed { "error" } else { "ok" }).increment(1);
 }
 
 // Clients

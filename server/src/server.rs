@@ -41,6 +41,7 @@ use crate::sessions::Sessions;
 use crate::sessions::alloc_updates::AllocUpdateQueue;
 use crate::sessions::heartbeats::HeartbeatReceiver;
 use crate::sessions::job_documents::JobDocuments;
+use crate::sessions::metered::MeteredFeed;
 use crate::sessions::reporter::SilenceReporter;
 use crate::sessions::reports::SilenceReports;
 use crate::sessions::services::ServiceFeed;
@@ -149,6 +150,7 @@ impl Server {
             server_health: Arc::default(),
             write_limit: WriteLimit::default(),
             unplaced: Arc::default(),
+            autoscaler: Arc::default(),
         });
         let server = Self {
             config,
@@ -186,6 +188,8 @@ impl Server {
             sessions: Arc::clone(&self.sessions),
             updates,
             services: ServiceFeed::default(),
+            metered: MeteredFeed::default(),
+            load: Arc::default(),
             routers: Arc::clone(&self.routers),
             job_documents: JobDocuments::default(),
             beat_interval: self.config.detection.beat_interval(),
@@ -201,6 +205,7 @@ impl Server {
         self.tasks.spawn(async move { sessions.follow_changes(&store, serving).await });
         let (context, serving) = (Arc::clone(&session_context), self.serving.clone());
         self.tasks.spawn(async move { serving.run_until_cancelled(context.services.run(&context.store)).await });
+        self.spawn_metering(Arc::clone(&session_context));
         let membership = ClusterMembership {
             config: Arc::clone(&self.config),
             identity: Arc::clone(&self.identity),
@@ -220,6 +225,8 @@ impl Server {
             brake: Arc::clone(&self.control_plane.brake),
             task_runs: Arc::clone(&self.control_plane.task_runs),
             server_health: Arc::clone(&self.control_plane.server_health),
+            load: Arc::clone(&session_context.load),
+            autoscaler: Arc::clone(&self.control_plane.autoscaler),
         };
         self.tasks.spawn(Arc::clone(&self.control_plane.keyring).use_services(self.serving.clone()));
         self.tasks.spawn(leader::run(leader_context, self.serving.clone()));
@@ -256,6 +263,16 @@ impl Server {
         let connections = incoming.rpc(accept(listener, self.config.rpc_limits.clone()));
         self.tasks.spawn(self.serve_rpc(connections, session_context, silence_reports, access));
         Ok(())
+    }
+
+    /// Tells proxies what to meter, and passes their reports on.
+    fn spawn_metering(&self, context: Arc<SessionContext>) {
+        let (node, channels, autoscales) =
+            (Arc::clone(&self.node), Arc::clone(&self.channels), !self.config.autoscaler.is_off);
+        self.tasks.spawn(self.serving.clone().run_until_cancelled_owned(async move {
+            let SessionContext { metered, load, store, identity, .. } = &*context;
+            tokio::join!(metered.run(store, autoscales), load.forward(identity, &node, &channels));
+        }));
     }
 
     fn access_control(&self) -> Arc<AccessControl> {

@@ -24,6 +24,7 @@ fn files(directory: &Path) -> BTreeSet<String> {
 fn every_example_file_is_tested() {
     let known = [
         "README.md",
+        "autoscaled.hcl",
         "batch.hcl",
         "broken.hcl",
         "clock.hcl",
@@ -50,8 +51,8 @@ fn every_example_file_is_tested() {
     assert_eq!(files(&directory().join("volumes")), ["dumps.hcl", "pgdata.hcl"].map(str::to_owned).into());
 }
 
-// `mixed.hcl` runs in `needs_docker`, `shop.hcl` in `ingress`, `broken.hcl` and `clock.hcl` in `ui`, and those with
-// commands in `README.md` in `manual`.
+// `mixed.hcl` runs in `needs_docker`, `shop.hcl` in `ingress`, `autoscaled.hcl` in `autoscaling`, `broken.hcl` and
+// `clock.hcl` in `ui`, and those with commands in `README.md` in `manual`.
 #[test]
 fn every_example_job_runs() {
     let cluster = Cluster::empty();

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod access;
+mod autoscaling;
 mod browser;
 mod causes;
 mod certificates;

@@ -262,6 +262,7 @@ impl Node {
             | ServerMessage::Services(_)
             | ServerMessage::Open(_)
             | ServerMessage::Servers(_)
+            | ServerMessage::Metered(_)
             | ServerMessage::Beat(_) => Ok(Some(Vec::new())),
         }
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use orch_http::{AclSettings, SearchSettings, UiSettings};
 use orch_tls::MAX_HOSTS;
 
+use crate::autoscaler::JOB_MAX_COUNT;
 use crate::common::CommonSettings;
 use crate::https::{self, HttpsConfig};
 use crate::merged::MergedSettings;
@@ -154,6 +155,6 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
         search: search(merged),
         job_default_priority: default_priority,
         job_max_priority: max_priority,
-        job_max_count: merged.int("server.job_max_count", 0, i64::MAX).unwrap_or(50_000),
+        job_max_count: merged.int("server.job_max_count", 0, i64::MAX).unwrap_or(JOB_MAX_COUNT),
     }
 }

@@ -18,6 +18,7 @@ mod addresses;
 mod agent;
 mod artifacts_and_templates;
 mod audit;
+mod autoscaler;
 mod client;
 mod common;
 mod consul;

@@ -31,6 +31,8 @@ pub(crate) struct MergedSettings {
     pub(crate) transports: BTreeMap<String, BTreeMap<String, Setting>>,
     /// Settings of `keyring` blocks, by provider and name. Some have none.
     pub(crate) keyrings: BTreeMap<String, BTreeMap<String, Setting>>,
+    /// Settings of `apm` blocks, by name and key.
+    pub(crate) metric_sources: BTreeMap<String, BTreeMap<String, Setting>>,
     /// Settings of `vault` blocks, by name and key. Some have none.
     pub(crate) vaults: BTreeMap<String, BTreeMap<String, Setting>>,
     /// Settings of `audit.sink` and `audit.filter` blocks, by label and key.
@@ -56,6 +58,7 @@ impl MergedSettings {
                 ("ingress.middleware.", &mut self.middlewares),
                 ("ingress.servers_transport.", &mut self.transports),
                 ("keyring.", &mut self.keyrings),
+                ("apm.", &mut self.metric_sources),
                 ("vault.", &mut self.vaults),
                 ("audit.sink.", &mut self.audit_sinks),
                 ("audit.filter.", &mut self.audit_filters),

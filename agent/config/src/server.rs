@@ -80,6 +80,7 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
         keyring: keyring::build(merged, host),
         acme: acme::build(merged),
         ingress_pools: merged.list("server.ingress_pools"),
+        autoscaler: crate::autoscaler::build(merged),
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use http::Method;
 use orch_model::Job;
 use orch_model::job::ScalingPolicy;
+use orch_model::scaling::AutoscalingStatus;
 
 use super::{Client, Error, NO_BODY, QueryMeta, QueryOptions, path};
 use crate::allocation::AllocListStub;
@@ -129,6 +130,11 @@ impl Client {
     /// A scaling policy by its ID, or by a unique prefix of it.
     pub async fn scaling_policy(&self, id: &str, options: &QueryOptions) -> Result<(ScalingPolicy, QueryMeta), Error> {
         self.get(&path(["scaling", "policy", id]), options).await
+    }
+
+    /// What the built-in autoscaler sees and decides for the groups of a job.
+    pub async fn job_autoscaling(&self, id: &str) -> Result<Vec<AutoscalingStatus>, Error> {
+        self.get(&path(["orch", "job", id, "autoscaling"]), &QueryOptions::default()).await.map(|(groups, _)| groups)
     }
 
     /// Launches a periodic job now.

@@ -97,7 +97,7 @@ impl Deployment {
         let waiting: Vec<_> = self.groups.values().filter(|group| group.needs_promotion()).collect();
         if waiting.is_empty() {
             DeploymentReason::Running
-        } else if waiting.iter().all(|group| group.auto_promote) {
+        } else if waiting.iter().all(|group| group.auto_promote || group.analysis.is_some()) {
             DeploymentReason::AutoPromotion
         } else {
             DeploymentReason::NeedsPromotion
@@ -106,7 +106,11 @@ impl Deployment {
 
     /// The text of `StatusDescription` in the API.
     pub fn description(&self) -> String {
-        self.reason.to_string()
+        let mut analyses = self.groups.iter().filter_map(|(name, group)| Some((name, group.analysis.as_ref()?)));
+        match analyses.find(|(_, analysis)| !analysis.failure.is_empty()) {
+            Some((group, analysis)) => format!("{}: in group {group:?}, {}", self.reason, analysis.failure),
+            None => self.reason.to_string(),
+        }
     }
 }
 
@@ -197,9 +201,31 @@ pub enum DeploymentReason {
     StoppedJob,
     /// A newer version of the job was registered.
     NewerJob,
+    /// The traffic of the canaries has not passed their analysis.
+    FailedAnalysis(Rollback),
 }
 
 impl DeploymentReason {
+    /// The version to which the failure of the deployment has reverted the job.
+    pub const fn reverted_to(self) -> Option<u64> {
+        match self {
+            Self::UnhealthyAllocs(rollback)
+            | Self::ProgressDeadline(rollback)
+            | Self::FailedByUser(rollback)
+            | Self::FailedAnalysis(rollback) => match rollback {
+                Rollback::To(version) => Some(version),
+                Rollback::None | Rollback::SameSpec(_) | Rollback::NoStable => None,
+            },
+            Self::Running
+            | Self::NeedsPromotion
+            | Self::AutoPromotion
+            | Self::Paused
+            | Self::Successful
+            | Self::StoppedJob
+            | Self::NewerJob => None,
+        }
+    }
+
     /// Sets the rollback of a reason for failure. Other reasons are returned unchanged.
     #[must_use]
     pub const fn with_rollback(self, rollback: Rollback) -> Self {
@@ -207,6 +233,7 @@ impl DeploymentReason {
             Self::UnhealthyAllocs(_) => Self::UnhealthyAllocs(rollback),
             Self::ProgressDeadline(_) => Self::ProgressDeadline(rollback),
             Self::FailedByUser(_) => Self::FailedByUser(rollback),
+            Self::FailedAnalysis(_) => Self::FailedAnalysis(rollback),
             Self::Running
             | Self::NeedsPromotion
             | Self::AutoPromotion
@@ -229,6 +256,7 @@ impl fmt::Display for DeploymentReason {
             Self::UnhealthyAllocs(rollback) => ("Failed due to unhealthy allocations", *rollback),
             Self::ProgressDeadline(rollback) => ("Failed due to progress deadline", *rollback),
             Self::FailedByUser(rollback) => ("Deployment marked as failed", *rollback),
+            Self::FailedAnalysis(rollback) => ("Failed due to canary analysis", *rollback),
             Self::StoppedJob => ("Cancelled because job is stopped", Rollback::None),
             Self::NewerJob => ("Cancelled due to newer version of job", Rollback::None),
         };
@@ -285,6 +313,30 @@ pub struct GroupRollout {
     pub unhealthy: u32,
     /// The placed canaries.
     pub placed_canaries: Vec<AllocId>,
+    /// Set if the canaries are judged by their traffic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub analysis: Option<AnalysisProgress>,
+}
+
+/// How far the analysis of a group's canaries has come.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AnalysisProgress {
+    /// The canaries' share of the requests in each step, in percent.
+    pub shares: Vec<u8>,
+    /// Index of the present step.
+    pub step: usize,
+    /// Start of that step; none until all canaries are healthy.
+    pub since: Timestamp,
+    /// The figures with which the canaries have failed; empty unless they have.
+    pub failure: String,
+}
+
+impl AnalysisProgress {
+    /// The canaries' share of the requests now, in percent.
+    pub fn share(&self) -> u8 {
+        self.shares.get(self.step).copied().filter(|_| self.failure.is_empty()).unwrap_or_default()
+    }
 }
 
 impl GroupRollout {

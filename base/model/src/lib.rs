@@ -6,7 +6,7 @@
 //!
 //! Newcomers can read the modules in this order: [`ids`], [`units`], [`time`], [`seed`], [`document`], [`job`],
 //! [`admission`], [`diff`], [`node`], [`allocation`], [`deployment`], [`evaluation`], [`plan`], [`scaling`],
-//! [`operator`], [`namespace`], [`node_pool`], [`volume`], [`keyring`], [`variable`], [`enrolment`], [`acl`].
+//! [`load`], [`operator`], [`namespace`], [`node_pool`], [`volume`], [`keyring`], [`variable`], [`enrolment`], [`acl`].
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 #![warn(clippy::wildcard_enum_match_arm)]
@@ -35,6 +35,7 @@ pub mod keyring;
 
 pub mod acl;
 pub mod acl_login;
+pub mod load;
 pub mod namespace;
 mod naming;
 pub mod node_pool;

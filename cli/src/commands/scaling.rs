@@ -7,6 +7,7 @@ use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Pairs, Table, Verbose, to_json};
 use crate::terminal;
+use crate::views::autoscaling;
 
 #[derive(Debug, Subcommand)]
 #[command(defer = true, disable_help_subcommand = true)]
@@ -88,6 +89,8 @@ pub(crate) async fn run(context: &Context, command: ScalingCommand) -> CommandRe
                 .add("Min", policy.min.unwrap_or_default())
                 .add("Max", policy.max.unwrap_or_default());
             terminal::out(pairs.render());
+            let of = |key: &str| policy.target.get(key).map_or("", String::as_str);
+            terminal::out(autoscaling::of_job(context, of("Namespace"), of("Job"), Some(of("Group"))).await);
             terminal::out(format!("\n{}\n{}\n", context.style.bold("Policy"), to_json(&policy.policy)?));
         }
     }

@@ -133,6 +133,9 @@ fn counts(group: &DeploymentState) -> String {
     }
     if *desired_canaries > 0 && !group.promoted {
         text.push_str(&format!(", {desired_canaries} to be tried as canary"));
+        if group.analysis.is_some() {
+            text.push_str(&format!(", analysis: {}", crate::views::deployments::analysis(group)));
+        }
     }
     text
 }

@@ -73,6 +73,7 @@ fn group_table(deployment: &Deployment) -> Table {
         ("Promoted", has_canaries),
         ("Desired", true),
         ("Canaries", has_canaries),
+        ("Analysis", is_used(|group| group.analysis.is_some())),
         ("Placed", true),
         ("Healthy", true),
         ("Unhealthy", true),
@@ -91,6 +92,7 @@ fn group_table(deployment: &Deployment) -> Table {
             if_canaries(group.promoted.to_string()),
             group.desired_total.to_string(),
             if_canaries(group.desired_canaries.to_string()),
+            analysis(group),
             group.placed_allocs.to_string(),
             group.healthy_allocs.to_string(),
             group.unhealthy_allocs.to_string(),
@@ -99,6 +101,18 @@ fn group_table(deployment: &Deployment) -> Table {
         table.row(cells.into_iter().zip(columns).filter(|(_, (_, shown))| *shown).map(|(cell, _)| cell));
     }
     table
+}
+
+/// How far the analysis of a group's canaries has come.
+pub(crate) fn analysis(group: &DeploymentState) -> String {
+    let Some(analysis) = &group.analysis else { return NOT_APPLICABLE.to_owned() };
+    let share = usize::try_from(analysis.step).ok().and_then(|step| analysis.steps.get(step)).unwrap_or(&0);
+    let step = format!("step {} of {} ({share}%)", analysis.step + 1, analysis.steps.len());
+    match (analysis.failure.is_empty(), group.promoted) {
+        (false, _) => format!("failed in {step}"),
+        (true, true) => "ended".to_owned(),
+        (true, false) => step,
+    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! How API objects look in the output of several commands.
 
 pub(crate) mod allocations;
+pub(crate) mod autoscaling;
 pub(crate) mod deployments;
 pub(crate) mod jobs;
 pub(crate) mod nodes;

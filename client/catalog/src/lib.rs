@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_model::allocation::ServiceStatus;
+use orch_model::load::MeteredService;
 use orch_model::service::{NamespaceServices, ServiceRegistration};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -53,6 +54,9 @@ struct Known {
     follows_list: bool,
     /// `None` until the servers have answered.
     list: Option<Arc<[NamespaceServices]>>,
+    follows_metered: bool,
+    /// `None` until the servers have answered.
+    metered: Option<Arc<[MeteredService]>>,
     /// The status of this node's instances, by ID. It is newer than that from the servers.
     own: BTreeMap<String, ServiceStatus>,
 }
@@ -110,6 +114,28 @@ impl Catalog {
             self.wants_more.notify_one();
         }
         known.list.clone()
+    }
+
+    /// The services whose traffic proxies report; `None` until the servers have answered for the first time.
+    pub fn metered(&self) -> Option<Arc<[MeteredService]>> {
+        let mut known = self.known.lock();
+        if !std::mem::replace(&mut known.follows_metered, true) {
+            self.wants_more.notify_one();
+        }
+        known.metered.clone()
+    }
+
+    /// Whether the servers have to be asked for [`Self::metered`].
+    pub fn follows_metered(&self) -> bool {
+        self.known.lock().follows_metered
+    }
+
+    pub fn set_metered(&self, services: Vec<MeteredService>) {
+        let mut known = self.known.lock();
+        if known.metered.as_deref() != Some(&services) {
+            known.metered = Some(services.into());
+            self.changes.send_modify(|count| *count += 1);
+        }
     }
 
     /// A counter that is incremented with each change.

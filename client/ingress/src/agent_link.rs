@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::auth_services::AuthServices;
 use crate::builder::TableBuilder;
 use crate::control::{self, Report, Update};
+use crate::meter::Meters;
 use crate::ports;
 use crate::steps::Steps;
 use crate::table::Table;
@@ -81,6 +82,7 @@ pub(crate) async fn follow(
     let mut agent = Some(Agent::new(UnixStream::from_std(first)?));
     let (mut secrets, mut certificate_problems) = (IngressSecrets::default(), Vec::new());
     let mut reported: Option<BTreeSet<String>> = None;
+    let mut meters = Meters::default();
     let mut next_report = Instant::now() + REPORT_INTERVAL;
     loop {
         let deadline = builder.deadline();
@@ -109,6 +111,10 @@ pub(crate) async fn follow(
                     if let Some(services) = update.auth_services {
                         steps.auth_services.store(Arc::new(AuthServices(services)));
                     }
+                    if let Some(services) = update.metered {
+                        meters.configure(services);
+                        builder.set_metered(meters.services());
+                    }
                     builder.update(update.services, update.is_complete);
                     builder.remove(&update.withdrawn);
                 }
@@ -118,10 +124,16 @@ pub(crate) async fn follow(
                 }
             },
             () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}
+            traffic = meters.next_report(), if agent.is_some() => {
+                if !report(&mut agent, &Report { metered: Some(traffic), ..Report::default() }).await {
+                    agent = None;
+                }
+                continue;
+            }
             () = sleep_until(next_report), if agent.is_some() => {
                 next_report = Instant::now() + REPORT_INTERVAL;
                 let traffic = traffic.take();
-                if !traffic.is_empty() && !report(&mut agent, &Report { warnings: None, traffic }).await {
+                if !traffic.is_empty() && !report(&mut agent, &Report { traffic, ..Report::default() }).await {
                     agent = None;
                 }
                 continue;
@@ -131,7 +143,7 @@ pub(crate) async fn follow(
         warnings.extend(certificate_problems.iter().cloned());
         tables.send_replace(Arc::new(table));
         if agent.is_some() && reported.as_ref() != Some(&warnings) {
-            let changed = Report { warnings: Some(warnings.clone()), traffic: Vec::new() };
+            let changed = Report { warnings: Some(warnings.clone()), ..Report::default() };
             if report(&mut agent, &changed).await {
                 reported = Some(warnings.clone());
             } else {

@@ -32,6 +32,7 @@ pub struct Backend {
     pub(crate) address: String,
     /// Version of its job.
     pub(crate) version: u64,
+    pub(crate) is_canary: bool,
     /// Share of requests in percent that it gets together with others of this share.
     split: Option<u8>,
     open: AtomicUsize,
@@ -51,20 +52,23 @@ impl Drop for OpenRequest {
 }
 
 impl Backend {
-    pub fn new(instance: &ServiceRegistration, address: String) -> Self {
+    /// `analysed_share` is what canaries get in the present step of their analysis.
+    pub fn new(instance: &ServiceRegistration, address: String, analysed_share: Option<u8>) -> Self {
+        let own_share = || orch_ingress_tags::canary_share(&instance.meta).ok().flatten();
         Self {
             id: instance.id.clone(),
             cookie: BASE64_URL_SAFE_NO_PAD.encode(&Sha256::digest(&instance.id)[..12]),
             address,
             version: instance.job_version,
-            split: orch_ingress_tags::canary_share(&instance.meta).ok().flatten(),
+            is_canary: instance.canary,
+            split: analysed_share.filter(|_| instance.canary).or_else(own_share),
             ..Self::default()
         }
     }
 
     /// Whether the state of this instance is worth to be kept for `other`.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
-        (self.version, self.split) == (other.version, other.split)
+        (self.version, self.is_canary, self.split) == (other.version, other.is_canary, other.split)
     }
 
     pub fn begin(self: &Arc<Self>) -> OpenRequest {

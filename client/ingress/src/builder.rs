@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_ingress_tags::Operator;
+use orch_model::load::ServiceName;
 use orch_model::service::ServiceRegistration;
 use tokio::time::Instant;
 
 use crate::Config;
+use crate::meter::Metered;
 use crate::service::{KnownService, ServiceKey, canonical};
 use crate::table::{PATIENCE, Route, Table, remove_foreign_hosts, remove_foreign_streams};
 
@@ -23,11 +25,52 @@ pub(crate) struct TableBuilder {
     services: BTreeMap<ServiceKey, KnownService>,
     /// The namespace of each host name.
     host_owners: BTreeMap<String, String>,
+    metered: BTreeMap<ServiceName, Metered>,
+    /// Services whose entry in `metered` has changed since the last update.
+    remetered: BTreeSet<ServiceName>,
 }
 
 impl TableBuilder {
     pub(crate) fn new(config: Arc<Config>) -> Self {
-        Self { operators: BTreeMap::new(), config, services: BTreeMap::new(), host_owners: BTreeMap::new() }
+        let (metered, remetered) = (BTreeMap::new(), BTreeSet::new());
+        Self {
+            operators: BTreeMap::new(),
+            config,
+            services: BTreeMap::new(),
+            host_owners: BTreeMap::new(),
+            metered,
+            remetered,
+        }
+    }
+
+    /// Takes effect with [`Self::update`].
+    pub(crate) fn set_metered(&mut self, metered: &BTreeMap<ServiceName, Metered>) {
+        let former = std::mem::replace(&mut self.metered, metered.clone());
+        let service = |all: &BTreeMap<ServiceName, Metered>, name| all.get(name).map(|it| Arc::clone(&it.service));
+        let names = former.keys().chain(metered.keys());
+        self.remetered.extend(names.filter(|name| service(&former, name) != service(metered, name)).cloned());
+    }
+
+    /// Gives services their meters, and a sleeping one its routes. Extends the services whose routes have `changed`.
+    fn apply_metered(&mut self, changed: &mut BTreeSet<ServiceKey>) {
+        let remetered = std::mem::take(&mut self.remetered);
+        let name_of = |key: &ServiceKey| ServiceName::new(&key.namespace, &key.name);
+        for metered in remetered.iter().filter_map(|name| self.metered.get(name)).filter(|it| it.is_on_demand()) {
+            let (name, namespace) = (metered.service.name.clone(), metered.service.namespace.clone());
+            self.services.entry(ServiceKey { name, namespace, is_separate: false }).or_insert_with(KnownService::gone);
+        }
+        if !remetered.is_empty() {
+            changed.extend(self.services.keys().filter(|key| remetered.contains(&name_of(key))).cloned());
+        }
+        for key in changed.iter().filter(|key| !key.is_separate) {
+            let Some(service) = self.services.get_mut(key) else { continue };
+            let was_asleep = service.is_gone && !service.is_abandoned();
+            service.set_metered(self.metered.get(&name_of(key)).cloned());
+            // Its job was stopped, so no request should wait for it.
+            if was_asleep && service.is_abandoned() {
+                self.services.remove(key);
+            }
+        }
     }
 
     /// Replaces the instances of these services, and without `is_complete` leaves all others as they are.
@@ -47,10 +90,11 @@ impl TableBuilder {
             };
             found.entry(key).or_default().push(instance);
         }
-        let changed: BTreeSet<_> = found.keys().cloned().collect();
+        let mut changed: BTreeSet<_> = found.keys().cloned().collect();
         for (key, instances) in found {
             self.services.entry(key).or_default().set_instances(instances);
         }
+        self.apply_metered(&mut changed);
         let stale = self.share_middlewares();
         for (key, service) in &mut self.services {
             if stale.contains(&key.namespace) {
@@ -81,13 +125,13 @@ impl TableBuilder {
 
     /// Forgets services that will get no instances any more, so that no request waits for them.
     pub(crate) fn remove(&mut self, withdrawn: &BTreeSet<String>) {
-        self.services.retain(|key, service| !(service.is_gone && withdrawn.contains(&key.name)));
+        self.services.retain(|key, service| !(service.is_abandoned() && withdrawn.contains(&key.name)));
     }
 
     /// Makes a table. Returns it with warnings about tags and addresses.
     pub(crate) fn build(&mut self) -> (Table, BTreeSet<String>) {
         let now = Instant::now();
-        self.services.retain(|_, it| !it.is_gone || it.idle_since.is_some_and(|since| now < since + PATIENCE));
+        self.services.retain(|_, it| !it.is_abandoned() || it.idle_since.is_some_and(|since| now < since + PATIENCE));
         let mut routes: Vec<_> = self.services.values().flat_map(|service| &service.routes).cloned().collect();
         let mut warnings: BTreeSet<_> = remove_foreign_hosts(&mut routes, &mut self.host_owners).into_iter().collect();
         let plain = self.config.entry_points_where(|entry_point| !entry_point.is_tls && !entry_point.is_udp);
@@ -102,7 +146,7 @@ impl TableBuilder {
 
     /// When a service is given up, which needs a new table.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let gone = self.services.values().filter(|service| service.is_gone);
+        let gone = self.services.values().filter(|service| service.is_abandoned());
         gone.filter_map(|service| service.idle_since).min().map(|since| since + PATIENCE)
     }
 }

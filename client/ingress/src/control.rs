@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use orch_api::ingress::IngressSecrets;
 use orch_api::usage::RouteRequests;
+use orch_model::load::{MeteredService, ServiceTraffic};
 use orch_model::service::ServiceRegistration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,8 @@ pub(crate) struct Update {
     pub(crate) certificates: Option<Certificates>,
     /// The instances of all services that `forwardauth` names; `None` if they have not changed.
     pub(crate) auth_services: Option<BTreeMap<String, Vec<ServiceRegistration>>>,
+    /// All metered services that ask for ingress; `None` if they have not changed.
+    pub(crate) metered: Option<Vec<MeteredService>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -49,6 +52,8 @@ pub(crate) struct Report {
     pub(crate) warnings: Option<BTreeSet<String>>,
     /// The requests since the last report.
     pub(crate) traffic: Vec<Series>,
+    /// A report for the leader.
+    pub(crate) metered: Option<Vec<ServiceTraffic>>,
 }
 
 /// Requests of one kind.

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use ::http::StatusCode;
 use orch_host::udp::{Peer, ServerSocket};
+use orch_model::load::TRAFFIC_INTERVAL;
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::access_log::LoggedRequest;
 use crate::backend::{Backend, choose};
@@ -34,6 +36,7 @@ pub(crate) async fn serve(
     let socket = Arc::new(socket);
     let mut clients: HashMap<Peer, mpsc::Sender<Vec<u8>>> = HashMap::new();
     let mut buffer = vec![0; MAX_BYTES];
+    let mut waking: Option<AbortOnDropHandle<()>> = None;
     loop {
         // An error belongs to a datagram that was sent, such as to a client that has gone.
         let Ok((length, client)) = socket.receive(&mut buffer).await else { continue };
@@ -51,6 +54,17 @@ pub(crate) async fn serve(
         let current = Arc::clone(&table.borrow());
         let Some(route) = current.find_datagrams(entry_point) else { continue };
         let Some(backend) = choose(&route.service.backends, &[]).filter(|_| clients.len() < MAX_CLIENTS) else {
+            // The datagram is lost, but wakes the service for the next one.
+            if let Some(metered) =
+                route.service.metered.as_ref().filter(|_| waking.as_ref().is_none_or(AbortOnDropHandle::is_finished))
+            {
+                let mut request = metered.enter();
+                request.set_held(true);
+                waking = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+                    tokio::time::sleep(TRAFFIC_INTERVAL).await;
+                    drop(request);
+                })));
+            }
             continue;
         };
         let (sender, datagrams) = mpsc::channel(MAX_WAITING);
@@ -59,6 +73,7 @@ pub(crate) async fn serve(
         let mut exchange = traffic.begin(|| LoggedRequest::of_stream(client.address.ip().to_canonical(), "UDP", ""));
         (exchange.name, exchange.open) = (Some(Arc::clone(&route.name)), Some(backend.begin()));
         exchange.status = StatusCode::OK.as_u16();
+        exchange.meter(&route.service, false);
         let session = Session { client, socket: Arc::clone(&socket), backend, table: table.clone(), entry_point };
         tokio::spawn(session.run(datagrams, exchange));
     }

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::http::header::{CONNECTION, CONTENT_TYPE, HOST, SET_COOKIE};
+use ::http::header::{CONNECTION, CONTENT_TYPE, HOST, RETRY_AFTER, SET_COOKIE};
 use ::http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -24,7 +24,7 @@ use crate::http1::InstanceRequest;
 use crate::request::{Connection, HttpConnection, Outgoing, Pending, remove_hop_by_hop};
 use crate::response::{Content, Reply, ResponseBody, refusal};
 use crate::steps::Steps;
-use crate::table::{Route, Table};
+use crate::table::{Route, Service, Table};
 use crate::tls::CertificateStore;
 use crate::traffic::{Exchange, Traffic};
 use crate::transport::{Clients, is_tls_failure};
@@ -145,12 +145,17 @@ impl Proxy {
             };
             let service = &route.service;
             let preferred = request.preferred(service).filter(|backend| !tried.contains(&backend.id));
-            let Some(backend) = preferred.or_else(|| choose(&service.backends, &tried)) else {
-                // The only instance is being replaced, or all have refused.
+            let backend = preferred.or_else(|| choose(&service.backends, &tried));
+            if let Some(exchange) = exchange {
+                exchange.meter(service, backend.is_none());
+            }
+            let Some(backend) = backend else {
+                // The service sleeps, its only instance is being replaced, or all have refused.
                 let deadline = service.patient_until(began);
                 permit = permit.or_else(|| self.waiting.try_acquire().ok());
                 if Instant::now() >= deadline || permit.is_none() {
-                    return Err(refusal_after(&outgoing, StatusCode::SERVICE_UNAVAILABLE));
+                    exchange.iter().for_each(|exchange| exchange.record_attempt(None, began, true));
+                    return Err(unavailable(&outgoing, service));
                 }
                 prepared = Some((Arc::clone(&route.router), outgoing));
                 let delay = backoff.next_delay();
@@ -159,7 +164,17 @@ impl Proxy {
                 tried.clear();
                 continue;
             };
-            match self.attempt(request, &mut outgoing, route, &backend, exchange).await {
+            let attempted = service.metered.as_ref().map(|_| Instant::now());
+            let attempt = self.attempt(request, &mut outgoing, route, &backend, exchange).await;
+            // A request whose body has broken off is the client's fault.
+            if let Some((exchange, began)) = exchange.as_ref().zip(attempted)
+                && !request.body.has_failed()
+                && !request.body.is_too_large()
+            {
+                let is_error = !matches!(&attempt, Attempt::Answered(reply) if !reply.status().is_server_error());
+                exchange.record_attempt(Some(&backend), began, is_error);
+            }
+            match attempt {
                 Attempt::Answered(reply) => return Ok(reply),
                 // Waiting does not mend a certificate, or a wrong scheme.
                 Attempt::TlsFailed if tried.len() + 1 >= service.backends.len() => {
@@ -263,6 +278,16 @@ impl Proxy {
 fn refusal_after(outgoing: &Outgoing<'_>, status: StatusCode) -> Box<Reply> {
     let mut reply = refusal(status);
     outgoing.change_response(reply.headers_mut());
+    reply
+}
+
+/// The status 503, with the reason if the start of a sleeping service has failed.
+fn unavailable(outgoing: &Outgoing<'_>, service: &Service) -> Box<Reply> {
+    let mut reply = refusal_after(outgoing, StatusCode::SERVICE_UNAVAILABLE);
+    if let Some(reason) = service.start_failure() {
+        *reply.body_mut() = Content::Own(format!("the service could not be started: {reason}\n").into());
+        reply.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("5"));
+    }
     reply
 }
 

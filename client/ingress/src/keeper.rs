@@ -9,6 +9,7 @@ use orch_api::ingress::{Certificate, IngressSecrets};
 use orch_api::usage::RouteRequests;
 use orch_catalog::{Catalog, Instances, Interest};
 use orch_ingress_tags::ask_for_ingress;
+use orch_model::load::{Load, MeteredService, ProxyKind};
 use orch_model::service::ServiceRegistration;
 use tokio::net::UnixStream;
 use tokio::net::unix::OwnedWriteHalf;
@@ -54,6 +55,8 @@ pub struct Keeper {
     pub launcher: Box<dyn Launcher>,
     /// Gets the requests that the proxy has carried, every few seconds.
     pub on_traffic: Box<dyn Fn(Vec<RouteRequests>) + Send + Sync>,
+    /// Takes reports for the leader.
+    pub load: mpsc::Sender<Load>,
 }
 
 impl std::fmt::Debug for Keeper {
@@ -70,6 +73,7 @@ struct Proxy {
     /// The services as they were sent.
     services: BTreeMap<String, Instances>,
     auth_services: BTreeMap<String, Instances>,
+    metered: Option<Arc<[MeteredService]>>,
     certificates: Option<Certificates>,
     /// When the proxies that it replaces are stopped; `None` once they are.
     handover_ends: Option<Instant>,
@@ -92,7 +96,17 @@ impl Proxy {
         let handover_ends = Some(Instant::now() + HANDOVER);
         let (services, auth_services) = (BTreeMap::new(), BTreeMap::new());
         let updated = Instant::now();
-        Self { writer, reports, _reader: reader, services, auth_services, certificates: None, handover_ends, updated }
+        Self {
+            writer,
+            reports,
+            _reader: reader,
+            services,
+            auth_services,
+            metered: None,
+            certificates: None,
+            handover_ends,
+            updated,
+        }
     }
 
     /// Sends what the proxy does not know yet.
@@ -118,19 +132,28 @@ impl Proxy {
         };
         let has_new_auth = auth.len() != self.auth_services.len() || !auth.iter().all(is_sent);
         let auth_services = has_new_auth.then(|| auth.iter().map(|(name, it)| (name.clone(), it.to_vec())).collect());
-        if services.is_empty() && certificates.is_none() && !has_new_auth {
+        let is_unsent = |new: &Arc<_>| self.metered.as_ref().is_none_or(|sent| !Arc::ptr_eq(sent, new));
+        let new_metered = catalog.metered().filter(is_unsent);
+        if services.is_empty() && certificates.is_none() && !has_new_auth && new_metered.is_none() {
             return Ok(());
         }
         let is_withdrawn = |name: &&String| catalog.is_withdrawn(name);
         let withdrawn = services.keys().filter(is_withdrawn).cloned().collect();
-        let update = Update { services, is_complete, withdrawn, certificates: certificates.cloned(), auth_services };
+        let metered = new_metered.as_ref().map(|all| all.iter().filter(|it| may_be_exposed(it)).cloned().collect());
+        let update =
+            Update { services, is_complete, withdrawn, certificates: certificates.cloned(), auth_services, metered };
         control::send(&mut self.writer, &update).await.map_err(|error| format!("cannot write to it: {error}"))?;
         self.services.clone_from(current);
+        self.metered = new_metered.or(self.metered.take());
         self.updated = Instant::now();
         self.auth_services.clone_from(auth);
         self.certificates = update.certificates.or(self.certificates.take());
         Ok(())
     }
+}
+
+fn may_be_exposed(service: &MeteredService) -> bool {
+    service.on_demand.as_ref().is_none_or(|on_demand| ask_for_ingress(&on_demand.tags))
 }
 
 fn exposed(instances: &Instances) -> Vec<ServiceRegistration> {
@@ -203,7 +226,13 @@ impl Keeper {
     /// Records requests, and logs once what is wrong with the tags of services.
     fn take(&self, report: Report, reported: &mut BTreeSet<String>) {
         report.traffic.iter().for_each(metrics::record);
-        (self.on_traffic)(report.traffic.into_iter().filter_map(Series::into_route_requests).collect());
+        if !report.traffic.is_empty() {
+            (self.on_traffic)(report.traffic.into_iter().filter_map(Series::into_route_requests).collect());
+        }
+        if let Some(traffic) = report.metered {
+            // Without a server, nothing could act on it.
+            drop(self.load.try_send(Load::Traffic(ProxyKind::Ingress, traffic)));
+        }
         if let Some(warnings) = report.warnings {
             warnings.difference(reported).for_each(|warning| warn!("ingress: {warning}"));
             *reported = warnings;
@@ -219,7 +248,10 @@ impl Keeper {
         let list = self.catalog.list()?;
         let services = list.iter().flat_map(|namespace| &namespace.services);
         let exposed = services.filter(|service| ask_for_ingress(&service.tags));
-        let names: BTreeSet<&String> = exposed.map(|service| &service.service_name).collect();
+        let mut names: BTreeSet<&String> = exposed.map(|service| &service.service_name).collect();
+        // Ahead of their first instance, for which a request waits.
+        let metered = self.catalog.metered().unwrap_or_default();
+        names.extend(metered.iter().filter(|it| it.on_demand.is_some() && may_be_exposed(it)).map(|it| &it.name));
         for name in &names {
             let interest = || Followed { _interest: self.catalog.follow(name), listed: Instant::now() };
             followed.entry((*name).clone()).or_insert_with(interest).listed = Instant::now();

@@ -21,6 +21,7 @@ mod http;
 mod http1;
 mod http2;
 mod keeper;
+pub mod meter;
 mod metrics;
 mod passwords;
 mod path;

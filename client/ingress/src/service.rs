@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::Config;
 use crate::backend::Backend;
+use crate::meter::Metered;
 use crate::table::{EntryPoints, Route, RouteName, Service};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +42,7 @@ pub(crate) struct KnownService {
     pub(crate) idle_since: Option<Instant>,
     /// Whether it has no instances at all. It may be about to get the next one.
     pub(crate) is_gone: bool,
+    metered: Option<Metered>,
 }
 
 #[derive(Debug)]
@@ -58,6 +60,27 @@ struct DeclaredRoute {
 }
 
 impl KnownService {
+    pub(crate) fn gone() -> Self {
+        Self { is_gone: true, ..Self::default() }
+    }
+
+    /// Whether it has no instances, and requests start none.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.is_gone && !self.metered.as_ref().is_some_and(Metered::is_on_demand)
+    }
+
+    /// While a service sleeps, the tags in its job define its routes. Takes effect with [`Self::update_routes`].
+    pub(crate) fn set_metered(&mut self, metered: Option<Metered>) {
+        if let Some(asleep) = metered.as_ref().and_then(|it| it.service.on_demand.as_ref()).filter(|_| self.is_gone) {
+            // Only an instance has a port.
+            let tags: Vec<_> = asleep.tags.iter().filter(|tag| !tag.contains(".server.port=${")).cloned().collect();
+            self.middlewares = orch_ingress_tags::middlewares_in(&tags);
+            self.defining = vec![tags];
+            self.create_index.get_or_insert(asleep.job_create_index);
+        }
+        self.metered = metered;
+    }
+
     /// Takes effect with [`Self::update_routes`].
     pub(crate) fn set_instances(&mut self, instances: Vec<ServiceRegistration>) {
         self.is_gone = instances.is_empty();
@@ -101,8 +124,15 @@ impl KnownService {
         let backends: Vec<_> = declared.iter().map(|route| self.backends_of(&route.router, &former, config)).collect();
         self.idle_since = backends.iter().all(Vec::is_empty).then(|| self.idle_since.unwrap_or(now));
         let (idle_since, create_index) = (self.idle_since, self.create_index.unwrap_or(0));
+        let metered = &self.metered;
         let route = |(DeclaredRoute { router, name, entry_points }, backends)| {
-            let service = Arc::new(Service { target: router.target.clone(), backends, idle_since, create_index });
+            let service = Arc::new(Service {
+                target: router.target.clone(),
+                backends,
+                idle_since,
+                create_index,
+                metered: metered.clone(),
+            });
             Route { router, name, service, entry_points }
         };
         self.routes = declared.into_iter().zip(backends).map(route).collect();
@@ -129,7 +159,7 @@ impl KnownService {
                 };
             let key = (instance.id.clone(), address.clone());
             // Canaries change their share when they are promoted.
-            let new = Backend::new(instance, address);
+            let new = Backend::new(instance, address, self.metered.as_ref().and_then(|it| it.service.canary_share));
             let backend =
                 known.get(&key).filter(|backend| backend.is_like(&new)).cloned().unwrap_or_else(|| Arc::new(new));
             backends.push(Arc::clone(self.backends.entry(key).or_insert(backend)));

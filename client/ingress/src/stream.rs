@@ -158,9 +158,12 @@ async fn connect(
             return StatusCode::FORBIDDEN;
         }
         let service = &route.service;
-        let Some(backend) = choose(&service.backends, &tried) else {
+        let backend = choose(&service.backends, &tried);
+        exchange.meter(service, backend.is_none());
+        let Some(backend) = backend else {
             let deadline = service.patient_until(began);
             if Instant::now() >= deadline {
+                exchange.record_attempt(None, began, true);
                 return StatusCode::SERVICE_UNAVAILABLE;
             }
             let next = if tried.is_empty() { deadline } else { deadline.min(Instant::now() + RETRY_DELAY) };
@@ -169,7 +172,10 @@ async fn connect(
             continue;
         };
         exchange.open = Some(backend.begin());
-        let Some(mut instance) = backend.connect().await else {
+        let attempted = Instant::now();
+        let connected = backend.connect().await;
+        exchange.record_attempt(Some(&backend), attempted, connected.is_none());
+        let Some(mut instance) = connected else {
             exchange.open = None;
             tried.push(backend.id.clone());
             continue;

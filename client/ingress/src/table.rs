@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::FastMap;
 use crate::backend::Backend;
+use crate::meter::Metered;
 
 /// How long requests wait for a service without instances, such as one whose only instance is replaced.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
@@ -73,12 +74,22 @@ pub(crate) struct Service {
     /// Since when there is none.
     pub(crate) idle_since: Option<Instant>,
     pub(crate) create_index: u64,
+    pub(crate) metered: Option<Metered>,
 }
 
 impl Service {
     /// Until when a request of this time waits for an instance.
     pub(crate) fn patient_until(&self, began: Instant) -> Instant {
-        self.idle_since.unwrap_or(began).min(began) + PATIENCE
+        match &self.metered {
+            Some(_) if self.start_failure().is_some() => began,
+            Some(metered) if metered.is_on_demand() => began + PATIENCE,
+            Some(_) | None => self.idle_since.unwrap_or(began).min(began) + PATIENCE,
+        }
+    }
+
+    /// Why it has no instance, and none is coming.
+    pub(crate) fn start_failure(&self) -> Option<&str> {
+        self.metered.as_ref().filter(|_| self.backends.is_empty())?.start_failure()
     }
 }
 

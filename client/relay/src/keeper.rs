@@ -1,6 +1,6 @@
 //! The agent's side: keeps the relay running while it has listeners, and answers its questions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,12 +10,13 @@ use orch_catalog::{ChangedServices, Instances, Interest, ServiceChange};
 use orch_dns::Sources;
 use orch_ingress::AddressPolicy;
 use orch_ingress::child::{Launcher, connect};
-use tokio::sync::watch;
+use orch_model::load::{Load, MeteredService, ProxyKind};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use crate::link::{Instruction, Link, Question};
-use crate::listener::Listener;
+use crate::listener::{Listener, Purpose};
 
 /// Pause before a relay that has failed is started again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -39,6 +40,8 @@ pub struct Keeper {
     pub duties: watch::Receiver<Duties>,
     pub sources: Sources,
     pub addresses: AddressPolicy,
+    /// Takes reports for the leader.
+    pub load: mpsc::Sender<Load>,
 }
 
 impl Keeper {
@@ -81,7 +84,7 @@ impl Keeper {
     async fn start(&mut self, launcher: &dyn Launcher) -> Result<Session, String> {
         let config = serde_json::to_string(&self.addresses).map_err(|error| error.to_string())?;
         let link = Link::new(connect(launcher, &config).await?);
-        let mut session = Session { link, listeners: BTreeMap::new(), followed: BTreeMap::new() };
+        let mut session = Session { link, listeners: BTreeMap::new(), followed: BTreeMap::new(), metered: None };
         let duties = self.duties.borrow_and_update().clone();
         session.send_duties(duties).await.map_err(|error| error.to_string())?;
         launcher.stop_others(Some(&config)).await?;
@@ -94,6 +97,7 @@ impl Keeper {
         let mut lookups = JoinSet::new();
         loop {
             let is_idle = self.is_idle();
+            session.send_metered(&self.sources).await?;
             tokio::select! {
                 Ok(()) = self.duties.changed() => {
                     let duties = self.duties.borrow_and_update().clone();
@@ -111,6 +115,8 @@ impl Keeper {
                         session.follow(names, &self.sources);
                         session.send_services(&self.sources).await?;
                     }
+                    // Without a server, nothing could act on it.
+                    Question::Traffic(traffic) => drop(self.load.try_send(Load::Traffic(ProxyKind::Relay, traffic))),
                     Question::NodeAddress(name) => {
                         let nodes = Arc::clone(&self.sources.nodes);
                         lookups.spawn(async move { (name.clone(), nodes.node_address(&name).await) });
@@ -127,6 +133,7 @@ struct Session {
     link: Link<Question>,
     listeners: BTreeMap<String, Arc<Listener>>,
     followed: BTreeMap<String, (Interest, Option<Instances>)>,
+    metered: Option<Vec<MeteredService>>,
 }
 
 impl Session {
@@ -140,6 +147,23 @@ impl Session {
         }
         self.listeners = listeners;
         self.link.send(&Instruction::Retain(self.listeners.keys().cloned().collect()), &[]).await
+    }
+
+    async fn send_metered(&mut self, Sources { catalog, .. }: &Sources) -> io::Result<()> {
+        let upstreams = self.listeners.values().filter_map(|listener| match &listener.purpose {
+            Purpose::Upstream(destination) => Some(destination.service.to_ascii_lowercase()),
+            Purpose::Dns { .. } => None,
+        });
+        let names: BTreeSet<_> = upstreams.collect();
+        // Nodes without upstreams do not ask the servers for the list.
+        let Some(all) = (if names.is_empty() { Some(Arc::default()) } else { catalog.metered() }) else {
+            return Ok(());
+        };
+        let metered: Vec<_> = all.iter().filter(|it| names.contains(&it.name.to_ascii_lowercase())).cloned().collect();
+        if self.metered.replace(metered.clone()).as_ref() == Some(&metered) {
+            return Ok(());
+        }
+        self.link.send(&Instruction::Metered(metered), &[]).await
     }
 
     fn follow(&mut self, names: BTreeMap<String, u64>, sources: &Sources) {

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, OwnedFd};
 
 use orch_catalog::ChangedServices;
+use orch_model::load::{MeteredService, ServiceTraffic};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
     recvmsg, sendmsg,
@@ -41,6 +42,8 @@ pub(crate) enum Instruction {
     /// The namespaces of the jobs behind addresses.
     Owners(BTreeMap<IpAddr, String>),
     Services(ChangedServices),
+    /// The metered services that upstreams name.
+    Metered(Vec<MeteredService>),
     NodeAddress {
         name: String,
         address: Option<IpAddr>,
@@ -53,6 +56,8 @@ pub(crate) enum Question {
     /// Send these services, and each change. Replaces the earlier list. Those with version 0 are unknown to the relay.
     Follow(BTreeMap<String, u64>),
     NodeAddress(String),
+    /// Pass this report on to the leader.
+    Traffic(Vec<ServiceTraffic>),
 }
 
 /// One end of a connection, which receives messages of type `T`.

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use orch_catalog::Catalog;
 use orch_dns::{Server, Sources};
+use orch_ingress::meter::{Metered, Meters};
 use orch_ingress::{AddressPolicy, child};
+use orch_model::load::ServiceName;
 use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{broadcast, mpsc, watch};
@@ -51,6 +53,8 @@ fn run() -> io::Result<()> {
             addresses,
             catalog: Arc::default(),
             directory: AgentDirectory { namespace: None, owners, lookups, answers },
+            meters: Meters::default(),
+            metered: watch::Sender::default(),
             listeners: BTreeMap::new(),
             tasks: TaskTracker::new(),
         };
@@ -71,6 +75,9 @@ struct Relay {
     addresses: AddressPolicy,
     catalog: Arc<Catalog>,
     directory: AgentDirectory,
+    meters: Meters,
+    /// The services of `meters`, for upstreams.
+    metered: watch::Sender<BTreeMap<ServiceName, Metered>>,
     listeners: BTreeMap<String, ServedListener>,
     tasks: TaskTracker,
 }
@@ -108,6 +115,7 @@ impl Relay {
                     continue;
                 }
                 () = catalog.wants_more() => followed(),
+                traffic = self.meters.next_report() => Question::Traffic(traffic),
                 _ = ticks.tick() => followed(),
                 Some(name) = wanted_nodes.recv() => Question::NodeAddress(name),
             };
@@ -130,6 +138,10 @@ impl Relay {
             }
             Instruction::Owners(owners) => drop(self.directory.owners.send_replace(owners)),
             Instruction::Services(changed) => self.catalog.apply(changed),
+            Instruction::Metered(services) => {
+                self.meters.configure(services);
+                self.metered.send_replace(self.meters.services().clone());
+            }
             // An error means that the question has timed out.
             Instruction::NodeAddress { name, address } => drop(self.directory.answers.send((name, address))),
         }
@@ -148,7 +160,8 @@ impl Relay {
                 self.tasks.spawn(server.run(accepting.clone()));
             }
             Purpose::Upstream(destination) => {
-                let upstream = Arc::new(Upstream::new(destination, catalog, self.addresses.clone()));
+                let upstream =
+                    Arc::new(Upstream::new(destination, catalog, self.addresses.clone(), self.metered.subscribe()));
                 let (tasks, connections) = (self.tasks.clone(), connections.clone());
                 self.tasks.spawn(accept(tcp, accepting.clone(), move |client| {
                     tasks.spawn(connections.clone().run_until_cancelled_owned(Arc::clone(&upstream).pass_on(client)));

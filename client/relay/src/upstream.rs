@@ -1,15 +1,19 @@
 //! Passes the connections of tasks on to the instances of a service.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use orch_catalog::{Catalog, Instances, Interest, in_nearest_namespace};
 use orch_ingress::AddressPolicy;
 use orch_ingress::backend::{Backend, OpenRequest, choose};
+use orch_ingress::meter::{Metered, MeteredRequest};
+use orch_model::load::ServiceName;
 use orch_model::service::{ServiceRegistration, usable};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 
 use crate::listener::Destination;
 
@@ -22,54 +26,94 @@ pub(crate) struct Upstream {
     destination: Destination,
     catalog: Arc<Catalog>,
     addresses: AddressPolicy,
-    /// The usable instances, with the version of the service that they were made of.
-    backends: Mutex<(Instances, Arc<[Arc<Backend>]>)>,
+    metered: watch::Receiver<BTreeMap<ServiceName, Metered>>,
+    known: Mutex<KnownBackends>,
     _interest: Interest,
 }
 
+/// The usable instances, with what they were made of.
+#[derive(Default)]
+struct KnownBackends {
+    instances: Instances,
+    canary_share: Option<u8>,
+    backends: Arc<[Arc<Backend>]>,
+}
+
 impl Upstream {
-    pub(crate) fn new(destination: Destination, catalog: Arc<Catalog>, addresses: AddressPolicy) -> Self {
+    pub(crate) fn new(
+        destination: Destination,
+        catalog: Arc<Catalog>,
+        addresses: AddressPolicy,
+        metered: watch::Receiver<BTreeMap<ServiceName, Metered>>,
+    ) -> Self {
         let _interest = catalog.follow(&destination.service);
-        Self { destination, catalog, addresses, backends: Mutex::default(), _interest }
+        Self { destination, catalog, addresses, metered, known: Mutex::default(), _interest }
     }
 
     /// Connects a task with an instance until one of them ends.
     pub(crate) async fn pass_on(self: Arc<Self>, mut client: TcpStream) {
-        let Ok(Some((mut instance, _open))) = timeout(PATIENCE, self.connect()).await else { return };
+        let mut request = None;
+        let Ok(Some((mut instance, _open))) = timeout(PATIENCE, self.connect(&mut request)).await else { return };
         // Either side may end the connection in any way.
         drop(client.set_nodelay(true));
         drop(tokio::io::copy_bidirectional(&mut client, &mut instance).await);
     }
 
-    async fn connect(&self) -> Option<(TcpStream, OpenRequest)> {
+    async fn connect(&self, request: &mut Option<MeteredRequest>) -> Option<(TcpStream, OpenRequest)> {
         let mut changes = self.catalog.changes();
-        while !self.catalog.is_withdrawn(&self.destination.service) {
-            let mut tried = Vec::new();
-            while let Some(backend) = choose(&self.backends(), &tried) {
-                let open = backend.begin();
-                match backend.connect().await {
+        loop {
+            let (metered, mut tried) = (self.metered(), Vec::new());
+            if request.is_none() {
+                *request = metered.as_ref().map(Metered::enter);
+            }
+            let share = metered.as_ref().and_then(|metered| metered.service.canary_share);
+            while let Some(backend) = choose(&self.backends(share), &tried) {
+                request.iter_mut().for_each(|request| request.set_held(false));
+                let (open, began) = (backend.begin(), Instant::now());
+                let connected = backend.connect().await;
+                request.iter().for_each(|request| request.record(Some(&backend), began.elapsed(), connected.is_none()));
+                match connected {
                     Some(instance) => return Some((instance, open)),
                     None => tried.push(backend.id.clone()),
                 }
             }
+            let is_coming = match metered.filter(Metered::is_on_demand) {
+                Some(sleeper) => sleeper.start_failure().is_none(),
+                None => !self.catalog.is_withdrawn(&self.destination.service),
+            };
+            if !is_coming {
+                return None;
+            }
+            request.iter_mut().for_each(|request| request.set_held(true));
             drop(timeout(RETRY_DELAY, changes.changed()).await);
         }
-        None
     }
 
-    fn backends(&self) -> Arc<[Arc<Backend>]> {
-        let mut known = self.backends.lock();
+    /// The service that the upstream leads to, if it is metered. One without instances counts if it sleeps.
+    fn metered(&self) -> Option<Metered> {
+        let (all, Destination { service, namespace, is_exact, .. }) = (self.metered.borrow(), &self.destination);
+        let of = |namespace: &str| all.get(&ServiceName::new(namespace, service)).cloned();
+        if all.is_empty() {
+            return None;
+        }
+        let instances = self.catalog.look_up(service).unwrap_or_default();
+        let is_own = *is_exact || instances.iter().any(|instance| instance.namespace == *namespace);
+        of(namespace).or_else(|| of("default").filter(|_| !is_own))
+    }
+
+    fn backends(&self, canary_share: Option<u8>) -> Arc<[Arc<Backend>]> {
+        let mut known = self.known.lock();
         if let Some(instances) = self.catalog.look_up(&self.destination.service)
-            && !Arc::ptr_eq(&known.0, &instances)
+            && (!Arc::ptr_eq(&known.instances, &instances) || known.canary_share != canary_share)
         {
             let backend = |instance: &ServiceRegistration| {
                 let address = self.addresses.address_of(&instance.address, instance.port).ok()?;
-                Some(Arc::new(Backend::new(instance, address.to_string())))
+                Some(Arc::new(Backend::new(instance, address.to_string(), canary_share)))
             };
             let backends = usable(&candidates(&self.destination, &instances)).filter_map(backend).collect();
-            *known = (instances, backends);
+            *known = KnownBackends { instances, canary_share, backends };
         }
-        Arc::clone(&known.1)
+        Arc::clone(&known.backends)
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod checks;
 pub(crate) mod dir;
 pub(crate) mod disk_watch;
 pub(crate) mod hooks;
+pub(crate) mod load;
 pub(crate) mod ports;
 pub(crate) mod registry;
 pub(crate) mod runner;

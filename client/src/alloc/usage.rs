@@ -40,6 +40,16 @@ pub(crate) struct TaskUsage {
     pub(crate) usage: ResourceUsage,
 }
 
+impl TaskUsage {
+    /// Its memory, without the page cache where the driver can tell it apart.
+    pub(crate) const fn resident_bytes(&self) -> u64 {
+        match self.stats.memory_rss {
+            0 => self.stats.memory_usage,
+            rss => rss,
+        }
+    }
+}
+
 impl TaskMeter {
     pub(crate) fn new(context: Arc<Context>, registry: Registry) -> Self {
         Self { context, registry, samples: Mutex::default() }

@@ -9,6 +9,7 @@ use axum::Router;
 use orch_api::ingress::IngressSecrets;
 use orch_api::usage::RouteRequests;
 use orch_catalog::Catalog;
+use orch_model::load::Load;
 use orch_model::node::NodeDescription;
 use orch_model::{AllocId, NodeId};
 use orch_thread_safe::ThreadSafe;
@@ -100,12 +101,18 @@ impl Handle {
         self.usage.traffic.lock().record(tokio::time::Instant::now(), requests);
     }
 
+    /// Takes reports of load for the leader.
+    pub fn load_reports(&self) -> mpsc::Sender<Load> {
+        self.context.load.clone()
+    }
+
     /// The keeper of the relay. Groups with networks of their own have neither DNS nor upstreams unless it runs.
     pub fn relay_keeper(&self) -> orch_relay::Keeper {
         orch_relay::Keeper {
             duties: self.context.networks.relay_duties(),
             sources: crate::services::catalogue::dns_sources(&self.context),
             addresses: self.context.config.upstream_addresses.clone(),
+            load: self.load_reports(),
         }
     }
 

@@ -55,13 +55,13 @@ impl UsageReporter {
     /// `None` if the driver cannot measure the allocation.
     async fn measure(&self, view: AllocView) -> Option<MeasuredAlloc> {
         let tasks = self.meter.measure(&view, None).await.ok()?;
-        let bytes = |TaskUsage { stats, .. }: &TaskUsage| match stats.memory_rss {
-            0 => stats.memory_usage,
-            rss => rss,
-        };
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a float cast saturates")]
         let mhz = tasks.iter().map(|task| task.usage.cpu_stats.total_ticks).sum::<f64>().round() as u64;
-        Some(MeasuredAlloc { id: view.alloc.id.to_string(), mhz, bytes: tasks.iter().map(bytes).sum() })
+        Some(MeasuredAlloc {
+            id: view.alloc.id.to_string(),
+            mhz,
+            bytes: tasks.iter().map(TaskUsage::resident_bytes).sum(),
+        })
     }
 }
 

@@ -12,6 +12,7 @@ use axum::Router;
 use orch_catalog::Catalog;
 use orch_failure::{Backoff, ErrorChain};
 use orch_model::NodeId;
+use orch_model::load::Load;
 use orch_model::node::NodeDescription;
 use orch_proto::heartbeat::Preamble;
 use orch_proto::v1;
@@ -114,6 +115,8 @@ pub(crate) struct Session {
     /// Events for the agent's loop. While the queue is full, no frames are read.
     pub(crate) events: mpsc::Sender<SessionEvent>,
     pub(crate) messages: mpsc::Receiver<ClientMessage>,
+    /// Reports for the leader.
+    pub(crate) load: mpsc::Receiver<Load>,
     /// Records answered heartbeats.
     pub(crate) contact: Arc<ServerContact>,
     /// Publishes the connection for other requests to the server.
@@ -332,7 +335,7 @@ impl Session {
         shutdown: &CancellationToken,
     ) -> SessionEnd {
         // Messages of the previous session are outdated.
-        while self.messages.try_recv().is_ok() {}
+        while self.messages.try_recv().is_ok() || self.load.try_recv().is_ok() {}
         self.requires_tokens.store(welcome.requires_tokens, Ordering::Relaxed);
         self.connected.send_replace(Some(connection.channel.clone()));
         let every = match welcome.beat_interval_ms {
@@ -401,7 +404,8 @@ impl Session {
                     None
                 }
                 Some(message) = self.messages.recv() => Some(message.into_frame()),
-                request = services.next_request() => Some(ClientFrame::Follow(request)),
+                Some(load) = self.load.recv() => frames::encode(&load).map(ClientFrame::Load),
+                request = services.next_frame() => Some(request),
                 Ok(()) = self.description.changed() => {
                     let description = frames::encode(&**self.description.borrow_and_update());
                     description.map(ClientFrame::Description)
@@ -453,6 +457,10 @@ impl Session {
             ServerFrame::Draining(_) => Some(SessionEvent::Draining),
             ServerFrame::Services(changes) => {
                 services.receive(changes);
+                None
+            }
+            ServerFrame::Metered(list) => {
+                frames::decode(&list).into_iter().for_each(|services| self.catalog.set_metered(services));
                 None
             }
             ServerFrame::Open(id) => {

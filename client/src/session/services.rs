@@ -7,6 +7,7 @@ use std::time::Duration;
 use orch_catalog::{Catalog, ChangedServices, FollowedServices};
 use orch_model::service::ServiceRegistration;
 use orch_proto::v1;
+use orch_proto::v1::client_frame::Frame;
 use tokio::time::Instant;
 
 use super::frames::{alloc_id, decode};
@@ -21,6 +22,7 @@ pub(super) struct Subscription {
     /// What the server was asked for.
     names: BTreeSet<String>,
     list: bool,
+    metered: bool,
     /// When to compare that with the catalogue next, unless it follows more before.
     next_comparison: Instant,
     /// The frames of a change that is not complete yet.
@@ -30,19 +32,23 @@ pub(super) struct Subscription {
 impl Subscription {
     pub(super) fn new(catalog: Arc<Catalog>) -> Self {
         let (names, received) = (BTreeSet::new(), ChangedServices::default());
-        Self { catalog, names, list: false, next_comparison: Instant::now(), received }
+        Self { catalog, names, list: false, metered: false, next_comparison: Instant::now(), received }
     }
 
     /// Waits until the catalogue follows other services than the server was asked for. Cancel safe.
-    pub(super) async fn next_request(&mut self) -> v1::FollowServices {
+    pub(super) async fn next_frame(&mut self) -> Frame {
         loop {
             drop(tokio::time::timeout_at(self.next_comparison, self.catalog.wants_more()).await);
+            if self.catalog.follows_metered() && !std::mem::replace(&mut self.metered, true) {
+                self.next_comparison = Instant::now();
+                return Frame::FollowMetered(v1::Empty {});
+            }
             self.next_comparison = Instant::now() + EXPIRY_INTERVAL;
             let FollowedServices { mut names, list } = self.catalog.followed();
             let removed: Vec<_> = self.names.extract_if(.., |name| names.remove(name).is_none()).collect();
             self.names.extend(names.keys().cloned());
             if std::mem::replace(&mut self.list, list) != list || !names.is_empty() || !removed.is_empty() {
-                return v1::FollowServices { added: names.into_iter().collect(), removed, list };
+                return Frame::Follow(v1::FollowServices { added: names.into_iter().collect(), removed, list });
             }
         }
     }
@@ -81,15 +87,17 @@ mod tests {
         // An earlier session has used the notification up.
         catalog.wants_more().await;
         let mut subscription = Subscription::new(Arc::clone(&catalog));
-        let request = |added: &[(&str, u64)], removed: &[&str], list| v1::FollowServices {
-            added: added.iter().map(|(name, version)| ((*name).to_owned(), *version)).collect(),
-            removed: removed.iter().map(|name| (*name).to_owned()).collect(),
-            list,
+        let request = |added: &[(&str, u64)], removed: &[&str], list| {
+            Frame::Follow(v1::FollowServices {
+                added: added.iter().map(|(name, version)| ((*name).to_owned(), *version)).collect(),
+                removed: removed.iter().map(|name| (*name).to_owned()).collect(),
+                list,
+            })
         };
-        assert_eq!(subscription.next_request().await, request(&[("db", 7)], &[], false));
+        assert_eq!(subscription.next_frame().await, request(&[("db", 7)], &[], false));
         assert_eq!((catalog.look_up("web"), catalog.list()), (None, None));
-        assert_eq!(subscription.next_request().await, request(&[("web", 0)], &[], true));
-        assert_eq!(subscription.next_request().await, request(&[], &["web"], true));
+        assert_eq!(subscription.next_frame().await, request(&[("web", 0)], &[], true));
+        assert_eq!(subscription.next_frame().await, request(&[], &["web"], true));
     }
 
     #[tokio::test]

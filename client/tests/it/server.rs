@@ -245,7 +245,10 @@ impl Server {
                     send(server_frame::Frame::Beat(Empty {})).await;
                 }
                 client_frame::Frame::Restarting(_) => self.change(|state| state.restarting += 1),
-                client_frame::Frame::Leaving(_) | client_frame::Frame::Follow(_) => {}
+                client_frame::Frame::Leaving(_)
+                | client_frame::Frame::Follow(_)
+                | client_frame::Frame::FollowMetered(_)
+                | client_frame::Frame::Load(_) => {}
                 client_frame::Frame::Drain(drain) => {
                     send(server_frame::Frame::Draining(Empty {})).await;
                     self.stop_all(drain.ignore_system_jobs).await;

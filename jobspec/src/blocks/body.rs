@@ -201,9 +201,9 @@ impl<'d, 'p> Body<'d, 'p> {
     /// A block without a schema, as JSON values.
     pub(super) fn values(&mut self, key: &'static str) -> BTreeMap<String, Value> {
         let given = self.read(key, KeyKind::Values, |reader| reader.opt_free_form(key)).unwrap_or_default();
-        for (name, span) in self.reader.places_in(key) {
+        for (names, span) in self.reader.places_in(key) {
             let mut path = self.path_of(Step::Attr(key));
-            path.0.push(Step::Key(name));
+            path.0.extend(names.into_iter().map(Step::Key));
             self.places.borrow_mut().note(&path, span);
         }
         given.into_iter().map(|(name, value)| (name, value.to_json())).collect()

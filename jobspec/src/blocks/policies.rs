@@ -1,7 +1,7 @@
 //! Policies: `update`, `migrate`, `restart` and `reschedule`. Absent fields stay unset, so that admission can merge
 //! them.
 
-use orch_model::job::{MigrateStrategy, ReschedulePolicy, RestartPolicy, UpdateStrategy};
+use orch_model::job::{CanaryAnalysis, MigrateStrategy, ReschedulePolicy, RestartPolicy, UpdateStrategy};
 
 use super::Body;
 
@@ -16,9 +16,22 @@ pub(super) fn update(mut body: Body<'_, '_>) -> UpdateStrategy {
         auto_revert: body.opt_flag("auto_revert"),
         auto_promote: body.opt_flag("auto_promote"),
         canary: body.opt_int("canary"),
+        analysis: body.block("analysis").map(analysis),
     };
     body.finish();
     update
+}
+
+fn analysis(mut body: Body<'_, '_>) -> CanaryAnalysis {
+    let analysis = CanaryAnalysis {
+        steps: body.texts("steps"),
+        interval: body.opt_nanos("interval"),
+        min_requests: body.opt_int("min_requests"),
+        max_error_rate: body.text("max_error_rate"),
+        max_latency_p95: body.opt_nanos("max_latency_p95"),
+    };
+    body.finish();
+    analysis
 }
 
 pub(super) fn migrate(mut body: Body<'_, '_>) -> MigrateStrategy {

@@ -146,6 +146,8 @@ pub struct Admission {
     pub max_priority: i64,
     /// Maximum number of allocations in the groups of a job together; 0 is unlimited.
     pub max_count: i64,
+    /// Names of the `apm` blocks; `None` without a built-in autoscaler.
+    pub metric_sources: Option<Vec<String>>,
     /// The names of the drivers that exist.
     pub drivers: Vec<&'static str>,
     /// The keys that the `config` of a driver's tasks may have, by the driver's name.
@@ -163,6 +165,7 @@ impl Default for Admission {
             default_priority: usual.default_priority,
             max_priority: usual.max_priority,
             max_count: usual.max_count,
+            metric_sources: None,
             drivers: Vec::new(),
             driver_options: &[],
             vaults: Vec::new(),
@@ -179,8 +182,16 @@ impl AgentInfo {
 
     /// Settings of the agent that admission needs.
     pub(crate) fn admission_context(&self) -> AdmissionContext<'_> {
-        let Admission { default_priority, max_priority, max_count, drivers, driver_options, vaults, consul: _ } =
-            &self.admission;
+        let Admission {
+            default_priority,
+            max_priority,
+            max_count,
+            drivers,
+            driver_options,
+            vaults,
+            consul: _,
+            metric_sources: _,
+        } = &self.admission;
         let mut context = AdmissionContext::new(drivers);
         if !self.region.is_empty() {
             context.region = &self.region;

@@ -17,6 +17,7 @@ pub mod control;
 
 mod access;
 mod audit;
+mod autoscaling;
 mod body;
 mod call;
 mod cross_site;

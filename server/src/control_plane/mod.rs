@@ -15,7 +15,7 @@ use crate::consensus::{ConsensusError, RaftNode};
 use crate::data_dir::Identity;
 use crate::keyring::Keyring;
 use crate::leader::failure_detection::brake::BrakeRequests;
-use crate::leader::{HealthHistory, TaskRuns};
+use crate::leader::{HealthHistory, RunningAutoscaler, TaskRuns};
 use crate::sessions::Sessions;
 use crate::transport::channels::Channels;
 
@@ -52,6 +52,7 @@ pub struct ServerControlPlane {
     pub server_health: Arc<HealthHistory>,
     pub write_limit: WriteLimit,
     pub unplaced: Arc<UnplacedCache>,
+    pub autoscaler: Arc<RunningAutoscaler>,
 }
 
 impl ControlPlane for ServerControlPlane {}

@@ -6,8 +6,9 @@ use async_trait::async_trait;
 use orch_api::operator::HeldNode;
 use orch_api::{BrakeStatus, PartHealth, Time};
 use orch_http::control::{Operations, StateAccess as _};
-use orch_model::Nanos;
-use orch_state::Command;
+use orch_model::scaling::AutoscalingStatus;
+use orch_model::{JobKey, Nanos};
+use orch_state::{Command, RULES_WITH_AUTOSCALING};
 
 use super::{HttpResult, ServerControlPlane, to_http_error};
 use crate::clock::wall_clock;
@@ -46,6 +47,14 @@ impl Operations for ServerControlPlane {
 
     async fn brake_release(&self) -> HttpResult<BrakeStatus> {
         self.request_brake(BrakeRequest::Release).await
+    }
+
+    fn autoscaling(&self, job: &JobKey) -> HttpResult<Vec<AutoscalingStatus>> {
+        let state = self.node.store().snapshot();
+        if self.config.autoscaler.is_off || state.rules() < RULES_WITH_AUTOSCALING {
+            return Ok(Vec::new());
+        }
+        self.autoscaler.status(&state, job).ok_or_else(orch_http::Error::no_leader)
     }
 
     async fn health(&self) -> PartHealth {

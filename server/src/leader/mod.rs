@@ -9,12 +9,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
+pub use self::autoscaling::RunningAutoscaler;
 use self::failure_detection::brake::BrakeRequests;
 pub use self::server_health::HealthHistory;
 pub use self::tasks::TaskRuns;
 use crate::config::Config;
 use crate::consensus::{Consensus, Leadership, Store};
 use crate::keyring::Keyring;
+use crate::sessions::load::LoadReports;
 use crate::sessions::reports::SilenceReports;
 
 pub mod deployments;
@@ -22,6 +24,7 @@ pub mod failure_detection;
 pub mod gc;
 pub mod scheduling;
 
+mod autoscaling;
 mod server_health;
 mod tasks;
 #[cfg(test)]
@@ -43,6 +46,8 @@ pub struct LeaderContext {
     pub brake: Arc<BrakeRequests>,
     pub task_runs: Arc<TaskRuns>,
     pub server_health: Arc<HealthHistory>,
+    pub load: Arc<LoadReports>,
+    pub autoscaler: Arc<RunningAutoscaler>,
 }
 
 /// Runs the leader's services whenever this server leads, until `shutdown`.
@@ -86,6 +91,8 @@ async fn lead(
     services.spawn(plan_applier.run(ended.clone()));
     services.spawn(scheduling.run(ended.clone()));
     services.spawn(deployments::watch(context.clone(), ended.clone()));
+    services.spawn(ended.clone().run_until_cancelled_owned(deployments::analyse(context.clone(), term)));
+    services.spawn(autoscaling::run(context.clone(), term, ended.clone()));
     services.spawn(failure_detection::run(context.clone(), term, ended.clone()));
     for task in tasks::all() {
         services.spawn(tasks::repeat(task, context.clone(), ended.clone()));

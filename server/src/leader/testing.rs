@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::LeaderContext;
-use crate::config::{AutopilotConfig, Config, DetectionConfig, GcConfig, KeyringConfig, RaftOptions, RpcLimits};
+use crate::config::{
+    AutopilotConfig, AutoscalerConfig, Config, DetectionConfig, GcConfig, KeyringConfig, RaftOptions, RpcLimits,
+};
 use crate::consensus::testing::SoleServer;
 use crate::keyring::Keyring;
 
@@ -38,6 +40,7 @@ pub(super) fn context(server: &Arc<SoleServer>, dir: &Path, change: impl FnOnce(
         keyring: KeyringConfig::default(),
         acme: None,
         ingress_pools: Vec::new(),
+        autoscaler: AutoscalerConfig::default(),
     };
     change(&mut config);
     LeaderContext {
@@ -49,5 +52,7 @@ pub(super) fn context(server: &Arc<SoleServer>, dir: &Path, change: impl FnOnce(
         brake: Arc::default(),
         task_runs: Arc::default(),
         server_health: Arc::default(),
+        load: Arc::default(),
+        autoscaler: Arc::default(),
     }
 }

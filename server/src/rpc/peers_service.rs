@@ -171,6 +171,11 @@ impl Peers for PeersService {
         Ok(Response::new(ReadIndexReply { log_index }))
     }
 
+    async fn report_load(&self, request: Request<Envelope>) -> Result<Response<Empty>, Status> {
+        self.context.load.deliver(envelope::open(&self.identity, request.get_ref())?);
+        Ok(Response::new(Empty {}))
+    }
+
     async fn session_digest(&self, request: Request<SessionDigestRequest>) -> Result<Response<Empty>, Status> {
         let request = request.into_inner();
         envelope::check_cluster(&self.identity, &request.cluster_id)?;

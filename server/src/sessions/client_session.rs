@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_model::allocation::{AllocUpdate, ClientStatus};
+use orch_model::load::LoadReport;
 use orch_model::node::{DrainDeadline, NodeDescription, NodeStatus};
 use orch_model::{AllocId, Allocation, JobVersionKey, Nanos, NodeId, StateIndex, document};
 use orch_proto::v1::server_frame::Frame;
@@ -14,14 +15,14 @@ use orch_proto::v1::{
 use orch_state::commands::{DescribeNode, DrainRequest, NodeTransition, NodeTransitions, SetDrain};
 use orch_state::{Command, RULES_WITH_DEVICES, RULES_WITH_DRAINS, State};
 use serde::de::DeserializeOwned;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tonic::Streaming;
 use tracing::{debug, info, warn};
 use uuid::Uuid;
 
 use super::reporter::is_given_up;
 use super::services::Subscription;
-use super::{Session, SessionContext, Sessions, UnsentChanges, withheld};
+use super::{Session, SessionContext, UnsentChanges, withheld};
 
 /// Received frames that wait to be processed; when full, reading pauses.
 const QUEUED_FRAMES: usize = 256;
@@ -82,8 +83,9 @@ impl ServedSession<'_> {
             security: opened.is_certified.then(|| context.security.subscribe()),
         };
         let services = Subscription::new(&context.services);
+        let follows_metered = Notify::new();
         let read = async {
-            read(incoming, &context.sessions, session, &services, queue).await;
+            read(incoming, context, session, &services, &follows_metered, queue).await;
             // Frames that were queued before the client closed its stream are still processed.
             std::future::pending::<()>().await;
         };
@@ -93,6 +95,7 @@ impl ServedSession<'_> {
             () = open.process_frames() => return,
             () = read => return,
             () = send_services(&services, session) => return,
+            () = send_metered(context, session, &follows_metered) => return,
             () = session.ended.cancelled() => "the session was replaced, or this server cannot reach the leader",
             () = context.shutdown.cancelled() => "this server is stopping",
         };
@@ -137,6 +140,8 @@ impl ServedSession<'_> {
             client_frame::Frame::Restarting(_)
             | client_frame::Frame::Beat(_)
             | client_frame::Frame::Follow(_)
+            | client_frame::Frame::FollowMetered(_)
+            | client_frame::Frame::Load(_)
             | client_frame::Frame::Hello(_) => true,
         }
     }
@@ -356,12 +361,13 @@ fn alloc_id(bytes: &[u8]) -> Option<AllocId> {
     Uuid::from_slice(bytes).ok().map(AllocId::from_uuid)
 }
 
-/// Queues frames until the client closes its stream. Heartbeats, restarts and subscriptions bypass the queue.
+/// Queues frames until the client closes its stream. Heartbeats, restarts, load and subscriptions bypass the queue.
 async fn read(
     mut incoming: Streaming<ClientFrame>,
-    sessions: &Sessions,
+    SessionContext { sessions, load, .. }: &SessionContext,
     session: &Session,
     services: &Subscription<'_>,
+    follows_metered: &Notify,
     queue: mpsc::Sender<client_frame::Frame>,
 ) {
     while let Ok(Some(frame)) = incoming.message().await {
@@ -380,6 +386,15 @@ async fn read(
                 services.follow(request);
                 true
             }
+            client_frame::Frame::FollowMetered(_) => {
+                follows_metered.notify_one();
+                true
+            }
+            client_frame::Frame::Load(bytes) => {
+                // A newer client may report kinds of load that this server does not know.
+                decode(&bytes).into_iter().for_each(|it| load.put(LoadReport { node: session.node_id, load: it }));
+                true
+            }
             other => queue.send(other).await.is_ok(),
         };
         if !is_open {
@@ -396,6 +411,19 @@ async fn send_services(services: &Subscription<'_>, session: &Session) {
             session.send(Frame::Services(frame)).await;
         }
     }
+}
+
+/// Sends the metered services once the client asks for them. Never returns.
+async fn send_metered(context: &SessionContext, session: &Session, asked: &Notify) {
+    asked.notified().await;
+    let mut list = context.metered.subscribe();
+    while list.changed().await.is_ok() {
+        let newest = list.borrow_and_update().clone();
+        if let Some(newest) = newest {
+            session.send(Frame::Metered(newest.to_vec())).await;
+        }
+    }
+    std::future::pending().await
 }
 
 async fn next_frame(
@@ -419,143 +447,4 @@ async fn next_security(announced: &mut Option<watch::Receiver<Security>>) -> Sec
 }
 
 #[cfg(test)]
-mod tests {
-    use orch_model::testing;
-    use orch_proto::v1::clients_client::ClientsClient;
-    use orch_proto::v1::clients_server::ClientsServer;
-    use orch_proto::v1::{Beat, Hello, ServerFrame};
-    use orch_state::commands::RaiseVersion;
-    use tokio::net::TcpListener;
-    use tokio::sync::OnceCell;
-    use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
-    use tokio_util::sync::CancellationToken;
-    use tokio_util::task::TaskTracker;
-
-    use super::*;
-    use crate::consensus::Consensus as _;
-    use crate::consensus::testing::SoleServer;
-    use crate::data_dir::Identity;
-    use crate::enrolment::SecurityAnnouncement;
-    use crate::rpc::clients_service::ClientsService;
-    use crate::sessions::alloc_updates::AllocUpdateQueue;
-    use crate::sessions::job_documents::JobDocuments;
-    use crate::sessions::services::ServiceFeed;
-
-    /// Starts a server for clients. Returns its address and sessions.
-    async fn start_server(consensus: Arc<SoleServer>, dir: &std::path::Path) -> (String, Arc<Sessions>) {
-        let identity = Identity::open(dir).unwrap();
-        identity.record_join(Uuid::from_u128(1).to_string().parse().unwrap()).unwrap();
-        let (updates, batcher) = AllocUpdateQueue::new(Arc::clone(&consensus) as _);
-        tokio::spawn(batcher.run(CancellationToken::new()));
-        let sessions = Arc::<Sessions>::default();
-        let context = SessionContext {
-            identity: Arc::new(identity),
-            store: Arc::clone(&consensus.store),
-            consensus,
-            sessions: Arc::clone(&sessions),
-            updates,
-            services: ServiceFeed::default(),
-            job_documents: JobDocuments::default(),
-            routers: Arc::new(OnceCell::new()),
-            beat_interval: Duration::from_secs(3),
-            security: Arc::new(SecurityAnnouncement::new(&State::default(), false)),
-            tasks: TaskTracker::new(),
-            shutdown: CancellationToken::new(),
-        };
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addr = listener.local_addr().unwrap();
-        let service = ClientsServer::new(ClientsService { context: Arc::new(context) });
-        let server = tonic::transport::Server::builder().add_service(service);
-        tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
-        (format!("http://{addr}"), sessions)
-    }
-
-    async fn next(incoming: &mut Streaming<ServerFrame>) -> Frame {
-        let frame = tokio::time::timeout(Duration::from_secs(10), incoming.message()).await;
-        frame.expect("no frame from the server").unwrap().unwrap().frame.unwrap()
-    }
-
-    /// Opens a session for node 1, which has a device, and reads its welcome and inventory.
-    async fn connect(addr: String) -> (mpsc::Sender<ClientFrame>, Streaming<ServerFrame>) {
-        let node = testing::node(1).devices("nvidia/gpu/T4", 1, &[]);
-        let hello = Hello {
-            node_id: node.clone().build().id.as_uuid().as_bytes().to_vec(),
-            description: document::encode(&node.description()).unwrap(),
-            ..Hello::default()
-        };
-        let (frames, outgoing) = mpsc::channel(8);
-        frames.try_send(ClientFrame { frame: Some(client_frame::Frame::Hello(hello)) }).unwrap();
-        let mut client = ClientsClient::connect(addr).await.unwrap();
-        let mut incoming = client.session(ReceiverStream::new(outgoing)).await.unwrap().into_inner();
-        assert!(matches!(next(&mut incoming).await, Frame::Welcome(_)));
-        assert!(matches!(next(&mut incoming).await, Frame::Inventory(_)));
-        (frames, incoming)
-    }
-
-    #[tokio::test]
-    async fn clients_get_a_new_inventory_after_the_server_has_installed_a_snapshot() {
-        let dir = tempfile::tempdir().unwrap();
-        let consensus = Arc::new(SoleServer::new(1, None));
-        let store = Arc::clone(&consensus.store);
-        let (addr, sessions) = start_server(consensus, dir.path()).await;
-        let follower = (Arc::clone(&sessions), Arc::clone(&store));
-        tokio::spawn(async move { follower.0.follow_changes(&follower.1, CancellationToken::new()).await });
-        let (_frames, mut incoming) = connect(addr).await;
-        store.replace((*store.snapshot()).clone(), 100);
-        assert!(matches!(next(&mut incoming).await, Frame::Inventory(_)));
-    }
-
-    #[tokio::test]
-    async fn devices_are_stored_once_all_servers_know_them() {
-        let dir = tempfile::tempdir().unwrap();
-        let consensus = Arc::new(SoleServer::new(1, None));
-        let (addr, _sessions) = start_server(Arc::clone(&consensus), dir.path()).await;
-        let id = testing::node(1).build().id;
-        let devices = || consensus.store.snapshot().node(&id).unwrap().described.resources.devices.len();
-        let (_frames, mut incoming) = connect(addr.clone()).await;
-        assert_eq!(devices(), 0);
-        let raise = Command::RaiseVersion(RaiseVersion { version: RULES_WITH_DEVICES });
-        consensus.propose(raise).await.unwrap();
-        assert!(matches!(next(&mut incoming).await, Frame::Close(Close { refused: false, .. })));
-        let _reopened = connect(addr).await;
-        assert_eq!(devices(), 1);
-    }
-
-    #[tokio::test]
-    async fn an_uncommitted_update_delays_neither_heartbeats_nor_the_end_of_the_session() {
-        let dir = tempfile::tempdir().unwrap();
-        let (addr, sessions) = start_server(Arc::new(SoleServer::new(1, Some("update_allocs"))), dir.path()).await;
-        let (frames, mut incoming) = connect(addr).await;
-        let send = |frame| frames.try_send(ClientFrame { frame: Some(frame) }).unwrap();
-        let update = AllocUpdate {
-            id: AllocId::from_uuid(Uuid::from_u128(1)),
-            client_status: ClientStatus::Running,
-            tasks: Arc::default(),
-            health: None,
-            services: None,
-        };
-        let updates = vec![document::encode(&update).unwrap()];
-        send(client_frame::Frame::Updates(Updates { sequence: 1, updates }));
-        send(client_frame::Frame::Beat(Beat { running: 1 }));
-        assert!(matches!(next(&mut incoming).await, Frame::Beat(_)));
-        sessions.close_all();
-        assert!(matches!(next(&mut incoming).await, Frame::Close(_)));
-    }
-
-    #[tokio::test]
-    async fn a_leaving_client_can_have_its_node_drained() {
-        let dir = tempfile::tempdir().unwrap();
-        let consensus = Arc::new(SoleServer::new(1, None));
-        let raise = orch_state::commands::RaiseVersion { version: orch_state::RULES };
-        consensus.propose(Command::RaiseVersion(raise)).await.unwrap();
-        let store = Arc::clone(&consensus.store);
-        let (addr, _sessions) = start_server(consensus, dir.path()).await;
-        let (frames, mut incoming) = connect(addr).await;
-        let drain = client_frame::Frame::Drain(Drain { deadline_ns: -1, ignore_system_jobs: true });
-        frames.try_send(ClientFrame { frame: Some(drain) }).unwrap();
-        assert!(matches!(next(&mut incoming).await, Frame::Draining(_)));
-        let state = store.snapshot();
-        let drain = state.nodes().next().unwrap().drain.unwrap();
-        assert_eq!((drain.deadline, drain.ignore_system_jobs), (DrainDeadline::Immediate, true));
-    }
-}
+mod tests;

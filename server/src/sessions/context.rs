@@ -15,6 +15,8 @@ use tokio_util::task::TaskTracker;
 use super::Sessions;
 use super::alloc_updates::AllocUpdateQueue;
 use super::job_documents::JobDocuments;
+use super::load::LoadReports;
+use super::metered::MeteredFeed;
 use super::services::ServiceFeed;
 use crate::consensus::{Consensus, Store};
 use crate::data_dir::Identity;
@@ -29,6 +31,8 @@ pub struct SessionContext {
     pub sessions: Arc<Sessions>,
     pub updates: AllocUpdateQueue,
     pub services: ServiceFeed,
+    pub metered: MeteredFeed,
+    pub load: Arc<LoadReports>,
     pub job_documents: JobDocuments,
     /// HTTP API of this agent, served through tunnels. Empty until the agent has started completely.
     pub routers: Arc<OnceCell<Routers>>,

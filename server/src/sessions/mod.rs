@@ -24,6 +24,8 @@ pub(crate) mod client_session;
 mod context;
 pub mod heartbeats;
 pub mod job_documents;
+pub mod load;
+pub mod metered;
 pub mod reporter;
 pub mod reports;
 pub mod services;

@@ -81,7 +81,7 @@ impl RouteIndex {
     /// Replaces the claims of a job by those of this version.
     pub(crate) fn put(&mut self, key: &JobKey, job: &Job) {
         self.remove(key);
-        let groups = job.task_groups.iter().filter(|group| !job.stop && group.count > 0);
+        let groups = job.task_groups.iter().filter(|group| !job.stop && (group.count > 0 || group.is_autoscaled()));
         let claims: Vec<_> = groups.flat_map(claims_of).map(Arc::new).collect();
         if claims.is_empty() {
             return;

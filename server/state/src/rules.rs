@@ -102,3 +102,9 @@ pub(crate) const RULES_WITH_UNIQUE_META: u16 = 9;
 
 /// Versions of jobs name the token that made them, and the version of a stop keeps the job's source.
 pub const RULES_WITH_SUBMITTERS: u16 = 9;
+
+/// The built-in autoscaler, and registrations and reverts that keep the counts of autoscaled groups.
+pub const RULES_WITH_AUTOSCALING: u16 = 9;
+
+/// Canaries that are judged by their traffic.
+pub const RULES_WITH_CANARY_ANALYSIS: u16 = 9;

@@ -41,6 +41,8 @@ pub struct State {
     pub(crate) system_jobs: OrdSet<JobKey>,
     /// The periodic jobs that are neither stopped nor disabled.
     pub(crate) periodic_jobs: OrdSet<JobKey>,
+    /// Jobs with autoscaling or canary analysis.
+    pub(crate) metered_jobs: OrdSet<JobKey>,
     pub(crate) routes: RouteIndex,
     pub(crate) versions: OrdMap<JobVersionKey, Arc<Job>>,
     pub(crate) submissions: OrdMap<JobVersionKey, Arc<Submission>>,

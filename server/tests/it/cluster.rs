@@ -10,7 +10,9 @@ use orch_http::{Consistency, ControlPlane, View};
 use orch_model::admission::{AdmissionContext, canonicalize};
 use orch_model::enrolment::CertificatesRequired;
 use orch_model::{Allocation, EvalId, Job, JobKey, StateIndex};
-use orch_server::config::{AutopilotConfig, DetectionConfig, GcConfig, KeyringConfig, RaftOptions, RpcLimits};
+use orch_server::config::{
+    AutopilotConfig, AutoscalerConfig, DetectionConfig, GcConfig, KeyringConfig, RaftOptions, RpcLimits,
+};
 use orch_server::{Config, Server, StopMode};
 use orch_state::{Command, Reply, commands};
 use tempfile::TempDir;
@@ -55,6 +57,7 @@ pub(crate) fn config(name: &str, addr: SocketAddr, dir: &Path, expect: u32, join
         keyring: KeyringConfig::default(),
         acme: None,
         ingress_pools: Vec::new(),
+        autoscaler: AutoscalerConfig::default(),
     }
 }
 

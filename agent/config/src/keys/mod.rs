@@ -3,6 +3,7 @@
 mod agent;
 mod artifacts_and_templates;
 mod audit;
+mod autoscaler;
 mod client;
 mod consul;
 mod ignored;
@@ -97,6 +98,7 @@ pub fn sections() -> impl Iterator<Item = &'static Section> {
     agent::SECTIONS
         .iter()
         .chain(server::SECTIONS)
+        .chain(autoscaler::SECTIONS)
         .chain(keyring::SECTIONS)
         .chain(vault::SECTIONS)
         .chain(consul::SECTIONS)

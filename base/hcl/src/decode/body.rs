@@ -36,3 +36,27 @@ pub(crate) fn json_properties<'d>(nodes: &[&'d Node]) -> Vec<&'d Property> {
     });
     objects.flatten().filter(|property| property.name != "//").collect()
 }
+
+/// Adds the entries of a block below `path`, and within limits those of its nested blocks.
+pub(super) fn add_places(body: &hcl_edit::structure::Body, path: &[String], places: &mut Vec<(Vec<String>, Span)>) {
+    // Each place has a copy of its path.
+    const MAX_NESTED: usize = 1_000;
+    const MAX_PATH_BYTES: usize = 512;
+    for structure in body {
+        if !path.is_empty() && places.len() >= MAX_NESTED {
+            return;
+        }
+        let (name, block) = match structure {
+            hcl_edit::structure::Structure::Attribute(attribute) => (&attribute.key, None),
+            hcl_edit::structure::Structure::Block(block) => (&block.ident, Some(block)),
+        };
+        let mut own = [path, &[name.as_str().to_owned()]].concat();
+        places.push((own.clone(), span_of(name)));
+        let Some(block) = block else { continue };
+        own.extend(block.labels.iter().map(|label| label.as_str().to_owned()));
+        if places.len() < MAX_NESTED && own.iter().map(|key| key.len() + 1).sum::<usize>() <= MAX_PATH_BYTES {
+            places.push((own.clone(), span_of(name)));
+            add_places(&block.body, &own, places);
+        }
+    }
+}

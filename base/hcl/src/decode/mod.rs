@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use hcl_edit::structure::Structure;
 
-use body::{Context, json_properties, span_of};
+use body::{Context, add_places, json_properties, span_of};
 
 use crate::diagnostics::{Diagnostic, Diagnostics};
 use crate::duration;
@@ -189,14 +189,16 @@ impl<'d> BodyReader<'d> {
     }
 
     /// The names of the attributes and blocks in the first block of the type `kind`, with their locations. Empty in JSON.
-    pub fn places_in(&self, kind: &str) -> Vec<(String, Span)> {
-        let BodyRef::Native(body) = &self.body else { return Vec::new() };
-        let inner = body.get_blocks(kind).next().into_iter().flat_map(|block| block.body.iter());
-        let names = inner.map(|structure| match structure {
-            Structure::Attribute(attribute) => &attribute.key,
-            Structure::Block(block) => &block.ident,
-        });
-        names.map(|name| (name.as_str().to_owned(), span_of(name))).collect()
+    ///
+    /// Each has its path of names and labels. Of nested blocks, only the first thousand entries are listed.
+    pub fn places_in(&self, kind: &str) -> Vec<(Vec<String>, Span)> {
+        let mut places = Vec::new();
+        if let BodyRef::Native(body) = &self.body
+            && let Some(block) = body.get_blocks(kind).next()
+        {
+            add_places(&block.body, &[], &mut places);
+        }
+        places
     }
 
     /// Location of the value of the attribute `key`, or of the first block of that type. If there is neither, the

@@ -109,10 +109,8 @@ const GATES: &[Gate] = &[
     warned("expose", "paths have no effect: all paths are reachable at the port of the service", |job| {
         in_connect(job, |service| service.sidecar_proxy().is_some_and(|proxy| proxy.expose.is_some()))
     }),
-    warned("scaling", "is stored, but the job is not scaled automatically yet", |job| {
-        let mut found = in_groups(job, |group, out| if group.scaling.is_some() { out.push(vec![block("scaling")]) });
-        found.extend(in_tasks(job, |task, out| repeated(out, "scaling", task.scaling_policies.len())));
-        found
+    warned("scaling", "of a task is stored, but no sizes are recommended yet", |job| {
+        in_tasks(job, |task, out| repeated(out, "scaling", task.scaling_policies.len()))
     }),
     warned("stagger", "has no effect: an update continues as soon as the new allocations are healthy", |job| {
         let usual = [None, Some(Nanos::ZERO), Some(Nanos::from_secs(30))];

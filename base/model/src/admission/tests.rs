@@ -390,8 +390,8 @@ fn an_unimplemented_feature_is_refused_or_warned_about() {
     let report = validate(&canonical(mesh), None, &ctx());
     let refused: Vec<_> = report.errors.iter().map(|error| error.path.to_string()).collect();
     assert_eq!(refused, ["group \"g\" > service.connect"]);
-    let scaled = validate(&canonical(with("service", &[("g/Scaling", json!({ "Min": 1, "Max": 3 }))])), None, &ctx());
-    assert!(scaled.warnings[0].starts_with("group \"g\" > scaling: `scaling` is stored"), "{scaled:?}");
+    let sized = canonical(with("service", &[("t/ScalingPolicies", json!([{ "Type": "vertical_cpu" }]))]));
+    assert!(validate(&sized, None, &ctx()).warnings[0].contains("> scaling: `scaling` of a task is stored"));
     let minimal = validate(&canonical(minimal("service")), None, &ctx());
     assert_eq!(minimal, Report::default());
 }

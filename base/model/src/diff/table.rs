@@ -140,7 +140,7 @@ pub(super) const GROUP: Shape = shape(
         child("ReschedulePolicy", "ReschedulePolicy", Matching::One, &PLAIN),
         child("EphemeralDisk", "EphemeralDisk", Matching::One, &PLAIN),
         CONSUL,
-        child("Update", "Update", Matching::One, &shape(&["Stagger"], &[], &[])),
+        child("Update", "Update", Matching::One, &UPDATE),
         child("Disconnect", "Disconnect", Matching::One, &PLAIN),
         NETWORKS,
         child("Scaling", "Scaling", Matching::One, &SCALING),
@@ -164,6 +164,8 @@ pub(super) const GROUP: Shape = shape(
 );
 
 const RESTART: Shape = shape(&[], &["RenderTemplates"], &[]);
+
+const UPDATE: Shape = shape(&["Stagger"], &[], &[child("Analysis", "Analysis", Matching::Free, &PLAIN)]);
 
 const SCALING: Shape = shape(
     &["ID", "Type", "CreateIndex", "ModifyIndex", "Target[Job]", "Target[Group]", "Target[Namespace]"],

@@ -7,8 +7,8 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::{
-    Affinity, Constraint, MigrateStrategy, NetworkResource, Reconcile, ReschedulePolicy, RestartPolicy, Service,
-    Spread, Task, UpdateStrategy, VolumeRequest,
+    Affinity, CanaryAnalysis, Constraint, MigrateStrategy, NetworkResource, Reconcile, ReschedulePolicy, RestartPolicy,
+    Service, Spread, Task, UpdateStrategy, VolumeRequest,
 };
 use crate::ids::{JobKey, StateIndex};
 use crate::time::Nanos;
@@ -110,6 +110,9 @@ pub struct ScalingPolicy {
     /// Whether the policy is active.
     #[json(default = true)]
     pub enabled: bool,
+    /// Whether a registration keeps the group's present count. Job files without `count` set it.
+    #[json(omit_empty)]
+    pub keep_count: bool,
     /// Index of its creation.
     pub create_index: StateIndex,
     /// Index of its last change.
@@ -133,9 +136,23 @@ impl ScalingPolicy {
         let name = format!("{}\n{}\n{group}", job.namespace, job.job_id);
         Uuid::new_v5(&Uuid::NAMESPACE_OID, name.as_bytes()).to_string()
     }
+
+    /// Whether it has checks for an autoscaler to follow. Otherwise it only bounds the count.
+    pub fn is_automatic(&self) -> bool {
+        self.enabled && self.policy.contains_key("check")
+    }
 }
 
 impl TaskGroup {
+    /// Whether an autoscaler, built in or separate, sets its count.
+    pub fn is_autoscaled(&self) -> bool {
+        self.scaling.as_ref().is_some_and(ScalingPolicy::is_automatic)
+    }
+
+    pub fn canary_analysis(&self) -> Option<&CanaryAnalysis> {
+        self.update.as_ref()?.analysis.as_ref()
+    }
+
     pub fn task(&self, name: &str) -> Option<&Task> {
         self.tasks.iter().find(|task| task.name == name)
     }

@@ -5,6 +5,7 @@
 //! as a job's type, are strings, so that validation can report an unknown value; accessors return them as enums. Doc
 //! comments of the fields are published in the description of the HTTP API.
 
+mod analysis;
 mod connect;
 mod disconnect;
 mod group;
@@ -26,6 +27,7 @@ mod names;
 mod version;
 mod windows;
 
+pub use analysis::CanaryAnalysis;
 pub use ask::{AskError, GroupAsk, PortAsk, PortTo, TaskAsk, alloc_name, alloc_name_index};
 pub use connect::{
     ConsulConnect, ConsulExposeConfig, ConsulExposePath, ConsulGateway, ConsulGatewayBindAddress, ConsulGatewayProxy,

@@ -4,7 +4,7 @@
 
 use orch_go_json::GoJson;
 
-use super::{DelayFunction, HealthCheck, RestartMode};
+use super::{CanaryAnalysis, DelayFunction, HealthCheck, RestartMode};
 use crate::time::Nanos;
 
 /// How an update replaces the allocations of a group.
@@ -29,6 +29,9 @@ pub struct UpdateStrategy {
     pub auto_promote: Option<bool>,
     /// Number of canaries: allocations of the new version that run beside the old ones until they are promoted.
     pub canary: Option<i64>,
+    /// Judges the canaries by their traffic, and promotes them.
+    #[json(omit_empty)]
+    pub analysis: Option<CanaryAnalysis>,
 }
 
 /// How the allocations of a group are moved off a draining node.

@@ -6,7 +6,8 @@ use orch_go_json::GoJson;
 use orch_thread_safe::ThreadSafe;
 
 use super::{
-    Affinity, Constraint, JobStatus, JobType, MigrateStrategy, ReschedulePolicy, Spread, TaskGroup, UpdateStrategy,
+    Affinity, Constraint, JobStatus, JobType, MigrateStrategy, ReschedulePolicy, ScalingPolicy, Spread, TaskGroup,
+    UpdateStrategy,
 };
 use crate::ids::{JobId, JobKey, JobVersionKey, Namespace, StateIndex};
 use crate::time::Timestamp;
@@ -208,6 +209,16 @@ impl Job {
 
     pub fn group(&self, name: &str) -> Option<&TaskGroup> {
         self.task_groups.iter().find(|group| group.name == name)
+    }
+
+    /// Gives the autoscaled groups for which `keeps` holds the counts that they have in `stored`, within their bounds.
+    pub fn keep_autoscaled_counts(&mut self, stored: &Self, keeps: fn(&ScalingPolicy) -> bool) {
+        for group in &mut self.task_groups {
+            let scaling = group.scaling.as_ref().filter(|scaling| scaling.is_automatic() && keeps(scaling));
+            if let Some((scaling, old)) = scaling.zip(stored.group(&group.name)) {
+                group.count = old.count.min(scaling.max.unwrap_or(i64::MAX)).max(scaling.min.unwrap_or_default());
+            }
+        }
     }
 
     pub fn is_stopped(&self) -> bool {

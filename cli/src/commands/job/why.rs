@@ -3,7 +3,7 @@
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Verbose, to_json};
-use crate::views::reasons;
+use crate::views::{autoscaling, reasons};
 use crate::{resolve, terminal};
 
 #[derive(Debug, clap::Args)]
@@ -21,5 +21,8 @@ pub(super) async fn run(context: &Context, args: JobWhyArgs) -> CommandResult {
     let found = resolve::job(context, &args.job).await?;
     let why = context.in_namespace(&found.namespace).client.job_reasons(&found.id).await?;
     terminal::out(if args.json { to_json(&why)? } else { reasons::of_job(&why, args.verbose, context.style) });
+    if !args.json {
+        terminal::out(autoscaling::of_job(context, &found.namespace, &found.id, None).await);
+    }
     Ok(SUCCESS)
 }

@@ -21,6 +21,9 @@ const FIRST_INTERVAL: Nanos = Nanos(250_000_000);
 const FIRST_SCRIPT_INTERVAL: Nanos = Nanos::from_secs(1);
 /// An instance that starts slowly is checked after each further tenth of the time since its start.
 const START_FRACTION: i64 = 10;
+/// Both for an instance that requests may be waiting for.
+const AWAITED_INTERVAL: Nanos = Nanos::from_millis(5);
+const AWAITED_FRACTION: i64 = 50;
 /// Grace period before the failing check of a new instance is reported. Most instances are ready by then.
 const FAILURE_DELAY: Nanos = Nanos::from_secs(2);
 /// Different failures that are reported until a check passes again. Each costs an entry in the log.
@@ -433,8 +436,12 @@ impl MonitoredCheck {
             return Some(self.plan.interval);
         }
         let is_script = matches!(*self.plan.probe, Probe::Script { .. });
-        let first = if is_script { FIRST_SCRIPT_INTERVAL } else { FIRST_INTERVAL };
-        Some(Nanos(now.since(started).0 / START_FRACTION).max(first).min(self.plan.interval))
+        let (first, fraction) = match (is_script, self.plan.is_awaited) {
+            (true, _) => (FIRST_SCRIPT_INTERVAL, START_FRACTION),
+            (false, true) => (AWAITED_INTERVAL, AWAITED_FRACTION),
+            (false, false) => (FIRST_INTERVAL, START_FRACTION),
+        };
+        Some(Nanos(now.since(started).0 / fraction).max(first).min(self.plan.interval))
     }
 
     fn is_healthy(&self) -> bool {

@@ -94,6 +94,7 @@ impl Machine {
             metadata: crate::node::metadata::Metadata::new(BTreeMap::new(), state.clone(), BTreeMap::new()),
             vaults: Arc::default(),
             catalog: Arc::default(),
+            load: tokio::sync::mpsc::channel(1).0,
             networks: Networks::open(&config, state.clone(), &stored, false),
             foreign_ports: ForeignPorts::default(),
             probes: Probes::default(),

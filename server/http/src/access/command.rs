@@ -14,6 +14,7 @@ pub(crate) fn target(command: &Command) -> Option<Target> {
         Command::SetJobStability(command) => &command.key.namespace,
         Command::RevertJob(command) => &command.key.namespace,
         Command::ScaleJob(command) => &command.key.namespace,
+        Command::Autoscale(command) => &command.job.job.namespace,
         Command::DispatchJob(command) => &command.job.namespace,
         Command::LaunchJob(command) => &command.job.namespace,
         Command::RollOutVariables(command) => &command.key.namespace,

@@ -1,9 +1,11 @@
-//! Garbage collection, the brake of the failure detector, health and counters.
+//! Garbage collection, the brake of the failure detector, the autoscaler, health and counters.
 
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use orch_api::{BrakeStatus, PartHealth};
+use orch_model::JobKey;
+use orch_model::scaling::AutoscalingStatus;
 
 use crate::error::Error;
 
@@ -18,6 +20,9 @@ pub trait Operations {
 
     /// Marks the nodes that the brake holds back as down. Returns the new status.
     async fn brake_release(&self) -> Result<BrakeStatus, Error>;
+
+    /// What the autoscaler sees and decides for the groups of a job. Only the leader knows.
+    fn autoscaling(&self, job: &JobKey) -> Result<Vec<AutoscalingStatus>, Error>;
 
     /// Health of this server.
     async fn health(&self) -> PartHealth;

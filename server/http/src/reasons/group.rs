@@ -7,7 +7,7 @@ use std::sync::Arc;
 use orch_api::AllocMetric;
 use orch_api::why::{Cause, ExcludedNodes, GroupReasons, JobHealth, NearMiss, Reason, VersionCount};
 use orch_model::allocation::{ClientStatus, StopReason};
-use orch_model::deployment::{DeploymentStatus, GroupRollout, Rollback};
+use orch_model::deployment::{AnalysisProgress, DeploymentStatus, GroupRollout, Rollback};
 use orch_model::evaluation::Unplaced;
 use orch_model::job::{HealthCheck, JobType, TaskGroup, TaskWindows};
 use orch_model::{Allocation, Deployment, Job, Nanos, Timestamp};
@@ -273,6 +273,13 @@ impl Group<'_> {
                     rollout.require_progress_by,
                 );
             }
+            DeploymentStatus::Running if let Some(analysis) = analysed(rollout) => {
+                let (step, steps, share) = (analysis.step + 1, analysis.shares.len(), analysis.share());
+                let text = format!(
+                    "The canaries are judged by their traffic: step {step} of {steps}, with {share}% of the requests"
+                );
+                reasons.push(Weight::Waiting, Reason { text, ..Reason::default() });
+            }
             DeploymentStatus::Running if rollout.needs_promotion() && !rollout.auto_promote => {
                 reasons.push(Weight::Stuck, promotion_reason(deployment));
             }
@@ -345,6 +352,10 @@ fn late_reason(alloc: &Allocation) -> Reason {
 }
 
 /// The reason of a deployment whose canaries wait for a user.
+fn analysed(rollout: &GroupRollout) -> Option<&AnalysisProgress> {
+    rollout.analysis.as_ref().filter(|_| rollout.needs_promotion())
+}
+
 pub(super) fn promotion_reason(deployment: &Deployment) -> Reason {
     Reason {
         text: format!("The canaries are healthy and wait for the promotion of deployment {}", deployment.id),

@@ -12,9 +12,9 @@ use orch_model::admission::{self, FieldError, FieldPath, Report, Step};
 use orch_model::job::{JobStatus, JobType, Schedule};
 use orch_model::{Job, JobKey, Namespace, StateIndex};
 use orch_state::{
-    Command, GroupSummary, JobRow, RULES_WITH_CANARIES, RULES_WITH_CLIENT_LIMITS, RULES_WITH_DEVICES,
-    RULES_WITH_DISPATCH, RULES_WITH_EXTENDED_CRON, RULES_WITH_JOB_CHECKS, RULES_WITH_KEYRING, RULES_WITH_PARTITIONS,
-    RULES_WITH_PERIODIC_JOBS, RULES_WITH_SYSTEM_JOBS, Submission, commands,
+    Command, GroupSummary, JobRow, RULES_WITH_CANARIES, RULES_WITH_CANARY_ANALYSIS, RULES_WITH_CLIENT_LIMITS,
+    RULES_WITH_DEVICES, RULES_WITH_DISPATCH, RULES_WITH_EXTENDED_CRON, RULES_WITH_JOB_CHECKS, RULES_WITH_KEYRING,
+    RULES_WITH_PARTITIONS, RULES_WITH_PERIODIC_JOBS, RULES_WITH_SYSTEM_JOBS, Submission, commands,
 };
 
 use crate::Response;
@@ -276,6 +276,11 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
         report.warnings.extend(namespace.unknown_claims(job));
     }
     if report.is_accepted() {
+        report.warnings.extend(crate::autoscaling::admit(
+            view,
+            job,
+            call.agent.info.admission.metric_sources.as_deref(),
+        ));
         report.warnings.extend(crate::route_claims::warnings(view, job, &call.acl()));
         report.warnings.extend(crate::kill_timeouts::warnings(view, job));
         report.warnings.extend(crate::denied_variables::warnings(call, view, job));
@@ -286,6 +291,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
     let runs_per_node = matches!(job.kind(), Some(JobType::System | JobType::Sysbatch));
     let has_canaries =
         job.task_groups.iter().any(|group| group.update.as_ref().is_some_and(|update| update.canary() > 0));
+    let has_analysis = job.task_groups.iter().any(|group| group.canary_analysis().is_some());
     let has_run_limit = job.task_groups.iter().any(|group| group.max_run_duration.is_some());
     let has_offline_limit = job.task_groups.iter().any(|group| group.offline_limit().is_some());
     let has_schedule = job.task_groups.iter().flat_map(|group| &group.tasks).any(|task| task.schedule.is_some());
@@ -297,6 +303,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
         ("disconnect.stop_on_client_after", has_offline_limit && view.rules() < RULES_WITH_CLIENT_LIMITS),
         ("schedule", has_schedule && view.rules() < RULES_WITH_CLIENT_LIMITS),
         ("update.canary", has_canaries && view.rules() < RULES_WITH_CANARIES),
+        ("update.analysis", has_analysis && view.rules() < RULES_WITH_CANARY_ANALYSIS),
         ("change_mode", job.pinned_variables().next().is_some() && view.rules() < RULES_WITH_KEYRING),
         ("device", requests_devices(job) && view.rules() < RULES_WITH_DEVICES),
         ("periodic", job.is_periodic() && view.rules() < RULES_WITH_PERIODIC_JOBS),

@@ -4,7 +4,7 @@ use orch_api::job::JobRegisterResponse;
 use orch_api::scaling::{ScalingRequest, TaskGroupScaleStatus};
 use orch_api::{JobScaleStatus, ScalingEvent as ScalingEventShape};
 use orch_model::allocation::ClientStatus;
-use orch_model::scaling::ScalingEvent;
+use orch_model::scaling::{AutoscalingStatus, ScalingEvent};
 use orch_model::{Job, JobKey, StateIndex};
 use orch_state::{Command, commands};
 
@@ -26,7 +26,21 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::put("/v1/job/{job_id*}/scale", SCALE, "Change the count of a group", scale)
             .takes::<ScalingRequest>()
             .answers::<JobRegisterResponse>(),
+        Route::get(
+            "/v1/orch/job/{job_id*}/autoscaling",
+            READ,
+            "Explain the autoscaling of a job's groups",
+            autoscaling,
+        )
+        .answers::<Vec<AutoscalingStatus>>()
+        .of_leader(),
     ]
+}
+
+async fn autoscaling(call: Call, id: String) -> Result<Response, Error> {
+    let (key, control) = (jobs::key(&call, &id), call.agent.control()?);
+    control.view(Consistency::Stale).await?.job(&key).ok_or_else(jobs::not_found)?;
+    call.answer(&control.autoscaling(&key)?)
 }
 
 async fn status(call: Call, id: String) -> Result<Response, Error> {

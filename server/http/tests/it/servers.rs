@@ -417,6 +417,10 @@ impl Operations for Servers {
     async fn system_gc(&self) -> Result<(), Error> {
         Ok(())
     }
+    fn autoscaling(&self, _: &orch_model::JobKey) -> Result<Vec<orch_model::scaling::AutoscalingStatus>, Error> {
+        Ok(Vec::new())
+    }
+
     async fn brake_status(&self) -> Result<BrakeStatus, Error> {
         let released = self.asked.lock().iter().any(|asked| asked == "release");
         let held = HeldNode { id: "a".into(), name: "node-1".into(), since: Timestamp(EPOCH).into() };

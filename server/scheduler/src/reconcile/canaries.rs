@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use orch_model::Allocation;
 use orch_model::allocation::{ClientStatus, StopReason};
-use orch_model::deployment::{DeploymentReason, Rollback};
 use orch_model::job::UpdateStrategy;
 use orch_model::plan::Stop;
 
@@ -63,15 +62,10 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
     fn is_revert(&self, slots: &[Slot<'a>]) -> bool {
         let is_proven =
             |slot: &Slot<'_>| slot.holder.is_some_and(|holder| !is_outdated(&holder) && !holder.alloc().canary);
-        let was_rolled_back = self.input.deployment.is_some_and(|last| {
-            let (DeploymentReason::UnhealthyAllocs(rollback)
-            | DeploymentReason::ProgressDeadline(rollback)
-            | DeploymentReason::FailedByUser(rollback)) = last.reason
-            else {
-                return false;
-            };
-            last.job.version + 1 == self.job.version && matches!(rollback, Rollback::To(_))
-        });
+        let was_rolled_back = self
+            .input
+            .deployment
+            .is_some_and(|last| last.job.version + 1 == self.job.version && last.reason.reverted_to().is_some());
         was_rolled_back || slots.iter().any(is_proven)
     }
 
@@ -80,8 +74,9 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         let Some(phase) = self.canaries else { return Some(PlacedVersion::Current) };
         let older = phase.older?;
         let count = older.task_group().and_then(|group| u32::try_from(group.count).ok()).unwrap_or_default();
-        let existed = self.strategy.count().is_none() || instance < count;
-        existed.then_some(PlacedVersion::Like(older))
+        // An autoscaler adds instances for the load, which does not wait for a promotion.
+        let is_needed = self.strategy.count().is_none() || instance < count || self.group.is_autoscaled();
+        is_needed.then_some(PlacedVersion::Like(older))
     }
 
     /// The version for the successor of an allocation.

@@ -85,7 +85,9 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
     }
 
     pub(super) fn decide(&self, mut members: Vec<GroupAlloc<'a>>, stops: &mut Vec<Stop>) -> ReconciledGroup<'a> {
-        let is_first = !members.iter().any(|member| member.update == RequiredUpdate::Current);
+        // A proven version that returns from a count of 0 is not deployed again.
+        let is_proven = self.job.stable && self.group.is_autoscaled();
+        let is_first = !is_proven && !members.iter().any(|member| member.update == RequiredUpdate::Current);
         let mut decisions = GroupDecisions::default();
         let first_stop = stops.len();
         let runs_beside = |member: &GroupAlloc<'_>| member.canary && self.strategy.runs_canaries_beside();

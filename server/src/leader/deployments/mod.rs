@@ -4,6 +4,8 @@
 //! reconciler detects that a rollout has succeeded. Every other running deployment has a deadline, so all of them end, unless
 //! they wait for a user, or for room for an allocation that was evicted.
 
+mod analyser;
+mod analysis;
 mod observe;
 mod watcher;
 
@@ -14,6 +16,7 @@ use orch_model::deployment::{Deployment, DeploymentStatus, GroupRollout};
 use orch_model::{AllocId, DeploymentId, JobKey, Nanos, Timestamp};
 use orch_state::commands::DeploymentFailure;
 
+pub(super) use analyser::analyse;
 pub use observe::observe;
 pub(super) use watcher::watch;
 

@@ -10,11 +10,12 @@ use orch_acme::{ChallengeKind, Client, Coverage, Order, Settings};
 use orch_api::ingress::{CERTIFICATES, Certificate, ORDERS};
 use orch_failure::ErrorChain;
 use orch_ingress_tags::RouterKind;
+use orch_model::load::fixed_services;
 use orch_model::service::DEFAULT_RULE_ATTRIBUTE;
 use orch_model::variable::{Items, Variable};
 use orch_model::{Namespace, StateIndex};
 use orch_state::commands::{ChangeVariable, VariableChange};
-use orch_state::{Command, RULES_WITH_KEYRING, State, Table};
+use orch_state::{Command, JobRow, RULES_WITH_KEYRING, State, Table};
 use tracing::{info, warn};
 
 use super::Task;
@@ -59,7 +60,11 @@ impl Task for IssueServiceCertificates {
         if state.rules() < RULES_WITH_KEYRING || !context.keyring.is_usable() {
             return Ok(());
         }
-        let inputs = (state.table_index(Table::Services), default_rules(&state, &context.config.ingress_pools));
+        let specs = state.metered_jobs().map(|row| row.job.job_modify_index);
+        let inputs = (
+            specs.fold(state.table_index(Table::Services), StateIndex::max),
+            default_rules(&state, &context.config.ingress_pools),
+        );
         if self.checked.as_ref() != Some(&inputs) {
             let (wanted, unprovable) = provable(asked_for(&state, &inputs.1, settings), settings);
             for name in unprovable.difference(&self.unprovable) {
@@ -200,6 +205,12 @@ fn asked_for(state: &State, default_rules: &BTreeSet<String>, settings: &Setting
                 tags.insert((name.to_owned(), own), ());
             }
         }
+    }
+    // A service that sleeps has no instance, and the request that wakes it needs the certificate first.
+    for JobRow { job, .. } in state.metered_jobs().map(AsRef::as_ref) {
+        let asleep = job.task_groups.iter().filter(|group| group.is_autoscaled() && group.count == 0);
+        let services = asleep.flat_map(|group| fixed_services(job, group));
+        tags.extend(services.filter(|(_, tags)| orch_ingress_tags::ask_for_ingress(tags)).map(|service| (service, ())));
     }
     let mut wanted = BTreeSet::new();
     for (service, tags) in tags.into_keys() {

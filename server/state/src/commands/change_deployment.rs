@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_model::deployment::{DeploymentReason, DeploymentStatus, GroupRollout, Rollback};
+use orch_model::deployment::{AnalysisProgress, DeploymentReason, DeploymentStatus, GroupRollout, Rollback};
 use orch_model::diff::same_spec;
 use orch_model::evaluation::Trigger;
 use orch_model::{Allocation, Deployment, DeploymentId, EvalId, Job};
 use serde::{Deserialize, Serialize};
 
 use super::{Reply, requested_eval, write_version};
+use crate::rules::RULES_WITH_AUTOSCALING;
 use crate::state::State;
 use crate::tables::deployments::restart_deadline;
 use crate::tx::Tx;
@@ -42,6 +43,16 @@ pub enum DeploymentChange {
     Fail(DeploymentFailure),
     /// Complete it. All groups must have their desired number of healthy allocations.
     Succeed,
+    /// Begin a step of a group's canary analysis.
+    BeginAnalysisStep {
+        group: String,
+        step: usize,
+    },
+    /// Fail it, because a group's canaries have not passed their analysis.
+    FailAnalysis {
+        group: String,
+        figures: String,
+    },
 }
 
 /// The reason for the failure of a deployment.
@@ -54,13 +65,24 @@ pub enum DeploymentFailure {
     ByUser,
 }
 
+impl DeploymentFailure {
+    const fn reason(self) -> DeploymentReason {
+        match self {
+            Self::UnhealthyAllocs => DeploymentReason::UnhealthyAllocs(Rollback::None),
+            Self::ProgressDeadline => DeploymentReason::ProgressDeadline(Rollback::None),
+            Self::ByUser => DeploymentReason::FailedByUser(Rollback::None),
+        }
+    }
+}
+
 impl DeploymentChange {
     const fn verb(&self) -> &'static str {
         match self {
             Self::Pause => "pause",
             Self::Resume => "resume",
             Self::Promote { .. } => "promote",
-            Self::Fail(_) => "fail",
+            Self::Fail(_) | Self::FailAnalysis { .. } => "fail",
+            Self::BeginAnalysisStep { .. } => "analyse",
             Self::Succeed => "complete",
         }
     }
@@ -81,7 +103,9 @@ impl ChangeDeployment {
             DeploymentChange::Pause => pause(tx, &deployment),
             DeploymentChange::Resume => resume(tx, &deployment),
             DeploymentChange::Promote { groups } => promote(tx, &deployment, groups),
-            DeploymentChange::Fail(failure) => fail(tx, &deployment, *failure),
+            DeploymentChange::Fail(failure) => fail(tx, &deployment, failure.reason()),
+            DeploymentChange::BeginAnalysisStep { group, step } => begin_step(tx, &deployment, group, *step),
+            DeploymentChange::FailAnalysis { group, figures } => fail_analysis(tx, &deployment, group, figures),
             DeploymentChange::Succeed => mark_successful(tx, &deployment),
         };
         if let Err(refusal) = done {
@@ -103,22 +127,7 @@ impl ChangeDeployment {
 }
 
 fn reply(deployment: &Deployment, eval_id: Option<EvalId>) -> Reply {
-    let reverted_to = match deployment.reason {
-        DeploymentReason::UnhealthyAllocs(rollback)
-        | DeploymentReason::ProgressDeadline(rollback)
-        | DeploymentReason::FailedByUser(rollback) => match rollback {
-            Rollback::To(version) => Some(version),
-            Rollback::None | Rollback::SameSpec(_) | Rollback::NoStable => None,
-        },
-        DeploymentReason::Running
-        | DeploymentReason::NeedsPromotion
-        | DeploymentReason::AutoPromotion
-        | DeploymentReason::Paused
-        | DeploymentReason::Successful
-        | DeploymentReason::StoppedJob
-        | DeploymentReason::NewerJob => None,
-    };
-    Reply::Deployment { eval_id, modify_index: deployment.modify_index, reverted_to }
+    Reply::Deployment { eval_id, modify_index: deployment.modify_index, reverted_to: deployment.reason.reverted_to() }
 }
 
 fn pause(tx: &mut Tx<'_>, deployment: &Deployment) -> Result<(), Reply> {
@@ -135,6 +144,8 @@ fn resume(tx: &mut Tx<'_>, deployment: &Deployment) -> Result<(), Reply> {
         tx.update_deployment(deployment.id, |deployment| {
             let begun = deployment.groups.values_mut().filter(|group| !group.require_progress_by.is_none());
             begun.for_each(|group| restart_deadline(group, now));
+            let analyses = deployment.groups.values_mut().filter_map(|group| group.analysis.as_mut());
+            analyses.filter(|analysis| !analysis.since.is_none()).for_each(|analysis| analysis.since = now);
         });
     }
     Ok(())
@@ -187,17 +198,41 @@ fn mark_successful(tx: &mut Tx<'_>, deployment: &Deployment) -> Result<(), Reply
     Ok(())
 }
 
-fn fail(tx: &mut Tx<'_>, deployment: &Deployment, failure: DeploymentFailure) -> Result<(), Reply> {
+/// Changes the analysis of a group whose canaries wait for their promotion.
+fn update_analysis(
+    tx: &mut Tx<'_>,
+    deployment: &Deployment,
+    group: &str,
+    change: impl FnOnce(&mut AnalysisProgress),
+) -> Result<(), Reply> {
+    if !deployment.groups.get(group).is_some_and(|rollout| rollout.needs_promotion() && rollout.analysis.is_some()) {
+        return Err(Reply::conflict(format!("the canaries of group {group:?} are not being analysed")));
+    }
+    tx.update_deployment(deployment.id, |deployment| {
+        if let Some(analysis) = deployment.groups.get_mut(group).and_then(|rollout| rollout.analysis.as_mut()) {
+            change(analysis);
+        }
+    });
+    Ok(())
+}
+
+fn begin_step(tx: &mut Tx<'_>, deployment: &Deployment, group: &str, step: usize) -> Result<(), Reply> {
+    let now = tx.now;
+    update_analysis(tx, deployment, group, |analysis| (analysis.step, analysis.since) = (step, now))
+}
+
+fn fail_analysis(tx: &mut Tx<'_>, deployment: &Deployment, group: &str, figures: &str) -> Result<(), Reply> {
+    update_analysis(tx, deployment, group, |analysis| figures.clone_into(&mut analysis.failure))?;
+    fail(tx, deployment, DeploymentReason::FailedAnalysis(Rollback::None))
+}
+
+fn fail(tx: &mut Tx<'_>, deployment: &Deployment, reason: DeploymentReason) -> Result<(), Reply> {
     let (stable, rollback) = (newest_other_stable(tx.state, deployment), tx.state.rollback_of(deployment));
-    let reason = match failure {
-        DeploymentFailure::UnhealthyAllocs => DeploymentReason::UnhealthyAllocs(rollback),
-        DeploymentFailure::ProgressDeadline => DeploymentReason::ProgressDeadline(rollback),
-        DeploymentFailure::ByUser => DeploymentReason::FailedByUser(rollback),
-    };
-    tx.set_deployment_status(deployment.id, DeploymentStatus::Failed, reason);
+    tx.set_deployment_status(deployment.id, DeploymentStatus::Failed, reason.with_rollback(rollback));
     if let (Rollback::To(_), Some(stable)) = (rollback, stable) {
         let submission = super::resubmission(tx, &stable, None);
-        write_version(tx, reverted_spec(&stable), submission);
+        let reverted = reverted_spec(tx.state, &stable);
+        write_version(tx, reverted, submission);
     }
     Ok(())
 }
@@ -208,7 +243,7 @@ impl State {
         match (self.job(deployment.job_key()), newest_other_stable(self, deployment)) {
             _ if !deployment.auto_revert() => Rollback::None,
             (_, None) | (None, _) => Rollback::NoStable,
-            (Some(current), Some(stable)) if same_spec(current, &reverted_spec(&stable)) => {
+            (Some(current), Some(stable)) if same_spec(current, &reverted_spec(self, &stable)) => {
                 Rollback::SameSpec(stable.version)
             }
             (Some(_), Some(stable)) => Rollback::To(stable.version),
@@ -223,6 +258,12 @@ fn newest_other_stable(state: &State, deployment: &Deployment) -> Option<Arc<Job
 }
 
 /// The specification with which a job reverts to `version`: it runs, even if that version was stopped.
-pub(super) fn reverted_spec(version: &Job) -> Job {
-    Job { stop: false, version_tag: None, ..version.clone() }
+///
+/// Autoscaled groups keep their counts, because the load does not revert.
+pub(super) fn reverted_spec(state: &State, version: &Job) -> Job {
+    let mut job = Job { stop: false, version_tag: None, ..version.clone() };
+    if let Some(current) = state.job(&job.key()).filter(|_| state.rules() >= RULES_WITH_AUTOSCALING) {
+        job.keep_autoscaled_counts(current, |_| true);
+    }
+    job
 }

@@ -71,7 +71,7 @@ impl RevertJob {
         let Some(earlier) = tx.state.job_version(&version).cloned() else {
             return Reply::not_found(format!("job {} at version {} not found", self.key, self.to_version));
         };
-        let wanted = reverted_spec(&earlier);
+        let wanted = reverted_spec(tx.state, &earlier);
         if let Some(message) = namespace_or_pool_error(tx, &wanted) {
             return Reply::invalid(message);
         }

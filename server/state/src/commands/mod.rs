@@ -15,6 +15,7 @@ use crate::tx::Tx;
 mod acl;
 mod alloc_health;
 mod apply_plans;
+mod autoscale;
 mod change_deployment;
 mod change_login;
 mod check_digest;
@@ -53,6 +54,7 @@ mod tests;
 pub use acl::ChangeAcl;
 pub use alloc_health::{RescheduleAllocs, SetAllocHealth};
 pub use apply_plans::ApplyPlans;
+pub use autoscale::Autoscale;
 pub use change_deployment::{ChangeDeployment, DeploymentChange, DeploymentFailure};
 pub use change_login::ChangeLogin;
 pub use check_digest::CheckDigest;
@@ -189,6 +191,8 @@ commands! {
     ChangeVariable(Box<ChangeVariable>) = "change_variable",
     /// Create, update or delete a quota.
     ChangeQuota(ChangeQuota) = "change_quota",
+    /// Change the count of a group without a new version.
+    Autoscale(Box<Autoscale>) = "autoscale",
 }
 
 /// The reply to a command.

@@ -71,7 +71,7 @@ impl ScaleJob {
             eval_id: self.count.map(|_| self.eval_id),
             create_index: tx.index,
         };
-        self.record(tx, event);
+        record_event(tx, &self.key, &self.group, event);
         if self.count.is_some() {
             tx.put_eval(requested_eval(self.eval_id, &job, None, Trigger::JobScaling));
         }
@@ -128,14 +128,14 @@ impl ScaleJob {
         let submission = resubmission(tx, current, self.submitter.as_ref());
         write_version(tx, job, submission)
     }
+}
 
-    fn record(&self, tx: &mut Tx<'_>, event: ScalingEvent) {
-        tx.update_row(&self.key, |row, index| {
-            let events = Arc::make_mut(&mut row.scaling).entry(self.group.clone()).or_default();
-            events.insert(0, event);
-            events.truncate(ScalingEvent::MAX_EVENTS);
-            row.scaling_index = index;
-            true
-        });
-    }
+pub(super) fn record_event(tx: &mut Tx<'_>, job: &JobKey, group: &str, event: ScalingEvent) {
+    tx.update_row(job, |row, index| {
+        let events = Arc::make_mut(&mut row.scaling).entry(group.to_owned()).or_default();
+        events.insert(0, event);
+        events.truncate(ScalingEvent::MAX_EVENTS);
+        row.scaling_index = index;
+        true
+    });
 }

@@ -46,6 +46,11 @@ impl State {
         self.periodic_jobs.iter().filter_map(|key| self.jobs.get(key))
     }
 
+    /// The jobs with autoscaling or canary analysis that are neither stopped nor templates.
+    pub fn metered_jobs(&self) -> impl Iterator<Item = &Arc<JobRow>> {
+        self.metered_jobs.iter().filter_map(|key| self.jobs.get(key))
+    }
+
     /// Jobs by the routes in their tags.
     pub fn routes(&self) -> &RouteIndex {
         &self.routes
@@ -205,6 +210,7 @@ impl Tx<'_> {
         self.digest.job(DigestTag::Gone, key, &[]);
         self.state.system_jobs.remove(key);
         self.state.periodic_jobs.remove(key);
+        self.state.metered_jobs.remove(key);
         self.state.routes.remove(key);
         self.remove_claims(|claim| claim.job == *key);
         let versions: Vec<_> = self.versions_of(key).collect();
@@ -275,8 +281,11 @@ impl Tx<'_> {
 
 /// Updates the indexes of jobs that run without another request.
 fn index_by_kind(state: &mut State, key: &JobKey, job: &Job) {
-    for (set, is_member) in [(&mut state.system_jobs, is_standing(job)), (&mut state.periodic_jobs, is_scheduled(job))]
-    {
+    for (set, is_member) in [
+        (&mut state.system_jobs, is_standing(job)),
+        (&mut state.periodic_jobs, is_scheduled(job)),
+        (&mut state.metered_jobs, is_metered(job)),
+    ] {
         if is_member {
             set.insert(key.clone());
         } else {
@@ -288,6 +297,11 @@ fn index_by_kind(state: &mut State, key: &JobKey, job: &Job) {
 /// Whether a job is launched by its schedule.
 fn is_scheduled(job: &Job) -> bool {
     job.periodic.as_ref().is_some_and(|periodic| periodic.enabled) && !job.is_parameterized() && !job.stop
+}
+
+fn is_metered(job: &Job) -> bool {
+    let mut groups = job.task_groups.iter();
+    !job.stop && !job.is_template() && groups.any(|group| group.is_autoscaled() || group.canary_analysis().is_some())
 }
 
 /// Whether a job is to run on every node.
@@ -349,6 +363,9 @@ pub(crate) fn check_rows(state: &State, breaches: &mut Vec<String>) {
         }
         if is_scheduled(&row.job) != state.periodic_jobs.contains(&key) {
             breaches.push(format!("the index of periodic jobs is wrong about job {key}"));
+        }
+        if is_metered(&row.job) != state.metered_jobs.contains(&key) {
+            breaches.push(format!("the index of metered jobs is wrong about job {key}"));
         }
         if is_standing(&row.job) != state.system_jobs.contains(&key) {
             breaches.push(format!("the index of system jobs is wrong about job {key}"));

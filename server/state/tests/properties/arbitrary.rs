@@ -150,6 +150,7 @@ fn rollout() -> impl Strategy<Value = GroupRollout> {
             healthy: counts,
             unhealthy: counts,
             placed_canaries: vec![AllocId::default()],
+            analysis: auto_promote.then(Default::default),
         },
     )
 }
@@ -186,6 +187,8 @@ pub(crate) fn deployment_change() -> impl Strategy<Value = DeploymentChange> {
         Just(DeploymentChange::Fail(DeploymentFailure::UnhealthyAllocs)),
         Just(DeploymentChange::Fail(DeploymentFailure::ByUser)),
         Just(DeploymentChange::Succeed),
+        Just(DeploymentChange::BeginAnalysisStep { group: "web".into(), step: 7 }),
+        Just(DeploymentChange::FailAnalysis { group: "web".into(), figures: "all failed".into() }),
     ]
 }
 

@@ -1,6 +1,6 @@
 //! Merges policies field by field. The innermost block wins: task, group, job, then the default of the job's type.
 
-use crate::job::{Job, JobType, MigrateStrategy, ReschedulePolicy, RestartPolicy, UpdateStrategy};
+use crate::job::{CanaryAnalysis, Job, JobType, MigrateStrategy, ReschedulePolicy, RestartPolicy, UpdateStrategy};
 use crate::time::Nanos;
 
 /// The bytes of a policy's text that are inherited.
@@ -60,12 +60,14 @@ pub(in crate::admission) fn is_unset(update: &UpdateStrategy) -> bool {
         auto_revert,
         auto_promote,
         canary,
+        analysis,
     } = update;
     let durations = [stagger, min_healthy_time, healthy_deadline, progress_deadline];
     let is_zero = durations.iter().all(|duration| duration.unwrap_or_default() == Nanos::ZERO)
         && [max_parallel, canary].iter().all(|number| number.unwrap_or_default() == 0)
         && [auto_revert, auto_promote].iter().all(|flag| !flag.unwrap_or_default())
-        && health_check.is_empty();
+        && health_check.is_empty()
+        && analysis.is_none();
     let given = durations.iter().filter(|duration| duration.is_some()).count()
         + [max_parallel, canary].iter().filter(|number| number.is_some()).count()
         + [auto_revert, auto_promote].iter().filter(|flag| flag.is_some()).count();
@@ -84,6 +86,7 @@ pub(super) fn keep_job_update(job: &mut Job) {
         auto_revert: Some(false),
         auto_promote: Some(false),
         canary: Some(0),
+        analysis: None,
     };
     match job.kind() {
         Some(JobType::Service | JobType::System) => {
@@ -119,6 +122,21 @@ fn merged_update(levels: &[Option<&UpdateStrategy>]) -> UpdateStrategy {
         auto_revert: pick(levels, |l| l.auto_revert, false),
         auto_promote: pick(levels, |l| l.auto_promote, false),
         canary: pick(levels, |l| l.canary, 0),
+        analysis: levels.iter().copied().flatten().find_map(|level| level.analysis.as_ref()).map(filled_analysis),
+    }
+}
+
+/// The innermost `analysis` block counts as a whole.
+fn filled_analysis(given: &CanaryAnalysis) -> CanaryAnalysis {
+    // One step more than the limit is enough for the error, and each group has a copy.
+    let steps = given.steps.iter().take(CanaryAnalysis::MAX_STEPS + 1);
+    let steps: Vec<_> = steps.map(|step| pick_text(&[Some(step)], |step| step, "")).collect();
+    CanaryAnalysis {
+        steps: if steps.is_empty() { vec!["10%".to_owned(), "50%".to_owned()] } else { steps },
+        interval: given.interval.or(Some(Nanos::from_secs(60))),
+        min_requests: given.min_requests.or(Some(100)),
+        max_error_rate: pick_text(&[Some(given)], |given| &given.max_error_rate, "1%"),
+        max_latency_p95: given.max_latency_p95,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Checks, network, placement, policies, service, task, volume};
+use super::{Checks, network, placement, policies, scaling, service, task, volume};
 use crate::job::{AskError, JobType, MAX_JOB_NAME, ScalingPolicy, Task, TaskGroup};
 
 pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup) {
@@ -47,6 +47,7 @@ fn counts(checks: &mut Checks<'_>, group: &TaskGroup) {
             }
             checks.choice("type", &scaling.r#type, &["horizontal"]);
             bounds(checks, scaling, Some(group.count));
+            scaling::policy(checks, scaling, group);
         });
     }
 }

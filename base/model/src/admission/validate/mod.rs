@@ -8,6 +8,7 @@ mod network;
 mod placement;
 mod policies;
 mod resources;
+mod scaling;
 mod service;
 mod task;
 mod task_files;

@@ -2,9 +2,10 @@
 
 use super::Checks;
 use crate::job::{
-    DelayFunction, DisconnectStrategy, JobType, MigrateStrategy, ReschedulePolicy, RestartMode, RestartPolicy,
-    TaskGroup, UpdateStrategy,
+    CanaryAnalysis, DelayFunction, DisconnectStrategy, JobType, MigrateStrategy, ReschedulePolicy, RestartMode,
+    RestartPolicy, TaskGroup, UpdateStrategy,
 };
+use crate::load::fixed_services;
 use crate::time::Nanos;
 
 const FIVE_SECONDS: Nanos = Nanos::from_secs(5);
@@ -54,6 +55,9 @@ fn update(checks: &mut Checks<'_>, update: &UpdateStrategy, group: &TaskGroup) {
     checks.refuse_if(is_percentage && update.canary() > 100, "canary", "is a percentage of the nodes in system jobs");
     let promotes = update.auto_promote.unwrap_or_default();
     checks.refuse_if(promotes && update.canary() == 0, "auto_promote", "needs canary to be greater than 0");
+    if let Some(given) = &update.analysis {
+        checks.block("analysis", "", |checks| analysis(checks, given, update, group));
+    }
     checks.refuse_if(nanos(update.stagger).0 <= 0, "stagger", "must be positive");
     if group.count > 1 && update.max_parallel() > group.count {
         checks.warn("max_parallel exceeds the group's count: every allocation is replaced at once");
@@ -64,6 +68,31 @@ fn update(checks: &mut Checks<'_>, update: &UpdateStrategy, group: &TaskGroup) {
             checks.refuse("progress_deadline", format!("is shorter than the kill_timeout of task {:?}", task.name));
         }
     }
+}
+
+fn analysis(checks: &mut Checks<'_>, analysis: &CanaryAnalysis, update: &UpdateStrategy, group: &TaskGroup) {
+    if checks.kind != Some(JobType::Service) {
+        checks.refuse_block("is only possible in service jobs");
+    } else if update.canary() == 0 || !update.is_rolling() {
+        checks.refuse_block("needs canary and max_parallel to be greater than 0");
+    } else if fixed_services(checks.job, group).is_empty() {
+        checks.refuse_block("counts requests, so the group needs a `service` with the same name in all allocations");
+    } else if group.all_services().all(|(_, service)| !service.canary_tags.is_empty()) {
+        checks.warn("canaries with `canary_tags` get no share of the ingress' requests for the other instances");
+    }
+    let is_rising = analysis.shares().is_some_and(|shares| shares.is_sorted());
+    checks.refuse_if(!is_rising, "steps", "must be rising shares from \"1%\" to \"100%\"");
+    if analysis.steps.len() > CanaryAnalysis::MAX_STEPS {
+        checks.refuse("steps", format!("must not be more than {}", CanaryAnalysis::MAX_STEPS));
+    }
+    checks.refuse_if(analysis.interval < Some(Nanos::from_secs(1)), "interval", "must be at least 1s");
+    checks.refuse_if(analysis.min_requests < Some(1), "min_requests", "must be at least 1");
+    checks.refuse_if(analysis.error_tolerance().is_none(), "max_error_rate", "must be a percentage such as \"1%\"");
+    checks.refuse_if(
+        analysis.max_latency_p95.is_some_and(|max| max < Nanos::from_millis(1)),
+        "max_latency_p95",
+        "must be at least 1ms, and have a unit: \"250ms\"",
+    );
 }
 
 fn migrate(checks: &mut Checks<'_>, migrate: &MigrateStrategy) {

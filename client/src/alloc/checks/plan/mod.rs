@@ -61,6 +61,8 @@ pub(crate) struct PlannedCheck {
     pub(crate) timeout: Nanos,
     /// Whether the service has no check in its job: this one only finds out when it is ready.
     pub(crate) is_implied: bool,
+    /// Whether requests may be waiting for its first success, because its group scales to zero.
+    pub(crate) is_awaited: bool,
     /// Status before the first result.
     pub(crate) initial: Verdict,
     /// Consecutive successes until it passes; at least 1.
@@ -256,6 +258,8 @@ impl Planner<'_> {
         if checks.is_empty() && !host.is_empty() && port > 0 && !is_external {
             checks.push(implied_check(self.readiness(&label, &host, port)));
         }
+        let sleeps = self.group.is_autoscaled() && self.group.scaling.as_ref().is_some_and(|it| it.min == Some(0));
+        checks.iter_mut().for_each(|check| check.is_awaited = sleeps);
         PlannedService {
             key: ServiceKey::of(Some(task.as_str()).filter(|task| !task.is_empty()), service),
             name,
@@ -339,6 +343,7 @@ impl Planner<'_> {
             interval: check.interval,
             timeout: check.timeout,
             is_implied: false,
+            is_awaited: false,
             initial: match check.initial_status.as_str() {
                 "passing" => Verdict::Passing,
                 "warning" => Verdict::Warning,
@@ -405,6 +410,7 @@ fn implied_check(probe: Probe) -> PlannedCheck {
         interval: Nanos::from_secs(10),
         timeout: CONNECT_TIMEOUT,
         is_implied: true,
+        is_awaited: false,
         initial: Verdict::Critical,
         successes: 1,
         failures_before_warning: None,

@@ -163,7 +163,7 @@ fn deployment_row(deployment: &Deployment) -> JobStatusDeployment {
         job_version: deployment.job.version,
         status: deployment.status,
         status_description: deployment.description(),
-        all_auto_promote: is_running && with_canaries.all(|group| group.auto_promote),
+        all_auto_promote: is_running && with_canaries.all(|group| group.auto_promote || group.analysis.is_some()),
         requires_promotion: is_running && deployment.needs_promotion(),
     }
 }

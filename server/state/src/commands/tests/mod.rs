@@ -20,6 +20,7 @@ use crate::{Applied, Entry, RULES, State, apply, invariants};
 
 mod acl;
 mod allocs;
+mod autoscaling;
 mod cluster;
 mod deployments;
 mod digest;

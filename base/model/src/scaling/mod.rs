@@ -1,12 +1,25 @@
-//! History of the counts of a job's groups.
+//! Autoscaling policies, and the history of the counts of a job's groups.
+
+mod block;
+mod parse;
+mod policy;
+mod query;
+mod status;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub use self::block::PolicyError;
+pub use self::policy::{ActivePeriods, Check, HISTORY, Policy, Source, StepLimits, Strategy, ThresholdAction};
+pub use self::query::{Operation, Query, TrafficMetric, UsageMetric};
+pub use self::status::{AutoscalingStatus, CheckStatus, HistoryPoint};
 use crate::ids::{EvalId, StateIndex};
-use crate::time::Timestamp;
+use crate::time::{Nanos, Timestamp};
+
+/// Time between two readings of the source `orch`.
+pub const READING_INTERVAL: Nanos = Nanos::from_secs(5);
 
 /// A change of the count of a group, or a note of the autoscaler.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -1,0 +1,199 @@
+//! Counts the traffic of services that are autoscaled, or whose canaries are analysed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orch_model::Nanos;
+use orch_model::load::{MeteredService, REPORT_INTERVAL, ServiceName, ServiceTraffic, TRAFFIC_INTERVAL};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use crate::backend::Backend;
+
+/// A metered service as the servers describe it, with its meter.
+#[derive(Debug, Clone)]
+pub struct Metered {
+    pub service: Arc<MeteredService>,
+    meter: Arc<Meter>,
+}
+
+#[derive(Debug)]
+struct Meter {
+    counts: Mutex<Counts>,
+    /// Notified when a request begins to wait while no other does.
+    first_held: Arc<Notify>,
+}
+
+#[derive(Debug)]
+struct Counts {
+    traffic: ServiceTraffic,
+    open: u32,
+    /// Until when `traffic.busy` is counted.
+    counted: Instant,
+    /// Start of the period of `traffic`.
+    began: Instant,
+}
+
+impl Counts {
+    fn advance(&mut self) {
+        let now = Instant::now();
+        let busy = Nanos::from((now - std::mem::replace(&mut self.counted, now)).saturating_mul(self.open));
+        self.traffic.busy = Nanos(self.traffic.busy.0.saturating_add(busy.0));
+    }
+
+    /// Ends the period. `None` if it was without traffic.
+    fn take(&mut self) -> Option<ServiceTraffic> {
+        self.advance();
+        let period = (self.counted - std::mem::replace(&mut self.began, self.counted)).into();
+        let is_idle = self.traffic.requests == 0 && self.traffic.busy == Nanos::ZERO;
+        let next = (!is_idle).then(|| self.held_only())?;
+        Some(ServiceTraffic { period, ..std::mem::replace(&mut self.traffic, next) })
+    }
+
+    fn held_only(&self) -> ServiceTraffic {
+        ServiceTraffic { service: self.traffic.service.clone(), held: self.traffic.held, ..ServiceTraffic::default() }
+    }
+}
+
+impl Metered {
+    /// Counts a request, which is open until the result is dropped.
+    pub fn enter(&self) -> MeteredRequest {
+        let mut counts = self.meter.counts.lock();
+        counts.advance();
+        counts.open += 1;
+        counts.traffic.requests += 1;
+        MeteredRequest { meter: Arc::clone(&self.meter), is_held: false }
+    }
+
+    /// Why no instance is coming.
+    pub fn start_failure(&self) -> Option<&str> {
+        self.service.on_demand.as_ref()?.failure.as_deref()
+    }
+
+    /// Whether requests start its instances.
+    pub fn is_on_demand(&self) -> bool {
+        self.service.on_demand.is_some()
+    }
+}
+
+/// An open request to a metered service.
+#[derive(Debug)]
+pub struct MeteredRequest {
+    meter: Arc<Meter>,
+    is_held: bool,
+}
+
+impl MeteredRequest {
+    /// Sets whether it waits for an instance.
+    pub fn set_held(&mut self, is_held: bool) {
+        if std::mem::replace(&mut self.is_held, is_held) == is_held {
+            return;
+        }
+        let held = &mut self.meter.counts.lock().traffic.held;
+        *held = if is_held { *held + 1 } else { *held - 1 };
+        if is_held && *held == 1 {
+            self.meter.first_held.notify_one();
+        }
+    }
+
+    /// Records the result of an attempt. Without a `backend`, the proxy has refused the request.
+    pub fn record(&self, backend: Option<&Backend>, latency: Duration, is_error: bool) {
+        let traffic = &mut self.meter.counts.lock().traffic;
+        match backend.filter(|backend| backend.is_canary) {
+            Some(canary) => traffic.canaries.entry(canary.version).or_default().record(latency, is_error),
+            None => traffic.outcomes.record(latency, is_error),
+        }
+    }
+}
+
+impl Drop for MeteredRequest {
+    fn drop(&mut self) {
+        self.set_held(false);
+        let mut counts = self.meter.counts.lock();
+        counts.advance();
+        counts.open -= 1;
+    }
+}
+
+/// The meters of a process.
+#[derive(Debug)]
+pub struct Meters {
+    services: BTreeMap<ServiceName, Metered>,
+    first_held: Arc<Notify>,
+    next_period: Instant,
+    /// When a report is due even without traffic.
+    next_heartbeat: Instant,
+}
+
+impl Default for Meters {
+    fn default() -> Self {
+        let now = Instant::now();
+        Self { services: BTreeMap::new(), first_held: Arc::default(), next_period: now, next_heartbeat: now }
+    }
+}
+
+impl Meters {
+    /// Replaces the services. Those that stay keep their meters.
+    pub fn configure(&mut self, services: Vec<MeteredService>) {
+        let former = std::mem::take(&mut self.services);
+        for service in services {
+            let key = service.key();
+            let new = || {
+                let (traffic, now) = (ServiceTraffic { service: key.clone(), ..Default::default() }, Instant::now());
+                let counts = Mutex::new(Counts { traffic, open: 0, counted: now, began: now });
+                Arc::new(Meter { counts, first_held: Arc::clone(&self.first_held) })
+            };
+            let meter = former.get(&key).map_or_else(new, |known| Arc::clone(&known.meter));
+            self.services.entry(key).or_insert(Metered { service: Arc::new(service), meter });
+        }
+    }
+
+    pub const fn services(&self) -> &BTreeMap<ServiceName, Metered> {
+        &self.services
+    }
+
+    /// Waits until a report is due. Never returns without services. Cancel safe.
+    pub async fn next_report(&mut self) -> Vec<ServiceTraffic> {
+        if self.services.is_empty() {
+            return std::future::pending().await;
+        }
+        loop {
+            let is_early = timeout_at(self.next_period, self.first_held.notified()).await.is_ok();
+            let (now, all) = (Instant::now(), self.services.values().map(|metered| metered.meter.counts.lock()));
+            let report: Vec<_> = if is_early && now < self.next_period {
+                all.filter(|counts| counts.traffic.held > 0).map(|counts| counts.held_only()).collect()
+            } else {
+                self.next_period = now + TRAFFIC_INTERVAL;
+                all.filter_map(|mut counts| counts.take()).collect()
+            };
+            if !report.is_empty() || now >= self.next_heartbeat {
+                self.next_heartbeat = now + REPORT_INTERVAL;
+                return report;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_held_request_is_reported_at_once_and_its_time_with_each_period() {
+        let mut meters = Meters::default();
+        meters.configure(vec![MeteredService::default()]);
+        assert_eq!(meters.next_report().await, []);
+        let (metered, began) = (meters.services()[&ServiceName::default()].clone(), Instant::now());
+        let (mut held, other) = (metered.enter(), metered.enter());
+        held.set_held(true);
+        let counts = |report: Vec<ServiceTraffic>| (report[0].held, report[0].requests, report[0].busy.0 / 1_000_000);
+        assert_eq!((counts(meters.next_report().await), began.elapsed()), ((1, 0, 0), Duration::ZERO));
+        assert_eq!(counts(meters.next_report().await), (1, 2, 2000));
+        drop(held);
+        assert_eq!(counts(meters.next_report().await), (0, 0, 1000));
+        drop(other);
+        assert_eq!((meters.next_report().await, began.elapsed()), (Vec::new(), Duration::from_secs(7)));
+    }
+}

@@ -1,0 +1,104 @@
+//! What a controller needs to know of its group, from the replicated state.
+
+use std::sync::Arc;
+
+use orch_model::allocation::ClientStatus;
+use orch_model::deployment::DeploymentStatus;
+use orch_model::job::{TaskGroup, UpdateStrategy};
+use orch_model::scaling::ScalingEvent;
+use orch_model::{Allocation, Job, JobKey, Timestamp};
+use orch_state::{JobRow, State};
+
+/// The key in the data of scaling events by which autoscalers name their policy.
+pub(crate) const POLICY_ID: &str = "nomad_policy_id";
+/// The key that only events of this autoscaler have. Its value names the cause of the change.
+pub(crate) const CAUSE: &str = "orch.autoscaler";
+pub(crate) const WAKE: &str = "wake";
+
+/// A group of a job.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GroupKey {
+    pub job: JobKey,
+    pub group: String,
+}
+
+#[derive(Debug)]
+pub(crate) struct GroupStatus<'s> {
+    pub(crate) count: u32,
+    /// The highest count that the servers' limit on a job leaves.
+    pub(crate) limit: u32,
+    /// Allocations that run, or whose node is cut off.
+    pub(crate) allocs: Vec<&'s Allocation>,
+    pub(crate) ready: u32,
+    pub(crate) rollout: Rollout,
+    /// The last change that starts a cooldown, and whether it was an increase.
+    pub(crate) last_change: Option<(Timestamp, bool)>,
+    /// The last event of a separate autoscaler.
+    pub(crate) foreign_event: Option<Timestamp>,
+}
+
+/// What the deployment of the job's current version allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rollout {
+    Settled,
+    /// Only increases.
+    Running,
+    /// Its canaries have failed. New instances copy an old one, so the last one must stay.
+    Rejected,
+    /// It is paused or has failed, and the scheduler places nothing.
+    Halted(DeploymentStatus),
+}
+
+pub(crate) fn count_of(group: &TaskGroup) -> u32 {
+    u32::try_from(group.count).unwrap_or_default()
+}
+
+impl<'s> GroupStatus<'s> {
+    /// `job_limit` is the most allocations of a job; 0 for no limit.
+    pub(crate) fn of(state: &'s State, row: &JobRow, group: &TaskGroup, job_limit: i64) -> Self {
+        let job = &row.job;
+        let is_member = |alloc: &&Allocation| {
+            let is_live = matches!(alloc.client_status, ClientStatus::Running | ClientStatus::Unknown);
+            is_live && !alloc.is_terminal() && alloc.group_name() == group.name
+        };
+        let allocs: Vec<_> = state.allocs_of_job(&job.key()).map(Arc::as_ref).filter(is_member).collect();
+        let events = row.scaling.get(&group.name).map(Vec::as_slice).unwrap_or_default();
+        let change = |event: &ScalingEvent| {
+            let count = event.count.filter(|count| *count != event.previous_count)?;
+            Some(
+                (event.meta.get(CAUSE).is_none_or(|cause| cause != WAKE))
+                    .then_some((event.time, count > event.previous_count)),
+            )
+        };
+        let is_foreign = |event: &&ScalingEvent| event.meta.contains_key(POLICY_ID) && !event.meta.contains_key(CAUSE);
+        let others: i64 = job.task_groups.iter().filter(|other| other.name != group.name).map(|it| it.count).sum();
+        let limit = if job_limit > 0 { u32::try_from((job_limit - others).max(0)).ok() } else { None };
+        Self {
+            count: count_of(group),
+            limit: limit.unwrap_or(u32::MAX),
+            ready: u32::try_from(allocs.iter().filter(|alloc| alloc.is_ready()).count()).unwrap_or(u32::MAX),
+            allocs,
+            rollout: Rollout::of(state, job, group),
+            last_change: events.iter().find_map(change).flatten(),
+            foreign_event: events.iter().find(is_foreign).map(|event| event.time),
+        }
+    }
+}
+
+impl Rollout {
+    fn of(state: &State, job: &Job, group: &TaskGroup) -> Self {
+        let Some(deployment) = state.latest_deployment(&job.key()).filter(|it| it.job == job.version_key()) else {
+            return Self::Settled;
+        };
+        let has_canaries = deployment.groups.get(&group.name).is_some_and(|rollout| rollout.needs_promotion());
+        let is_rolling = group.update.as_ref().is_some_and(UpdateStrategy::is_rolling);
+        match deployment.status {
+            status @ (DeploymentStatus::Paused | DeploymentStatus::Failed) if is_rolling && !has_canaries => {
+                Self::Halted(status)
+            }
+            DeploymentStatus::Running | DeploymentStatus::Paused => Self::Running,
+            DeploymentStatus::Failed if has_canaries => Self::Rejected,
+            DeploymentStatus::Failed | DeploymentStatus::Successful | DeploymentStatus::Cancelled => Self::Settled,
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! The autoscaler: from policies and load to counts. A state machine without I/O.
+//!
+//! [`Autoscaler`] has a `controller` for each group with a policy. A controller turns the reports of nodes into `readings`,
+//! asks the `strategy` of each check for a count, and lets `pace` decide how fast to get there.
+
+#![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
+
+mod autoscaler;
+mod checks;
+mod controller;
+mod group;
+mod pace;
+mod readings;
+mod strategy;
+mod traffic;
+
+pub use self::autoscaler::{Action, Autoscaler, Event, ExternalQuery};
+pub use self::checks::Answers;
+pub use self::group::GroupKey;
+
+/// Counts and durations are far below 2^53.
+#[expect(clippy::cast_precision_loss, reason = "see above")]
+const fn float(number: u64) -> f64 {
+    number as f64
+}

@@ -1,0 +1,39 @@
+//! The admission of jobs whose counts an autoscaler sets.
+
+use orch_model::Job;
+use orch_model::scaling::{Policy, Source};
+use orch_state::{RULES_WITH_AUTOSCALING, State};
+
+/// Gives groups without a `count` their present one, so that a plan shows no change. Returns warnings.
+///
+/// `sources` are the names of this server's `apm` blocks; `None` if its autoscaler is off.
+pub(crate) fn admit(state: &State, job: &mut Job, sources: Option<&[String]>) -> Vec<String> {
+    let stored = state.job(&job.key());
+    if let Some(stored) = stored {
+        job.keep_autoscaled_counts(stored, |scaling| scaling.keep_count);
+    }
+    let mut warnings = Vec::new();
+    for group in &mut job.task_groups {
+        let Some(scaling) = group.scaling.as_mut() else { continue };
+        let mut warn = |text: String| warnings.push(format!("group {:?}: {text}", group.name));
+        let old = stored.filter(|stored| !stored.stop).and_then(|stored| stored.group(&group.name));
+        if let Some(old) = old.filter(|old| old.is_autoscaled() && old.count != group.count)
+            && scaling.is_automatic()
+            && !scaling.keep_count
+        {
+            let (from, to) = (old.count, group.count);
+            warn(format!("`count` changes {from} to {to}, though a policy manages it: leave `count` out to keep it"));
+        }
+        // Older servers could not read the field in the log.
+        scaling.keep_count &= state.rules() >= RULES_WITH_AUTOSCALING;
+        let policy = Policy::parse(scaling).ok().flatten().filter(|_| scaling.enabled);
+        for check in policy.iter().flat_map(|policy| &policy.checks) {
+            if let (Source::External { name, .. }, Some(sources)) = (&check.source, sources)
+                && !sources.contains(name)
+            {
+                warn(format!("check {:?} has no readings, because this server has no block apm {name:?}", check.name));
+            }
+        }
+    }
+    warnings
+}

@@ -1,0 +1,146 @@
+//! Runs the autoscaler: passes time and load to it, and carries out its queries and proposals.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use orch_autoscaler::{Action, Autoscaler, Event, ExternalQuery, GroupKey};
+use orch_model::JobKey;
+use orch_model::scaling::AutoscalingStatus;
+use orch_model::seed::Seed;
+use orch_state::{Command, RULES_WITH_AUTOSCALING, Scope, State, Table};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+use uuid::Uuid;
+
+use super::LeaderContext;
+use crate::clock::wall_clock;
+use crate::metrics;
+
+const TICK: Duration = Duration::from_secs(1);
+
+/// Queries that are sent at a time, to all sources together.
+const MAX_QUERIES: usize = 64;
+
+/// The autoscaler, while this server leads.
+#[derive(Debug, Default)]
+pub struct RunningAutoscaler(Mutex<Option<Autoscaler>>);
+
+impl RunningAutoscaler {
+    /// The state of a job's policies; `None` unless this server leads.
+    pub fn status(&self, state: &State, job: &JobKey) -> Option<Vec<AutoscalingStatus>> {
+        let mut autoscaler = self.0.lock();
+        let autoscaler = autoscaler.as_mut()?;
+        autoscaler.sync(state, wall_clock());
+        Some(autoscaler.status(state, job))
+    }
+}
+
+/// Runs until `ended`.
+pub(super) async fn run(context: LeaderContext, term: u64, ended: CancellationToken) {
+    if !context.config.autoscaler.is_off {
+        let seed = Seed::of(Uuid::new_v4(), term);
+        *context.autoscaler.0.lock() = Some(Autoscaler::new(context.config.autoscaler.job_limit, seed));
+        let (pending, queries) = (JoinSet::new(), Arc::new(Semaphore::new(MAX_QUERIES)));
+        ended.run_until_cancelled(AutoscalerService { context: context.clone(), term, pending, queries }.run()).await;
+        *context.autoscaler.0.lock() = None;
+        metrics::autoscaler_policies(0);
+    }
+}
+
+struct AutoscalerService {
+    context: LeaderContext,
+    term: u64,
+    /// Queries and proposals in flight.
+    pending: JoinSet<Event<'static>>,
+    queries: Arc<Semaphore>,
+}
+
+impl AutoscalerService {
+    async fn run(mut self) {
+        let store = Arc::clone(&self.context.store);
+        store.wait_rules(RULES_WITH_AUTOSCALING).await;
+        let mut load = self.context.load.subscribe();
+        let (mut next_tick, mut idle_since) = (Instant::now(), None);
+        loop {
+            let tick = async {
+                sleep_until(next_tick).await;
+                if let Some(seen) = idle_since {
+                    store.changed(&[Scope::Table(Table::Jobs)], seen).await;
+                }
+            };
+            tokio::select! {
+                () = tick => {
+                    let state = store.snapshot();
+                    self.step(&state, [Event::Tick]);
+                    next_tick = (next_tick + TICK).max(Instant::now());
+                    idle_since = state.metered_jobs().next().is_none().then(|| state.highest_scope_index());
+                }
+                // Reports that were missed count as lost data.
+                Ok(reports) = load.recv() => self.step(&store.snapshot(), reports.iter().map(Event::Load)),
+                Some(ended) = self.pending.join_next() => match ended {
+                    Ok(event) => self.step(&store.snapshot(), [event]),
+                    Err(error) => warn!(%error, "task of the autoscaler panicked"),
+                },
+            }
+        }
+    }
+
+    fn step<'e>(&mut self, state: &State, events: impl IntoIterator<Item = Event<'e>>) {
+        let (now, mut actions) = (wall_clock(), Vec::new());
+        if let Some(autoscaler) = &mut *self.context.autoscaler.0.lock() {
+            actions.extend(events.into_iter().flat_map(|event| autoscaler.step(state, now, event)));
+            metrics::autoscaler_policies(autoscaler.policies());
+        }
+        for action in actions {
+            match action {
+                Action::Query(key, queries) => {
+                    self.pending.spawn(answer(self.context.clone(), Arc::clone(&self.queries), key, queries));
+                }
+                Action::Propose(key, command) => {
+                    drop(self.pending.spawn(propose(self.context.clone(), self.term, key, command)))
+                }
+                Action::Report(GroupKey { job, group }, Some(problem)) => {
+                    warn!(job_id = %job.job_id, group, problem, "autoscaler lacks data: not scaling in");
+                }
+                Action::Report(GroupKey { job, group }, None) => {
+                    info!(job_id = %job.job_id, group, "autoscaler has data again")
+                }
+            }
+        }
+    }
+}
+
+async fn answer(
+    context: LeaderContext,
+    turns: Arc<Semaphore>,
+    key: GroupKey,
+    queries: Vec<ExternalQuery>,
+) -> Event<'static> {
+    let ask = async |ExternalQuery { check, source, query, start, end }| {
+        let Some(prometheus) = context.config.autoscaler.sources.get(&source) else {
+            return (check, Err(format!("the leader's configuration has no block apm {source:?}")));
+        };
+        let _turn = turns.acquire().await;
+        (check, prometheus.query(&query, start, end).await.map_err(|error| error.to_string()))
+    };
+    let mut asked = Vec::new();
+    for query in queries {
+        asked.push(ask(query));
+    }
+    Event::Answers(key, join_all(asked).await.into_iter().collect())
+}
+
+async fn propose(context: LeaderContext, term: u64, key: GroupKey, command: Command) -> Event<'static> {
+    if let Command::Autoscale(change) = &command {
+        let (from, to, reason) = (change.from, change.to, &change.message);
+        info!(job_id = %key.job.job_id, group = key.group, from, to, reason, "scaling group");
+    }
+    let failure = context.consensus.propose_in_term(term, command).await.err().map(|error| error.to_string());
+    metrics::autoscaled(failure.is_some());
+    Event::Proposed(key, failure)
+}

@@ -1,0 +1,200 @@
+//! Judges the canaries of one group by their traffic. A state machine without I/O.
+
+use orch_model::deployment::{AnalysisProgress, GroupRollout};
+use orch_model::job::CanaryAnalysis;
+use orch_model::load::{Outcomes, ServiceTraffic};
+use orch_model::{Nanos, Timestamp};
+
+use super::progress_deadline;
+
+/// The share of requests that may be slower than the limit on the 95th percentile.
+const SLOW_SHARE: f64 = 0.05;
+
+/// Standard deviations by which a count must exceed its limit before a step has ended.
+const EARLY_MARGIN: f64 = 3.0;
+/// The same at the end of a step, for errors that the old version has, too.
+const FINAL_MARGIN: f64 = 2.0;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Verdict {
+    BeginStep(usize),
+    Promote,
+    /// With the figures.
+    Fail(String),
+}
+
+/// What the state says about the rollout of a group.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct AnalysedGroup<'a> {
+    pub(super) settings: &'a CanaryAnalysis,
+    pub(super) rollout: &'a GroupRollout,
+    pub(super) progress: &'a AnalysisProgress,
+    /// While the deployment is paused, canaries can only fail by their figures.
+    pub(super) is_paused: bool,
+    /// Whether an instance of an old version is ready. If none is, failing for lack of requests would end the service.
+    pub(super) has_old_instance: bool,
+}
+
+/// The requests that one leader has seen of a deployment's group.
+#[derive(Debug, Default)]
+pub(super) struct CanaryJudge {
+    step: usize,
+    /// Of the present step.
+    canaries: Outcomes,
+    /// Of all steps.
+    others: Outcomes,
+}
+
+#[expect(clippy::cast_precision_loss, reason = "counts of requests are far below 2^53")]
+const fn float(count: u64) -> f64 {
+    count as f64
+}
+
+/// Whether `count` of `total` is above `share`, by `margin` standard deviations of a share of `spread`.
+fn exceeds(count: u64, total: f64, share: f64, margin: f64, spread: f64) -> bool {
+    float(count) > total * share + margin * (total * spread * (1.0 - spread)).max(0.0).sqrt()
+}
+
+impl CanaryJudge {
+    /// `version` is that of the canaries.
+    pub(super) fn record(&mut self, traffic: &ServiceTraffic, version: u64) {
+        self.others.add(&traffic.outcomes);
+        traffic.canaries.get(&version).into_iter().for_each(|outcomes| self.canaries.add(outcomes));
+    }
+
+    /// What to do now.
+    pub(super) fn judge(&mut self, now: Timestamp, group: AnalysedGroup<'_>) -> Option<Verdict> {
+        let AnalysedGroup { settings, rollout, progress, is_paused, has_old_instance } = group;
+        if std::mem::replace(&mut self.step, progress.step) != progress.step {
+            self.canaries = Outcomes::default();
+        }
+        let (requests, needed) = (self.canaries.attempts(), settings.min_requests.unwrap_or_default().unsigned_abs());
+        let interval = settings.interval.unwrap_or_default();
+        let elapsed = if progress.since.is_none() || is_paused { Nanos::ZERO } else { now.since(progress.since) };
+        let is_over = elapsed >= interval && (requests >= needed || !has_old_instance);
+        if let Some(figures) = self.failure(settings, needed, is_over) {
+            return Some(Verdict::Fail(format!("at {}% of the requests, {figures}", progress.share())));
+        }
+        if is_paused || !rollout.has_enough_healthy() {
+            return None;
+        }
+        if progress.since.is_none() {
+            return Some(Verdict::BeginStep(0));
+        }
+        if is_over {
+            let next = progress.step + 1;
+            return Some(if next < progress.shares.len() { Verdict::BeginStep(next) } else { Verdict::Promote });
+        }
+        let deadline = progress_deadline(rollout).max(interval);
+        (elapsed >= deadline)
+            .then(|| Verdict::Fail(format!("the canaries got {requests} of {needed} requests in {deadline}")))
+    }
+
+    /// Before the end of a step, only a result that chance does not explain is a failure.
+    fn failure(&self, settings: &CanaryAnalysis, needed: u64, is_over: bool) -> Option<String> {
+        let (errors, requests) = (self.canaries.errors, self.canaries.attempts());
+        let total = float(requests.max(needed));
+        let usual = float(self.others.errors) / float(self.others.attempts().max(1));
+        let allowed = (usual + settings.error_tolerance().unwrap_or_default()).min(1.0);
+        let (margin, spread) = if is_over { (FINAL_MARGIN, usual) } else { (EARLY_MARGIN, allowed) };
+        if exceeds(errors, total, allowed, margin, spread) {
+            let (rate, usual) = (100.0 * float(errors) / float(requests), 100.0 * usual);
+            let limit = &settings.max_error_rate;
+            return Some(format!(
+                "{errors} of {requests} failed ({rate:.1}%), against {usual:.1}% of the old version and a max_error_rate of {limit}"
+            ));
+        }
+        let limit = settings.max_latency_p95?;
+        let margin = if is_over { 0.0 } else { EARLY_MARGIN };
+        exceeds(self.canaries.slower_than(limit.to_std()), total, SLOW_SHARE, margin, SLOW_SHARE).then(|| {
+            let (own, old) = (self.canaries.p95_ms(), self.others.p95_ms());
+            format!("the p95 of {requests} responses was {own:.0} ms, against {old:.0} ms of the old version and a max_latency_p95 of {limit}")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    const STARTED: Timestamp = Timestamp(1);
+
+    fn outcomes(requests: u64, errors: u64, slow: u64) -> Outcomes {
+        let mut outcomes = Outcomes::default();
+        (0..requests).for_each(|n| outcomes.record(Duration::from_millis(if n < slow { 900 } else { 9 }), n < errors));
+        outcomes
+    }
+
+    /// The verdict `seconds` after the start of a step of two.
+    fn verdict(step: usize, seconds: i64, canaries: Outcomes, others: Outcomes, is_paused: bool) -> Option<Verdict> {
+        let settings = CanaryAnalysis {
+            interval: Some(Nanos::from_secs(60)),
+            min_requests: Some(100),
+            max_error_rate: "1%".into(),
+            max_latency_p95: Some(Nanos::from_millis(250)),
+            ..CanaryAnalysis::default()
+        };
+        let progress_deadline = Nanos::from_secs(600);
+        let rollout = GroupRollout { desired_canaries: 1, healthy: 1, progress_deadline, ..GroupRollout::default() };
+        let progress = AnalysisProgress { shares: vec![10, 50], step, since: STARTED, failure: String::new() };
+        let mut judge = CanaryJudge { step, ..CanaryJudge::default() };
+        let has_old_instance = others.attempts() > 0;
+        let of_earlier_deployment = (6, outcomes(50, 50, 0));
+        judge.record(
+            &ServiceTraffic {
+                outcomes: others,
+                canaries: [of_earlier_deployment, (7, canaries)].into(),
+                ..Default::default()
+            },
+            7,
+        );
+        let group =
+            AnalysedGroup { settings: &settings, rollout: &rollout, progress: &progress, is_paused, has_old_instance };
+        judge.judge(STARTED.plus(Nanos::from_secs(seconds)), group)
+    }
+
+    fn figures(verdict: Option<Verdict>) -> String {
+        let Some(Verdict::Fail(figures)) = verdict else { panic!("{verdict:?}") };
+        figures
+    }
+
+    #[test]
+    fn a_step_needs_its_time_and_its_requests() {
+        let after =
+            |step, seconds, requests| verdict(step, seconds, outcomes(requests, 0, 0), outcomes(900, 0, 0), false);
+        assert_eq!([after(0, 59, 100), after(0, 599, 99)], [None, None]);
+        assert_eq!([after(0, 60, 100), after(1, 60, 100)], [Some(Verdict::BeginStep(1)), Some(Verdict::Promote)]);
+        assert_eq!(figures(after(0, 600, 99)), "the canaries got 99 of 100 requests in 10m0s");
+    }
+
+    #[test]
+    fn canaries_that_clearly_fail_do_so_at_once_even_in_a_pause() {
+        let failed = figures(verdict(0, 1, outcomes(5, 5, 0), outcomes(45, 0, 0), true));
+        assert!(failed.starts_with("at 10% of the requests, 5 of 5 failed (100.0%), against 0.0%"), "{failed}");
+        assert!(
+            figures(verdict(0, 1, outcomes(20, 0, 20), outcomes(45, 0, 0), false)).contains("max_latency_p95 of 250ms")
+        );
+        assert_eq!(verdict(0, 9000, outcomes(100, 0, 0), outcomes(900, 0, 0), true), None);
+    }
+
+    #[test]
+    fn a_small_excess_fails_only_at_the_end_of_a_step() {
+        for canaries in [outcomes(100, 2, 0), outcomes(100, 0, 6)] {
+            assert_eq!(verdict(0, 59, canaries.clone(), outcomes(900, 0, 0), false), None);
+            assert!(matches!(verdict(0, 60, canaries, outcomes(900, 0, 0), false), Some(Verdict::Fail(_))));
+        }
+    }
+
+    #[test]
+    fn the_fix_of_a_version_that_is_down_needs_no_requests() {
+        let after = |seconds| verdict(1, seconds, Outcomes::default(), Outcomes::default(), false);
+        assert_eq!([after(59), after(60)], [None, Some(Verdict::Promote)]);
+    }
+
+    #[test]
+    fn errors_that_the_old_version_has_too_do_not_count() {
+        assert_eq!(verdict(1, 60, outcomes(100, 24, 0), outcomes(100, 20, 0), false), Some(Verdict::Promote));
+    }
+}

@@ -1,0 +1,91 @@
+//! Changes of counts by the built-in autoscaler.
+
+use std::collections::BTreeMap;
+
+use orch_model::evaluation::Trigger;
+use orch_model::scaling::ScalingEvent;
+use orch_model::{Deployment, EvalId, Job, JobVersionKey};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::scale_job::record_event;
+use super::{MAX_GROUP_COUNT, Reply, requested_eval};
+use crate::tables::deployments::restart_deadline;
+use crate::tx::Tx;
+
+/// Change the count of a group in the current version of its job.
+///
+/// A new version would cancel a running deployment, restart a failed one, and push the user's versions out of the history.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Autoscale {
+    /// The version that the decision was made for. The command is rejected unless it is still the current one.
+    pub job: JobVersionKey,
+    pub group: String,
+    /// The same for the count.
+    pub from: u32,
+    pub to: u32,
+    /// Reason and data for the scaling event.
+    pub message: String,
+    pub meta: BTreeMap<String, Value>,
+    pub eval_id: EvalId,
+}
+
+impl Autoscale {
+    pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
+        if let Some(eval) = tx.state.eval(&self.eval_id) {
+            return Reply::Job { eval_id: Some(eval.id), job_modify_index: eval.job_modify_index };
+        }
+        if tx.state.meta.scheduler.reject_job_registration {
+            return Reply::registration_disabled();
+        }
+        let key = &self.job.job;
+        let Some(job) = tx.state.job(key).filter(|job| self.applies_to(job)).cloned() else {
+            return Reply::conflict("the job has changed since the autoscaler read it");
+        };
+        if self.to > MAX_GROUP_COUNT {
+            return Reply::invalid(format!("group count {} is more than {MAX_GROUP_COUNT}", self.to));
+        }
+        if let Some(deployment) = tx.state.active_deployment(key).cloned() {
+            if self.to < self.from {
+                return Reply::conflict("job scaling blocked due to active deployment");
+            }
+            self.extend(tx, &deployment);
+        }
+        tx.change_version(&self.job, u64::from(self.to), |job| {
+            let scaled = job.task_groups.iter_mut().filter(|group| group.name == self.group);
+            scaled.for_each(|group| group.count = self.to.into());
+        });
+        tx.invalidate_plans(key);
+        let event = ScalingEvent {
+            time: tx.now,
+            previous_count: self.from.into(),
+            count: Some(self.to.into()),
+            message: self.message.clone(),
+            error: false,
+            meta: self.meta.clone(),
+            eval_id: Some(self.eval_id),
+            create_index: tx.index,
+        };
+        record_event(tx, key, &self.group, event);
+        tx.put_eval(requested_eval(self.eval_id, &job, None, Trigger::JobScaling));
+        Reply::Job { eval_id: Some(self.eval_id), job_modify_index: job.job_modify_index }
+    }
+
+    fn applies_to(&self, job: &Job) -> bool {
+        let group = job.group(&self.group).filter(|group| group.is_autoscaled());
+        !job.stop && job.version_key() == self.job && group.is_some_and(|group| group.count == i64::from(self.from))
+    }
+
+    /// Adds the new instances to the rollout of the group.
+    fn extend(&self, tx: &mut Tx<'_>, deployment: &Deployment) {
+        let now = tx.now;
+        tx.update_deployment(deployment.id, |deployment| {
+            let Some(rollout) = deployment.groups.get_mut(&self.group) else { return };
+            // The deadline of a complete group may have passed.
+            if rollout.is_complete() {
+                restart_deadline(rollout, now);
+            }
+            rollout.desired_total = rollout.desired_total.saturating_add(self.to - self.from);
+        });
+    }
+}
