@@ -78,6 +78,12 @@ function NotPlaced({ job, group: { Name, Excluded, NearMisses } }) {
 /** @type {(group: Rollout) => boolean} */
 const hasCanaries = (group) => group.DesiredCanaries > 0 && !group.Promoted;
 
+/** @type {(group: Rollout) => string} */
+function canaries({ PlacedCanaries, DesiredCanaries, Analysis }) {
+  const step = Analysis && `step ${Analysis.Step + 1} of ${Analysis.Steps.length} with ${Analysis.Steps[Analysis.Step]} % of the requests`;
+  return `${PlacedCanaries?.length ?? 0} of ${DesiredCanaries}${step ? `, ${Analysis.Failure ? "failed in " : ""}${step}` : ""}`;
+}
+
 /** @type {Column<[string, Rollout]>[]} */
 const ROLLOUT = [
   { title: "Group", cell: ([name]) => name },
@@ -89,7 +95,7 @@ const ROLLOUT = [
   { title: "Unhealthy", cell: ([, it]) => html`<span class=${it.UnhealthyAllocs ? "toned bad" : "muted"}>${it.UnhealthyAllocs}</span>` },
   {
     title: "Canaries",
-    cell: ([, it]) => (hasCanaries(it) ? `${it.PlacedCanaries?.length ?? 0} of ${it.DesiredCanaries}` : it.DesiredCanaries ? "promoted" : "none"),
+    cell: ([, it]) => (hasCanaries(it) ? canaries(it) : it.DesiredCanaries ? "promoted" : "none"),
   },
   {
     title: "Deadline",

@@ -101,6 +101,7 @@ export interface Rollout {
   PlacedAllocs: number;
   HealthyAllocs: number;
   UnhealthyAllocs: number;
+  Analysis?: { Steps: number[]; Step: number; Failure: string };
 }
 
 export interface Deployment extends Key {
