@@ -16,6 +16,10 @@ use orch_supervisor::{CgroupSpec, Handle, LogSpec, SpawnSpec, TaskKey};
 use tokio::sync::watch;
 use tracing::warn;
 
+/// Raise it when the messages between agent and proxy or relay change. Builds of one version then replace each other's
+/// processes, which could not read them.
+const MESSAGES_REVISION: u32 = 1;
+
 const LOG_FILES: u32 = 2;
 const LOG_BYTES: u64 = 10 << 20;
 
@@ -127,7 +131,7 @@ impl SupervisedProxy {
     /// Names one configuration of one version of the program.
     fn key_of(&self, config: &str) -> TaskKey {
         let mut hash = DefaultHasher::new();
-        (crate::VERSION, config).hash(&mut hash);
+        (crate::VERSION, MESSAGES_REVISION, config).hash(&mut hash);
         TaskKey::new(&format!("{}{:016x}", self.prefix, hash.finish()))
     }
 
