@@ -14,6 +14,8 @@ pub(crate) fn admit(state: &State, job: &mut Job, sources: Option<&[String]>) ->
     }
     let mut warnings = Vec::new();
     for group in &mut job.task_groups {
+        // The field means nothing for tasks, and older servers could not read it in the log.
+        group.tasks.iter_mut().flat_map(|task| &mut task.scaling_policies).for_each(|policy| policy.keep_count = false);
         let Some(scaling) = group.scaling.as_mut() else { continue };
         let mut warn = |text: String| warnings.push(format!("group {:?}: {text}", group.name));
         let old = stored.filter(|stored| !stored.stop).and_then(|stored| stored.group(&group.name));
