@@ -4,6 +4,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// A count as a float, for rates and shares.
+#[expect(clippy::cast_precision_loss, reason = "counts and durations are far below 2^53")]
+pub const fn float(number: u64) -> f64 {
+    number as f64
+}
+
 macro_rules! unit {
     ($(#[$doc:meta])* $name:ident($inner:ty), $suffix:literal) => {
         $(#[$doc])*

@@ -17,9 +17,3 @@ mod traffic;
 pub use self::autoscaler::{Action, Autoscaler, Event, ExternalQuery};
 pub use self::checks::Answers;
 pub use self::group::GroupKey;
-
-/// Counts and durations are far below 2^53.
-#[expect(clippy::cast_precision_loss, reason = "see above")]
-const fn float(number: u64) -> f64 {
-    number as f64
-}

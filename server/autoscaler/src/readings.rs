@@ -6,10 +6,10 @@ use orch_model::allocation::ClientStatus;
 use orch_model::load::{AllocUsage, ProxyKind};
 use orch_model::node::NodeStatus;
 use orch_model::scaling::{HISTORY, Operation, Query, UsageMetric};
+use orch_model::units::float;
 use orch_model::{AllocId, Allocation, Nanos, Timestamp};
 use orch_state::State;
 
-use crate::float;
 use crate::group::GroupStatus;
 use crate::traffic::{GroupTraffic, ProxyId, TrafficTotals};
 

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use orch_model::load::{Outcomes, ProxyKind, ServiceTraffic};
 use orch_model::scaling::{HISTORY, TrafficMetric};
+use orch_model::units::float;
 use orch_model::{Nanos, NodeId, Timestamp};
-
-use crate::float;
 
 /// Age up to which the report of a proxy describes the present.
 const CURRENT: Nanos = Nanos::from_millis(2_500);

@@ -11,6 +11,7 @@ use futures::{StreamExt as _, stream};
 use http::header;
 use orch_api::usage::{MeasuredAlloc, NodeUsageReport, RouteRequests, TRAFFIC_SECONDS, TrafficRow};
 use orch_model::node::NodeStatus;
+use orch_model::units::float;
 use orch_model::{AllocId, JobKey, Namespace, NodeId};
 use orch_state::State;
 use tokio::sync::{Semaphore, watch};
@@ -213,9 +214,4 @@ impl RequestCounts {
         });
         found.map_or(0.0, |(micros, _)| float(*micros) / 1000.0)
     }
-}
-
-#[expect(clippy::cast_precision_loss, reason = "counts and durations are far below 2^53")]
-const fn float(number: u64) -> f64 {
-    number as f64
 }

@@ -219,6 +219,49 @@ fn a_group_sleeps_after_its_idle_time_and_wakes_for_the_held_requests() {
     assert_eq!([bench.hold(599, Some(0.0)), bench.hold(1, Some(0.0)), bench.pass(Some(25.0))], [1, 0, 3]);
 }
 
+#[test]
+fn a_check_has_its_own_schedule_and_its_own_rule_for_errors() {
+    let (mut failing, mut at_night) =
+        (external("pass-through", json!({})), external("fixed-value", json!({"value": 15})));
+    (failing["on_error"], at_night["schedule"]) = (json!("fail"), json!({"start": "0 2 * * *", "duration": "1m"}));
+    let mut bench = Bench::new(1, 20, 4, json!({"cooldown": "1s", "check": {"a": failing, "b": at_night}}));
+    // The clock begins at 8:00.
+    assert_eq!(bench.answer(60, &[Ok(vec![6.0])]), 6);
+    assert_eq!([bench.answer(18 * 3600 - 60, &[Err("away".into())]), bench.answer(10, &[Ok(vec![6.0])])], [6, 15]);
+}
+
+#[test]
+fn the_limit_on_a_job_caps_an_increase() {
+    let mut bench =
+        Bench::new(1, 20, 4, json!({"cooldown": "1s", "check": {"a": external("pass-through", json!({}))}}));
+    bench.group.limit = 7;
+    assert_eq!(bench.answer(1, &[Ok(vec![15.0])]), 7);
+}
+
+#[test]
+fn a_threshold_counts_the_readings_of_its_window() {
+    for (window, offset, first_increase) in [("1m", "0s", Some(20)), ("1m", "30s", Some(50)), ("15s", "0s", None)] {
+        let strategy = json!({"threshold": {"lower_bound": 50, "delta": 1, "within_bounds_trigger": 4}});
+        let check = json!({"source": "orch", "query": "sum_concurrency", "query_window": window, "query_window_offset": offset, "strategy": strategy});
+        let mut bench = Bench::new(1, 20, 4, json!({"check": {"a": check}}));
+        assert_eq!((1..100).find(|_| bench.pass(Some(60.0)) > 4), first_increase, "{window} {offset}");
+    }
+}
+
+#[test]
+fn each_query_of_traffic_has_its_reading() {
+    let queries = ["sum_requests", "avg_requests", "sum_concurrency", "sum_held", "sum_errors", "latency-p95"];
+    let check = |query: &str| json!({query: {"source": "orch", "query": query, "strategy": {"pass-through": {}}}});
+    let mut bench = Bench::new(1, 20, 4, json!({"check": queries.map(check)}));
+    let (period, busy) = (Nanos::from_secs(5), Nanos::from_secs(15));
+    let mut traffic = ServiceTraffic { period, requests: 100, busy, held: 7, ..Default::default() };
+    (0..100).for_each(|n| traffic.outcomes.record(std::time::Duration::from_micros(16_384), n < 10));
+    bench.controller.traffic.record(at(5), (NodeId::from_uuid(uuid::Uuid::nil()), ProxyKind::Ingress), &traffic);
+    bench.controller.sample(&bench.state, at(5), &bench.group, &bench.reports);
+    let history = bench.controller.status("web", &bench.group).history;
+    assert_eq!(history[0].readings, [20.0, 5.0, 3.0, 7.0, 2.0, 16.384].map(Some));
+}
+
 /// Seconds with too few instances, percent of the demand that is not served, and changes, in the mean of 20 hours.
 ///
 /// Demand is in busy instances, with 5 % of noise. New instances need 40 s, and the target is 70 %.
@@ -229,7 +272,7 @@ fn simulate(demand: fn(f64) -> f64) -> (f64, f64, f64) {
         let (mut bench, mut counts) = (Bench::new(1, 100, first, concurrency(0.7)), VecDeque::from(vec![first; 40]));
         for second in 0..3600 {
             // The sum of twelve uniform numbers is nearly normal.
-            let noise: f64 = (0..12).map(|_| crate::float(seed.below(1001)) / 1000.0 - 0.5).sum();
+            let noise: f64 = (0..12).map(|_| orch_model::units::float(seed.below(1001)) / 1000.0 - 0.5).sum();
             let (load, before) = (demand(second.into()) * (1.0 + 0.05 * noise), bench.group.count);
             bench.group.ready = counts.iter().copied().min().unwrap();
             let lack = (load - f64::from(bench.group.ready)).max(0.0);

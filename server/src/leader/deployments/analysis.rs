@@ -3,6 +3,7 @@
 use orch_model::deployment::{AnalysisProgress, GroupRollout};
 use orch_model::job::CanaryAnalysis;
 use orch_model::load::{Outcomes, ServiceTraffic};
+use orch_model::units::float;
 use orch_model::{Nanos, Timestamp};
 
 use super::progress_deadline;
@@ -43,11 +44,6 @@ pub(super) struct CanaryJudge {
     canaries: Outcomes,
     /// Of all steps.
     others: Outcomes,
-}
-
-#[expect(clippy::cast_precision_loss, reason = "counts of requests are far below 2^53")]
-const fn float(count: u64) -> f64 {
-    count as f64
 }
 
 /// Whether `count` of `total` is above `share`, by `margin` standard deviations of a share of `spread`.
