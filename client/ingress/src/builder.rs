@@ -179,6 +179,7 @@ mod tests {
     use ::http::HeaderMap;
     use orch_ingress_tags::Subject;
     use orch_model::allocation::ServiceStatus;
+    use orch_model::load::{MeteredService, OnDemand};
 
     use super::*;
     use crate::EntryPoint;
@@ -454,5 +455,46 @@ mod tests {
         let (table, warnings) = build(&mut TableBuilder::new(Arc::new(config)), &[owner, other]);
         assert_eq!((table.has_streams(0), table.has_streams(1)), (false, true));
         assert!(warnings.iter().any(|warning| warning.contains("a TCP route is not served")), "{warnings:?}");
+    }
+
+    fn set_metered(builder: &mut TableBuilder, services: Vec<MeteredService>) {
+        let mut meters = crate::meter::Meters::default();
+        meters.configure(services);
+        builder.set_metered(meters.services());
+    }
+
+    fn metered() -> MeteredService {
+        MeteredService { namespace: "default".into(), name: "shop".into(), ..MeteredService::default() }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sleeping_service_has_its_route_until_its_job_stops() {
+        let mut builder = builder(&["web"]);
+        let tags =
+            tagged("", &["routers.a.rule=Host(`x`)", "services.s.loadbalancer.server.port=${NOMAD_PORT_http}"]).tags;
+        set_metered(
+            &mut builder,
+            vec![MeteredService { on_demand: Some(OnDemand { tags, ..OnDemand::default() }), ..metered() }],
+        );
+        assert_eq!(build(&mut builder, &[]).1, BTreeSet::new());
+        tokio::time::advance(2 * PATIENCE).await;
+        builder.remove(&["shop".to_owned()].into());
+        assert_eq!(found(&builder.build().0, "x", "/"), Some(Vec::new()));
+        set_metered(&mut builder, Vec::new());
+        assert_eq!(found(&build(&mut builder, &[]).0, "x", "/"), None);
+    }
+
+    #[tokio::test]
+    async fn canaries_get_the_share_of_the_present_step() {
+        let mut builder = builder(&["web"]);
+        let old = tagged("old", &["routers.a.rule=Host(`x`)"]);
+        build(&mut builder, &[ServiceRegistration { id: "canary".into(), canary: true, ..old.clone() }, old]);
+        for (share, expected) in [(0, "old"), (100, "canary")] {
+            set_metered(&mut builder, vec![MeteredService { canary_share: Some(share), ..metered() }]);
+            builder.update(BTreeMap::new(), false);
+            let table = builder.build().0;
+            let backends = &encrypted(&table, "x").service.backends;
+            assert!((0..50).all(|_| crate::backend::choose(backends, &[]).unwrap().id == expected));
+        }
     }
 }

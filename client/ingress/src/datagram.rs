@@ -139,6 +139,7 @@ impl Session {
 #[cfg(test)]
 mod tests {
     use orch_model::allocation::ServiceStatus;
+    use orch_model::load::{MeteredService, OnDemand};
     use orch_model::service::ServiceRegistration;
 
     use super::*;
@@ -203,5 +204,23 @@ mod tests {
             }
         };
         timeout(Duration::from_secs(10), answers).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_datagram_wakes_a_sleeping_service() {
+        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
+        let entry_point = EntryPoint { name: "dns".into(), address, is_udp: true, is_tls: false, certificate: None };
+        let mut builder = TableBuilder::new(Arc::new(Config { entry_points: vec![entry_point], ..Config::default() }));
+        let tags = vec!["traefik.enable=true".to_owned(), "traefik.udp.routers.d.entrypoints=dns".to_owned()];
+        let (mut meters, on_demand) = (crate::meter::Meters::default(), Some(OnDemand { tags, ..OnDemand::default() }));
+        meters.configure(vec![MeteredService { name: "dns".into(), on_demand, ..MeteredService::default() }]);
+        builder.set_metered(meters.services());
+        builder.update([].into(), false);
+        let (_tables, table) = watch::channel(Arc::new(builder.build().0));
+        tokio::spawn(serve(ServerSocket::new(socket).unwrap(), 0, table, Arc::new(Traffic::new(None))));
+        UdpSocket::bind("127.0.0.1:0").await.unwrap().send_to(b"?", address).await.unwrap();
+        let is_held = async { while meters.next_report().await.iter().all(|traffic| traffic.held == 0) {} };
+        timeout(Duration::from_secs(10), is_held).await.unwrap();
     }
 }

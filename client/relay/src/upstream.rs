@@ -128,6 +128,11 @@ fn candidates(destination: &Destination, instances: &[ServiceRegistration]) -> V
 
 #[cfg(test)]
 mod tests {
+    use orch_catalog::ChangedServices;
+    use orch_ingress::meter::Meters;
+    use orch_model::allocation::ServiceStatus;
+    use orch_model::load::{MeteredService, OnDemand};
+
     use super::*;
 
     #[test]
@@ -139,5 +144,42 @@ mod tests {
                 Destination { service: "db".into(), namespace: "prod".into(), is_exact, datacenter: datacenter.into() };
             assert_eq!(candidates(&destination, &instances).len(), expected, "{destination:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_connection_to_a_sleeping_service_is_held_until_it_has_an_instance_or_its_start_fails() {
+        let configure = |meters: &mut Meters, failure| {
+            let on_demand = Some(OnDemand { failure, ..OnDemand::default() });
+            meters.configure(vec![MeteredService {
+                namespace: "default".into(),
+                name: "db".into(),
+                on_demand,
+                canary_share: None,
+            }]);
+            meters.services().clone()
+        };
+        let (catalog, mut meters) = (Arc::<Catalog>::default(), Meters::default());
+        let metered = watch::Sender::new(configure(&mut meters, Some("it has failed".into())));
+        let destination = Destination { service: "db".into(), namespace: "default".into(), ..Destination::default() };
+        let addresses = AddressPolicy { serves_loopback: true, denied_ports: Vec::new() };
+        let upstream = Upstream::new(destination, Arc::clone(&catalog), addresses, metered.subscribe());
+        assert!(timeout(PATIENCE, upstream.connect(&mut None)).await.unwrap().is_none());
+
+        metered.send_replace(configure(&mut meters, None));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let instance = ServiceRegistration {
+            namespace: "default".into(),
+            address: "127.0.0.1".into(),
+            port: listener.local_addr().unwrap().port(),
+            status: ServiceStatus::Passing,
+            ..ServiceRegistration::default()
+        };
+        let start = async {
+            while meters.next_report().await.iter().all(|traffic| traffic.held == 0) {}
+            catalog.apply(ChangedServices::of("db", 1, vec![instance]));
+        };
+        let mut request = None;
+        let both = async { tokio::join!(upstream.connect(&mut request), start) };
+        assert!(timeout(PATIENCE, both).await.unwrap().0.is_some());
     }
 }

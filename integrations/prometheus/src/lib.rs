@@ -175,4 +175,25 @@ mod tests {
         assert!(!format!("{:?}", open("header_X-Key").unwrap()).contains("s3cret"));
         assert_eq!(open("adress").unwrap_err().0, "`adress` is unknown");
     }
+
+    #[tokio::test]
+    async fn an_instant_query_has_the_path_login_and_headers_of_the_settings() {
+        use std::io::{BufRead as _, BufReader};
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = format!("http://{}/prom/", listener.local_addr().unwrap());
+        let received = std::thread::spawn(move || {
+            let lines = BufReader::new(listener.accept().unwrap().0).lines().map(Result::unwrap);
+            lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>()
+        });
+        let config =
+            [("address", &*address), ("basic_auth_user", "a"), ("basic_auth_password", "b"), ("header_X-Org", "7")];
+        let prometheus = Prometheus::open(config.map(|(key, value)| (key.into(), value.into())).into()).unwrap();
+        let result = prometheus.query("a&b", None, Timestamp(1_500_000_000)).await;
+        assert!(matches!(result, Err(QueryError::Unreachable(_))), "{result:?}");
+        let received = received.join().unwrap();
+        for line in ["GET /prom/api/v1/query?time=1.500&query=a%26b HTTP/1.1", "authorization: Basic YTpi", "x-org: 7"]
+        {
+            assert!(received.iter().any(|it| it == line), "{line} {received:?}");
+        }
+    }
 }

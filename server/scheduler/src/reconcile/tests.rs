@@ -284,3 +284,34 @@ fn a_deployment_of_an_older_version_is_cancelled() {
     let found = reconcile_with(&stopped, &[], Some(&stale), &[]);
     assert_eq!(found.deployment_updates[0].reason.to_string(), "Cancelled because job is stopped");
 }
+
+/// A job with a canary; `is_autoscaled` enables its policy.
+fn with_policy(count: i64, is_autoscaled: bool) -> Job {
+    let mut job = orch_model::testing::job("web", count);
+    let (policy, group) = ([("check".to_owned(), Default::default())].into(), &mut job.task_groups[0]);
+    group.scaling = Some(orch_model::job::ScalingPolicy { policy, enabled: is_autoscaled, ..Default::default() });
+    group.update =
+        Some(orch_model::job::UpdateStrategy { max_parallel: Some(1), canary: Some(1), ..Default::default() });
+    job
+}
+
+#[test]
+fn an_autoscaled_group_grows_in_its_old_version_while_canaries_wait() {
+    for (is_autoscaled, expected) in [(true, 2), (false, 0)] {
+        let allocs = running(&Arc::new(with_policy(1, is_autoscaled)), 1, |_| {});
+        let mut new = with_policy(3, is_autoscaled);
+        new.version += 1;
+        new.task_groups[0].tasks[0].env.insert("VERSION".into(), "2".into());
+        let allocs: Vec<_> = allocs.iter().collect();
+        let found = reconcile_with(&new, &allocs, None, &[]);
+        assert_eq!(found.groups[0].placements.iter().filter(|it| it.version.older().is_some()).count(), expected);
+    }
+}
+
+#[test]
+fn a_stable_version_wakes_without_a_deployment() {
+    for stable in [true, false] {
+        let job = Job { stable, ..with_policy(1, true) };
+        assert_eq!(reconcile_with(&job, &[], None, &[]).rollouts.is_empty(), stable);
+    }
+}

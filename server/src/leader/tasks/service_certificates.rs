@@ -366,4 +366,24 @@ mod tests {
         assert_eq!(paths.len(), sets.len());
         paths.iter().for_each(|path| orch_model::variable::check_path(&format!("{CERTIFICATES}{path}")).unwrap());
     }
+
+    #[test]
+    fn a_sleeping_service_gets_its_certificate() {
+        let tags =
+            ["enable=true", "http.routers.a.rule=Host(`${NOMAD_JOB_ID}.example.com`)", "http.routers.a.tls=true"];
+        let tags = tags.map(|tag| format!("traefik.{tag}")).into();
+        let policy = [("check".to_owned(), serde_json::Value::Null)].into();
+        let mut job = orch_model::testing::job("shop", 0);
+        job.task_groups[0].services =
+            vec![orch_model::job::Service { name: "shop".into(), tags, ..Default::default() }];
+        job.task_groups[0].scaling = Some(orch_model::job::ScalingPolicy { policy, ..Default::default() });
+        let register = orch_state::commands::RegisterJob::new(job, orch_model::EvalId::default());
+        let command = orch_state::Command::RegisterJob(Box::new(register));
+        let mut state = State::default();
+        orch_state::apply(&mut state, 1, &orch_state::Entry { rules: orch_state::RULES, stamp: wall_clock(), command });
+        let (directory, challenge) = (String::new(), ChallengeKind::Http);
+        let settings =
+            Settings { directory, email: None, ca_file: None, binding: None, challenge, domains: Vec::new() };
+        assert_eq!(asked_for(&state, &BTreeSet::new(), &settings), [vec!["shop.example.com".to_owned()]].into());
+    }
 }
