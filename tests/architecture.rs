@@ -42,7 +42,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-scheduler", &["orch-go-syntax", "orch-model", "orch-state"]),
     // Decides on counts from the state and from reports, as the scheduler decides on nodes.
     ("orch-autoscaler", &["orch-model", "orch-state"]),
-    // A client of somebody else's service, which knows nothing of policies.
+    // An HTTP client of Prometheus. It does not depend on scaling policies.
     ("orch-prometheus", &["orch-http-client", "orch-model"]),
     // Policies are text that users write; what they permit does not depend on the state.
     ("orch-acl", &["orch-hcl"]),

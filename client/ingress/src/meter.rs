@@ -135,7 +135,7 @@ impl Default for Meters {
 }
 
 impl Meters {
-    /// Replaces the services. Those that stay keep their meters.
+    /// Replaces the services. A service that is still listed keeps its counts.
     pub fn configure(&mut self, services: Vec<MeteredService>) {
         let former = std::mem::take(&mut self.services);
         for service in services {

@@ -55,7 +55,7 @@ pub(in crate::leader) async fn analyse(context: LeaderContext, term: u64) {
     }
 }
 
-/// The groups whose canaries are being analysed. Those that are `known` go on.
+/// The groups whose canaries are being analysed. Analyses in `known` keep their counts.
 fn current(state: &State, mut known: Analyses) -> Analyses {
     let mut found = Analyses::new();
     for row in state.metered_jobs() {
