@@ -189,3 +189,16 @@ fn the_autoscaler_can_be_switched_off() {
     cluster.run_job_on(&agent, EXAMPLE);
     assert_eq!(agent.api().get("/v1/orch/job/hello/autoscaling").unwrap(), Value::Array(Vec::new()));
 }
+
+#[test]
+fn a_count_that_overrides_a_policy_is_warned_of_unless_counts_are_preserved() {
+    let cluster = Cluster::builder().servers(1).start();
+    cluster.run_job(EXAMPLE);
+    let mut job = cluster.api().get("/v1/job/hello").unwrap();
+    (job["TaskGroups"][0]["Count"], job["TaskGroups"][0]["Scaling"]["KeepCount"]) = (3.into(), false.into());
+    for preserves in [true, false] {
+        let answer =
+            cluster.api().put("/v1/jobs", &serde_json::json!({ "Job": job, "PreserveCounts": preserves })).unwrap();
+        assert_eq!(answer["Warnings"].to_string().contains("`count` changes 0 to 3"), !preserves, "{answer}");
+    }
+}

@@ -144,6 +144,12 @@ async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error>
     let mut job = given(&call, request.job, id.as_deref())?;
     permit_volumes(&call.acl(), &job)?;
     let eval_priority = eval_priority(request.eval_priority)?;
+    if request.preserve_counts
+        && let Some(stored) = call.agent.control()?.view(Consistency::Stale).await?.job(&job.key())
+    {
+        // Or admission would warn of a count that is not used.
+        job.keep_autoscaled_counts(stored, |_| true);
+    }
     let report = admit_for_registration(&call, &mut job).await?;
     let mut command = commands::RegisterJob {
         job,
