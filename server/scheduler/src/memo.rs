@@ -26,6 +26,8 @@ pub struct Memo {
 
 #[derive(Debug)]
 struct CachedGroup {
+    /// Scores and spread targets depend on the count, which scaling can change within a version.
+    count: i64,
     rules: Arc<GroupRules>,
     classes: BTreeMap<ComputedClass, ClassVerdict>,
     judged: Option<(StateIndex, Arc<[ClassVerdict]>, Arc<RankingInputs>)>,
@@ -63,15 +65,16 @@ impl Memo {
         let table = self.table(state);
         let index = state.table_index(Table::Nodes);
         let key = (job.version_key(), position);
-        if !self.groups.contains_key(&key) {
+        let Some(group) = job.task_groups.get(usize::from(position)) else {
+            return Err(AskError::Overflow { group: format!("number {position}") });
+        };
+        if self.groups.get(&key).is_none_or(|cached| cached.count != group.count) {
             if self.groups.len() >= MAX_GROUPS {
                 self.groups.clear();
             }
-            let Some(group) = job.task_groups.get(usize::from(position)) else {
-                return Err(AskError::Overflow { group: format!("number {position}") });
-            };
             let rules = Arc::new(GroupRules::compile(job, group)?);
-            self.groups.insert(key.clone(), CachedGroup { rules, classes: BTreeMap::new(), judged: None });
+            self.groups
+                .insert(key.clone(), CachedGroup { count: group.count, rules, classes: BTreeMap::new(), judged: None });
         }
         let cached = self.groups.get_mut(&key).expect("inserted above if it was not there");
         let (verdicts, inputs) = match &cached.judged {
