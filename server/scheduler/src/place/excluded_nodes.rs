@@ -11,8 +11,24 @@ use super::group_context::GroupContext;
 use super::{GroupVersions, Placer};
 use crate::feasible::{ClassVerdict, MISSING_VOLUMES};
 use crate::memo::Feasibility;
+use crate::obstacle::Obstacle;
 use crate::rank::{Candidate, NO_DELTA};
 use crate::reconcile::PlacementRequest;
+
+#[derive(PartialEq)]
+enum Exclusion<'f> {
+    Rule(&'f str),
+    NoRoom(Obstacle),
+}
+
+impl Exclusion<'_> {
+    fn text(&self, feasibility: &Feasibility) -> String {
+        match self {
+            Self::Rule(reason) => (*reason).to_owned(),
+            Self::NoRoom(obstacle) => obstacle.text(feasibility),
+        }
+    }
+}
 
 impl<'a> Placer<'a> {
     /// Ready nodes that cannot take another allocation of a group, by the reason that an explanation gives.
@@ -30,41 +46,45 @@ impl<'a> Placer<'a> {
         let feasibility = &current.feasibility;
         let context = GroupContext::new(group, feasibility, &volumes, &self.planned, &self.table.class_of);
         let planned = self.planned.by_row().clone();
+        // Most nodes are excluded for a reason that has its examples already, and need no text.
+        let mut complete = Vec::new();
         let rows = self.state.usage().chunks().iter().flat_map(|chunk| chunk.iter());
         for ((row, row_id), class) in rows.zip(0_u32..).zip(&self.table.class_of) {
             let Some(node) = row.node.as_deref().filter(|_| row.ready) else { continue };
             let mut candidate = Candidate::new(row, row_id, *class, 0);
             candidate.delta = planned.get(&row_id).copied().unwrap_or(NO_DELTA);
-            let Some(reason) = self.exclusion(&context, feasibility, &candidate) else { continue };
-            let nodes = examples.entry(reason).or_default();
+            let exclusion = self.exclusion(&context, feasibility, &candidate);
+            let Some(exclusion) = exclusion.filter(|it| !complete.contains(it)) else { continue };
+            let nodes = examples.entry(exclusion.text(feasibility)).or_default();
             if nodes.len() < Unplaced::MAX_EXAMPLES {
                 nodes.push(node.id);
+            } else {
+                complete.push(exclusion);
             }
         }
         examples
     }
 
     /// The first rule that a node breaks, in the order in which a scan checks them.
-    fn exclusion(
+    fn exclusion<'f>(
         &self,
         context: &GroupContext<'_>,
-        feasibility: &Feasibility,
+        feasibility: &'f Feasibility,
         candidate: &Candidate<'a>,
-    ) -> Option<String> {
+    ) -> Option<Exclusion<'f>> {
         match feasibility.verdicts.get(candidate.class as usize)? {
             ClassVerdict::OtherPool => return None,
-            ClassVerdict::OtherDatacenter => return Some(Unplaced::OTHER_DATACENTER.to_owned()),
-            ClassVerdict::Filtered(reason) => return Some(reason.clone()),
+            ClassVerdict::OtherDatacenter => return Some(Exclusion::Rule(Unplaced::OTHER_DATACENTER)),
+            ClassVerdict::Filtered(reason) => return Some(Exclusion::Rule(reason)),
             ClassVerdict::Feasible => {}
         }
         if let Some(reason) = feasibility.rules.unmet_constraint(candidate.row.node.as_deref()?) {
-            return Some(reason.to_owned());
+            return Some(Exclusion::Rule(reason));
         }
         if !context.volumes.iter().all(|ask| has_volume(candidate.row, ask).is_ok()) {
-            return Some(MISSING_VOLUMES.to_owned());
+            return Some(Exclusion::Rule(MISSING_VOLUMES));
         }
         let no_room = || self.evaluate(context, candidate, &NodeAdjustment::default(), &mut FitCache::default()).err();
-        let obstacle = context.limits.obstacle(candidate.row_id, candidate.class).or_else(no_room)?;
-        Some(obstacle.text(feasibility))
+        context.limits.obstacle(candidate.row_id, candidate.class).or_else(no_room).map(Exclusion::NoRoom)
     }
 }
