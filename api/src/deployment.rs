@@ -75,6 +75,9 @@ pub struct DeploymentState {
     /// Present if the canaries are judged by their traffic.
     #[json(omit_empty)]
     pub analysis: Option<AnalysisState>,
+    /// Whether its `depends_on` keeps it from starting.
+    #[json(omit_empty)]
+    pub waits_for_dependencies: bool,
 }
 
 /// Progress of a canary analysis.
@@ -193,8 +196,10 @@ impl DeploymentState {
             unhealthy,
             placed_canaries,
             analysis,
+            gate,
         } = rollout;
         Self {
+            waits_for_dependencies: !gate.is_open(),
             auto_revert: *auto_revert,
             auto_promote: *auto_promote,
             progress_deadline: *progress_deadline,

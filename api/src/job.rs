@@ -241,6 +241,9 @@ pub struct JobPlanResponse {
     pub warnings: String,
     /// Index of the state that the plan is based on.
     pub index: u64,
+    /// By group, the dependencies that it would wait for, such as `group "migrate" to complete`.
+    #[json(omit_empty)]
+    pub waits_for: BTreeMap<String, Vec<String>>,
 }
 
 /// Planned changes.

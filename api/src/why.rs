@@ -118,6 +118,25 @@ pub struct GroupReasons {
     pub near_misses: Vec<NearMiss>,
     /// The latest placement of the group, with the scores of the best nodes; `null` if it is no longer known.
     pub placement: Option<AllocMetric>,
+    /// Only in jobs with `depends_on`: `waiting`, `skipped`, `pending`, `started`, `healthy`, `completed` or `failed`.
+    #[json(omit_empty)]
+    pub stage: String,
+    /// The groups and jobs that it depends on.
+    #[json(omit_empty)]
+    pub depends_on: Vec<DependencyState>,
+}
+
+/// A dependency of a group.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct DependencyState {
+    /// ID of another job; empty for the same job.
+    pub job: String,
+    /// Name of a group; empty for the whole job.
+    pub group: String,
+    /// The state that the target must reach.
+    pub condition: String,
+    /// Whether it holds, or has held for the current version.
+    pub is_met: bool,
 }
 
 /// The allocations of a group that have the same version and status.

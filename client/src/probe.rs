@@ -48,7 +48,10 @@ pub(crate) enum Probe {
     /// A command in the task at this position.
     Script {
         task: usize,
+        /// Empty for the health check of the task's image.
         command: Vec<String>,
+        /// Whether exit code 1 only warns.
+        may_warn: bool,
     },
 }
 
@@ -92,6 +95,14 @@ impl Outcome {
 
     pub(crate) fn critical(output: impl Into<String>) -> Self {
         Self { verdict: Verdict::Critical, status_code: 0, output: output.into() }
+    }
+
+    /// The result of an `exec` check: only exit code 0 passes.
+    pub(crate) fn from_exec(code: i32, output: &[u8]) -> Self {
+        Self {
+            verdict: if code == 0 { Verdict::Passing } else { Verdict::Critical },
+            ..Self::from_script(code, output)
+        }
     }
 
     /// The result of a script: exit code 0 passes, 1 warns.

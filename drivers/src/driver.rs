@@ -66,6 +66,12 @@ pub trait Driver: Send + Sync + std::fmt::Debug {
         Err(Error::Unsupported { driver: self.name(), operation: "commands inside tasks" })
     }
 
+    /// The command that the image of a running task declares as its health check, if any.
+    async fn health_command(&self, task: &TaskId) -> Result<Option<Vec<String>>, Error> {
+        let _unused = task;
+        Ok(None)
+    }
+
     /// Restricts a running task to the CPUs in `cores`, which is never empty. Does nothing to an ended task.
     ///
     /// The agent calls this for tasks without reserved cores whenever cores are reserved or released. Drivers whose

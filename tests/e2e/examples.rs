@@ -29,8 +29,10 @@ fn every_example_file_is_tested() {
         "broken.hcl",
         "clock.hcl",
         "container.hcl",
+        "migration.hcl",
         "mixed.hcl",
         "nightly.hcl",
+        "pipeline.hcl",
         "postgres.hcl",
         "redis.hcl",
         "rolling.hcl",
@@ -52,7 +54,7 @@ fn every_example_file_is_tested() {
 }
 
 // `mixed.hcl` runs in `needs_docker`, `shop.hcl` in `ingress`, `autoscaled.hcl` in `autoscaling`, `broken.hcl` and
-// `clock.hcl` in `ui`, and those with commands in `README.md` in `manual`.
+// `clock.hcl` in `ui`, `migration.hcl` and `pipeline.hcl` in `dependencies`, and those with commands in `README.md` in `manual`.
 #[test]
 fn every_example_job_runs() {
     let cluster = Cluster::empty();

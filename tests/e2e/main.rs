@@ -18,6 +18,7 @@ mod configuration;
 mod consul;
 mod damage;
 mod density;
+mod dependencies;
 mod dev;
 mod devices;
 mod dispatch;

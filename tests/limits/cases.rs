@@ -193,6 +193,11 @@ pub(crate) const TABLE: &[Row] = table! {
             exact("name of a task", 200, "200", |it, n| it.run(&job_with("TaskGroups/0/Tasks/0/Name", letters(n))))
                 .on(Setup::Node),
         ],
+        "`depends_on` blocks of one job, group or task": "100" => [
+            exact("dependencies", 100, "the limit is 100", |it, n| {
+                it.put("/v1/jobs", &json!({ "Job": job_with("DependsOn", vec![json!({ "Job": "other" }); n]) }))
+            }),
+        ],
         "Sum of all counts": "50,000 (`server.job_max_count`)" => [
             exact("count", 50_000, "50000", |it, n| it.register(&job_with("TaskGroups/0/Count", n))),
         ],

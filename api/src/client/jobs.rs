@@ -90,6 +90,11 @@ impl Client {
         self.write(Method::PUT, &path(["job", id, "evaluate"]), &[], Some(&request)).await
     }
 
+    /// Runs the failed and skipped groups of a job again.
+    pub async fn retry_job(&self, id: &str) -> Result<JobRegisterResponse, Error> {
+        self.write(Method::PUT, &path(["orch", "job", id, "retry"]), &[], None::<&()>).await
+    }
+
     /// Dispatches a parameterized job; safe to repeat with an idempotency token.
     pub async fn dispatch_job(
         &self,

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{AllocId, DeploymentId, JobKey, JobVersionKey, StateIndex};
+use crate::progress::Gate;
 use crate::time::{Nanos, Timestamp};
 
 /// The rollout of one job version.
@@ -106,6 +107,11 @@ impl Deployment {
 
     /// The text of `StatusDescription` in the API.
     pub fn description(&self) -> String {
+        if let DeploymentReason::FailedDependency(_) = self.reason
+            && let Some((group, skip)) = self.groups.iter().find_map(|(name, group)| Some((name, group.gate.skip()?)))
+        {
+            return format!("{}: group {group:?} was skipped, because {}", self.reason, skip.reason);
+        }
         let mut analyses = self.groups.iter().filter_map(|(name, group)| Some((name, group.analysis.as_ref()?)));
         match analyses.find(|(_, analysis)| !analysis.failure.is_empty()) {
             Some((group, analysis)) => format!("{}: in group {group:?}, {}", self.reason, analysis.failure),
@@ -203,6 +209,8 @@ pub enum DeploymentReason {
     NewerJob,
     /// The traffic of the canaries has not passed their analysis.
     FailedAnalysis(Rollback),
+    /// A dependency of a group can no longer be met, or was not met in time.
+    FailedDependency(Rollback),
 }
 
 impl DeploymentReason {
@@ -212,6 +220,7 @@ impl DeploymentReason {
             Self::UnhealthyAllocs(rollback)
             | Self::ProgressDeadline(rollback)
             | Self::FailedByUser(rollback)
+            | Self::FailedDependency(rollback)
             | Self::FailedAnalysis(rollback) => match rollback {
                 Rollback::To(version) => Some(version),
                 Rollback::None | Rollback::SameSpec(_) | Rollback::NoStable => None,
@@ -234,6 +243,7 @@ impl DeploymentReason {
             Self::ProgressDeadline(_) => Self::ProgressDeadline(rollback),
             Self::FailedByUser(_) => Self::FailedByUser(rollback),
             Self::FailedAnalysis(_) => Self::FailedAnalysis(rollback),
+            Self::FailedDependency(_) => Self::FailedDependency(rollback),
             Self::Running
             | Self::NeedsPromotion
             | Self::AutoPromotion
@@ -257,6 +267,7 @@ impl fmt::Display for DeploymentReason {
             Self::ProgressDeadline(rollback) => ("Failed due to progress deadline", *rollback),
             Self::FailedByUser(rollback) => ("Deployment marked as failed", *rollback),
             Self::FailedAnalysis(rollback) => ("Failed due to canary analysis", *rollback),
+            Self::FailedDependency(rollback) => ("Failed due to a dependency", *rollback),
             Self::StoppedJob => ("Cancelled because job is stopped", Rollback::None),
             Self::NewerJob => ("Cancelled due to newer version of job", Rollback::None),
         };
@@ -316,6 +327,9 @@ pub struct GroupRollout {
     /// Set if the canaries are judged by their traffic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub analysis: Option<AnalysisProgress>,
+    /// A copy of the group's gate. No deadline runs until it opens.
+    #[serde(skip_serializing_if = "Gate::is_open")]
+    pub gate: Gate,
 }
 
 /// How far the analysis of a group's canaries has come.
@@ -343,6 +357,11 @@ impl GroupRollout {
     /// Whether it has canaries that are not promoted yet.
     pub const fn needs_promotion(&self) -> bool {
         self.desired_canaries > 0 && !self.promoted
+    }
+
+    /// Whether a promotion now includes it. Canaries behind a gate are promoted later.
+    pub const fn is_due_for_promotion(&self) -> bool {
+        self.needs_promotion() && self.gate.is_open()
     }
 
     /// Whether enough allocations are healthy for the current phase: the canaries before the promotion, then all.

@@ -197,6 +197,8 @@ pub enum Trigger {
     PeriodicJob,
     /// An allocation was preempted.
     Preemption,
+    /// A group has stopped waiting for its dependencies, or has completed.
+    Dependency,
 }
 
 impl Trigger {
@@ -219,6 +221,7 @@ impl Trigger {
             Self::NodeDrain => "node-drain",
             Self::PeriodicJob => "periodic-job",
             Self::Preemption => "preemption",
+            Self::Dependency => "dependency",
         }
     }
 }

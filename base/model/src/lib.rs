@@ -41,6 +41,7 @@ mod naming;
 pub mod node_pool;
 pub mod operator;
 pub mod plan;
+pub mod progress;
 pub mod quota;
 pub mod scaling;
 pub mod service;

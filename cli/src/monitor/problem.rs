@@ -36,7 +36,8 @@ impl Problem {
     pub(super) async fn of_job(context: &Context, job: &str, known: Option<&Self>) -> Option<Self> {
         let reasons = context.client.job_reasons(job).await.ok()?;
         let outlook = reasons.failing_deployment;
-        if reasons.cause.is_none() && outlook.is_none() && reasons.groups.iter().all(|group| group.unplaced == 0) {
+        let is_held = reasons.groups.iter().any(|group| group.unplaced > 0 || group.stage == "waiting");
+        if reasons.cause.is_none() && outlook.is_none() && !is_held {
             return None;
         }
         let output =

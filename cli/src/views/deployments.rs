@@ -83,6 +83,7 @@ fn group_table(deployment: &Deployment) -> Table {
     for (name, group) in &deployment.task_groups {
         let if_canaries = |text: String| if group.desired_canaries > 0 { text } else { NOT_APPLICABLE.to_owned() };
         let deadline = match time(group.require_progress_by) {
+            _ if group.waits_for_dependencies && deployment.status.is_active() => "after its dependencies".to_owned(),
             none if none.is_empty() => NOT_APPLICABLE.to_owned(),
             text => text,
         };

@@ -1,7 +1,7 @@
 //! Why jobs and allocations are in their present state.
 
 use orch_api::AllocMetric;
-use orch_api::why::{AllocReasons, ExcludedNodes, GroupReasons, JobReasons, Reason};
+use orch_api::why::{AllocReasons, DependencyState, ExcludedNodes, GroupReasons, JobReasons, Reason};
 
 use super::placement;
 use crate::output::{Style, Table, Verbose, from_now, printable};
@@ -26,6 +26,21 @@ pub(crate) fn next_step(command: &str) -> String {
 pub(crate) fn of_job(reasons: &JobReasons, verbose: Verbose, style: Style) -> String {
     let groups: String = reasons.groups.iter().map(|group| of_group(group, verbose, style)).collect();
     format!("{}\n{}{groups}", sentence(&reasons.summary), next_step(&reasons.summary.command))
+}
+
+/// The groups of a job with `depends_on`, under a heading; empty for other jobs.
+pub(crate) fn dependencies(reasons: &JobReasons, style: Style) -> String {
+    let mut table = Table::new(["Task Group", "Stage", "Depends On"]);
+    for group in reasons.groups.iter().filter(|group| !group.stage.is_empty()) {
+        let named = |it: &DependencyState| match (it.job.as_str(), it.group.as_str()) {
+            ("", group) => format!("{group} ({})", it.condition),
+            (job, "") => format!("job {job} ({})", it.condition),
+            (job, group) => format!("{group} of job {job} ({})", it.condition),
+        };
+        let targets: Vec<_> = group.depends_on.iter().map(named).collect();
+        table.row([group.name.clone(), group.stage.clone(), targets.join(", ")]);
+    }
+    if table.is_empty() { String::new() } else { format!("\n{}\n{}", style.bold("Dependencies"), table.render(style)) }
 }
 
 fn of_group(group: &GroupReasons, verbose: Verbose, style: Style) -> String {

@@ -422,6 +422,21 @@ impl Driver for DockerDriver {
         Ok(addresses.find(|address: &IpAddr| !address.is_unspecified()))
     }
 
+    async fn health_command(&self, task: &TaskId) -> Result<Option<Vec<String>>, Error> {
+        let task = self.0.task(task).await?;
+        let docker = self.0.docker("inspecting a container")?;
+        let found = docker.inspect_container(&task.container.id, None::<InspectContainerOptions>).await;
+        let found = found.map_err(|error| engine::failed(format_args!("inspecting task {}", task.id()), &error))?;
+        let Some(config) = found.config else { return Ok(None) };
+        let test = config.healthcheck.and_then(|check| check.test).unwrap_or_default();
+        let shell = config.shell.unwrap_or_else(|| vec!["/bin/sh".to_owned(), "-c".to_owned()]);
+        Ok(match test.split_first() {
+            Some((kind, words)) if kind == "CMD" => Some(words.to_vec()),
+            Some((kind, words)) if kind == "CMD-SHELL" => Some([&shell, words].concat()),
+            Some(_) | None => None,
+        })
+    }
+
     async fn create_network(&self, alloc: AllocId, hostname: Option<&str>) -> Result<Option<PathBuf>, Error> {
         let docker = self.0.docker("creating a network")?;
         network::create(&docker, &self.0.identity.node_id, alloc, hostname).await.map(Some)

@@ -4,6 +4,7 @@ use orch_model::admission::Step;
 use orch_model::job::{DisconnectStrategy, EphemeralDisk, ScalingPolicy, TaskGroup};
 
 use super::access::{consul, inherited_access};
+use super::dependency::dependencies;
 use super::task::task;
 use super::{Body, network, placement, policies, service, volume};
 
@@ -44,6 +45,7 @@ pub(super) fn group(name: String, mut body: Body<'_, '_>) -> TaskGroup {
         stop_after_client_disconnect: body.opt_nanos("stop_after_client_disconnect"),
         max_client_disconnect: body.opt_nanos("max_client_disconnect"),
         prevent_reschedule_on_lost: body.flag("prevent_reschedule_on_lost"),
+        depends_on: dependencies(&mut body),
     };
     for key in ["stop_after_client_disconnect", "max_client_disconnect", "prevent_reschedule_on_lost"] {
         if body.has(key) {

@@ -12,6 +12,7 @@ use orch_model::job::{
 };
 
 use super::access::{InheritedAccess, inherited_access};
+use super::dependency::dependencies;
 use super::{Body, group, placement, policies};
 use crate::places::Places;
 
@@ -40,6 +41,7 @@ pub(crate) fn job(block: &Block<'_>, scope: Scope, places: &RefCell<Places>) -> 
         parameterized_job: body.block("parameterized").map(parameterized),
         meta: body.text_map("meta"),
         ui: body.block("ui").map(ui),
+        depends_on: dependencies(&mut body),
         // Servers set the other fields.
         ..Job::default()
     };

@@ -18,6 +18,7 @@ mod task_files;
 mod volume;
 
 mod connect;
+mod dependency;
 mod gateway;
 mod service;
 

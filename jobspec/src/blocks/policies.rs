@@ -52,6 +52,7 @@ pub(super) fn restart(mut body: Body<'_, '_>) -> RestartPolicy {
         delay: body.opt_nanos("delay"),
         mode: body.text("mode"),
         render_templates: body.opt_flag("render_templates"),
+        on: body.text("on"),
     };
     body.finish();
     restart

@@ -10,6 +10,7 @@ use orch_model::job::{
 use orch_model::time::Nanos;
 
 use super::access::{consul, identities, secrets, vault};
+use super::dependency::dependencies;
 use super::group::vertical_scaling;
 use super::{Body, placement, policies, resources, service, task_files, volume};
 
@@ -47,6 +48,7 @@ pub(super) fn task(name: String, mut body: Body<'_, '_>) -> Task {
         identities,
         actions: actions(&mut body),
         schedule: body.block("schedule").map(schedule),
+        depends_on: dependencies(&mut body),
     };
     body.finish();
     task

@@ -22,6 +22,7 @@ mod body;
 mod call;
 mod cross_site;
 mod denied_variables;
+mod dependencies;
 mod exec;
 mod filter;
 mod gzip;

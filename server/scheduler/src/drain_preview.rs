@@ -4,18 +4,17 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_model::evaluation::{Evaluation, Explanation, Trigger};
+use orch_model::evaluation::Explanation;
 use orch_model::job::JobType;
 use orch_model::node::DrainDeadline;
 use orch_model::seed::Seed;
-use orch_model::{AllocId, Allocation, EvalId, JobKey, NodeId};
+use orch_model::{AllocId, Allocation, JobKey, NodeId};
 use orch_state::commands::{ApplyPlans, DrainRequest, MigrateAllocs, SetDrain};
-use orch_state::{Command, Entry, State, apply};
+use orch_state::{Command, State};
 
 use crate::memo::Memo;
-use crate::overlay::Overlay;
-use crate::request::{Decision, Request};
-use crate::schedule::schedule;
+use crate::request::Decision;
+use crate::what_if::{commit, evaluate};
 
 /// A drain that was carried out on a copy of the state.
 #[derive(Debug, Clone)]
@@ -88,13 +87,6 @@ fn effect_in_place(alloc: &Allocation, drain: DrainRequest) -> Option<DrainEffec
     }
 }
 
-fn evaluate(state: &State, key: &JobKey, mut seed: Seed, memo: &mut Memo) -> Option<Decision> {
-    let job = state.job(key)?;
-    let (id, priority) = (EvalId::from_uuid(seed.uuid()), job.priority.try_into().unwrap_or_default());
-    let eval = Evaluation::new(id, key, priority, job.kind()?, Trigger::NodeDrain);
-    Some(schedule(Request { state, overlay: &Overlay::default(), eval: &eval, now: state.now(), seed, memo }))
-}
-
 fn effects_of(decision: &Decision, leaving: &[&Allocation]) -> Vec<(AllocId, DrainEffect)> {
     let plan = &decision.plan;
     let stops = plan.stops.iter().map(|stop| (stop.alloc_id, DrainEffect::Stops));
@@ -113,11 +105,4 @@ fn effects_of(decision: &Decision, leaving: &[&Allocation]) -> Vec<(AllocId, Dra
         (None, None) => DrainEffect::Held,
     };
     leaving.iter().map(|alloc| (alloc.id, effect(alloc))).collect()
-}
-
-/// Applies a command as the next entry of the log.
-fn commit(state: &mut State, command: Command) {
-    let log_index = state.last_index().0.saturating_sub(state.meta().index_base).saturating_add(1);
-    let entry = Entry { rules: state.rules(), stamp: state.now(), command };
-    apply(state, log_index, &entry);
 }

@@ -10,6 +10,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 #![warn(clippy::wildcard_enum_match_arm)]
 
+pub mod dependencies;
 pub mod drain;
 pub mod launches;
 pub mod memo;
@@ -19,6 +20,7 @@ pub mod reconcile;
 pub mod request;
 pub mod schedule;
 pub mod volume_node;
+pub mod what_if;
 
 mod drain_preview;
 mod every_node;

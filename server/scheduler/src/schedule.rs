@@ -10,6 +10,7 @@ use orch_model::ids::{JobVersionKey, PlanId, StateIndex};
 use orch_model::job::AskError;
 use orch_model::node::NodeStatus;
 use orch_model::plan::{FollowUp, InPlaceUpdate, Plan};
+use orch_model::progress::JobProgress;
 use orch_model::seed::Seed;
 use orch_model::time::Timestamp;
 use orch_model::{AllocId, Allocation, DeploymentId, EvalId, Job, NodeId};
@@ -65,8 +66,10 @@ pub(crate) fn decide(request: Request<'_>, diagnoses: Option<&mut Diagnoses>) ->
         let node = state.node(id).filter(|node| node.status == NodeStatus::Disconnected)?;
         Some((node.status_updated_at, node.given_up))
     };
+    let no_progress = JobProgress::default();
     let input = ReconcileInput {
         job,
+        progress: state.job_row(&key).map_or(&no_progress, |row| &row.progress),
         allocs: &allocs,
         deployment,
         nodes: &nodes,
@@ -286,7 +289,7 @@ impl<'a> DecisionBuilder<'a> {
     /// Adds the placed and updated allocations to the active deployment, or to a new one.
     ///
     /// A deployment starts with the first plan that changes something, so that no progress deadline runs while the job
-    /// waits for room.
+    /// waits for room. If all its groups wait for dependencies, it starts at once, so that their timeout can fail it.
     fn attach_deployment(
         &mut self,
         job: &Job,
@@ -320,7 +323,7 @@ impl<'a> DecisionBuilder<'a> {
             *part = Some(id);
             parts += 1;
         }
-        if active.is_none() && parts > 0 {
+        if active.is_none() && (parts > 0 || rollouts.values().all(|group| !group.gate.is_open())) {
             let priority = u16::try_from(job.priority.max(0)).unwrap_or(u16::MAX);
             let version = self.plan.job.clone();
             self.plan.deployment = Some(Deployment::new(id, version, job.job_modify_index, priority, rollouts));
@@ -470,6 +473,7 @@ fn was_blocked(eval: &Evaluation) -> bool {
         | Trigger::NodeDrain
         | Trigger::PeriodicJob
         | Trigger::Preemption
+        | Trigger::Dependency
         | Trigger::JobScaling
         | Trigger::DeploymentWatcher
         | Trigger::FailedFollowUp

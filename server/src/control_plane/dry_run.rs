@@ -7,9 +7,10 @@ use orch_http::control::{DryRun, JobPlanning, rejected};
 use orch_model::evaluation::Unplaced;
 use orch_model::seed::Seed;
 use orch_model::{EvalId, Job, JobKey, NodeId};
+use orch_scheduler::what_if::{commit, open_gates};
 use orch_scheduler::{Memo, Overlay, Request, SimulatedDrain, schedule};
 use orch_state::commands::DrainRequest;
-use orch_state::{Command, Entry, RULES, Rejection, Reply, State, apply, commands};
+use orch_state::{Command, Rejection, Reply, State, commands};
 
 use super::{HttpResult, ServerControlPlane, random_seed, to_http_error};
 use crate::consensus::Consensus as _;
@@ -47,11 +48,11 @@ fn run(state: &State, job: &Arc<Job>, seed: u64) -> Result<DryRun, Rejection> {
     let mut ids = Seed::new(seed);
     let eval_id = EvalId::from_uuid(ids.uuid());
     let command = commands::RegisterJob::new((**job).clone(), eval_id);
-    let entry = Entry { rules: RULES, stamp: state.now(), command: Command::RegisterJob(Box::new(command)) };
-    let log_index = state.last_index().0.saturating_sub(state.meta().index_base).saturating_add(1);
-    if let Reply::Rejected(rejection) = apply(&mut copy, log_index, &entry).reply {
+    if let Reply::Rejected(rejection) = commit(&mut copy, Command::RegisterJob(Box::new(command))) {
         return Err(rejection);
     }
+    // The plan shows what happens once the dependencies are met.
+    let waits_for = open_gates(&mut copy, &job.key(), EvalId::from_uuid(ids.uuid()));
     // Templates of parameterized jobs are not evaluated.
     let Some(eval) = copy.eval(&eval_id).cloned() else {
         return Ok(DryRun { index: state.last_index(), stored, ..DryRun::default() });
@@ -69,6 +70,7 @@ fn run(state: &State, job: &Arc<Job>, seed: u64) -> Result<DryRun, Rejection> {
         updates: outcome.updates.clone(),
         failed: outcome.failed.clone(),
         preempted,
+        waits_for,
         created_evals: decision.blocked.into_iter().chain(decision.follow_ups).collect(),
     })
 }

@@ -303,7 +303,7 @@ impl<'a> GcStep<'a> {
         if !ended || row.job.create_index == StateIndex(0) || !self.is_old(row.job.submit_time, self.config.jobs) {
             return false;
         }
-        if self.state.job_versions(key).any(|job| job.version_tag.is_some()) {
+        if self.state.job_versions(key).any(|job| job.version_tag.is_some()) || self.state.has_dependents(key) {
             return false;
         }
         // Jobs do not record when they ended, so the last change of their allocations and evaluations counts.

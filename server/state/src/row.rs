@@ -8,6 +8,7 @@ use orch_model::allocation::ClientStatus;
 use orch_model::ids::{AclTokenId, PlanId};
 use orch_model::job::{JobStatus, JobType};
 use orch_model::plan::PlanResult;
+use orch_model::progress::JobProgress;
 use orch_model::scaling::ScalingEvents;
 use orch_model::{AllocId, DeploymentId, Job, StateIndex, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -57,6 +58,7 @@ pub struct JobRow {
     pub scaling_index: StateIndex,
     /// Time of the last launch of a periodic job.
     pub last_launch: Timestamp,
+    pub progress: Arc<JobProgress>,
 }
 
 impl JobRow {
@@ -74,9 +76,13 @@ impl JobRow {
     pub fn derived_status(&self) -> JobStatus {
         // These stay, whether or not something of them runs now.
         let is_standing = (self.job.kind() == Some(JobType::System) || self.job.is_template()) && !self.job.stop;
-        if is_standing || self.live_allocs > 0 || self.active_deployment.is_some() {
+        let has_work = self.live_evals > 0 || self.progress.is_waiting();
+        let is_between_steps = has_work
+            && !self.progress.gates.is_empty()
+            && self.summary.values().any(|counts| counts.complete > 0 || counts.failed > 0);
+        if is_standing || is_between_steps || self.live_allocs > 0 || self.active_deployment.is_some() {
             JobStatus::Running
-        } else if self.live_evals > 0 {
+        } else if has_work {
             JobStatus::Pending
         } else if self.job.stop || self.evaluated {
             JobStatus::Dead

@@ -108,3 +108,6 @@ pub const RULES_WITH_AUTOSCALING: u16 = 9;
 
 /// Canaries that are judged by their traffic.
 pub const RULES_WITH_CANARY_ANALYSIS: u16 = 9;
+
+/// `depends_on`, `restart.on` and `exec` checks. An older leader would start all groups at once.
+pub const RULES_WITH_DEPENDENCIES: u16 = 9;

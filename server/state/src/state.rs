@@ -43,6 +43,10 @@ pub struct State {
     pub(crate) periodic_jobs: OrdSet<JobKey>,
     /// Jobs with autoscaling or canary analysis.
     pub(crate) metered_jobs: OrdSet<JobKey>,
+    /// Jobs that depend on other jobs, and are not stopped.
+    pub(crate) dependent_jobs: OrdSet<JobKey>,
+    /// Jobs with a group that waits for its dependencies, or has yet to complete.
+    pub(crate) progressing_jobs: OrdSet<JobKey>,
     pub(crate) routes: RouteIndex,
     pub(crate) versions: OrdMap<JobVersionKey, Arc<Job>>,
     pub(crate) submissions: OrdMap<JobVersionKey, Arc<Submission>>,

@@ -73,6 +73,10 @@ fn of_group(group: &TaskGroup) -> Vec<Implied> {
         // Clients of 0.1.0 would let the allocation run on.
         implied.push(Implied::at_least("orch.version", "0.2.0"));
     }
+    if group.needs_client_with_dependencies() {
+        let constraint = Constraint::new("${attr.orch.features}", Operator::SetContainsAll, "depends_on");
+        implied.push(Implied { constraint, unless: Unless::Equal });
+    }
     for task in &group.tasks {
         of_task(task, &mut implied);
     }

@@ -297,6 +297,24 @@ impl Allocation {
         is_overdue && self.client_status == ClientStatus::Complete && !self.desired.is_stop()
     }
 
+    /// Whether it has completed by itself: neither the servers, nor a time limit, nor its agent's shutdown ended it.
+    pub fn has_succeeded(&self) -> bool {
+        let was_killed = |state: &TaskState| state.events.iter().any(|it| matches!(it.kind, EventKind::Killed(_)));
+        let tasks = self.task_group().into_iter().flat_map(|group| &group.tasks).zip(&*self.tasks);
+        let mut deciding = tasks.filter(|(task, _)| task.is_main() || task.leader);
+        let has_leader = deciding.clone().any(|(task, _)| task.leader);
+        self.client_status == ClientStatus::Complete
+            && !self.desired.is_stop()
+            && !deciding.any(|(task, state)| (task.leader || !has_leader) && was_killed(state))
+    }
+
+    /// Whether it has succeeded in a service or system job, whose `restart.on` allows that.
+    pub fn has_finished(&self) -> bool {
+        self.client_status == ClientStatus::Complete
+            && self.task_group().is_some_and(TaskGroup::ends_on_success)
+            && self.has_succeeded()
+    }
+
     /// The text of `ClientDescription` in the API.
     pub fn client_description(&self) -> &'static str {
         if self.exceeded_max_run() {

@@ -65,6 +65,7 @@ pub(super) const PLAIN: Shape = shape(&[], &[], &[]);
 
 const CONSTRAINTS: Child = child("Constraints", "Constraint", Matching::Content, &PLAIN);
 const AFFINITIES: Child = child("Affinities", "Affinity", Matching::Content, &PLAIN);
+const DEPENDS_ON: Child = child("DependsOn", "DependsOn", Matching::Content, &PLAIN);
 const CONSUL: Child = child("Consul", "Consul", Matching::One, &PLAIN);
 const NETWORKS: Child = child("Networks", "Network", Matching::Content, &NETWORK);
 const SERVICES: Child = child("Services", "Service", Matching::Score(&["PortLabel", "Name"]), &SERVICE);
@@ -88,6 +89,7 @@ pub(super) const JOB: Shape = shape(
         child("Datacenters", "Datacenters", Matching::Set, &PLAIN),
         CONSTRAINTS,
         AFFINITIES,
+        DEPENDS_ON,
         child(
             "Periodic",
             "Periodic",
@@ -135,6 +137,7 @@ pub(super) const GROUP: Shape = shape(
     &[
         CONSTRAINTS,
         AFFINITIES,
+        DEPENDS_ON,
         child("RestartPolicy", "RestartPolicy", Matching::One, &RESTART),
         child("Migrate", "Migrate", Matching::One, &PLAIN),
         child("ReschedulePolicy", "ReschedulePolicy", Matching::One, &PLAIN),
@@ -196,6 +199,7 @@ pub(super) const TASK: Shape = shape(
     &[
         CONSTRAINTS,
         AFFINITIES,
+        DEPENDS_ON,
         child("Config", "Config", Matching::Free, &PLAIN),
         child("Resources", "Resources", Matching::One, &RESOURCES),
         child("LogConfig", "LogConfig", Matching::One, &shape(&[], &["Disabled"], &[])),

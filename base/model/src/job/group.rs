@@ -7,8 +7,8 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::{
-    Affinity, CanaryAnalysis, Constraint, MigrateStrategy, NetworkResource, Reconcile, ReschedulePolicy, RestartPolicy,
-    Service, Spread, Task, UpdateStrategy, VolumeRequest,
+    Affinity, CanaryAnalysis, Constraint, Dependency, MigrateStrategy, NetworkResource, Reconcile, ReschedulePolicy,
+    RestartPolicy, Service, Spread, Task, UpdateStrategy, VolumeRequest,
 };
 use crate::ids::{JobKey, StateIndex};
 use crate::time::Nanos;
@@ -63,6 +63,9 @@ pub struct TaskGroup {
     pub max_client_disconnect: Option<Nanos>,
     /// Has no effect. Use `Disconnect`.
     pub prevent_reschedule_on_lost: bool,
+    /// Groups and jobs that a new version of the group waits for.
+    #[json(omit_empty)]
+    pub depends_on: Vec<Dependency>,
 }
 
 /// What happens to an allocation while its node is disconnected.

@@ -89,6 +89,32 @@ words!(
 );
 
 words!(
+    /// Which exits of a main task lead to a restart, in service and system jobs.
+    RestartOn {
+        /// Every exit.
+        Always = "always",
+        /// Only failures. A task that exits with 0 by itself is complete.
+        Failure = "failure",
+    }
+);
+
+words!(
+    /// The state that the target of a dependency must reach.
+    Condition {
+        /// It runs at its full count, or has completed.
+        Started = "started",
+        /// It also passes its checks, and its deployment has found it healthy.
+        Healthy = "healthy",
+        /// It has ended with success in every instance.
+        Completed = "completed",
+        /// It has failed after its last attempt.
+        Failed = "failed",
+        /// It has ended, either way.
+        Finished = "finished",
+    }
+);
+
+words!(
     /// How the delay grows with each replacement of a failed allocation.
     DelayFunction {
         /// The delay stays the same.

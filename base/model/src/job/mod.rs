@@ -7,6 +7,7 @@
 
 mod analysis;
 mod connect;
+mod dependency;
 mod disconnect;
 mod group;
 mod network;
@@ -36,11 +37,13 @@ pub use connect::{
     ConsulProxy, ConsulSidecarService, ConsulTerminatingConfigEntry, ConsulTransparentProxy, ConsulUpstream,
     SidecarTask,
 };
+pub use dependency::Dependency;
+pub(crate) use dependency::find_cycle;
 pub use disconnect::CONTACT_TIMEOUT;
 pub use group::{Consul, DisconnectStrategy, EphemeralDisk, ScalingPolicy, TaskGroup};
 pub use kinds::{
-    ChangeMode, DelayFunction, HealthCheck, JobStatus, JobType, LifecycleKind, NetworkMode, Operator, Reconcile,
-    RestartMode, ServiceProvider,
+    ChangeMode, Condition, DelayFunction, HealthCheck, JobStatus, JobType, LifecycleKind, NetworkMode, Operator,
+    Reconcile, RestartMode, RestartOn, ServiceProvider,
 };
 pub use names::{MAX_JOB_NAME, MAX_TASK_NAME, check_hostname, check_task_name};
 pub use network::{CniConfig, DnsConfig, NetworkResource, Port};

@@ -4,7 +4,7 @@
 
 use orch_go_json::GoJson;
 
-use super::{CanaryAnalysis, DelayFunction, HealthCheck, RestartMode};
+use super::{CanaryAnalysis, DelayFunction, HealthCheck, RestartMode, RestartOn};
 use crate::time::Nanos;
 
 /// How an update replaces the allocations of a group.
@@ -60,6 +60,9 @@ pub struct RestartPolicy {
     pub mode: String,
     /// Whether to render templates again at a restart.
     pub render_templates: Option<bool>,
+    /// Which exits lead to a restart in service and system jobs: `always` (default), or only a `failure`.
+    #[json(omit_empty)]
+    pub on: String,
 }
 
 /// How a failed allocation is replaced on another node.
@@ -103,6 +106,11 @@ impl RestartPolicy {
     /// What happens when the attempts are used up; `None` if the value is unknown.
     pub fn mode(&self) -> Option<RestartMode> {
         RestartMode::parse(&self.mode)
+    }
+
+    /// Which exits lead to a restart; `None` if the value is unknown.
+    pub fn on(&self) -> Option<RestartOn> {
+        if self.on.is_empty() { Some(RestartOn::Always) } else { RestartOn::parse(&self.on) }
     }
 
     pub fn attempts(&self) -> i64 {

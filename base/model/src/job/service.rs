@@ -139,6 +139,13 @@ pub struct ServiceWeights {
     pub warning: i64,
 }
 
+impl ServiceCheck {
+    /// Whether it is a command in a task, and so needs no port.
+    pub fn runs_command(&self) -> bool {
+        matches!(self.r#type.as_str(), "script" | "exec")
+    }
+}
+
 impl Service {
     /// Whether it asks for a sidecar proxy.
     pub fn has_sidecar(&self) -> bool {

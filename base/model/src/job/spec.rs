@@ -6,8 +6,8 @@ use orch_go_json::GoJson;
 use orch_thread_safe::ThreadSafe;
 
 use super::{
-    Affinity, Constraint, JobStatus, JobType, MigrateStrategy, ReschedulePolicy, ScalingPolicy, Spread, TaskGroup,
-    UpdateStrategy,
+    Affinity, Constraint, Dependency, JobStatus, JobType, MigrateStrategy, ReschedulePolicy, ScalingPolicy, Spread,
+    TaskGroup, UpdateStrategy,
 };
 use crate::ids::{JobId, JobKey, JobVersionKey, Namespace, StateIndex};
 use crate::time::Timestamp;
@@ -99,6 +99,9 @@ pub struct Job {
     pub ui: Option<JobUiConfig>,
     /// Tag of this version.
     pub version_tag: Option<JobVersionTag>,
+    /// Groups and jobs that a new version of each group waits for.
+    #[json(omit_empty)]
+    pub depends_on: Vec<Dependency>,
 }
 
 /// Description and links for the web page of a job.

@@ -6,8 +6,8 @@ use orch_go_json::GoJson;
 use serde_json::Value;
 
 use super::{
-    Affinity, Constraint, Consul, LifecycleKind, Resources, RestartPolicy, ScalingPolicy, Service, TaskArtifact,
-    Template, VolumeMount,
+    Affinity, Constraint, Consul, Dependency, LifecycleKind, Resources, RestartPolicy, ScalingPolicy, Service,
+    TaskArtifact, Template, VolumeMount,
 };
 use crate::time::Nanos;
 
@@ -78,6 +78,9 @@ pub struct Task {
     pub actions: Vec<Action>,
     /// Times at which the task runs.
     pub schedule: Option<TaskSchedule>,
+    /// Other tasks of the group that the task waits for.
+    #[json(omit_empty)]
+    pub depends_on: Vec<Dependency>,
 }
 
 /// Rotation of the logs of a task.

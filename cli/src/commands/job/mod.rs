@@ -17,6 +17,7 @@ mod periodic;
 pub(crate) mod plan;
 mod promote;
 mod restart;
+mod retry;
 mod revert;
 pub(crate) mod run;
 mod scale;
@@ -55,6 +56,8 @@ pub(crate) enum JobCommand {
     Start(start::JobStartArgs),
     /// Restart or replace the allocations of a job, a few at a time
     Restart(restart::JobRestartArgs),
+    /// Run the failed and skipped groups of a job again
+    Retry(retry::JobRetryArgs),
     /// Check a job file without running it
     Validate(validate::JobValidateArgs),
     /// Print the specification of a job
@@ -103,6 +106,7 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> CommandResult
         JobCommand::Stop(args) => stop::run(context, args).await,
         JobCommand::Start(args) => start::run(context, args).await,
         JobCommand::Restart(args) => restart::run(context, args).await,
+        JobCommand::Retry(args) => retry::run(context, args).await,
         JobCommand::Tag { command } => tag::run(context, command).await,
         JobCommand::Validate(args) => validate::run(context, args).await,
         JobCommand::Inspect(args) => inspect::run(context, args).await,

@@ -44,7 +44,7 @@ pub(crate) async fn run(context: &Context, args: JobPlanArgs) -> CommandResult {
         terminal::out(diff::render(difference, args.verbose.on, context.style));
     }
     terminal::line(context.style.bold("Scheduler dry-run:"));
-    terminal::line(dry_run(&plan));
+    terminal::line(dry_run(&plan) + &waits(&plan));
     terminal::out(preemptions(&plan, args.verbose, context.style));
     if !plan.next_periodic_launch.0.is_none() {
         let next = plan.next_periodic_launch.0.0;
@@ -83,6 +83,12 @@ fn dry_run(plan: &JobPlanResponse) -> String {
         text.push('\n');
     }
     text
+}
+
+/// A line for each dependency that is not met yet.
+fn waits(plan: &JobPlanResponse) -> String {
+    let all = plan.waits_for.iter().flat_map(|(group, all)| all.iter().map(move |awaited| (group, awaited)));
+    all.map(|(group, awaited)| format!("- Group {group:?} starts after waiting for {awaited}.\n")).collect()
 }
 
 /// The allocations of other jobs that would be evicted; empty if there are none.

@@ -89,7 +89,8 @@ async fn detail(context: &Context, args: &JobStatusArgs, given: &str) -> Command
     }
     let mut overview = overview(&job);
     // Servers of older releases do not explain the state.
-    if let Ok(reasons) = context.client.job_reasons(&found.id).await {
+    let reasons = context.client.job_reasons(&found.id).await.ok();
+    if let Some(reasons) = &reasons {
         overview
             .add_some("Health", &reasons.health.map(|health| health.to_string()).unwrap_or_default())
             .add_some("Reason", &reasons::sentence(&reasons.summary))
@@ -100,6 +101,7 @@ async fn detail(context: &Context, args: &JobStatusArgs, given: &str) -> Command
         let children = children::read(&context, &found.id).await?;
         terminal::out(children::sections(&job, &summary, &children, context.style));
     } else if !args.short {
+        terminal::out(reasons.map(|reasons| reasons::dependencies(&reasons, context.style)).unwrap_or_default());
         terminal::out(sections(&context, args, &JobDetails { job, summary, deployment, evals, allocs }));
     }
     Ok(SUCCESS)

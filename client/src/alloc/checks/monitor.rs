@@ -232,6 +232,16 @@ impl ServiceMonitor {
         }
     }
 
+    /// Positions of the tasks that provide a service by themselves, which is not ready.
+    pub(crate) fn unready_tasks(&self) -> Vec<usize> {
+        let unready = self.services.iter().filter(|service| !service.is_ready());
+        unready
+            .filter(|service| service.plan.tasks.len() == 1)
+            .flat_map(|service| &service.plan.tasks)
+            .copied()
+            .collect()
+    }
+
     /// Whether a deployment can be satisfied with the checks.
     pub(crate) fn health(&self) -> ChecksState {
         let (mut since, mut names, mut provider) = (Timestamp::NONE, Vec::new(), None);

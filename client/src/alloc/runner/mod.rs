@@ -155,7 +155,7 @@ impl AllocRunner {
                 None => TaskMachine::new(timing, restarts, now),
             };
             machine.set_windows(windows(task), now);
-            GroupTask { name: task.name.clone(), kind, leader: task.leader, machine }
+            GroupTask::new(task.name.clone(), kind, task.leader, machine).depending_on(&task.depends_on)
         });
         let mut machine = AllocMachine::new(alloc.id, members.collect(), shutdown_delay(&alloc));
         machine.set_max_run(max_run(&alloc));

@@ -229,6 +229,14 @@ impl AllocRunner {
 
     /// Tells the services about the tasks' states, and starts the checks that are due.
     pub(super) fn follow_services(&mut self, now: Timestamp) {
+        self.follow_checks(now);
+        let unready = || self.services.monitor.as_ref().map(|monitor| monitor.unready_tasks()).unwrap_or_default();
+        if let Some(tasks) = self.machine.changed_readiness(&unready) {
+            self.step(AllocInput::Unready(tasks));
+        }
+    }
+
+    fn follow_checks(&mut self, now: Timestamp) {
         let Some(monitor) = &mut self.services.monitor else { return };
         // Servers know of the stops that they have asked for. Of others, they must learn before `shutdown_delay` begins.
         let is_leaving = self.machine.is_stopping() && !self.alloc.is_terminal();
@@ -255,15 +263,15 @@ impl AllocRunner {
 
     fn run_check(&self, run: CheckRun, probe: Arc<Probe>, timeout: Nanos) {
         let timeout = timeout.to_std();
-        if let Probe::Script { task, command } = &*probe {
+        if let Probe::Script { task, command, may_warn } = &*probe {
             let target = self.running_task(*task).map(|running| (self.setup(*task, running.id.run), running));
-            let command = command.clone();
+            let (command, may_warn) = (command.clone(), *may_warn);
             self.services.probes.push(Box::pin(async move {
                 let outcome = match target {
                     None => Outcome::critical("the task is not running"),
-                    Some((setup, running)) => match super::steps::run_in_task(&setup, &running, command, timeout).await
-                    {
-                        Ok((code, output)) => Outcome::from_script(code, &output),
+                    Some((setup, running)) => match super::steps::run_check(&setup, &running, command, timeout).await {
+                        Ok((code, output)) if may_warn => Outcome::from_script(code, &output),
+                        Ok((code, output)) => Outcome::from_exec(code, &output),
                         Err(reason) => Outcome::critical(reason),
                     },
                 };

@@ -250,6 +250,21 @@ pub(super) async fn run_in_task(
     }
 }
 
+/// Runs the command of a check in a task; without one, that of its image.
+pub(super) async fn run_check(
+    setup: &TaskSetup,
+    running: &RunningTask,
+    mut command: Vec<String>,
+    timeout: Duration,
+) -> Result<(i32, Vec<u8>), String> {
+    if command.is_empty() {
+        let own = tokio::time::timeout(timeout, running.driver.health_command(&running.id)).await;
+        let own = own.map_err(|_late| "the driver does not answer")?.map_err(|error| ErrorChain(&error).to_string())?;
+        command = own.ok_or("the check has no command, and the image has no HEALTHCHECK")?;
+    }
+    run_in_task(setup, running, command, timeout).await
+}
+
 /// Reads to the end, and keeps the first [`KEPT_OUTPUT`] bytes.
 async fn keep_beginning(from: &mut (impl AsyncRead + Unpin), kept: &mut Vec<u8>) -> std::io::Result<()> {
     (&mut *from).take(KEPT_OUTPUT).read_to_end(kept).await?;

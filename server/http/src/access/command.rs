@@ -15,6 +15,8 @@ pub(crate) fn target(command: &Command) -> Option<Target> {
         Command::RevertJob(command) => &command.key.namespace,
         Command::ScaleJob(command) => &command.key.namespace,
         Command::Autoscale(command) => &command.job.job.namespace,
+        Command::AdvanceJob(command) => &command.job.job.namespace,
+        Command::RetryJob(command) => &command.key.namespace,
         Command::DispatchJob(command) => &command.job.namespace,
         Command::LaunchJob(command) => &command.job.namespace,
         Command::RollOutVariables(command) => &command.key.namespace,

@@ -59,6 +59,8 @@ pub struct DryRun {
     pub preempted: Vec<Arc<Allocation>>,
     /// Evaluations that registering the job would create.
     pub created_evals: Vec<Evaluation>,
+    /// The dependencies that are not met yet, per group.
+    pub waits_for: BTreeMap<String, Vec<String>>,
 }
 
 /// Files in a server's data directory that prove that their reader or writer operates the server.

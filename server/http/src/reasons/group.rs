@@ -16,6 +16,7 @@ use orch_state::State;
 use super::attributes::unknown_attribute;
 use super::cause::ProblemKind;
 use super::command::{command, short_id};
+use super::dependencies::Standing;
 use super::drain::Drains;
 use super::failures::Failure;
 use super::tally::Tally;
@@ -34,6 +35,7 @@ pub(super) struct Group<'s> {
     pub(super) unplaced: Option<&'s Unplaced>,
     /// The nodes that cannot take the unplaced allocations.
     pub(super) excluded: Vec<ExcludedNodes>,
+    pub(super) standing: Standing,
     pub(super) now: Timestamp,
 }
 
@@ -64,6 +66,7 @@ impl Group<'_> {
         if let Some(draining) = draining {
             reasons.push(draining.weight, draining.reason);
         }
+        self.standing.reasons.iter().for_each(|(weight, reason)| reasons.push(*weight, reason.clone()));
         self.add_progress(&mut reasons);
         if let Some(reason) = &failing_deployment {
             reasons.push(Weight::Waiting, reason.clone());
@@ -79,12 +82,15 @@ impl Group<'_> {
             |failure: &Failure| failure.problem.as_ref().is_some_and(|it| it.kind == ProblemKind::Data);
         let rollout = self.deployment.filter(|deployment| deployment.groups.contains_key(&self.spec.name));
         let has_failed = !failures.iter().all(waits_for_data)
+            || self.standing.health == Some(JobHealth::Failing)
             || self.has_collected_failures()
             || rollout.is_some_and(|deployment| deployment.status == DeploymentStatus::Failed);
         let is_short = !failures.is_empty() || self.unplaced.is_some() || self.tally.unknown > 0;
         let (ready, desired) = (self.tally.ready, self.desired());
         let done = self.tally.complete + self.tally.paused;
-        if (has_failed || is_short) && ready > 0 {
+        if let Some(health) = self.standing.health.filter(|_| ready == 0 && failures.is_empty()) {
+            health
+        } else if (has_failed || is_short) && ready > 0 {
             JobHealth::Degraded
         } else if has_failed {
             JobHealth::Failing
@@ -128,6 +134,8 @@ impl Group<'_> {
                 .unwrap_or_default(),
             placement: self.latest_placement(),
             excluded: self.excluded,
+            stage: self.standing.stage.to_owned(),
+            depends_on: self.standing.depends_on,
         }
     }
 
@@ -183,6 +191,7 @@ impl Group<'_> {
     fn has_collected_failures(&self) -> bool {
         let is_idle = || self.state.job_row(&self.job.key()).is_some_and(|row| row.evaluated && row.live_evals == 0);
         self.allocs.is_empty()
+            && self.standing.health.is_none()
             && self.spec.count > 0
             && self.job.kind() == Some(JobType::Service)
             && !self.deployment.is_some_and(Deployment::is_active)
@@ -257,7 +266,7 @@ impl Group<'_> {
 
     fn add_rollout(&self, reasons: &mut Reasons) {
         let Some(deployment) = self.deployment else { return };
-        let Some(rollout) = deployment.groups.get(&self.spec.name) else { return };
+        let Some(rollout) = deployment.groups.get(&self.spec.name).filter(|it| it.gate.is_open()) else { return };
         let id = deployment.id;
         match deployment.status {
             DeploymentStatus::Paused => reasons.push(Weight::Stuck, pause_reason(deployment)),
@@ -351,11 +360,11 @@ fn late_reason(alloc: &Allocation) -> Reason {
     }
 }
 
-/// The reason of a deployment whose canaries wait for a user.
 fn analysed(rollout: &GroupRollout) -> Option<&AnalysisProgress> {
     rollout.analysis.as_ref().filter(|_| rollout.needs_promotion())
 }
 
+/// The reason of a deployment whose canaries wait for a user.
 pub(super) fn promotion_reason(deployment: &Deployment) -> Reason {
     Reason {
         text: format!("The canaries are healthy and wait for the promotion of deployment {}", deployment.id),

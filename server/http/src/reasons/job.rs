@@ -7,8 +7,10 @@ use orch_api::why::{JobHealth, JobReasons, NamedNode, Reason};
 use orch_model::evaluation::{EvalStatus, Unplaced};
 use orch_model::job::{JobStatus, TaskGroup};
 use orch_model::{Allocation, Job, Node, Timestamp};
+use orch_scheduler::dependencies::Targets;
 use orch_state::{JobRow, State};
 
+use super::dependencies::Standing;
 use super::drain::Drains;
 use super::group::{ExplainedGroup, Group};
 use super::nodes::unavailability;
@@ -34,7 +36,9 @@ pub(crate) fn explain_job(
         return JobReasons { summary, groups: Vec::new(), health: Some(health), cause: None, failing_deployment: None };
     }
     let deployment = state.latest_deployment(&job.key()).filter(|latest| latest.job == job.version_key());
+    let mut targets = Targets::new(state);
     let explain = |spec: &TaskGroup| {
+        let standing = Standing::of(state, row, spec, &mut targets);
         let unplaced = unplaced.iter().find(|unplaced| unplaced.group == spec.name);
         let excluded = unplaced.map(|unplaced| {
             let examples = |reason: &str| examples(state, job, unplaced, reason);
@@ -42,7 +46,7 @@ pub(crate) fn explain_job(
         });
         let (allocs, deployment) = (allocs_of(state, job, spec), deployment.map(Arc::as_ref));
         let (tally, excluded) = (Tally::of(job, &allocs), excluded.unwrap_or_default());
-        Group { state, job, spec, allocs, tally, drains, deployment, unplaced, excluded, now }.explain()
+        Group { state, job, spec, allocs, tally, drains, deployment, unplaced, excluded, standing, now }.explain()
     };
     let groups: Vec<_> = job.task_groups.iter().map(explain).collect();
     let first = groups.iter().filter(|group| !group.report.reasons.is_empty()).min_by_key(|group| group.weight);

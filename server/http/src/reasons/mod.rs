@@ -11,6 +11,7 @@ mod alloc;
 mod attributes;
 mod cause;
 mod command;
+mod dependencies;
 mod drain;
 mod failures;
 mod group;
@@ -33,6 +34,8 @@ enum Weight {
     Problem,
     /// A user must act, or the cluster must change.
     Stuck,
+    /// The group waits for another group or job that is under way.
+    Dependency,
     /// It changes by itself.
     Waiting,
     /// As it should be.

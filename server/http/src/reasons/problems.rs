@@ -94,9 +94,10 @@ pub(crate) fn job_problem(state: &State, job: &Job, reasons: &JobReasons) -> Opt
 
 /// Whether all canaries are healthy, and only a user can promote them.
 fn awaits_promotion(deployment: &Deployment) -> bool {
-    let mut with_canaries = deployment.groups.values().filter(|group| group.needs_promotion());
+    let mut with_canaries = deployment.groups.values().filter(|group| group.is_due_for_promotion()).peekable();
     deployment.status == DeploymentStatus::Running
         && deployment.running_reason() == DeploymentReason::NeedsPromotion
+        && with_canaries.peek().is_some()
         && with_canaries.all(GroupRollout::has_enough_healthy)
 }
 

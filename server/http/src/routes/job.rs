@@ -9,7 +9,7 @@ use orch_api::job::{
 use orch_api::{AllocListParts, AllocListStub, AllocMetric, Deployment, Evaluation, JobSubmission};
 use orch_model::evaluation::Trigger;
 use orch_model::{Allocation, Job, JobKey, diff};
-use orch_state::{Command, commands};
+use orch_state::{Command, RULES_WITH_DEPENDENCIES, commands};
 
 use super::{allocations, deployments, evaluations, jobs};
 use crate::Response;
@@ -25,6 +25,7 @@ use crate::write::{new_eval_id, now};
 pub(crate) fn routes() -> Vec<Route> {
     const PLAN: Access = Access::Body(&[Capability::SubmitJob, Capability::PlanJob]);
     const EVALUATE: Access = Access::Namespace(&[Capability::SubmitJob, Capability::EvaluateJob]);
+    const RETRY: Access = Access::Namespace(&[Capability::SubmitJob]);
     const PURGE: Access = Access::Namespace(&[Capability::SubmitJob, Capability::PurgeJob, Capability::DeregisterJob]);
     const ALL: Param = flag("all", "Include those of earlier jobs with the same ID");
     vec![
@@ -65,6 +66,8 @@ pub(crate) fn routes() -> Vec<Route> {
             .answers::<JobPlanResponse>(),
         Route::put("/v1/job/{job_id*}/evaluate", EVALUATE, "Create an evaluation of a job", evaluate)
             .takes::<JobEvaluateRequest>()
+            .answers::<JobRegisterResponse>(),
+        Route::put("/v1/orch/job/{job_id*}/retry", RETRY, "Run the failed and skipped groups of a job again", retry)
             .answers::<JobRegisterResponse>(),
     ]
 }
@@ -219,6 +222,7 @@ async fn plan(mut call: Call, id: String) -> Result<Response, Error> {
         next_periodic_launch: job.next_launch(now()).map(orch_api::Time).unwrap_or_default(),
         warnings: report.warnings_text(),
         index: run.index.0,
+        waits_for: run.waits_for,
     };
     call.written(&response, run.index)
 }
@@ -238,5 +242,13 @@ async fn evaluate(mut call: Call, id: String) -> Result<Response, Error> {
     }
     let command = commands::EvaluateJob { job: key, eval_id: new_eval_id() };
     let written = call.write_job(Command::EvaluateJob(command)).await?;
+    jobs::registered(&call, &written, String::new())
+}
+
+async fn retry(call: Call, id: String) -> Result<Response, Error> {
+    call.need_rules(RULES_WITH_DEPENDENCIES).await?;
+    let (key, submitter) = (jobs::key(&call, &id), call.submitter().await?);
+    let command = commands::RetryJob { key, eval_id: new_eval_id(), submitter };
+    let written = call.write_job(Command::RetryJob(command)).await?;
     jobs::registered(&call, &written, String::new())
 }

@@ -282,6 +282,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
         report.warnings.extend(namespace.unknown_claims(job));
     }
     if report.is_accepted() {
+        crate::dependencies::admit(view, job, &mut report);
         report.warnings.extend(crate::autoscaling::admit(
             view,
             job,

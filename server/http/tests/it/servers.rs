@@ -295,6 +295,7 @@ impl JobPlanning for Servers {
             failed: BTreeMap::from([("web".into(), failed)]),
             preempted: state.alloc(&alloc_id(1)).cloned().into_iter().collect(),
             created_evals: Vec::new(),
+            waits_for: BTreeMap::new(),
         })
     }
     async fn unplaced(&self, _: Arc<State>, jobs: Vec<JobKey>) -> Result<Vec<Vec<Unplaced>>, Error> {

@@ -2,6 +2,8 @@
 //!
 //! Until the promotion, allocations of older versions are not updated, and one that ends is replaced by another of the
 //! version that runs beside the canaries. So the group keeps its count even if the new version fails.
+//!
+//! A group behind a closed gate is in the same phase, before its first canary.
 
 use std::sync::Arc;
 
@@ -36,7 +38,8 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             newest(&mut slots.iter().filter_map(|slot| slot.holder.map(|holder| holder.alloc())))
                 .or_else(|| newest(&mut slots.iter().filter_map(|slot| slot.replaces)))
         };
-        let canaries = self.wanted_canaries(slots).map(|wanted| CanaryPhase { wanted, older: older() });
+        let wanted = self.wanted_canaries(slots).or_else(|| (!self.gate().is_open()).then_some(0));
+        let canaries = wanted.map(|wanted| CanaryPhase { wanted, older: older() });
         Self { canaries, ..*self }
     }
 
@@ -51,7 +54,9 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             RolloutPace::Stepwise { deployment: None, .. } => {
                 let update = self.group.update.as_ref().filter(|update| update.canary() > 0)?;
                 let holders = slots.iter().filter_map(|slot| slot.holder.as_ref());
-                let outdated = holders.filter(|holder| is_outdated(holder)).count();
+                // A failed migration serves nothing that a canary would protect.
+                let serves = |holder: &&SlotHolder<'_>| holder.is_live() || !self.group.ends_on_success();
+                let outdated = holders.filter(|holder| is_outdated(holder) && serves(holder)).count();
                 let wanted = self.strategy.canaries(update, outdated);
                 (wanted > 0 && outdated > 0 && !self.is_revert(slots)).then_some(wanted)
             }
@@ -76,6 +81,8 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         let count = older.task_group().and_then(|group| u32::try_from(group.count).ok()).unwrap_or_default();
         // An autoscaler adds instances for the load, which does not wait for a promotion.
         let is_needed = self.strategy.count().is_none() || instance < count || self.group.is_autoscaled();
+        // Nor does a user who scales a group whose new version was given up.
+        let is_needed = is_needed || self.gate().skip().is_some();
         is_needed.then_some(PlacedVersion::Like(older))
     }
 
@@ -101,7 +108,8 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         counts: &mut RolloutCounts<'a>,
         decisions: &mut GroupDecisions<'a>,
     ) {
-        let phase = self.canaries.filter(|_| self.strategy.runs_canaries_beside() && !self.pace.has_failed());
+        let may_run = self.strategy.runs_canaries_beside() && !self.pace.has_failed() && self.gate().is_open();
+        let phase = self.canaries.filter(|_| may_run);
         let is_needed = |member: &GroupAlloc<'_>| phase.is_some() && self.pace.is_member(member.alloc);
         let (members, obsolete): (Vec<_>, Vec<_>) = members.into_iter().partition(is_needed);
         for GroupAlloc { alloc, .. } in obsolete {
@@ -133,7 +141,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
 
     /// How many outdated allocations canaries replace now. Only for jobs whose canaries do not run beside them.
     pub(super) fn canary_budget(&self, phase: CanaryPhase<'_>, counts: &RolloutCounts<'_>) -> usize {
-        if self.strategy.runs_canaries_beside() || self.pace.is_held() || counts.has_failed {
+        if self.strategy.runs_canaries_beside() || self.pace.is_held() || counts.has_failed || !self.gate().is_open() {
             return 0;
         }
         phase.wanted.saturating_sub(counts.canaries)

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use orch_model::allocation::{RescheduleEvent, StopReason};
+use orch_model::allocation::{ClientStatus, RescheduleEvent, StopReason};
 use orch_model::deployment::GroupRollout;
 use orch_model::evaluation::Trigger;
 use orch_model::job::{JobType, ReschedulePolicy, TaskGroup};
 use orch_model::plan::Stop;
+use orch_model::progress::Gate;
 use orch_model::{Allocation, Job};
 
 use super::canaries::CanaryPhase;
@@ -15,7 +16,7 @@ use super::rollout::{Rollout, RolloutPace, is_serving, replacement_order};
 use super::slots::{Slot, SlotHolder, slots_of};
 use super::strategy::Strategy;
 use super::versions::{GroupAlloc, RequiredUpdate};
-use super::{GroupDecisions, PlacedVersion, PlacementRequest, ReconcileInput};
+use super::{GroupDecisions, PlacedVersion, PlacementRequest, ReconcileInput, stop};
 
 #[derive(Clone, Copy)]
 pub(super) struct GroupReconciler<'s, 'a> {
@@ -24,7 +25,7 @@ pub(super) struct GroupReconciler<'s, 'a> {
     pub(super) group: &'s TaskGroup,
     pub(super) strategy: &'s dyn Strategy,
     pub(super) pace: RolloutPace<'a>,
-    /// Set while the current version waits for its promotion.
+    /// Set while the current version waits for its promotion, or for its dependencies.
     pub(super) canaries: Option<CanaryPhase<'a>>,
 }
 
@@ -74,10 +75,12 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
     }
 
     pub(super) fn is_batch(&self) -> bool {
-        match self.job.kind() {
-            Some(JobType::Batch | JobType::Sysbatch) => true,
-            Some(JobType::Service | JobType::System) | None => false,
-        }
+        self.job.is_batch()
+    }
+
+    /// Whether the group may run the current version.
+    pub(super) fn gate(&self) -> &'s Gate {
+        self.input.progress.gate(&self.group.name)
     }
 
     fn policy(&self) -> Option<&'s ReschedulePolicy> {
@@ -85,6 +88,9 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
     }
 
     pub(super) fn decide(&self, mut members: Vec<GroupAlloc<'a>>, stops: &mut Vec<Stop>) -> ReconciledGroup<'a> {
+        if self.input.progress.is_complete(self.job, &self.group.name) {
+            return self.leave_complete(&members, stops);
+        }
         // A proven version that returns from a count of 0 is not deployed again.
         let is_proven = self.job.stable && self.group.is_autoscaled();
         let is_first = !is_proven && !members.iter().any(|member| member.update == RequiredUpdate::Current);
@@ -123,12 +129,25 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             this.pace
                 .start(this.group, total, this.canaries.map_or(0, |phase| phase.wanted))
                 .filter(|start| start.desired_total > 0)
+                .map(|start| GroupRollout { gate: this.gate().clone(), ..start })
         } else {
             None
         };
         let is_settled = this.is_settled(waits, is_new || !decisions.delayed_reschedules.is_empty(), &counts);
         this.replace_outdated(counts, &mut decisions);
         ReconciledGroup { decisions, is_settled, starts }
+    }
+
+    /// Places nothing for a group that has completed, and stops what a reverted version has left of it.
+    fn leave_complete(&self, members: &[GroupAlloc<'a>], stops: &mut Vec<Stop>) -> ReconciledGroup<'a> {
+        let mut decisions = GroupDecisions::default();
+        for GroupAlloc { alloc, .. } in members.iter().filter(|member| !member.alloc.desired.is_stop()) {
+            if alloc.client_status != ClientStatus::Complete {
+                stops.push(stop(self.input, alloc, StopReason::NotNeeded));
+                decisions.updates.stop += 1;
+            }
+        }
+        ReconciledGroup { decisions, is_settled: true, starts: None }
     }
 
     /// Whether the active deployment has nothing left to wait for in this group.
@@ -149,6 +168,11 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
     /// replaced, unless the new one runs an older version.
     pub(super) fn fill(&self, instance: u32, slot: Option<&Slot<'a>>) -> Option<PlacementRequest<'a>> {
         if self.pace.is_held() && self.canaries.is_none() && !slot.is_some_and(Slot::was_displaced) {
+            return None;
+        }
+        // Behind a gate, the new allocation would repeat the work of an older version.
+        let may_end = || self.is_batch() || (self.group.ends_on_success() && !slot.is_some_and(Slot::was_displaced));
+        if !self.gate().is_open() && may_end() {
             return None;
         }
         match slot.filter(|slot| slot.replaces.is_some()) {
@@ -208,8 +232,9 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         let alloc = holder.alloc();
         let is_member = self.pace.is_member(alloc);
         let is_current = alloc.job.version == self.job.version;
-        counts.healthy += usize::from(is_member && holder.is_live() && alloc.is_healthy());
-        counts.up_to_date += usize::from(is_current);
+        let is_finished = matches!(holder, SlotHolder::Finished(_));
+        counts.healthy += usize::from(is_member && (holder.is_live() || is_finished) && alloc.is_healthy());
+        counts.up_to_date += usize::from(is_current || is_finished);
         counts.in_deployment += usize::from(is_member);
         counts.canaries += usize::from(is_member && alloc.canary);
         let is_frozen = self.pace.is_held() || self.canaries.is_some();
@@ -247,7 +272,11 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             }
             SlotHolder::Finished(_) => decisions.updates.ignore += 1,
             SlotHolder::Failed(member) => {
-                if member.update == RequiredUpdate::Destructive && !is_frozen {
+                // Each version makes its own attempts at a group that has to complete, and none behind its gate.
+                let is_old_attempt = !is_current && self.group.ends_on_success();
+                if (is_old_attempt && !self.gate().is_open())
+                    || ((is_old_attempt || member.update == RequiredUpdate::Destructive) && !is_frozen)
+                {
                     counts.outdated.push(alloc);
                     return;
                 }

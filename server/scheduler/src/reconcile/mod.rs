@@ -5,7 +5,7 @@
 //! decides about each of them, `rollout` sets the pace of a new version, and `reschedule` the delay after a failure.
 //! Whether a placement finds room is decided later, in `place`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, RescheduleEvent, StopReason};
@@ -13,6 +13,7 @@ use orch_model::deployment::{Deployment, GroupRollout};
 use orch_model::evaluation::{DesiredUpdates, Trigger};
 use orch_model::node::NodeStatus;
 use orch_model::plan::{DeploymentUpdate, Stop};
+use orch_model::progress::JobProgress;
 use orch_model::{AllocId, Allocation, EvalId, Job, NodeId, Timestamp};
 
 mod canaries;
@@ -22,6 +23,7 @@ mod replicated;
 mod reschedule;
 mod rollout;
 mod slots;
+mod stop_order;
 mod strategy;
 mod survivor;
 mod versions;
@@ -42,6 +44,8 @@ use versions::{GroupAlloc, VersionMap};
 pub struct ReconcileInput<'s, 'a> {
     /// The current version of the job; `None` if there is none.
     pub job: Option<&'a Job>,
+    /// Which groups wait for their dependencies, and which have completed.
+    pub progress: &'s JobProgress,
     /// All allocations of the job's key, those of earlier incarnations included, sorted by id.
     pub allocs: &'a [&'a Arc<Allocation>],
     /// The job's active deployment, else its latest.
@@ -195,6 +199,7 @@ pub fn reconcile<'a>(input: &ReconcileInput<'_, 'a>) -> Reconciled<'a> {
     let mut members: Vec<Vec<GroupAlloc<'a>>> = Vec::new();
     members.resize_with(groups, Vec::new);
     let mut versions = VersionMap::default();
+    let stopping_later = if job.is_none() { stop_order::needed_groups(input) } else { BTreeSet::new() };
     for alloc in input.allocs.iter().copied() {
         found.mark_lost(input, alloc);
         let mapping = job.and_then(|job| versions.group_of(job, alloc));
@@ -206,6 +211,7 @@ pub fn reconcile<'a>(input: &ReconcileInput<'_, 'a>) -> Reconciled<'a> {
             Some((members, strategy, update)) => {
                 members.push(GroupAlloc { alloc, instance: strategy.instance_of(alloc), update, canary: alloc.canary });
             }
+            None if stopping_later.contains(alloc.group_name()) && stop_order::is_alive(input, alloc) => {}
             None => found.stop_unneeded(input, alloc),
         }
     }

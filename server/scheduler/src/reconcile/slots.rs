@@ -39,7 +39,7 @@ pub(super) enum SlotHolder<'a> {
     Disconnected(&'a Arc<Allocation>),
     /// It failed and has not been replaced yet.
     Failed(GroupAlloc<'a>),
-    /// It completed, which is final for batch jobs.
+    /// It completed, which is final for batch jobs and for groups that end on success.
     Finished(&'a Arc<Allocation>),
 }
 
@@ -104,7 +104,7 @@ impl<'a> Slot<'a> {
 enum AllocCondition {
     /// It was stopped by the servers, or has ended.
     Ended,
-    /// Completed, in a batch job.
+    /// Completed for good.
     Finished,
     /// Failed; it holds its slot until it is replaced.
     Failed,
@@ -125,6 +125,7 @@ impl<'a> GroupReconciler<'_, 'a> {
         }
         match alloc.client_status {
             ClientStatus::Complete if self.is_batch() => return AllocCondition::Finished,
+            ClientStatus::Complete if self.has_done_its_work(alloc) => return AllocCondition::Finished,
             ClientStatus::Complete => return AllocCondition::Ended,
             ClientStatus::Failed => return AllocCondition::Failed,
             ClientStatus::Lost => return AllocCondition::Lost,
@@ -144,6 +145,11 @@ impl<'a> GroupReconciler<'_, 'a> {
                 }
             }
         }
+    }
+
+    /// Whether an allocation of a service has finished since its group last changed.
+    fn has_done_its_work(&self, alloc: &Allocation) -> bool {
+        self.input.progress.counts_version(self.group, alloc.job.version) && alloc.has_finished()
     }
 
     /// Terminal allocations of older versions of a batch job do not count for the current one.
@@ -193,7 +199,7 @@ impl<'a> GroupReconciler<'_, 'a> {
                 | StopReason::Preempted
                 | StopReason::Rescheduled,
             ) => true,
-            None => alloc.client_status == ClientStatus::Complete,
+            None => alloc.client_status == ClientStatus::Complete && !alloc.has_finished(),
             Some(StopReason::NotNeeded | StopReason::Updated | StopReason::NodeTainted | StopReason::Reconnected) => {
                 false
             }

@@ -39,6 +39,7 @@ fn reconcile_with<'a>(
     };
     reconcile(&ReconcileInput {
         job: Some(job),
+        progress: &orch_model::progress::JobProgress::default(),
         allocs,
         deployment,
         nodes: &[],

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod dependencies;
 mod properties;
 mod scenarios;
 mod transcript;

@@ -64,7 +64,7 @@ impl World {
         self.ids.next_u64()
     }
 
-    fn eval_id(&mut self) -> EvalId {
+    pub(crate) fn eval_id(&mut self) -> EvalId {
         EvalId::from_uuid(self.ids.uuid())
     }
 

@@ -2,7 +2,7 @@
 //!
 //! It gets a summary of each deployment after every change, and returns the actions to propose. The scheduler's
 //! reconciler detects that a rollout has succeeded. Every other running deployment has a deadline, so all of them end, unless
-//! they wait for a user, or for room for an allocation that was evicted.
+//! they wait for a user, for dependencies, or for room for an allocation that was evicted.
 
 mod analyser;
 mod analysis;
@@ -82,7 +82,7 @@ pub enum Remedy {
 }
 
 impl DeploymentSummary {
-    /// `waiting` are the groups without a deadline: a user sets their health, or they wait for room.
+    /// `waiting` are the groups without a deadline: a user sets their health, or they wait for room or dependencies.
     pub fn new(deployment: &Deployment, unhealthy: Vec<UnhealthyAlloc>, waiting: &BTreeSet<String>) -> Self {
         let unfinished = || deployment.groups.iter().filter(|(_, group)| !group.has_enough_healthy());
         let waits = unfinished().any(|(name, _)| waiting.contains(name));
@@ -116,8 +116,8 @@ impl DeploymentSummary {
 
 /// Whether all groups with canaries are to be promoted by their health, and have it.
 fn is_promotable(deployment: &Deployment) -> bool {
-    let mut waiting = deployment.groups.values().filter(|group| group.needs_promotion());
-    deployment.needs_promotion() && waiting.all(|group| group.auto_promote && group.has_enough_healthy())
+    let mut waiting = deployment.groups.values().filter(|group| group.is_due_for_promotion()).peekable();
+    waiting.peek().is_some() && waiting.all(|group| group.auto_promote && group.has_enough_healthy())
 }
 
 fn progress_deadline(group: &GroupRollout) -> Nanos {

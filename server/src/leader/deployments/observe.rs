@@ -24,6 +24,7 @@ pub fn observe(state: &State, deployment: &Deployment) -> DeploymentSummary {
     };
     let evicted = state.allocs_of_deployment(&deployment.id).filter(|alloc| waits_for_room(alloc));
     let mut waiting: BTreeSet<String> = deployment.groups.keys().filter(is_manual).cloned().collect();
+    waiting.extend(deployment.groups.iter().filter(|(_, group)| !group.gate.is_open()).map(|(name, _)| name.clone()));
     // An eviction does not excuse a version that fails, which would otherwise be replaced for ever.
     let failing: BTreeSet<_> = failing.iter().map(|alloc| alloc.group_name()).collect();
     waiting.extend(evicted.map(|alloc| alloc.group_name()).filter(|group| !failing.contains(group)).map(str::to_owned));

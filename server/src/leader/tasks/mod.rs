@@ -3,6 +3,7 @@
 mod acl_tokens;
 mod certificates;
 mod dead_servers;
+mod dependencies;
 mod digest;
 mod drains;
 mod garbage;
@@ -42,6 +43,7 @@ pub(super) fn all() -> Vec<Box<dyn Task>> {
     vec![
         Box::new(drains::DrainNodes::default()),
         Box::new(launches::LaunchJobs::default()),
+        Box::new(dependencies::AdvanceJobs::default()),
         Box::new(garbage::CollectGarbage),
         Box::new(certificates::MaintainCertificates::default()),
         Box::new(acl_tokens::DeleteExpiredTokens),

@@ -156,8 +156,9 @@ fn promote(tx: &mut Tx<'_>, deployment: &Deployment, wanted: &[String]) -> Resul
     if let Some(unknown) = wanted.iter().find(|name| !deployment.groups.contains_key(*name)) {
         return Err(Reply::invalid(format!("the deployment has no group {unknown:?}")));
     }
-    let is_meant = |name: &String| wanted.is_empty() || wanted.contains(name);
-    let waiting = deployment.groups.iter().filter(|(name, group)| is_meant(name) && group.needs_promotion());
+    let is_meant =
+        |name: &String, group: &GroupRollout| (wanted.is_empty() && group.gate.is_open()) || wanted.contains(name);
+    let waiting = deployment.groups.iter().filter(|(name, group)| is_meant(name, group) && group.needs_promotion());
     let promoted: BTreeMap<&str, &GroupRollout> = waiting.map(|(name, group)| (name.as_str(), group)).collect();
     if let Some((name, group)) = promoted.iter().find(|(_, group)| group.healthy < group.desired_canaries) {
         return Err(Reply::invalid(format!(
@@ -226,13 +227,16 @@ fn fail_analysis(tx: &mut Tx<'_>, deployment: &Deployment, group: &str, figures:
     fail(tx, deployment, DeploymentReason::FailedAnalysis(Rollback::None))
 }
 
-fn fail(tx: &mut Tx<'_>, deployment: &Deployment, reason: DeploymentReason) -> Result<(), Reply> {
+pub(super) fn fail(tx: &mut Tx<'_>, deployment: &Deployment, reason: DeploymentReason) -> Result<(), Reply> {
     let (stable, rollback) = (newest_other_stable(tx.state, deployment), tx.state.rollback_of(deployment));
     tx.set_deployment_status(deployment.id, DeploymentStatus::Failed, reason.with_rollback(rollback));
     if let (Rollback::To(_), Some(stable)) = (rollback, stable) {
         let submission = super::resubmission(tx, &stable, None);
         let reverted = reverted_spec(tx.state, &stable);
-        write_version(tx, reverted, submission);
+        let written = write_version(tx, reverted, submission);
+        if tx.state.job_row(deployment.job_key()).is_some_and(|row| !row.progress.is_empty()) {
+            tx.update_progress(deployment.job_key(), |progress| progress.resume(stable.version, written.version));
+        }
     }
     Ok(())
 }

@@ -72,7 +72,7 @@ impl RevertJob {
             return Reply::not_found(format!("job {} at version {} not found", self.key, self.to_version));
         };
         let wanted = reverted_spec(tx.state, &earlier);
-        if let Some(message) = namespace_or_pool_error(tx, &wanted) {
+        if let Some(message) = namespace_or_pool_error(tx, &wanted).or_else(|| tx.state.dependency_cycle(&wanted)) {
             return Reply::invalid(message);
         }
         let change = check_change(&current, &wanted);

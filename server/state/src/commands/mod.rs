@@ -13,6 +13,7 @@ use crate::row::{Submission, Submitter};
 use crate::tx::Tx;
 
 mod acl;
+mod advance_job;
 mod alloc_health;
 mod apply_plans;
 mod autoscale;
@@ -52,6 +53,7 @@ mod variables;
 mod tests;
 
 pub use acl::ChangeAcl;
+pub use advance_job::{AdvanceJob, RetryJob};
 pub use alloc_health::{RescheduleAllocs, SetAllocHealth};
 pub use apply_plans::ApplyPlans;
 pub use autoscale::Autoscale;
@@ -193,6 +195,10 @@ commands! {
     ChangeQuota(ChangeQuota) = "change_quota",
     /// Change the count of a group without a new version.
     Autoscale(Box<Autoscale>) = "autoscale",
+    /// Open or skip the gates of groups, and record groups as complete.
+    AdvanceJob(Box<AdvanceJob>) = "advance_job",
+    /// Run the failed and skipped groups of a job again.
+    RetryJob(RetryJob) = "retry_job",
 }
 
 /// The reply to a command.

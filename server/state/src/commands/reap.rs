@@ -45,7 +45,9 @@ impl Reap {
         for key in &self.jobs {
             let idle = tx.state.evals_of_job(key).all(|eval| eval.status.is_terminal())
                 && tx.state.allocs_of_job(key).all(|alloc| alloc.is_terminal())
-                && tx.state.active_deployment(key).is_none();
+                && tx.state.active_deployment(key).is_none()
+                && tx.state.job_row(key).is_none_or(|row| !row.progress.is_waiting())
+                && !tx.state.has_dependents(key);
             if idle {
                 let evals: Vec<_> = tx.state.evals_of_job(key).map(|eval| eval.id).collect();
                 tx.remove_job(key);
@@ -72,7 +74,7 @@ impl State {
     ///
     /// Ended allocations of a batch job are kept while their version is current, or the scheduler would run them again.
     /// A failed service allocation is kept until it is replaced, or until it no longer counts towards the limit of its
-    /// reschedule policy.
+    /// reschedule policy. One that has finished is kept until its whole group has.
     pub fn may_forget_alloc(&self, alloc: &Allocation) -> bool {
         if !alloc.is_client_terminal() {
             return false;
@@ -86,6 +88,11 @@ impl State {
         }
         match alloc.job.kind() {
             Some(JobType::Batch | JobType::Sysbatch) => alloc.job.version != row.job.version,
+            Some(JobType::Service | JobType::System) | None if alloc.has_finished() => {
+                let group = row.job.group(alloc.group_name());
+                !group.is_some_and(|group| row.progress.counts_version(group, alloc.job.version))
+                    || row.progress.is_complete(&row.job, alloc.group_name())
+            }
             Some(JobType::Service | JobType::System) | None => {
                 let is_dead = row.status == JobStatus::Dead && row.live_evals == 0;
                 is_dead || alloc.desired.is_stop() || alloc.next.is_some() || !self.stands_for_an_instance(alloc)

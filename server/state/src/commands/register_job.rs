@@ -66,6 +66,9 @@ impl RegisterJob {
         if let Some(message) = namespace_or_pool_error(tx, &self.job) {
             return Reply::invalid(message);
         }
+        if let Some(message) = tx.state.dependency_cycle(&self.job) {
+            return Reply::invalid(message);
+        }
         let current = tx.state.job(&self.job.key()).cloned();
         if let Some(message) = self.enforce_index.and_then(|wanted| index_conflict(wanted, current.as_deref())) {
             return Reply::conflict(message);

@@ -122,9 +122,18 @@ impl ScaleJob {
     }
 
     fn write(&self, tx: &mut Tx<'_>, current: &Job, count: u32) -> Arc<Job> {
+        let scale = |job: &mut Job| {
+            let scaled = job.task_groups.iter_mut().filter(|group| group.name == self.group);
+            scaled.for_each(|group| group.count = i64::from(count));
+        };
+        // A new version would wait for its dependencies, and repeat a failed migration or the steps of a batch job.
+        if tx.state.job_row(&self.key).is_some_and(|row| !row.progress.is_empty()) {
+            tx.change_version(&current.version_key(), u64::from(count), scale);
+            tx.invalidate_plans(&self.key);
+            return tx.state.job(&self.key).cloned().expect("the job was changed a line above");
+        }
         let mut job = Job { version_tag: None, ..current.clone() };
-        let scaled = job.task_groups.iter_mut().filter(|group| group.name == self.group);
-        scaled.for_each(|group| group.count = i64::from(count));
+        scale(&mut job);
         let submission = resubmission(tx, current, self.submitter.as_ref());
         write_version(tx, job, submission)
     }

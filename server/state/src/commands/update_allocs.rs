@@ -61,14 +61,16 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
     if let Some(services) = &update.services {
         alloc.services = Some(Arc::clone(services));
     }
-    let health_moved = update.health.is_some_and(|healthy| set_health(tx, &mut alloc, healthy));
+    // It may have finished before its client could find it healthy.
+    let health = if alloc.deployment_id.is_some() && alloc.has_finished() { Some(true) } else { update.health };
+    let health_moved = health.is_some_and(|healthy| set_health(tx, &mut alloc, healthy));
     let is_same =
         alloc.client_status == old.client_status && alloc.tasks == old.tasks && alloc.services == old.services;
     if is_same && !health_moved {
         return None;
     }
-    let trigger =
-        eval_trigger(&old, &alloc).or_else(|| ended_for_newer(tx, &old, &alloc).then_some(Trigger::AllocStop));
+    let was_awaited = || ended_for_newer(tx, &old, &alloc) || ended_before_dependencies(tx, &old, &alloc);
+    let trigger = eval_trigger(&old, &alloc).or_else(|| was_awaited().then_some(Trigger::AllocStop));
     let key = alloc.job_key();
     tx.put_alloc(alloc);
     Some((key, trigger))
@@ -80,6 +82,15 @@ fn ended_for_newer(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
     let has_ended = new.client_status.is_terminal() && !old.client_status.is_terminal() && !new.desired.is_stop();
     let is_outdated = |job: &orch_model::Job| !job.stop && job.version_key() != new.job.version_key();
     tx.knows_deployments() && has_ended && tx.state.job(&new.job_key()).is_some_and(|job| is_outdated(job))
+}
+
+/// Whether an allocation of a stopped job has ended whose group depends on others, which stop after it.
+fn ended_before_dependencies(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
+    let mut dependencies = new.task_group().into_iter().flat_map(|group| new.job.dependencies_of(group));
+    new.is_client_terminal()
+        && !old.is_client_terminal()
+        && dependencies.any(|dependency| dependency.job.is_empty())
+        && tx.state.job(&new.job_key()).is_none_or(|job| job.stop)
 }
 
 /// Trigger of the evaluation that a change from `old` to `new` requires.

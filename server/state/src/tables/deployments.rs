@@ -92,6 +92,7 @@ impl Tx<'_> {
             };
             group.desired_total = group.desired_total.min(count);
             group.desired_canaries = group.desired_canaries.min(count);
+            group.gate = row.progress.gate(name).clone();
             spec.is_some()
         });
         if deployment.groups.is_empty() {
@@ -304,11 +305,11 @@ impl<'a> RolloutMember<'a> {
     }
 }
 
-/// Whether an allocation counts as healthy in its deployment: it must also be wanted and alive.
+/// Whether an allocation counts as healthy in its deployment: it must also be wanted, and alive or finished.
 ///
 /// Unhealthy allocations, in contrast, count even after they have ended.
 pub(crate) fn counts_as_healthy(alloc: &Allocation) -> bool {
-    alloc.is_healthy() && !alloc.is_terminal()
+    alloc.is_healthy() && (!alloc.is_terminal() || alloc.has_finished())
 }
 
 fn add_member(group: &mut GroupRollout, member: &RolloutMember<'_>, now: Timestamp) {

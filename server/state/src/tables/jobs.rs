@@ -8,12 +8,13 @@ use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::ids::PlanId;
 use orch_model::job::{JobStatus, JobType, JobVersionTag};
 use orch_model::plan::PlanResult;
+use orch_model::progress::JobProgress;
 use orch_model::scaling::ScalingEvents;
 use orch_model::seed::Seed;
 use orch_model::{Allocation, Evaluation, Job, JobKey, JobVersionKey, Node, StateIndex, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::SnapshotLoader;
+use super::{SnapshotLoader, progress};
 use crate::digest::{Digest, DigestTag};
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
 use crate::route_index::RouteIndex;
@@ -104,6 +105,7 @@ impl Tx<'_> {
         index_by_kind(self.state, &key, &job);
         self.state.routes.put(&key, &job);
         let job = Arc::new(job);
+        let progress = progress::for_version(old.as_deref(), &job);
         let mut row = match old {
             Some(row) => JobRow {
                 job: Arc::clone(&job),
@@ -114,6 +116,7 @@ impl Tx<'_> {
             },
             None => self.new_row(&key, Arc::clone(&job)),
         };
+        row.progress = progress;
         let mut summary = (*row.summary).clone();
         for group in &job.task_groups {
             summary.entry(group.name.clone()).or_default();
@@ -128,6 +131,7 @@ impl Tx<'_> {
         }
         self.put_row(&key, row);
         self.remove_old_versions(&key);
+        self.settle_progress(&key);
     }
 
     /// The row of a new job. Allocations and evaluations of a purged job with the same key count towards it.
@@ -151,6 +155,7 @@ impl Tx<'_> {
             scaling: Arc::default(),
             scaling_index: StateIndex::default(),
             last_launch: Timestamp::NONE,
+            progress: Arc::default(),
         }
     }
 
@@ -211,6 +216,7 @@ impl Tx<'_> {
         self.state.system_jobs.remove(key);
         self.state.periodic_jobs.remove(key);
         self.state.metered_jobs.remove(key);
+        progress::index(self.state, key);
         self.state.routes.remove(key);
         self.remove_claims(|claim| claim.job == *key);
         let versions: Vec<_> = self.versions_of(key).collect();
@@ -370,6 +376,7 @@ pub(crate) fn check_rows(state: &State, breaches: &mut Vec<String>) {
         if is_standing(&row.job) != state.system_jobs.contains(&key) {
             breaches.push(format!("the index of system jobs is wrong about job {key}"));
         }
+        progress::check(state, row, breaches);
         if row.status != row.derived_status() {
             breaches.push(format!("the status of job {key} is {}, but should be {}", row.status, row.derived_status()));
         }
@@ -441,6 +448,8 @@ pub(crate) struct JobRecord {
     scaling_index: StateIndex,
     #[serde(default, skip_serializing_if = "is_unset")]
     last_launch: Timestamp,
+    #[serde(default, skip_serializing_if = "JobProgress::is_empty")]
+    progress: JobProgress,
 }
 
 fn is_unset(time: &Timestamp) -> bool {
@@ -466,6 +475,7 @@ fn job_record(row: &JobRow) -> JobRecord {
         scaling,
         scaling_index,
         last_launch,
+        progress,
     } = row;
     JobRecord {
         job: row.to_job(),
@@ -480,6 +490,7 @@ fn job_record(row: &JobRow) -> JobRecord {
         scaling: (**scaling).clone(),
         scaling_index: *scaling_index,
         last_launch: *last_launch,
+        progress: (**progress).clone(),
     }
 }
 
@@ -523,8 +534,10 @@ pub(crate) fn load(loader: &mut SnapshotLoader, record: JobRecord) {
         scaling: Arc::new(record.scaling),
         scaling_index: record.scaling_index,
         last_launch: record.last_launch,
+        progress: Arc::new(record.progress),
     };
     index_by_kind(&mut loader.state, &key, &row.job);
     loader.state.routes.put(&key, &row.job);
-    loader.state.jobs.insert(key, Arc::new(row));
+    loader.state.jobs.insert(key.clone(), Arc::new(row));
+    progress::index(&mut loader.state, &key);
 }

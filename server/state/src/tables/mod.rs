@@ -28,6 +28,7 @@ pub(crate) mod named_items;
 pub(crate) mod namespaces;
 pub(crate) mod node_pools;
 pub(crate) mod nodes;
+pub(crate) mod progress;
 pub(crate) mod purges;
 pub(crate) mod quotas;
 pub(crate) mod root_keys;

@@ -151,6 +151,7 @@ fn rollout() -> impl Strategy<Value = GroupRollout> {
             unhealthy: counts,
             placed_canaries: vec![AllocId::default()],
             analysis: auto_promote.then(Default::default),
+            gate: Default::default(),
         },
     )
 }

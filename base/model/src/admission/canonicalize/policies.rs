@@ -160,6 +160,7 @@ fn merged_restart(kind: JobType, levels: &[Option<&RestartPolicy>]) -> RestartPo
         delay: pick(levels, |l| l.delay, Nanos::from_secs(15)),
         mode: pick_text(levels, |l| &l.mode, "fail"),
         render_templates: pick(levels, |l| l.render_templates, false),
+        on: pick_text(levels, |l| &l.on, ""),
     }
 }
 

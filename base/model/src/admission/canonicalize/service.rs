@@ -61,7 +61,7 @@ pub(super) fn fill(service: &mut Service, owner: &BlockOwner<'_>) {
             check.check_restart.clone_from(&restart);
         }
         check.r#type.make_ascii_lowercase();
-        if check.r#type == "script" {
+        if check.runs_command() {
             default_text(&mut check.task_name, bounded(&service.task_name));
         }
         fill_check(check, &service.name, &service.on_update, owner);

@@ -1,6 +1,7 @@
 //! Checks a job against every rule of the job specification and collects all errors.
 
 mod container;
+mod dependencies;
 mod group;
 mod host_volume;
 mod job;
@@ -38,6 +39,7 @@ pub(super) fn rules(job: &Job, existing: Option<&Job>, ctx: &AdmissionContext<'_
     let mut checks =
         Checks { job, kind: job.kind(), ctx, path: Vec::new(), pattern_size: 0, report: Report::default() };
     job::check(&mut checks, existing);
+    dependencies::check(&mut checks);
     checks.report
 }
 

@@ -3,7 +3,7 @@
 use super::Checks;
 use crate::job::{
     CanaryAnalysis, DelayFunction, DisconnectStrategy, JobType, MigrateStrategy, ReschedulePolicy, RestartMode,
-    RestartPolicy, TaskGroup, UpdateStrategy,
+    RestartOn, RestartPolicy, TaskGroup, UpdateStrategy,
 };
 use crate::load::fixed_services;
 use crate::time::Nanos;
@@ -113,6 +113,13 @@ fn migrate(checks: &mut Checks<'_>, migrate: &MigrateStrategy) {
 }
 
 pub(super) fn restart(checks: &mut Checks<'_>, policy: &RestartPolicy) {
+    match policy.on() {
+        None => checks.refuse("on", format!("{:?} is not one of {}", policy.on, RestartOn::choices())),
+        Some(RestartOn::Always) if !policy.on.is_empty() && checks.job.is_batch() => {
+            checks.refuse("on", "`always` is only possible in service and system jobs");
+        }
+        Some(RestartOn::Always | RestartOn::Failure) => {}
+    }
     let Some(mode) = policy.mode() else {
         checks.refuse("mode", format!("{:?} is not one of {}", policy.mode, RestartMode::choices()));
         return;

@@ -231,11 +231,11 @@ fn check(
     checks.refuse_if(check.timeout < one_second, "timeout", "must be at least 1s");
     match provider {
         ServiceProvider::Nomad => {
-            checks.choice("type", &check.r#type, &["tcp", "http"]);
+            checks.choice("type", &check.r#type, &["tcp", "http", "exec"]);
             nomad_check(checks, check);
         }
         ServiceProvider::Consul => {
-            checks.choice("type", &check.r#type, &["tcp", "http", "grpc", "script"]);
+            checks.choice("type", &check.r#type, &["tcp", "http", "grpc", "script", "exec"]);
             let counted = check.success_before_passing != 0 || check.failures_before_critical != 0;
             checks.refuse_if(
                 check.r#type == "script" && counted,
@@ -251,10 +251,16 @@ fn check(
             checks.refuse_if(absolute, "path", "must be a path without scheme and host");
             checks.choice("protocol", &check.protocol, &["", "http", "https"]);
         }
-        "script" => {
-            checks.refuse_if(check.command.is_empty(), "command", "a script check needs a command");
-            checks.refuse_if(check.task_name.is_empty(), "task", "a group's script check must name its task");
+        kind @ ("script" | "exec") => {
             let task = &check.task_name;
+            let has_image = owner.group.task(task).is_none_or(|task| task.driver == "docker");
+            if kind == "script" {
+                checks.refuse_if(check.command.is_empty(), "command", "a script check needs a command");
+            } else if check.command.is_empty() {
+                let message = "an exec check needs a command, unless its task is a container with a HEALTHCHECK";
+                checks.refuse_if(!has_image || !check.args.is_empty(), "command", message);
+            }
+            checks.refuse_if(task.is_empty(), "task", &format!("a group's {kind} check must name its task"));
             // An unknown `service.task` is reported by the caller.
             if !task.is_empty()
                 && *task != service.task_name
@@ -271,7 +277,7 @@ fn check(
     checks.refuse_if(counts.iter().any(|count| *count < 0), "failures_before_critical", "must not be negative");
     checks.choice("initial_status", &check.initial_status, &["", "passing", "warning", "critical"]);
     checks.choice("on_update", &check.on_update, &["", "require_healthy", "ignore_warnings", "ignore"]);
-    let script = check.r#type == "script";
+    let script = check.runs_command();
     checks.refuse_if(
         check.expose && (script || check.r#type == "tcp"),
         "expose",

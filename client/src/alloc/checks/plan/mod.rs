@@ -235,7 +235,7 @@ impl Planner<'_> {
                 let method = if check.method.is_empty() { "GET".to_owned() } else { check.method.to_ascii_uppercase() };
                 format!("check {method} {}", check.path)
             }
-            "script" => format!("check {:?}", check.name),
+            "script" | "exec" => format!("check {:?}", check.name),
             other => format!("{other} check"),
         }
     }
@@ -389,11 +389,14 @@ impl Planner<'_> {
                 skips_verification: check.tls_skip_verify,
                 server_name: self.text(&check.tls_server_name),
             },
-            "script" => {
+            kind @ ("script" | "exec") => {
                 let position = self.group.tasks.iter().position(|task| task.name == check.task_name);
-                let command =
-                    std::iter::once(&check.command).chain(&check.args).map(|text| self.secret_text(text)).collect();
-                Probe::Script { task: position.or(self.tasks.first().copied()).unwrap_or(0), command }
+                let words = std::iter::once(&check.command).filter(|command| !command.is_empty()).chain(&check.args);
+                Probe::Script {
+                    task: position.or(self.tasks.first().copied()).unwrap_or(0),
+                    command: words.map(|text| self.secret_text(text)).collect(),
+                    may_warn: kind == "script",
+                }
             }
             _ => Probe::Tcp { host, port },
         }

@@ -166,7 +166,11 @@ fn a_script_runs_in_the_task_that_its_check_or_service_names() {
         let (_, mut monitor) = started(service, &merged(script.clone(), check));
         let run = monitor.due(START).remove(0);
         let command = vec!["ping".to_owned(), "-c1".to_owned()];
-        assert_eq!(*monitor.probe(run).unwrap().0, Probe::Script { task, command }, "{service} {check}");
+        assert_eq!(
+            *monitor.probe(run).unwrap().0,
+            Probe::Script { task, command, may_warn: true },
+            "{service} {check}"
+        );
     }
 }
 

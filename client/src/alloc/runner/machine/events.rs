@@ -13,6 +13,8 @@ pub(crate) enum TaskInput {
     Restore,
     /// The lifecycle permits the task to start, now and after each restart.
     PermitStart,
+    /// A task that it depends on has failed, or was not ready in time.
+    DependencyFailed(String),
     /// The hooks succeeded.
     Prepared,
     /// A hook failed.

@@ -10,7 +10,6 @@ use orch_model::job::{HealthCheck, LifecycleKind};
 use orch_model::{Allocation, Nanos, Timestamp};
 
 use super::GroupTask;
-use super::lifecycle::must_complete;
 use crate::state::StoredHealth;
 
 /// State of a task with respect to the allocation's health.
@@ -43,7 +42,7 @@ impl TaskHealth {
             TaskRunState::Pending if state.paused.is_paused() => Self::Complete,
             TaskRunState::Pending => Self::Pending,
             TaskRunState::Running => Self::Running(state.started_at),
-            TaskRunState::Dead if must_complete(member.kind) && state.succeeded() => Self::Complete,
+            TaskRunState::Dead if member.machine.is_complete() => Self::Complete,
             TaskRunState::Dead => Self::Failed,
         })
     }

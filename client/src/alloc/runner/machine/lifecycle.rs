@@ -66,11 +66,6 @@ pub(crate) const fn is_sidecar(kind: LifecycleKind) -> bool {
     matches!(kind, LifecycleKind::Prestart { sidecar: true } | LifecycleKind::Poststart { sidecar: true })
 }
 
-/// Whether the task must complete by itself, before or alongside the main tasks.
-pub(crate) const fn must_complete(kind: LifecycleKind) -> bool {
-    matches!(kind, LifecycleKind::Prestart { sidecar: false } | LifecycleKind::Poststart { sidecar: false })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

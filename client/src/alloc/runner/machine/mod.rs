@@ -1,15 +1,16 @@
 //! State machines of an allocation and its tasks: inputs in, actions out, no I/O.
 //!
-//! Tasks start in the order of the [`LifecycleStage`]s. To stop the allocation, the machine waits for the group's
+//! Tasks start in the order of the [`LifecycleStage`]s, and within one after their dependencies. To stop the allocation, the machine waits for the group's
 //! `shutdown_delay`, then stops the leader, then the other tasks, then the sidecars, each step after the previous one
 //! has ended. Poststop tasks run last.
 
 use std::sync::Arc;
 
 use orch_model::allocation::{AllocUpdate, ClientStatus, TaskRunState};
-use orch_model::job::LifecycleKind;
+use orch_model::job::{Dependency, LifecycleKind};
 use orch_model::{AllocId, Nanos, Timestamp};
 
+mod dependencies;
 pub(crate) mod events;
 pub(crate) mod health;
 pub(crate) mod lifecycle;
@@ -19,6 +20,7 @@ pub(crate) mod task;
 #[cfg(test)]
 mod tests;
 
+use self::dependencies::TaskGate;
 pub(crate) use self::events::{KillReason, StopTiming, TaskAction, TaskInput};
 use self::lifecycle::{LifecycleStage, is_sidecar};
 use self::task::TaskMachine;
@@ -34,6 +36,8 @@ pub(crate) enum AllocInput {
     Timer,
     /// Restart all tasks from the first lifecycle stage, including those that ended.
     RestartAll { reason: String },
+    /// The checks of the tasks at these positions do not pass; those of all others do.
+    Unready(Vec<usize>),
     /// Stop all tasks.
     Stop(KillReason),
 }
@@ -55,6 +59,8 @@ pub(crate) struct AllocMachine {
     max_run: Option<Nanos>,
     /// Whether it has run for longer than that.
     is_overdue: bool,
+    /// Positions of the tasks whose checks do not pass; `None` until the first [`AllocInput::Unready`].
+    unready: Option<Vec<usize>>,
 }
 
 /// A task with its role in the group.
@@ -64,6 +70,8 @@ pub(crate) struct GroupTask {
     pub(crate) kind: LifecycleKind,
     pub(crate) leader: bool,
     pub(crate) machine: TaskMachine,
+    depends_on: Vec<Dependency>,
+    gate: TaskGate,
 }
 
 /// The group's shutdown delay in progress.
@@ -76,6 +84,10 @@ struct GroupDelay {
 }
 
 impl GroupTask {
+    pub(crate) fn new(name: String, kind: LifecycleKind, leader: bool, machine: TaskMachine) -> Self {
+        Self { name, kind, leader, machine, depends_on: Vec::new(), gate: TaskGate::Open }
+    }
+
     fn is_poststop(&self) -> bool {
         self.kind == LifecycleKind::Poststop
     }
@@ -100,6 +112,7 @@ impl AllocMachine {
             skips_poststop: false,
             max_run: None,
             is_overdue: false,
+            unready: None,
         }
     }
 
@@ -135,7 +148,7 @@ impl AllocMachine {
     pub(crate) fn deadline(&self) -> Option<Timestamp> {
         let delay = self.delay.filter(|delay| !delay.over).map(|delay| delay.since.plus(self.shutdown_delay));
         let tasks = self.tasks.iter().filter_map(|member| member.machine.deadline());
-        tasks.chain(delay).chain(self.run_deadline()).min()
+        tasks.chain(delay).chain(self.run_deadline()).chain(self.gate_deadline()).min()
     }
 
     /// The status to report, without health.
@@ -187,6 +200,7 @@ impl AllocMachine {
                 self.step_all(now, &TaskInput::Timer, &mut actions);
             }
             AllocInput::RestartAll { reason } => self.restart_all(now, &reason, &mut actions),
+            AllocInput::Unready(tasks) => self.unready = Some(tasks),
             AllocInput::Stop(reason) => {
                 // There is nothing to clean up if no task ever started.
                 let never_started = !self.started && !self.tasks.iter().any(GroupTask::has_started);
@@ -204,6 +218,7 @@ impl AllocMachine {
             return;
         }
         self.stage = LifecycleStage::Init;
+        self.tasks.iter_mut().for_each(GroupTask::close_gate);
         for index in 0..self.tasks.len() {
             if self.tasks.get(index).is_some_and(|member| !member.is_poststop()) {
                 self.step_task(now, index, TaskInput::RestartAll { reason: reason.to_owned() }, actions);
@@ -217,6 +232,7 @@ impl AllocMachine {
             let alive = self.alive();
             let reason = self.kill_reason();
             self.advance_stage(reason.is_some(), now, actions);
+            self.advance_gates(now, actions);
             if let Some(reason) = reason
                 && self.may_kill(now, &reason)
             {
@@ -251,14 +267,14 @@ impl AllocMachine {
     fn enter(&mut self, stage: LifecycleStage, now: Timestamp, actions: &mut Vec<(usize, TaskAction)>) {
         self.stage = stage;
         for index in 0..self.tasks.len() {
-            let is_permitted = self
-                .tasks
-                .get(index)
-                .is_some_and(|member| stage.permits(member.kind) && !(member.is_poststop() && self.skips_poststop));
-            if is_permitted {
+            if self.tasks.get(index).is_some_and(|member| self.stage_permits(member) && member.gate == TaskGate::Open) {
                 self.step_task(now, index, TaskInput::PermitStart, actions);
             }
         }
+    }
+
+    fn stage_permits(&self, member: &GroupTask) -> bool {
+        self.stage.permits(member.kind) && !(member.is_poststop() && self.skips_poststop)
     }
 
     /// Why the remaining tasks have to stop, if they do. A request comes before a failed task, and that before all

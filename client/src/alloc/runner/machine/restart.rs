@@ -1,6 +1,6 @@
 //! The restart policy of a task.
 
-use orch_model::job::{JobType, LifecycleKind, RestartMode, RestartPolicy};
+use orch_model::job::{JobType, LifecycleKind, RestartMode, RestartOn, RestartPolicy};
 use orch_model::seed::Seed;
 use orch_model::{Nanos, Timestamp};
 
@@ -38,8 +38,8 @@ pub(crate) enum RestartDecision {
 #[derive(Debug, Clone)]
 pub(crate) struct RestartTracker {
     policy: RestartPolicy,
-    /// Whether to restart the task even if it succeeded.
-    on_success: bool,
+    job: JobType,
+    kind: LifecycleKind,
     /// Restarts since `window_start`.
     count: i64,
     window_start: Timestamp,
@@ -47,17 +47,20 @@ pub(crate) struct RestartTracker {
 }
 
 impl RestartTracker {
-    /// Sidecars, and the main tasks of service and system jobs, are also restarted if they succeed.
     pub(crate) fn new(policy: RestartPolicy, job: JobType, kind: LifecycleKind, now: Timestamp, seed: Seed) -> Self {
-        let on_success = match kind {
-            LifecycleKind::Main => match job {
-                JobType::Service | JobType::System => true,
+        Self { policy, job, kind, count: 0, window_start: now, seed }
+    }
+
+    /// Whether the task is restarted even if it succeeds: a sidecar, or by default a main task of a service or system job.
+    pub(crate) fn restarts_on_success(&self) -> bool {
+        match self.kind {
+            LifecycleKind::Main => match self.job {
+                JobType::Service | JobType::System => self.policy.on() != Some(RestartOn::Failure),
                 JobType::Batch | JobType::Sysbatch => false,
             },
             LifecycleKind::Prestart { sidecar } | LifecycleKind::Poststart { sidecar } => sidecar,
             LifecycleKind::Poststop => false,
-        };
-        Self { policy, on_success, count: 0, window_start: now, seed }
+        }
     }
 
     /// Applies the policy of an updated job. The count of attempts stays.
@@ -68,7 +71,7 @@ impl RestartTracker {
     /// Decides what follows a run that ended with `outcome`.
     pub(crate) fn decide(&mut self, now: Timestamp, outcome: RunOutcome) -> RestartDecision {
         let not = |reason: &str| RestartDecision::NotRestarting { reason: reason.to_owned() };
-        let is_complete = outcome == RunOutcome::Exit { success: true } && !self.on_success;
+        let is_complete = outcome == RunOutcome::Exit { success: true } && !self.restarts_on_success();
         let attempts = self.policy.attempts();
         if attempts == 0 {
             return if is_complete { RestartDecision::Terminated } else { not("Policy allows no restarts") };

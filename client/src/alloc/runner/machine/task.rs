@@ -120,6 +120,11 @@ impl TaskMachine {
         &self.state
     }
 
+    /// Whether it has ended with success, as it may.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.state.succeeded() && !self.restarts.restarts_on_success()
+    }
+
     /// The record for the local state.
     pub(crate) fn stored(&self) -> StoredTask {
         StoredTask {
@@ -172,6 +177,11 @@ impl TaskMachine {
         match input {
             TaskInput::Restore => self.recover(&mut actions),
             TaskInput::PermitStart => self.permit_start(now, &mut actions),
+            TaskInput::DependencyFailed(reason) if self.phase == TaskPhase::Waiting => {
+                self.note(now, EventKind::SetupFailure(reason.into()));
+                self.state.failed = true;
+                self.die(now, &mut actions);
+            }
             TaskInput::Prepared if self.phase == TaskPhase::Preparing => self.prepared(now, &mut actions),
             TaskInput::PrepareFailed(error) if self.phase == TaskPhase::Preparing => {
                 let (event, recoverable) = match error {
@@ -217,6 +227,7 @@ impl TaskMachine {
             TaskInput::Note(kind) => self.note(now, kind),
             // Late results of actions that no longer matter.
             TaskInput::Prepared
+            | TaskInput::DependencyFailed(_)
             | TaskInput::PrepareFailed(_)
             | TaskInput::Cancelled
             | TaskInput::Started(_)

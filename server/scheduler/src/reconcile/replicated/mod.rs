@@ -73,7 +73,7 @@ impl Strategy for Replicated {
                 break;
             }
             taken.push(slot.instance);
-            decisions.placements.push(group.successor(slot));
+            decisions.placements.extend(group.fill(slot.instance, Some(slot)));
         }
         let mut known = slots.iter().filter(|slot| slot.holder.is_some() || slot.replaces.is_some()).peekable();
         let count = u32::try_from(self.count).unwrap_or(u32::MAX);

@@ -10,7 +10,9 @@ use super::task::TaskMachine;
 use super::{StopTiming, TaskInput};
 
 mod alloc;
+mod dependencies;
 mod schedule;
+mod simulation;
 mod task;
 
 const START: Timestamp = Timestamp(1_000);

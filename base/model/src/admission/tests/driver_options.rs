@@ -1,0 +1,34 @@
+use super::*;
+
+#[test]
+fn unknown_driver_options_are_refused() {
+    let options: &[(&str, &[&str])] = &[("docker", &["image", "command"])];
+    let ctx = AdmissionContext { driver_options: options, ..ctx() };
+    let found = |driver: &str, config: Value| -> Vec<String> {
+        let job = canonical(with("service", &[("t/Driver", json!(driver)), ("t/Config", config)]));
+        validate(&job, None, &ctx).errors.iter().map(ToString::to_string).collect()
+    };
+    let path = "group \"g\" > task \"t\" > config: the driver docker has no option";
+    assert_eq!(
+        found("docker", json!({"imgae": "x", "zzzzzz": 1, "command": "c"})),
+        [format!("{path} `imgae`: did you mean `image`?"), format!("{path} `zzzzzz`: its options are image, command")]
+    );
+    assert_eq!(found("raw_exec", json!({"imgae": "x"})), [""; 0]);
+}
+
+#[test]
+fn a_missing_required_driver_option_is_an_error() {
+    let options: &[(&str, &[&str])] =
+        &[("docker", &["image"]), ("raw_exec", &["command", "args"]), ("mock_driver", &["run_for"])];
+    let ctx = AdmissionContext { driver_options: options, ..ctx() };
+    for (driver, config, expected) in [
+        ("docker", json!({}), "the driver docker needs the option `image`"),
+        ("raw_exec", json!({"command": "", "args": ["x"]}), "the driver raw_exec needs the option `command`"),
+        ("raw_exec", json!({"command": "x"}), ""),
+        ("mock_driver", json!({}), ""),
+    ] {
+        let job = canonical(with("service", &[("t/Driver", json!(driver)), ("t/Config", config)]));
+        let found: String = validate(&job, None, &ctx).errors.iter().map(ToString::to_string).collect();
+        assert_eq!(found.trim_start_matches("group \"g\" > task \"t\" > config: "), expected);
+    }
+}

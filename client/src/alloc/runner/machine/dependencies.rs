@@ -1,0 +1,107 @@
+//! Tasks that wait for other tasks of their group. A task waits once: its restarts do not.
+
+use orch_model::Timestamp;
+use orch_model::allocation::{EventKind, TaskRunState};
+use orch_model::job::{Condition, Dependency};
+
+use super::{AllocMachine, GroupTask, TaskAction, TaskInput};
+
+/// Whether the dependencies of a task let it start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TaskGate {
+    /// Its lifecycle stage has not begun.
+    Closed,
+    /// It has been waiting since then.
+    Waiting(Timestamp),
+    Open,
+}
+
+impl GroupTask {
+    /// Makes it wait for other tasks, unless it has run before the agent restarted.
+    pub(crate) fn depending_on(mut self, dependencies: &[Dependency]) -> Self {
+        self.depends_on = dependencies.to_vec();
+        if !self.has_started() {
+            self.close_gate();
+        }
+        self
+    }
+
+    pub(super) fn close_gate(&mut self) {
+        if !self.depends_on.is_empty() {
+            self.gate = TaskGate::Closed;
+        }
+    }
+}
+
+impl AllocMachine {
+    /// The result of `unready`, if tasks have dependencies and the machine does not know it yet.
+    pub(crate) fn changed_readiness(&self, unready: &dyn Fn() -> Vec<usize>) -> Option<Vec<usize>> {
+        let has_dependencies = self.tasks.iter().any(|member| !member.depends_on.is_empty());
+        has_dependencies.then(unready).filter(|now| self.unready.as_ref() != Some(now))
+    }
+
+    /// When the first dependency times out.
+    pub(super) fn gate_deadline(&self) -> Option<Timestamp> {
+        let deadlines = self.tasks.iter().filter(|member| self.is_held(member)).flat_map(|member| {
+            self.unmet(member).filter_map(|dependency| match member.gate {
+                TaskGate::Waiting(since) => dependency.timeout.map(|timeout| since.plus(timeout)),
+                TaskGate::Closed | TaskGate::Open => None,
+            })
+        });
+        deadlines.min()
+    }
+
+    /// Starts the tasks whose dependencies are met, and fails those that have waited in vain.
+    pub(super) fn advance_gates(&mut self, now: Timestamp, actions: &mut Vec<(usize, TaskAction)>) {
+        for index in 0..self.tasks.len() {
+            let Some(member) = self.tasks.get(index).filter(|member| self.is_held(member)) else { continue };
+            let Some((gate, input)) = self.next_gate(member, now) else { continue };
+            self.tasks.get_mut(index).into_iter().for_each(|member| member.gate = gate);
+            self.step_task(now, index, input, actions);
+        }
+    }
+
+    /// Whether only its dependencies keep a task from starting.
+    fn is_held(&self, member: &GroupTask) -> bool {
+        member.gate != TaskGate::Open
+            && self.stage_permits(member)
+            && !member.machine.is_dead()
+            && (member.is_poststop() || self.kill_reason().is_none())
+    }
+
+    fn next_gate(&self, member: &GroupTask, now: Timestamp) -> Option<(TaskGate, TaskInput)> {
+        let unmet: Vec<_> = self.unmet(member).collect();
+        let Some(first) = unmet.first() else { return Some((TaskGate::Open, TaskInput::PermitStart)) };
+        let fail = |reason| Some((TaskGate::Open, TaskInput::DependencyFailed(reason)));
+        if let Some(dead) = unmet.iter().find(|it| self.target(it).is_some_and(|(_, task)| task.machine.is_dead())) {
+            return fail(format!("The {} that it depends on has failed", dead.target()));
+        }
+        let TaskGate::Waiting(since) = member.gate else {
+            let event = EventKind::TaskSetup(format!("Waiting for {first}").into());
+            return Some((TaskGate::Waiting(now), TaskInput::Note(event)));
+        };
+        let (late, timeout) =
+            unmet.iter().find_map(|it| Some((it, it.timeout.filter(|timeout| since.plus(*timeout) <= now)?)))?;
+        fail(format!("It has waited {timeout} for {late}"))
+    }
+
+    fn target(&self, dependency: &Dependency) -> Option<(usize, &GroupTask)> {
+        self.tasks.iter().enumerate().find(|(_, member)| member.name == dependency.task)
+    }
+
+    fn unmet<'m>(&'m self, member: &'m GroupTask) -> impl Iterator<Item = &'m Dependency> {
+        member.depends_on.iter().filter(|dependency| !self.is_met(dependency))
+    }
+
+    fn is_met(&self, dependency: &Dependency) -> bool {
+        let Some((position, target)) = self.target(dependency) else { return true };
+        let runs = target.machine.state().state == TaskRunState::Running && !target.machine.is_recovering();
+        target.machine.is_complete()
+            || match dependency.condition() {
+                Condition::Started => runs,
+                Condition::Healthy => runs && self.unready.as_ref().is_some_and(|unready| !unready.contains(&position)),
+                // Admission refuses the last two for tasks.
+                Condition::Completed | Condition::Failed | Condition::Finished => false,
+            }
+    }
+}

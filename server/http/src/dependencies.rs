@@ -1,0 +1,46 @@
+//! The admission of jobs with `depends_on`: the rules that involve other jobs, or the version of the servers.
+
+use orch_model::Job;
+use orch_model::admission::{FieldError, FieldPath, Report, Step};
+use orch_scheduler::dependencies::Targets;
+use orch_state::{RULES_WITH_DEPENDENCIES, State};
+
+pub(crate) fn admit(state: &State, job: &Job, report: &mut Report) {
+    let mut refuse =
+        |field, message| report.errors.push(FieldError { path: FieldPath(vec![Step::Attr(field)]), message });
+    if let Some(field) = new_field(job).filter(|_| state.rules() < RULES_WITH_DEPENDENCIES) {
+        return refuse(field, "is not supported by all servers yet: upgrade them first".to_owned());
+    }
+    if let Some(message) = state.dependency_cycle(job) {
+        return refuse("depends_on", message);
+    }
+    let mut warnings = Vec::new();
+    for dependency in job.dependencies().filter(|dependency| !dependency.job.is_empty()) {
+        let (target, named) = (state.job(&dependency.job_key(job)), dependency.target());
+        match target.filter(|target| dependency.group.is_empty() || target.group(&dependency.group).is_some()) {
+            None => warnings.push(format!("depends_on: {named} does not exist, and is waited for")),
+            Some(target) if let Some(obstacle) = Targets::obstacle(target, dependency) => {
+                refuse("depends_on", format!("{named} {obstacle}"));
+            }
+            Some(target) if target.stop => warnings.push(format!("depends_on: {named} is stopped, and is waited for")),
+            Some(_) => {}
+        }
+    }
+    warnings.sort();
+    warnings.dedup();
+    report.warnings.append(&mut warnings);
+}
+
+/// A field of the job that servers with rules 8 do not know.
+fn new_field(job: &Job) -> Option<&'static str> {
+    let tasks = || job.task_groups.iter().flat_map(|group| &group.tasks);
+    let of_groups = job.task_groups.iter().flat_map(|group| &group.restart_policy);
+    let mut policies = of_groups.chain(tasks().flat_map(|task| &task.restart_policy));
+    if job.dependencies().next().is_some() || tasks().any(|task| !task.depends_on.is_empty()) {
+        Some("depends_on")
+    } else if policies.any(|policy| !policy.on.is_empty()) {
+        Some("restart.on")
+    } else {
+        job.task_groups.iter().any(|group| group.needs_client_with_dependencies()).then_some("check.type")
+    }
+}

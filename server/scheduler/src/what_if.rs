@@ -1,0 +1,48 @@
+//! Changes of a copy of the state, for plans, previews and simulations. Nothing here reaches the log.
+
+use std::collections::BTreeMap;
+
+use orch_model::evaluation::{Evaluation, Trigger};
+use orch_model::progress::Gate;
+use orch_model::seed::Seed;
+use orch_model::{EvalId, JobKey};
+use orch_state::commands::AdvanceJob;
+use orch_state::{Command, Entry, Reply, State, apply};
+
+use crate::dependencies::{Targets, Verdict};
+use crate::memo::Memo;
+use crate::overlay::Overlay;
+use crate::request::{Decision, Request};
+use crate::schedule::schedule;
+
+/// Applies a command as the next entry of the log.
+pub fn commit(state: &mut State, command: Command) -> Reply {
+    let log_index = state.last_index().0.saturating_sub(state.meta().index_base).saturating_add(1);
+    let entry = Entry { rules: state.rules(), stamp: state.now(), command };
+    apply(state, log_index, &entry).reply
+}
+
+/// Schedules a job; `None` if it does not exist.
+pub(crate) fn evaluate(state: &State, key: &JobKey, mut seed: Seed, memo: &mut Memo) -> Option<Decision> {
+    let job = state.job(key)?;
+    let (id, priority) = (EvalId::from_uuid(seed.uuid()), job.priority.try_into().unwrap_or_default());
+    let eval = Evaluation::new(id, key, priority, job.kind()?, Trigger::NodeUpdate);
+    Some(schedule(Request { state, overlay: &Overlay::default(), eval: &eval, now: state.now(), seed, memo }))
+}
+
+/// Opens the waiting gates of a job. Returns the dependencies that were not met, by group.
+pub fn open_gates(state: &mut State, key: &JobKey, eval_id: EvalId) -> BTreeMap<String, Vec<String>> {
+    let Some(row) = state.job_row(key).filter(|row| row.progress.is_waiting()).cloned() else {
+        return BTreeMap::new();
+    };
+    let (mut targets, mut gates, mut unmet) = (Targets::new(state), BTreeMap::new(), BTreeMap::new());
+    for group in row.job.task_groups.iter().filter(|group| *row.progress.gate(&group.name) == Gate::Waiting) {
+        gates.insert(group.name.clone(), Gate::Open);
+        for dependency in row.job.dependencies_of(group).filter(|it| targets.verdict(&row.job, it) != Verdict::Met) {
+            unmet.entry(group.name.clone()).or_insert_with(Vec::new).push(dependency.to_string());
+        }
+    }
+    let (job, attempt) = (row.job.version_key(), row.progress.attempt);
+    commit(state, Command::AdvanceJob(Box::new(AdvanceJob { job, attempt, gates, completed: Vec::new(), eval_id })));
+    unmet
+}
