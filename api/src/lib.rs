@@ -37,6 +37,7 @@ pub mod quota;
 pub mod scaling;
 pub mod search;
 pub mod service;
+pub mod simulation;
 pub mod stats;
 pub mod usage;
 pub mod variable;

@@ -151,6 +151,7 @@ impl Server {
             write_limit: WriteLimit::default(),
             unplaced: Arc::default(),
             autoscaler: Arc::default(),
+            simulation_turn: Arc::default(),
         });
         let server = Self {
             config,

@@ -18,6 +18,7 @@ use orch_model::plan::PlanResult;
 use orch_model::seed::Seed;
 use orch_model::testing::{job, node};
 use orch_model::{EvalId, Job, JobKey, NodeId, Timestamp};
+use orch_scheduler::simulation::{Scenario, simulate};
 use orch_scheduler::{Decision, Memo, Overlay, Request, schedule, unplaced};
 use orch_state::commands::{ApplyPlans, RegisterJob, RegisterNode, UpdateAllocs};
 use orch_state::{Command, Entry, RULES, Reply, State, apply};
@@ -48,6 +49,9 @@ fn main() -> Result<()> {
     }
     if is_selected("why") {
         why()?;
+    }
+    if is_selected("simulate") {
+        lost_datacenter()?;
     }
     Ok(())
 }
@@ -186,6 +190,27 @@ fn why() -> Result<()> {
     let elapsed = repeat(|| found = unplaced(&cluster.state, &key, Timestamp(1), Seed::new(1), &mut Memo::new()))?;
     anyhow::ensure!(found[0].near_misses[0].nodes > 0, "{found:?}");
     report::figure("why a job has no room on 10000 nodes", &report::ms(elapsed), "≤ 50 ms");
+    Ok(())
+}
+
+/// Simulates the loss of a fifth of 10,000 nodes, on which 500 jobs have a fifth of their 30,000 allocations.
+fn lost_datacenter() -> Result<()> {
+    let mut cluster = Cluster::of(10_000);
+    for _ in 0..500 {
+        let mut job = sized(60);
+        job.spreads.push(Spread { attribute: "${meta.rack}".into(), weight: 100, spread_target: Vec::new() });
+        cluster.run(job);
+    }
+    let is_lost = |rack: &str| ["r0", "r1", "r2", "r3", "r4"].contains(&rack);
+    let lost = cluster.state.nodes().filter(|node| is_lost(&node.described.meta["rack"])).map(|node| node.id);
+    let scenario = Scenario { lost: lost.collect(), ..Scenario::default() };
+    let mut moved = 0;
+    let elapsed = repeat(|| {
+        let groups = simulate(&cluster.state, scenario.clone(), Seed::new(1)).unwrap().groups;
+        moved = groups.values().map(|group| group.moved).sum();
+    })?;
+    anyhow::ensure!(moved > 5000, "only {moved} allocations have moved");
+    report::figure(&format!("simulate 2000 of 10000 nodes lost, {moved} moves"), &report::ms(elapsed), "≤ 1000 ms");
     Ok(())
 }
 

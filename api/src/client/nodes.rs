@@ -14,6 +14,7 @@ use crate::node::{
     DrainSpec, Node, NodeDrainRequest, NodeDrainResponse, NodeEligibilityRequest, NodeEligibilityResponse,
     NodeListStub, NodeUpdateResponse,
 };
+use crate::simulation::{SimulationRequest, SimulationResult};
 use crate::stats::{HostStats, NodeMetadata, NodeMetadataRequest};
 
 impl Client {
@@ -51,6 +52,11 @@ impl Client {
         let request =
             NodeDrainRequest { node_id: id.to_owned(), drain_spec: Some(spec), meta, ..NodeDrainRequest::default() };
         self.write(Method::PUT, &path(["node", id, "drain"]), &[], Some(&request)).await
+    }
+
+    /// What the scheduler would do after these changes. Nothing is changed.
+    pub async fn simulate(&self, request: &SimulationRequest) -> Result<SimulationResult, Error> {
+        self.write(Method::PUT, "/v1/orch/simulate", &[], Some(request)).await
     }
 
     /// The effect that a drain would have now. Nothing is changed; servers that predate previews answer 404.

@@ -22,6 +22,7 @@ mod scaling;
 mod server;
 mod service;
 mod setup;
+mod simulate;
 mod spec_file;
 mod status;
 mod system;
@@ -132,6 +133,8 @@ enum Command {
         #[command(subcommand)]
         command: setup::SetupCommand,
     },
+    /// Show what the scheduler would do if nodes were lost, drained or added, or a job changed; exits with 2 if allocations would find no room
+    Simulate(simulate::SimulateArgs),
     /// Run maintenance tasks
     System {
         #[command(subcommand)]
@@ -268,6 +271,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Var { command } => var::run(context, command).await,
         Command::Volume { command } => volume::run(context, command).await,
         Command::Status(args) => status::run(context, args).await,
+        Command::Simulate(args) => simulate::run(context, args).await,
         Command::Top => top::run(context).await,
         Command::Ui(args) => ui::run(context, args).await,
         Command::Run(args) => job::run::run(context, args).await,

@@ -19,6 +19,7 @@ pub mod overlay;
 pub mod reconcile;
 pub mod request;
 pub mod schedule;
+pub mod simulation;
 pub mod volume_node;
 pub mod what_if;
 

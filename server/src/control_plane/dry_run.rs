@@ -1,4 +1,4 @@
-//! Runs the scheduler without storing its result: for `job plan`, to explain unplaced groups, and to preview drains.
+//! Runs the scheduler without storing its result: for `job plan`, to explain unplaced groups, and for previews.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use orch_http::control::{DryRun, JobPlanning, rejected};
 use orch_model::evaluation::Unplaced;
 use orch_model::seed::Seed;
 use orch_model::{EvalId, Job, JobKey, NodeId};
+use orch_scheduler::simulation::{Scenario, Simulation, simulate};
 use orch_scheduler::what_if::{commit, open_gates};
 use orch_scheduler::{Memo, Overlay, Request, SimulatedDrain, schedule};
 use orch_state::commands::DrainRequest;
@@ -31,6 +32,19 @@ impl JobPlanning for ServerControlPlane {
         tokio::task::spawn_blocking(move || cache.get(&state, jobs, Seed::new(random_seed())))
             .await
             .map_err(|error| orch_http::Error::internal(error.to_string()))
+    }
+
+    async fn simulate(&self, state: Arc<State>, scenario: Scenario) -> HttpResult<Simulation> {
+        // One at a time, also if the caller leaves, so that simulations leave the other cores to the real scheduler.
+        let turn = Arc::clone(&self.simulation_turn).lock_owned().await;
+        let run = move || {
+            let _turn = turn;
+            simulate(&state, scenario, Seed::new(random_seed()))
+        };
+        tokio::task::spawn_blocking(run)
+            .await
+            .map_err(|error| orch_http::Error::internal(error.to_string()))?
+            .map_err(|rejection| rejected(&rejection))
     }
 
     async fn simulate_drain(&self, state: Arc<State>, node: NodeId, drain: DrainRequest) -> HttpResult<SimulatedDrain> {

@@ -53,6 +53,8 @@ pub struct ServerControlPlane {
     pub write_limit: WriteLimit,
     pub unplaced: Arc<UnplacedCache>,
     pub autoscaler: Arc<RunningAutoscaler>,
+    /// Held while a simulation runs.
+    pub simulation_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl ControlPlane for ServerControlPlane {}

@@ -47,6 +47,11 @@ pub(crate) struct ReadJob {
 }
 
 impl JobFileArgs {
+    /// For one of several HCL files that share their variables.
+    pub(crate) fn of(path: PathBuf, var: &[String], var_file: &[PathBuf], hcl2_strict: bool) -> Self {
+        Self { path, json: false, var: var.to_vec(), var_file: var_file.to_vec(), hcl2_strict }
+    }
+
     /// Reads and checks the job. Prints warnings on standard error.
     ///
     /// Mistakes in the file are returned as [`Diagnostics`](orch_jobspec::Diagnostics).

@@ -7,7 +7,7 @@ mod deployments;
 mod diff;
 mod dispatch;
 mod eval;
-mod file;
+pub(crate) mod file;
 mod history;
 pub(crate) mod init;
 pub(crate) mod inspect;

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use orch_model::evaluation::Unplaced;
 use orch_model::{Job, JobKey, NodeId};
 use orch_scheduler::SimulatedDrain;
+use orch_scheduler::simulation::{Scenario, Simulation};
 use orch_state::State;
 use orch_state::commands::DrainRequest;
 
@@ -20,6 +21,9 @@ pub trait JobPlanning {
 
     /// For each of `jobs`, the groups that lack nodes in `state`, and why.
     async fn unplaced(&self, state: Arc<State>, jobs: Vec<JobKey>) -> Result<Vec<Vec<Unplaced>>, Error>;
+
+    /// Plays a scenario on a copy of `state`.
+    async fn simulate(&self, state: Arc<State>, scenario: Scenario) -> Result<Simulation, Error>;
 
     /// Drains a node on a copy of `state`.
     async fn simulate_drain(

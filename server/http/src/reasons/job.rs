@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_api::why::{JobHealth, JobReasons, NamedNode, Reason};
-use orch_model::evaluation::{EvalStatus, Unplaced};
+use orch_api::why::{ExcludedNodes, JobHealth, JobReasons, NamedNode, Reason};
+use orch_model::evaluation::{EvalStatus, Explanation, Unplaced};
 use orch_model::job::{JobStatus, TaskGroup};
 use orch_model::{Allocation, Job, Node, Timestamp};
 use orch_scheduler::dependencies::Targets;
@@ -119,8 +119,13 @@ fn allocs_of<'s>(state: &'s State, job: &Job, spec: &TaskGroup) -> Vec<&'s Arc<A
     state.allocs_of_job(&job.key()).filter(of_group).collect()
 }
 
+/// The nodes that a placement of `job` could not use, by reason.
+pub(crate) fn excluded_nodes(state: &State, job: &Job, explanation: &Explanation) -> Vec<ExcludedNodes> {
+    excluded(explanation, &unavailable_nodes(state, job), &|_| Vec::new())
+}
+
 /// The number of nodes in the job's pool that take no allocations, by reason.
-pub(super) fn unavailable_nodes(state: &State, job: &Job) -> BTreeMap<&'static str, u32> {
+fn unavailable_nodes(state: &State, job: &Job) -> BTreeMap<&'static str, u32> {
     let mut unavailable = BTreeMap::new();
     for node in unready_in_pool(state, job) {
         *unavailable.entry(unavailability(node)).or_default() += 1;

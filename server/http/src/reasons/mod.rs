@@ -23,7 +23,7 @@ mod tally;
 
 pub(crate) use alloc::explain_alloc;
 pub(crate) use drain::drains;
-pub(crate) use job::explain_job;
+pub(crate) use job::{excluded_nodes, explain_job};
 pub(crate) use moves::explain_drain;
 pub(crate) use problems::{NodeLoad, job_problem, leader_problem, node_problem};
 

@@ -10,8 +10,8 @@ use orch_scheduler::{DrainEffect, SimulatedDrain};
 use orch_state::State;
 
 use super::drain::obstacle;
-use super::job::unavailable_nodes;
-use super::{count, excluded, verb};
+use super::job::excluded_nodes;
+use super::{count, verb};
 
 /// Allocations of a group with the same kind of effect.
 struct Alike<'d> {
@@ -65,11 +65,7 @@ impl Alike<'_> {
                 (DrainOutcome::Moves, format!("{} to {to}{evictions}", word("moves", "move")))
             }
             DrainEffect::NoRoom(explanation) => {
-                let cause = obstacle(
-                    state,
-                    self.first,
-                    &excluded(explanation, &unavailable_nodes(state, job), &|_| Vec::new()),
-                );
+                let cause = obstacle(state, self.first, &excluded_nodes(state, job, explanation));
                 (DrainOutcome::NoRoom, format!("cannot move: {cause}; {meanwhile}"))
             }
             DrainEffect::Held if deadline == DrainDeadline::Immediate => {

@@ -44,6 +44,7 @@ mod scaling;
 mod scaling_policies;
 mod search;
 mod services;
+mod simulation;
 mod status;
 mod usage;
 mod variable_use;
@@ -80,7 +81,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Allocations", vec![allocations::routes(), client::routes(), files::routes(), interactive::routes()]),
         section("Evaluations", vec![evaluations::routes()]),
         section("Deployments", vec![deployments::routes()]),
-        section("Nodes", vec![nodes::routes(), drain_preview::routes(), pools::routes()]),
+        section("Nodes", vec![nodes::routes(), drain_preview::routes(), simulation::routes(), pools::routes()]),
         section("Namespaces", vec![namespaces::routes(), quotas::routes()]),
         section(
             "Access control",

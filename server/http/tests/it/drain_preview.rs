@@ -21,7 +21,7 @@ fn path() -> String {
 }
 
 /// Node 1 runs a job of each type and a second, more important service. Node 2 has room for three allocations.
-fn cluster() -> Arc<Servers> {
+pub(super) fn cluster() -> Arc<Servers> {
     let servers = Servers::new();
     let node = testing::node(2).size(4000, 300);
     let (node_id, description) = (node.clone().build().id, Arc::new(node.description()));

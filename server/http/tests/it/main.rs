@@ -32,6 +32,7 @@ mod route_claims;
 mod routing;
 mod scaling;
 mod servers;
+mod simulation;
 mod ui;
 mod usage;
 mod variable_use;

@@ -28,6 +28,7 @@ use orch_model::{
     AllocId, ClusterId, EvalId, HostVolume, Job, JobKey, NodeId, RaftId, RootKeyId, StateIndex, Timestamp, testing,
 };
 use orch_scheduler::SimulatedDrain;
+use orch_scheduler::simulation::{Scenario, Simulation};
 use orch_state::commands::{
     ApplyPlans, ChangeRootKeys, DeleteHostVolume as DeleteCommand, DeleteStep, DrainRequest, FormCluster, FormerKey,
     PutHostVolume as PutCommand, RegisterJob, RegisterNode, UpdateAllocs,
@@ -308,6 +309,9 @@ impl JobPlanning for Servers {
         let examples = BTreeMap::from([("memory".into(), vec![orch_model::testing::node(1).build().id])]);
         let group = Unplaced { group: "web".into(), count: 2, explanation, near_misses, examples };
         Ok(vec![vec![group]; jobs.len()])
+    }
+    async fn simulate(&self, state: Arc<State>, scenario: Scenario) -> Result<Simulation, Error> {
+        Ok(orch_scheduler::simulation::simulate(&state, scenario, Seed::new(1)).unwrap())
     }
     async fn simulate_drain(
         &self,
