@@ -332,3 +332,31 @@ browse("the list of jobs waits for no script that the page does not name", async
   const loaded = await page.evaluate(() => performance.getEntriesByType("resource").map((it) => it.name));
   assert.deepEqual(loaded.filter((it) => it.endsWith(".js") && !named.includes(it) && !/(palette|worker)\.js$/.test(it)), []);
 });
+
+browse("the graph of a job follows its groups and another job, and failed groups are retried", async (page) => {
+  /** @type {(name: string, dependency?: string, code?: number) => string} */
+  const group = (name, dependency, code = 0) => `group "${name}" {
+    ${dependency ? `depends_on {\n${dependency}\n}` : ""}
+    restart {\n attempts = 0\n mode = "fail"\n}
+    reschedule {\n attempts = 0\n unlimited = false\n}
+    task "main" {\n driver = "mock_driver"\n config {\n run_for = "1ms"\n exit_code = ${code}\n}\n}
+  }\n`;
+  const groups = group("load", 'job = "source"\n condition = "completed"', 3) + group("report", 'group = "load"\n condition = "completed"');
+  await runJob(`job "etl" {\n type = "batch"\n ${groups}}`);
+  await page.goto("jobs/etl");
+  const graph = page.getByRole("group", { name: "Graph of the groups" });
+  await graph.getByRole("link", { name: "load waiting 0 / 1" }).waitFor();
+  assert.match((await graph.getByRole("link", { name: "source whole job" }).getAttribute("href")) ?? "", /jobs\/source@default$/);
+  assert.equal(await page.getByRole("button", { name: /^Retry/ }).count(), 0);
+
+  await runJob(`job "source" {\n type = "batch"\n ${group("main")}}`);
+  await graph.getByRole("link", { name: "report skipped" }).waitFor();
+  await press(page, "1 failed");
+  await graph.getByRole("link", { name: "load failed" }).and(page.locator(":focus")).waitFor();
+  await inspect(page, "job-graph");
+  await press(page, "Show as table");
+  await page.getByRole("row", { name: /^report skipped.*load completed \(not met\)/ }).waitFor();
+  await press(page, "Retry 2 groups");
+  await confirm(page, "Retry", "load, report");
+  await eventually("the group runs again", async () => (await api("/job/etl/allocations")).length === 2);
+});

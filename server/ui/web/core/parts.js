@@ -14,6 +14,9 @@ const ICONS = {
   warn: "M8 2 1.5 13.5h13zM8 6.5v3M8 11.5v.1",
   bad: "M5.3 1.5h5.4l3.8 3.8v5.4l-3.8 3.8H5.3l-3.8-3.8V5.3zM5.8 5.8l4.4 4.4M10.2 5.8l-4.4 4.4",
   idle: "M8 1.5a6.5 6.5 0 1 0 0 13 6.5 6.5 0 0 0 0-13M5.5 8h5",
+  started: "M8 1.5a6.5 6.5 0 1 0 0 13 6.5 6.5 0 0 0 0-13M6.7 5.6v4.8L10.5 8z",
+  ahead: "M4 2h8M4 14h8M5 2c0 5 6 7 6 12M11 2c0 5-6 7-6 12",
+  skipped: "M8 1.5a6.5 6.5 0 1 0 0 13 6.5 6.5 0 0 0 0-13M3.5 12.5l9-9",
   overview: "M2 2h5v7H2zM9.5 2H14v4H9.5zM2 11.5h5V14H2zM9.5 8.5H14V14H9.5z",
   jobs: "M8 1.5 14 5v6l-6 3.5L2 11V5zM2 5l6 3.5L14 5M8 8.5v6",
   services: "M8 1.5a6.5 6.5 0 1 0 0 13 6.5 6.5 0 0 0 0-13M1.5 8h13M8 1.5c-3.5 3.5-3.5 9.5 0 13 3.5-3.5 3.5-9.5 0-13",
@@ -48,10 +51,10 @@ export const toneOf = (state) => STATES.find(([, words]) => words.split(" ").inc
 
 /**
  * A state as a word, a colour and a shape.
- * @param {{of: string, tone?: Tone}} props
+ * @param {{of: string, tone?: Tone, icon?: IconName}} props
  */
-export const State = ({ of, tone = toneOf(of) }) =>
-  html`<span class="state ${tone}"><${Icon} name=${tone} />${of === "scaled_to_zero" ? "scaled to 0" : of.replace("_", " ")}</span>`;
+export const State = ({ of, tone = toneOf(of), icon = tone }) =>
+  html`<span class="state ${tone}"><${Icon} name=${icon} />${of === "scaled_to_zero" ? "scaled to 0" : of.replace("_", " ")}</span>`;
 
 /** The present time, to the second. */
 export const now = signal(Date.now());

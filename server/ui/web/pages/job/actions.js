@@ -11,6 +11,7 @@ import { byName, exactJob, getJob, putJob, route, sourceOf } from "./api.js";
 /** @import {Allocation, Deployment, Group, Job, Key, Plan, Scale} from "./types.js" */
 
 const MAX_READ = 500;
+const MAX_NAMED = 10;
 const RESTART_TIMEOUT_MS = 300_000;
 /** A task that cannot run any more ends soon after its start. */
 const SETTLE_MS = 1000;
@@ -205,6 +206,14 @@ export function tryAgain(job) {
   const send = () => putJob(job, "/evaluate", { EvalOptions: { ForceReschedule: true } });
   const text = "This replaces failed allocations without their delay, also after the last attempt, and looks for room again. Running ones stay.";
   confirm(`Try ${job.ID} again now?`, text, "Try again", send, "Evaluation requested");
+}
+
+/** @type {(job: Job, groups: string[]) => void} `groups` have failed or were skipped. */
+export function retry(job, groups) {
+  const names = groups.slice(0, MAX_NAMED).join(", ") + (groups.length > MAX_NAMED ? ` and ${groups.length - MAX_NAMED} more` : "");
+  const how = job.Type.endsWith("batch") ? "" : " The job gets a new version with the same specification.";
+  const text = `This runs the failed and skipped groups again: ${names}. Completed allocations stay as they are.${how}`;
+  confirm(`Retry ${job.ID}?`, text, "Retry", () => put(path`/orch/job/${job.ID}/retry`, undefined, { namespace: job.Namespace }), "Retry requested");
 }
 
 /** @param {Job} job */

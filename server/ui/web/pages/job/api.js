@@ -1,10 +1,11 @@
 // Requests about one job.
+import { jobLink, queryOf } from "../../core/address.js";
 import { get, path, put, request } from "../../core/api.js";
 import { compareNames } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 
 /** @import {Params} from "../../core/address.js" */
-/** @import {Job, Key, Submission, Versions} from "./types.js" */
+/** @import {GroupReasons, Job, Key, Submission, Versions} from "./types.js" */
 
 /** @type {(job: Key, rest?: string) => string} */
 export const route = (job, rest = "") => path`/job/${job.ID}` + rest;
@@ -21,6 +22,21 @@ export const useJob = (job, rest, topics, params) =>
 
 /** @type {(job: Job) => boolean} Whether it runs only through its children. */
 export const isTemplate = (job) => !!job.Periodic || (!!job.ParameterizedJob && !job.Dispatched);
+
+/** Tabs hide the pages of groups with these names. */
+const TAB_NAMES = /^(dispatch|allocations|clients|definition|versions|deployments|evaluations|services|variables)(\/|$)/;
+
+/** @type {(job: Key, name: string) => string} */
+export const groupLink = (job, name) => (TAB_NAMES.test(name) ? jobLink(job, "allocations") + queryOf({ taskGroup: name }) : jobLink(job, name));
+
+/** @type {(job: Job) => Key[]} The other jobs that it depends on. */
+export function awaitedJobs(job) {
+  const ids = [job, ...job.TaskGroups].flatMap((it) => it.DependsOn ?? []).map((it) => it.Job);
+  return [...new Set(ids)].filter(Boolean).map((ID) => ({ ID, Namespace: job.Namespace }));
+}
+
+/** @type {(group: GroupReasons) => boolean} A group is also skipped if it was meant for a failure that has not happened: then no retry is proposed. */
+export const needsRetry = ({ Stage, Reasons }) => Stage === "failed" || (Stage === "skipped" && !!Reasons?.some((it) => it.Command.includes("job retry")));
 
 /** @type {(a: {Name: string}, b: {Name: string}) => number} */
 export const byName = (a, b) => compareNames(a.Name, b.Name);

@@ -1,5 +1,5 @@
 // The state of a job and its cause, the deployment in progress, and groups with their allocations as cells.
-import { allocationLink, externalLink, jobLink, link, logsLink, navigate, nodeLink, queryOf, settings } from "../../core/address.js";
+import { allocationLink, externalLink, jobLink, link, logsLink, navigate, nodeLink, settings } from "../../core/address.js";
 import { quote } from "../../core/api.js";
 import { count, mebibytes, megahertz, number, short, withShortIds } from "../../core/format.js";
 import { Table } from "../../core/list.js";
@@ -7,8 +7,9 @@ import { Action, Bar, Command, Empty, Facts, Notice, Section, State, Time, toneO
 import { html, useEffect } from "../../lib/core.js";
 import { JobList } from "../jobs.js";
 import { dispatch, fail, pause, promote, scale, tryAgain } from "./actions.js";
-import { byName, isTemplate, useJob } from "./api.js";
+import { byName, groupLink, isTemplate, needsRetry, useJob } from "./api.js";
 import { Events } from "./events.js";
+import { Dependencies } from "./graph.js";
 import { Allocations } from "./lists.js";
 import { TaskActions } from "./task_actions.js";
 
@@ -34,9 +35,11 @@ function Summary({ job, why: { Summary, Cause, Health, Groups: groups } }) {
   const command = Summary.Command || Cause?.Command;
   // After a failed deployment, only a new version replaces allocations.
   const isFailedDeployment = !!command?.includes("deployment status");
+  // An evaluation would leave skipped groups as they are. The graph offers the retry that runs them.
+  const canEvaluate = !isTemplate(job) && !command?.includes("alloc stop") && !groups?.some(needsRetry);
   const retry = isFailedDeployment || Summary.Text.includes("its deployment has failed")
     ? html`<${Action} onClick=${() => navigate(`${jobLink(job, "definition")}?isEditing=true`)}>Edit the job<//>`
-    : !isTemplate(job) && !command?.includes("alloc stop") && html`<${Action} onClick=${() => tryAgain(job)}>Try again now<//>`;
+    : canEvaluate && html`<${Action} onClick=${() => tryAgain(job)}>Try again now<//>`;
   const actions = html`${Cause &&
     html`${Cause.Task && html`<a class="button" href=${logsLink(job, { alloc: Cause.Allocation, task: Cause.Task })}>Log of ${Cause.Task}</a>`}
       <a class="button" href=${allocationLink(Cause.Allocation)}>Allocation ${short(Cause.Allocation)}</a>`}
@@ -77,6 +80,8 @@ function NotPlaced({ job, group: { Name, Excluded, NearMisses } }) {
 
 /** @type {(group: Rollout) => boolean} */
 const hasCanaries = (group) => group.DesiredCanaries > 0 && !group.Promoted;
+/** @type {(group: Rollout) => boolean} */
+const canPromote = (group) => hasCanaries(group) && !group.WaitsForDependencies;
 
 /** @type {(group: Rollout) => string} */
 function canaries({ PlacedCanaries, DesiredCanaries, Analysis }) {
@@ -99,7 +104,10 @@ const ROLLOUT = [
   },
   {
     title: "Deadline",
-    cell: ([, it]) => html`<${Time} at=${it.HealthyAllocs < (hasCanaries(it) ? it.DesiredCanaries : it.DesiredTotal) ? it.RequireProgressBy : 0} />`,
+    cell: ([, it]) =>
+      it.WaitsForDependencies
+        ? html`<${State} of="waits for dependencies" tone="idle" icon="ahead" />`
+        : html`<${Time} at=${it.HealthyAllocs < (hasCanaries(it) ? it.DesiredCanaries : it.DesiredTotal) ? it.RequireProgressBy : 0} />`,
   },
   { title: "On failure", kind: "minor", cell: ([, it]) => (it.AutoRevert ? "reverts the job" : "no revert") },
 ];
@@ -112,7 +120,7 @@ function Rollouts({ job, why }) {
   const aside = html`<${State} of=${it.Status} tone=${it.Status === "running" ? "busy" : undefined} />
     ${it.Status === "failed"
       ? job.Version > 0 && html`<a class="button" href=${jobLink(job, "versions")}>Earlier versions</a>`
-      : html`${Object.values(it.TaskGroups).some(hasCanaries) && html`<${Action} kind="primary" onClick=${() => promote(it)}>Promote<//>`}
+      : html`${Object.values(it.TaskGroups).some(canPromote) && html`<${Action} kind="primary" onClick=${() => promote(it)}>Promote<//>`}
           <${Action} onClick=${() => pause(it)}>${it.Status === "paused" ? "Resume" : "Pause"}<//>
           <${Action} kind="danger" onClick=${() => fail(it)}>Fail<//>`}`;
   return html`<${Section} title="Deployment of version ${it.JobVersion}" aside=${aside}>
@@ -145,7 +153,8 @@ export function Overview({ job, why, tab }) {
       ? html`<${Section} title="Runs">
           <div class="stack job-runs"><${JobList} params=${{ namespace: job.Namespace, parent: job.ID }} sort="changed" empty=${noRuns} /></div>
         <//>`
-      : html`<${Rollouts} job=${job} why=${why} />
+      : html`${why && html`<${Dependencies} job=${job} why=${why} />`}
+          <${Rollouts} job=${job} why=${why} />
           ${why && html`<${Section} title="Groups"><${Groups} job=${job} why=${why} groups=${job.TaskGroups} /><//>`}`}
     <${TaskActions} job=${job} />
     ${!isTemplate(job) && html`<${Events} job=${job} />`}
@@ -155,8 +164,6 @@ export function Overview({ job, why, tab }) {
 const MAX_CELLS = 500;
 /** Of a group. Each allocation may have its own, such as one that names its port. */
 const MAX_REASONS = 5;
-/** Tabs hide the pages of groups with these names. */
-const TAB_NAMES = /^(dispatch|allocations|clients|definition|versions|deployments|evaluations|services|variables)(\/|$)/;
 
 /** @type {(task: Task) => string} */
 const program = ({ Config }) => String(Config?.image ?? Config?.module ?? Config?.command ?? "");
@@ -190,12 +197,11 @@ function GroupCard({ job, why, group, allocations, isLarge }) {
   if (allocations) cells.push(...Array.from({ length: Unplaced }, () => html`<span class="job-cell warn unplaced" title="Not placed" />`));
   legend.set("not placed", ["warn unplaced", Unplaced]);
   const entries = [...legend].filter(([, [, amount]]) => amount);
-  const href = TAB_NAMES.test(group.Name) ? jobLink(job, "allocations") + queryOf({ taskGroup: group.Name }) : jobLink(job, group.Name);
   const isShownAbove = (/** @type {string} */ text) => why.Summary.Text.endsWith(text) || text === why.FailingDeployment?.Text;
   const others = (Reasons ?? []).filter(({ Text }) => !isShownAbove(Text) && !/^\d+ of \d+ allocations? runs?$/.test(Text));
   return html`<div class="card padded stack" data-row>
     <div class="job-group">
-      <h3><a href=${href}>${group.Name}</a></h3>
+      <h3><a href=${groupLink(job, group.Name)}>${group.Name}</a></h3>
       <span class="muted">${group.Tasks.map((task) => `${task.Name} (${program(task) || task.Driver})`).join(", ")}</span>
       ${Desired > 0 && html`<${Bar} value=${Running} max=${Desired} tone="good">${number(Running)} / ${number(Desired)} running<//>`}
       ${!job.Stop && !job.ParentID && html`<${Action} small label="Scale ${group.Name}" onClick=${() => scale(job, group)}>Scale<//>`}

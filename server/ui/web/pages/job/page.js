@@ -5,7 +5,7 @@ import { Action, Empty, Page, Time, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html, useEffect, useState } from "../../lib/core.js";
 import { dispatch, purge, restart, runNow, start, stop } from "./actions.js";
-import { isTemplate, useJob, watching } from "./api.js";
+import { awaitedJobs, isTemplate, useJob, watching } from "./api.js";
 import { GroupPage, Overview } from "./overview.js";
 import { Allocations, Deployments, Evaluations, Services, Variables } from "./lists.js";
 
@@ -68,8 +68,9 @@ export default function JobPage({ job: name, tab }) {
   const key = splitNamespace(name);
   /** @type {Read<Job>} */
   const read = useJob(key, "", "Job");
+  const watched = [key, ...(read.data ? awaitedJobs(read.data) : [])];
   // A periodic job has the health of its last launch.
-  const watch = read.data?.Periodic ? ["Job"] : watching(key, "Job Allocation Deployment Evaluation Service");
+  const watch = read.data?.Periodic ? ["Job"] : watched.flatMap((it) => watching(it, "Job Allocation Deployment Evaluation Service"));
   /** @type {Read<Why>} */
   const { data: why } = useRead(path`/orch/job/${key.ID}/why`, { params: { namespace: key.Namespace }, watch });
   const job = read.data;

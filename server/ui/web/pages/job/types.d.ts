@@ -17,6 +17,7 @@ export interface Job extends Key {
   JobModifyIndex: number;
   Meta: Record<string, string> | null;
   TaskGroups: Group[];
+  DependsOn?: Dependency[] | null;
   Periodic: { Enabled: boolean; Spec: string; Specs: string[] | null; TimeZone: string } | null;
   ParameterizedJob: { Payload: string; MetaRequired: string[] | null; MetaOptional: string[] | null } | null;
   Dispatched: boolean;
@@ -31,7 +32,12 @@ export interface Group {
   Services: unknown[] | null;
   Volumes: Record<string, { Source: string; ReadOnly: boolean }> | null;
   Tasks: Task[];
+  DependsOn?: Dependency[] | null;
 }
+
+/** An empty `Job` is the same job, and an empty `Group` the whole job. */
+export type Dependency = { Job: string; Group: string; Condition: string };
+export type DependencyState = Dependency & { IsMet: boolean };
 
 export interface Task {
   Name: string;
@@ -66,6 +72,9 @@ export interface GroupReasons {
   Reasons: Reason[] | null;
   Excluded: Exclusion[] | null;
   NearMisses: { Change: string; Nodes: number }[] | null;
+  /** Only in jobs with dependencies. */
+  Stage?: string;
+  DependsOn?: DependencyState[];
 }
 
 export interface Why {
@@ -101,6 +110,7 @@ export interface Rollout {
   PlacedAllocs: number;
   HealthyAllocs: number;
   UnhealthyAllocs: number;
+  WaitsForDependencies?: boolean;
   Analysis?: { Steps: number[]; Step: number; Failure: string };
 }
 
