@@ -1,4 +1,4 @@
-// A chart of one figure over the time for which its page has been open.
+// A chart of one figure over the time for which its page has been open, or over a history that the server keeps.
 import { number } from "../core/format.js";
 import { loadStyle } from "../core/parts.js";
 import { uPlot } from "../lib/charts.js";
@@ -18,6 +18,8 @@ const GAP = 15;
  * @property {number} [limit] Drawn as a dashed line.
  * @property {string} [limitName] Such as "reserved".
  * @property {(value: number) => string} [format]
+ * @property {[seconds: number, value: number | null][]} [history] Drawn in place of the collected points.
+ * @property {boolean} [stepped] Whether a value holds until the next one.
  * @property {unknown} at A point is added whenever this changes.
  */
 
@@ -26,7 +28,7 @@ const clock = (seconds) => new Date(seconds * 1000).toLocaleTimeString("en-GB");
 
 /**
  * @param {HTMLElement} element
- * @param {{current: {limit: number, format: (value: number) => string}}} props
+ * @param {{current: {limit: number, stepped?: boolean, format: (value: number) => string}}} props
  * @param {(index: number | null) => void} onPoint
  */
 function createPlot(element, props, onPoint) {
@@ -41,6 +43,7 @@ function createPlot(element, props, onPoint) {
   };
   // A single value makes no line.
   const points = { show: (/** @type {uPlot} */ plot) => plot.data[0].length === 1 };
+  const shape = props.current.stepped ? { paths: uPlot.paths.stepped?.({ align: 1 }) } : {};
   /** @type {uPlot.Options} */
   const options = {
     width: element.clientWidth,
@@ -62,19 +65,19 @@ function createPlot(element, props, onPoint) {
         values: (_, values) => values.map((value) => props.current.format(value)),
       },
     ],
-    series: [{}, { width: 2, stroke: () => style.caretColor, fill: () => style.caretColor.replace(")", ", 0.12)"), points }],
+    series: [{}, { width: 2, stroke: () => style.caretColor, fill: () => style.caretColor.replace(")", ", 0.12)"), points, ...shape }],
     hooks: { drawAxes: [drawLimit], setCursor: [({ cursor }) => onPoint(cursor.idx ?? null)] },
   };
   return new uPlot(options, [[], []], element);
 }
 
 /** @param {ChartProps} props */
-export function LiveChart({ title, value, limit = 0, limitName = "", format = number, at }) {
+export function LiveChart({ title, value, limit = 0, limitName = "", format = number, history, stepped, at }) {
   const element = useRef(/** @type {HTMLElement | null} */ (null));
   const plot = useRef(/** @type {uPlot | null} */ (null));
   const points = useRef(/** @type {[seconds: number, value: number | null][]} */ ([]));
-  const props = useRef({ limit, format });
-  props.current = { limit, format };
+  const props = useRef({ limit, format, stepped });
+  props.current = { limit, format, stepped };
   const [pointed, setPointed] = useState(/** @type {number | null} */ (null));
 
   useEffect(() => {
@@ -88,11 +91,13 @@ export function LiveChart({ title, value, limit = 0, limitName = "", format = nu
   }, []);
 
   useEffect(() => {
-    if (value === undefined) return;
+    if (value === undefined && !history) return;
     const now = Date.now() / 1000;
-    const kept = (points.current = points.current.filter(([time]) => now - time <= MAX_SPAN));
-    if (now - (kept.at(-1)?.[0] ?? now) > GAP) kept.push([now - 1, null]);
-    kept.push([now, value]);
+    const kept = (points.current = history ?? points.current.filter(([time]) => now - time <= MAX_SPAN));
+    if (!history) {
+      if (now - (kept.at(-1)?.[0] ?? now) > GAP) kept.push([now - 1, null]);
+      kept.push([now, value ?? null]);
+    }
     plot.current?.setData([kept.map((point) => point[0]), kept.map((point) => point[1])]);
   }, [at]);
 
