@@ -3,22 +3,15 @@ import { jobLink, link, logsLink, param, settings, splitNamespace } from "../../
 import { path } from "../../core/api.js";
 import { Action, Empty, Page, Time, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
-import { html, useEffect, useState } from "../../lib/core.js";
+import { html } from "../../lib/core.js";
 import { dispatch, purge, restart, runNow, start, stop } from "./actions.js";
 import { awaitedJobs, isTemplate, useJob, watching } from "./api.js";
+import { lazy } from "./lazy.js";
 import { GroupPage, Overview } from "./overview.js";
 import { Allocations, Deployments, Evaluations, Services, Variables } from "./lists.js";
 
 /** @import {Read} from "../../core/read.js" */
 /** @import {Job, Why} from "./types.js" */
-
-/** @type {(load: () => Promise<{default: unknown}>) => (props: object) => unknown} For tabs with large libraries. */
-const lazy = (load) => (props) => {
-  const [{ module, error }, setResult] = useState(/** @type {{module?: {default: unknown}, error?: unknown}} */ ({}));
-  useEffect(() => void load().then((module) => setResult({ module }), (error) => setResult({ error })), []);
-  if (error) throw error;
-  return module && html`<${module.default} ...${props} />`;
-};
 
 const TABS = new Map(
   Object.entries({
