@@ -360,3 +360,27 @@ browse("the graph of a job follows its groups and another job, and failed groups
   await confirm(page, "Retry", "load, report");
   await eventually("the group runs again", async () => (await api("/job/etl/allocations")).length === 2);
 });
+
+browse("an autoscaled group shows its checks, and a canary analysis its steps", async (page) => {
+  /** @type {(colour: string) => string} */
+  const scaled = (colour) => spec("scaled", {
+    group: `service { name = "scaled" }
+      scaling {\n min = 1\n max = 4\n policy {\n evaluation_interval = "1s"
+        check "cpu" {\n source = "orch"\n query = "avg_cpu"\n strategy "target-value" { target = 90 }\n}
+      }\n}
+      update {\n canary = 1\n auto_revert = true\n analysis {\n steps = ["10%", "50%"]\n interval = "1s"\n}\n}`,
+    task: `${SLEEPS}\n env { COLOUR = "${colour}" }`,
+  });
+  await runJob(scaled("blue"));
+  await deployed("scaled", 0);
+  await runJob(scaled("green"));
+  await page.goto("jobs/scaled");
+  const autoscaling = page.getByRole("region", { name: "Autoscaling of app" });
+  await autoscaling.getByText("1 to 4").waitFor();
+  await autoscaling.getByRole("row", { name: /cpu.*avg_cpu/ }).waitFor();
+  await autoscaling.getByRole("figure", { name: "Check cpu" }).waitFor();
+  // Without requests, the first step lasts until the progress deadline.
+  await sees(page, "Step 1: present");
+  await sees(page, "Step 2: ahead");
+  await inspect(page, "job-analysis");
+});

@@ -7,15 +7,19 @@ import { Action, Bar, Command, Empty, Facts, Notice, Section, State, Time, toneO
 import { html, useEffect } from "../../lib/core.js";
 import { JobList } from "../jobs.js";
 import { dispatch, fail, pause, promote, scale, tryAgain } from "./actions.js";
+import { Analyses, RevertedAnalyses } from "./analysis.js";
 import { byName, groupLink, isTemplate, needsRetry, useJob } from "./api.js";
 import { Events } from "./events.js";
 import { Dependencies } from "./graph.js";
+import { lazy } from "./lazy.js";
 import { Allocations } from "./lists.js";
 import { TaskActions } from "./task_actions.js";
 
 /** @import {Column} from "../../core/list.js" */
 /** @import {Read} from "../../core/read.js" */
 /** @import {Allocation, Deployment, Group, GroupReasons, Job, Rollout, Scale, ScalingEvent, Task, Why} from "./types.js" */
+
+const Autoscaling = lazy(() => import("./autoscaling.js"));
 
 /** @param {Task} task */
 const cpuOf = ({ Resources }) => (Resources.Cores ? count(Resources.Cores, "core") : megahertz(Resources.CPU));
@@ -83,12 +87,6 @@ const hasCanaries = (group) => group.DesiredCanaries > 0 && !group.Promoted;
 /** @type {(group: Rollout) => boolean} */
 const canPromote = (group) => hasCanaries(group) && !group.WaitsForDependencies;
 
-/** @type {(group: Rollout) => string} */
-function canaries({ PlacedCanaries, DesiredCanaries, Analysis }) {
-  const step = Analysis && `step ${Analysis.Step + 1} of ${Analysis.Steps.length} with ${Analysis.Steps[Analysis.Step]} % of the requests`;
-  return `${PlacedCanaries?.length ?? 0} of ${DesiredCanaries}${step ? `, ${Analysis.Failure ? "failed in " : ""}${step}` : ""}`;
-}
-
 /** @type {Column<[string, Rollout]>[]} */
 const ROLLOUT = [
   { title: "Group", cell: ([name]) => name },
@@ -100,7 +98,7 @@ const ROLLOUT = [
   { title: "Unhealthy", cell: ([, it]) => html`<span class=${it.UnhealthyAllocs ? "toned bad" : "muted"}>${it.UnhealthyAllocs}</span>` },
   {
     title: "Canaries",
-    cell: ([, it]) => (hasCanaries(it) ? canaries(it) : it.DesiredCanaries ? "promoted" : "none"),
+    cell: ([, it]) => (hasCanaries(it) ? `${it.PlacedCanaries?.length ?? 0} of ${it.DesiredCanaries}` : it.DesiredCanaries ? "promoted" : "none"),
   },
   {
     title: "Deadline",
@@ -126,7 +124,8 @@ function Rollouts({ job, why }) {
   return html`<${Section} title="Deployment of version ${it.JobVersion}" aside=${aside}>
     <${Table} label="Progress by group" columns=${ROLLOUT} rows=${Object.entries(it.TaskGroups)} rowKey=${(/** @type {[string]} */ [name]) => name} />
     ${why?.FailingDeployment && html`<p class="muted">${why.FailingDeployment.Text}.</p>`}
-  <//>`;
+  <//>
+  <${Analyses} deployment=${it} />`;
 }
 
 /** @param {{job: Job}} props */
@@ -155,6 +154,8 @@ export function Overview({ job, why, tab }) {
         <//>`
       : html`${why && html`<${Dependencies} job=${job} why=${why} />`}
           <${Rollouts} job=${job} why=${why} />
+          <${RevertedAnalyses} job=${job} />
+          ${!job.Stop && job.TaskGroups.some((it) => it.Scaling?.Policy?.check) && html`<${Autoscaling} job=${job} />`}
           ${why && html`<${Section} title="Groups"><${Groups} job=${job} why=${why} groups=${job.TaskGroups} /><//>`}`}
     <${TaskActions} job=${job} />
     ${!isTemplate(job) && html`<${Events} job=${job} />`}

@@ -28,7 +28,7 @@ export interface Job extends Key {
 export interface Group {
   Name: string;
   Count: number;
-  Scaling: { Min: number; Max: number } | null;
+  Scaling: { Min: number; Max: number; Policy: { check?: unknown } | null } | null;
   Services: unknown[] | null;
   Volumes: Record<string, { Source: string; ReadOnly: boolean }> | null;
   Tasks: Task[];
@@ -111,7 +111,7 @@ export interface Rollout {
   HealthyAllocs: number;
   UnhealthyAllocs: number;
   WaitsForDependencies?: boolean;
-  Analysis?: { Steps: number[]; Step: number; Failure: string };
+  Analysis?: { Steps: number[]; Step: number; StepStarted: string | null; Failure: string };
 }
 
 export interface Deployment extends Key {
@@ -143,6 +143,20 @@ export interface Instance {
   NodeID: string;
   NodeName: string;
   Tags: string[] | null;
+}
+
+export type CheckStatus = { Name: string; Query: string; Reading: number | null; Recommendation: number | null; Problem: string };
+
+export interface AutoscalingStatus {
+  Group: string;
+  Count: number;
+  Ready: number;
+  Min: number;
+  Max: number;
+  Recommendation: number | null;
+  Summary: string;
+  Checks: CheckStatus[] | null;
+  History: { Time: number; Count: number; Readings: (number | null)[] | null }[] | null;
 }
 
 export type ScalingEvent = { Time: number; Count: number | null; PreviousCount: number; Message: string; CreateIndex: number };
