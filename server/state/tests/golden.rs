@@ -92,7 +92,7 @@ fn check(state: &State, format: u16) {
             check_volumes(state);
         }
         _ => {
-            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 135][usize::from(format) - 4]));
+            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 139][usize::from(format) - 4]));
             check_volumes(state);
             check_disconnect(state);
         }
@@ -110,6 +110,10 @@ fn check(state: &State, format: u16) {
         assert_eq!((state.signing_keys().count(), state.binding_rules().count()), (1, 1));
         let quota = state.quota_of(&"default".into()).unwrap();
         assert_eq!((quota.name.as_str(), state.quota_usage("small").cpu > 0), ("small", true));
+    }
+    if format >= 9 {
+        let steps = state.job_row(&key("steps")).unwrap();
+        assert_eq!((steps.job.task_groups[0].count, steps.progress.attempt, steps.progress.is_waiting()), (2, 1, true));
     }
     check_keyring(state, format);
     check_acl(state, format);

@@ -42,6 +42,8 @@ use uuid::Uuid;
 mod security;
 #[path = "services.rs"]
 mod services;
+#[path = "steering.rs"]
+mod steering;
 
 pub(crate) fn uuid(number: u128) -> Uuid {
     Uuid::from_u128(number)
@@ -144,7 +146,7 @@ pub(crate) fn history() -> Vec<Entry> {
         commands_of_rules_7(),
         security::commands_of_rules_8(),
         services::commands(131),
-        services::commands_of_rules_9(),
+        [services::commands_of_rules_9(), steering::commands(136)].concat(),
     ];
     let commands = [first_commands()].into_iter().chain(later);
     let stamped = (1..).zip(commands.flatten());
