@@ -118,7 +118,8 @@ pub struct GroupReasons {
     pub near_misses: Vec<NearMiss>,
     /// The latest placement of the group, with the scores of the best nodes; `null` if it is no longer known.
     pub placement: Option<AllocMetric>,
-    /// Only in jobs with `depends_on`: `waiting`, `skipped`, `pending`, `started`, `healthy`, `completed` or `failed`.
+    /// Only in jobs with `depends_on`: `waiting`, `pending`, `started`, `healthy`, `completed`, `failed`, `skipped`, or
+    /// `unneeded` if it was meant for a failure that has not happened.
     #[json(omit_empty)]
     pub stage: String,
     /// The groups and jobs that it depends on.

@@ -40,9 +40,7 @@ impl Standing {
         let plain = |text: String| Reason { text, ..Reason::default() };
         match gate {
             _ if row.progress.is_complete(job, &group.name) => {
-                standing
-                    .reasons
-                    .push((Weight::Normal, plain("It has completed, and runs again when it changes".into())));
+                standing.reasons.push((Weight::Done, plain("It has completed, and runs again when it changes".into())));
                 standing.health = Some(JobHealth::Complete);
             }
             Gate::Open => {}
@@ -57,7 +55,7 @@ impl Standing {
                 standing.health = Some(JobHealth::Failing);
             }
             Gate::Skipped(skip) => {
-                standing.reasons.push((Weight::Normal, plain(format!("It is not needed, because {}", skip.reason))));
+                standing.reasons.push((Weight::Done, plain(format!("It is not needed, because {}", skip.reason))));
                 standing.health = Some(JobHealth::Complete);
             }
         }
@@ -91,7 +89,8 @@ const fn stage(gate: &Gate, status: Option<GroupStatus>) -> &'static str {
         Some(GroupStatus::Started) => "started",
         Some(GroupStatus::Healthy) => "healthy",
         Some(GroupStatus::Completed) => "completed",
-        Some(GroupStatus::NotNeeded | GroupStatus::Skipped) => "skipped",
+        Some(GroupStatus::NotNeeded) => "unneeded",
+        Some(GroupStatus::Skipped) => "skipped",
         Some(GroupStatus::Failed) => "failed",
     }
 }

@@ -332,11 +332,13 @@ impl Group<'_> {
                 format!("{} ended by max_run_duration", count(overdue, "allocation") + verb(overdue, " was", " were"));
             reasons.add(Weight::Stuck, text, Timestamp::NONE);
         }
-        let text = if desired == 0 && self.allocs.iter().all(|alloc| alloc.is_terminal()) {
+        let text = if desired == 0 && self.spec.is_autoscaled() {
+            "The autoscaler has scaled the group to 0".to_owned()
+        } else if desired == 0 && self.allocs.iter().all(|alloc| alloc.is_terminal()) {
             "The group has no allocations, because its count is 0 or no node suits it".to_owned()
         } else if running > 0 {
             format!("{running} of {} {}", count(desired.max(running), "allocation"), verb(running, "runs", "run"))
-        } else if complete > 0 {
+        } else if complete > 0 && self.standing.health.is_none() {
             format!("{} {} completed", count(complete, "allocation"), verb(complete, "has", "have"))
         } else {
             return;

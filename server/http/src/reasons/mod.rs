@@ -40,6 +40,8 @@ enum Weight {
     Waiting,
     /// As it should be.
     Normal,
+    /// The group has nothing left to do, so any other says more about the job.
+    Done,
 }
 
 /// Reasons with their weights.

@@ -35,8 +35,8 @@ export function awaitedJobs(job) {
   return [...new Set(ids)].filter(Boolean).map((ID) => ({ ID, Namespace: job.Namespace }));
 }
 
-/** @type {(group: GroupReasons) => boolean} A group is also skipped if it was meant for a failure that has not happened: then no retry is proposed. */
-export const needsRetry = ({ Stage, Reasons }) => Stage === "failed" || (Stage === "skipped" && !!Reasons?.some((it) => it.Command.includes("job retry")));
+/** @type {(group: GroupReasons) => boolean} */
+export const needsRetry = ({ Stage }) => Stage === "failed" || Stage === "skipped";
 
 /** @type {(a: {Name: string}, b: {Name: string}) => number} */
 export const byName = (a, b) => compareNames(a.Name, b.Name);

@@ -20,7 +20,8 @@ const STAGES = {
   pending: ["busy", "busy"],
   started: ["busy", "started"],
   waiting: ["idle", "ahead"],
-  skipped: ["idle", "skipped"],
+  skipped: ["warn", "skipped"],
+  unneeded: ["idle", "skipped"],
   healthy: ["good", "started"],
   completed: ["good", "good"],
 };
@@ -44,7 +45,7 @@ function linkOf(job, { Job, Group }) {
 function stageOf(group) {
   const of = group.Stage ?? "";
   const [tone, icon] = STAGES[of] ?? ["idle", "idle"];
-  return { of, icon, tone: of === "skipped" && needsRetry(group) ? "warn" : tone };
+  return { of, icon, tone };
 }
 
 /** @type {(job: Job, group: GroupReasons) => string} The allocations of the current version that run or have completed, of those wanted. */
@@ -134,7 +135,7 @@ function Graph({ job, groups }) {
     </div>
     <div class="graph-legend">
       ${tally.map((same) => {
-        const { of, ...look } = stageOf(same.find(needsRetry) ?? same[0]);
+        const { of, ...look } = stageOf(same[0]);
         return html`<button key=${of} type="button" title="Go to the next one" onClick=${() => visitNext(of)}>
           <${State} of="${number(same.length)} ${of}" ...${look} />
         </button>`;
