@@ -1,5 +1,6 @@
 //! Jobs that combine several task drivers, with a real Docker engine.
 
+mod checks;
 mod networks;
 mod programs;
 
