@@ -91,6 +91,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-failure",
             "orch-autoscaler",
             "orch-prometheus",
+            // Webhooks that resize node pools.
+            "orch-http-client",
             "orch-kms",
             "orch-acme",
             // Which host names services ask for.

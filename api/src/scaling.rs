@@ -1,4 +1,4 @@
-//! Requests and responses about the scaling of jobs.
+//! Requests and responses about the scaling of jobs and node pools.
 
 use std::collections::BTreeMap;
 
@@ -113,4 +113,46 @@ impl ScalingPolicyListStub {
             modify_index: policy.modify_index.0,
         }
     }
+}
+
+/// What the autoscaler does with a node pool.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct PoolScaling {
+    /// The fewest nodes.
+    pub min: u64,
+    /// The most nodes.
+    pub max: u64,
+    /// Number of nodes, without those that are down or being given up.
+    pub size: u64,
+    /// What it does or waits for, as a sentence without a full stop.
+    pub activity: String,
+    /// Why the target has failed, or nodes are missing; empty if all is well.
+    pub problem: String,
+}
+
+/// What the target of a node pool receives. It may receive the same request again.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct PoolSizeRequest {
+    /// Name of the pool.
+    pub pool: String,
+    /// Number of machines that the pool should have.
+    pub size: u64,
+    /// The nodes that must go on running.
+    pub keep: Vec<PoolSizeRequestNode>,
+    /// Drained nodes, whose machines are to be stopped.
+    pub remove: Vec<PoolSizeRequestNode>,
+    /// The cause of the request.
+    pub reason: String,
+}
+
+/// A node in a request for a pool's size.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct PoolSizeRequestNode {
+    /// ID of the node.
+    #[json(rename = "ID")]
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Its IP address.
+    pub address: String,
 }

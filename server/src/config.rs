@@ -7,10 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_kms::KmsSettings;
+use orch_model::Nanos;
 use orch_model::ids::Secret;
 use orch_prometheus::Prometheus;
 use orch_thread_safe::ThreadSafe;
 use orch_tls::{ApiCertificate, JoinToken, OperatorCertificate};
+
+pub use crate::pool_target::PoolTarget;
 
 #[derive(Debug, Clone, ThreadSafe)]
 pub struct Config {
@@ -70,6 +73,29 @@ pub struct AutoscalerConfig {
     pub job_limit: i64,
     /// The sources of external queries, by name.
     pub sources: BTreeMap<String, Arc<Prometheus>>,
+    /// The node pools that are scaled, by name.
+    pub pools: BTreeMap<String, PoolPolicy>,
+}
+
+/// How a node pool is scaled.
+#[derive(Debug, Clone)]
+pub struct PoolPolicy {
+    pub limits: PoolLimits,
+    pub target: Arc<PoolTarget>,
+    /// How long the target may take to answer.
+    pub timeout: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PoolLimits {
+    pub min: u32,
+    pub max: u32,
+    /// How long a node must be spare before it is drained.
+    pub idle_after: Nanos,
+    /// How long nodes may take to join or leave before the request is repeated.
+    pub join_timeout: Nanos,
+    /// How long a drain may take before it is cancelled.
+    pub drain_timeout: Nanos,
 }
 
 impl Config {

@@ -35,6 +35,7 @@ pub mod sessions;
 pub mod transport;
 
 mod metrics;
+mod pool_target;
 
 pub use config::Config;
 pub use server::{Server, StopMode};

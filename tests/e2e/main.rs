@@ -37,6 +37,7 @@ mod needs_docker;
 mod needs_root;
 mod node_loss;
 mod node_metadata;
+mod node_scaling;
 mod operator_certificates;
 mod periodic;
 mod placement;

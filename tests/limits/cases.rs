@@ -165,6 +165,16 @@ pub(crate) const TABLE: &[Row] = table! {
             })
             .on(Setup::Node),
         ],
+        "Selectors and jobs of a [simulation](simulate.md); nodes that it adds": "100; 10,000" => [
+            exact("selectors of a simulation", 100, "the limit is 100", |it, n| {
+                it.put("/v1/orch/simulate", &json!({ "Lose": vec!["pool=default"; n] }))
+            })
+            .on(Setup::Node),
+            exact("nodes of a simulation", 10_000, "the limit is 10000", |it, n| {
+                it.put("/v1/orch/simulate", &json!({ "Add": [{ "Like": "pool=default", "Count": n }] }))
+            })
+            .on(Setup::Node),
+        ],
         "Writes that wait on one server": "2,048; more get status 429" => [
             exact("waiting writes", 2048, "2048 pending writes", connections::waiting_writes).on(Setup::Pair),
         ],

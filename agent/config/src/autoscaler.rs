@@ -26,6 +26,7 @@ pub(crate) fn build(merged: &mut MergedSettings) -> AutoscalerConfig {
         // A negative value is reported with the settings of the API.
         job_limit: merged.int("server.job_max_count", i64::MIN, i64::MAX).unwrap_or(JOB_MAX_COUNT),
         sources,
+        pools: crate::scaled_pools::build(merged),
     }
 }
 

@@ -71,11 +71,7 @@ impl FileReader<'_> {
         let shown = if path.is_empty() { key.name.to_owned() } else { format!("{path}.{}", key.name) };
         let span = body.place_of(key.name);
         match action_for(key.support, &shown, &value) {
-            KeyAction::Apply => {
-                let position = body.source().position(span.start);
-                let origin = format!("{}:{}:{}", body.source().name(), position.line, position.column);
-                self.merged.set(&shown, label, Setting { value, origin });
-            }
+            KeyAction::Apply => self.merged.set(&shown, label, Setting { value, origin: origin(body, span.start) }),
             KeyAction::Ignore => {}
             KeyAction::Warn(message) => body.warning(span, message),
             KeyAction::Reject(message) => body.error(span, message),
@@ -121,6 +117,15 @@ impl FileReader<'_> {
                         self.merged.keyrings.entry(own.clone()).or_default();
                         label = Some(own);
                     }
+                    if section.path == "autoscaler.pool" {
+                        self.merged.scaled_pools.entry(block.label(0).to_owned()).or_default();
+                    }
+                    if section.path == "autoscaler.pool.target" {
+                        let (value, origin) =
+                            (SettingValue::Text(block.label(0).to_owned()), origin(body, block.span().start));
+                        self.merged.set(section.path, parent, Setting { value, origin });
+                        label = parent.map(str::to_owned);
+                    }
                     self.keys(inner, section.path, label.as_deref(), table);
                 }
                 SectionContents::Ignored(why, names) => {
@@ -160,6 +165,12 @@ impl FileReader<'_> {
         }
         body.finish();
     }
+}
+
+/// File, line and column of a byte offset.
+fn origin(body: &BodyReader<'_>, offset: usize) -> String {
+    let position = body.source().position(offset);
+    format!("{}:{}:{}", body.source().name(), position.line, position.column)
 }
 
 /// The cluster that a `vault` or `consul` block is about.

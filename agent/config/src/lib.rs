@@ -33,6 +33,7 @@ mod logging;
 mod merged;
 #[cfg(test)]
 mod reference;
+mod scaled_pools;
 mod server;
 mod sockaddr;
 mod source;

@@ -33,6 +33,8 @@ pub(crate) struct MergedSettings {
     pub(crate) keyrings: BTreeMap<String, BTreeMap<String, Setting>>,
     /// Settings of `apm` blocks, by name and key.
     pub(crate) metric_sources: BTreeMap<String, BTreeMap<String, Setting>>,
+    /// Settings of `autoscaler.pool` blocks, by name and key. `target` is the label of the block of that name.
+    pub(crate) scaled_pools: BTreeMap<String, BTreeMap<String, Setting>>,
     /// Settings of `vault` blocks, by name and key. Some have none.
     pub(crate) vaults: BTreeMap<String, BTreeMap<String, Setting>>,
     /// Settings of `audit.sink` and `audit.filter` blocks, by label and key.
@@ -59,6 +61,7 @@ impl MergedSettings {
                 ("ingress.servers_transport.", &mut self.transports),
                 ("keyring.", &mut self.keyrings),
                 ("apm.", &mut self.metric_sources),
+                ("autoscaler.pool.", &mut self.scaled_pools),
                 ("vault.", &mut self.vaults),
                 ("audit.sink.", &mut self.audit_sinks),
                 ("audit.filter.", &mut self.audit_filters),

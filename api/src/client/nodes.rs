@@ -14,6 +14,7 @@ use crate::node::{
     DrainSpec, Node, NodeDrainRequest, NodeDrainResponse, NodeEligibilityRequest, NodeEligibilityResponse,
     NodeListStub, NodeUpdateResponse,
 };
+use crate::scaling::PoolScaling;
 use crate::simulation::{SimulationRequest, SimulationResult};
 use crate::stats::{HostStats, NodeMetadata, NodeMetadataRequest};
 
@@ -119,6 +120,12 @@ impl Client {
 
     pub async fn node_pool(&self, name: &str, options: &QueryOptions) -> Result<(NodePool, QueryMeta), Error> {
         self.get(&path(["node", "pool", name]), options).await
+    }
+
+    /// What the autoscaler does with a node pool; `None` if it has no policy for it.
+    pub async fn node_pool_scaling(&self, name: &str) -> Result<Option<PoolScaling>, Error> {
+        let path = path(["orch", "node", "pool", name, "autoscaling"]);
+        self.get(&path, &QueryOptions::default()).await.map(|(scaling, _)| scaling)
     }
 
     /// Creates or updates a node pool.

@@ -16,6 +16,7 @@ pub mod launches;
 pub mod memo;
 pub mod oracle;
 pub mod overlay;
+pub mod pool_size;
 pub mod reconcile;
 pub mod request;
 pub mod schedule;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use orch_api::operator::HeldNode;
+use orch_api::scaling::PoolScaling;
 use orch_api::{BrakeStatus, PartHealth, Time};
 use orch_http::control::{Operations, StateAccess as _};
 use orch_model::scaling::AutoscalingStatus;
@@ -55,6 +56,10 @@ impl Operations for ServerControlPlane {
             return Ok(Vec::new());
         }
         self.autoscaler.status(&state, job).ok_or_else(orch_http::Error::no_leader)
+    }
+
+    fn pool_scaling(&self, pool: &str) -> Option<PoolScaling> {
+        self.autoscaler.pool(pool)
     }
 
     async fn health(&self) -> PartHealth {

@@ -1,9 +1,11 @@
 //! Runs the autoscaler: passes time and load to it, and carries out its queries and proposals.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use orch_api::scaling::PoolScaling;
 use orch_autoscaler::{Action, Autoscaler, Event, ExternalQuery, GroupKey};
 use orch_model::JobKey;
 use orch_model::scaling::AutoscalingStatus;
@@ -28,15 +30,31 @@ const MAX_QUERIES: usize = 64;
 
 /// The autoscaler, while this server leads.
 #[derive(Debug, Default)]
-pub struct RunningAutoscaler(Mutex<Option<Autoscaler>>);
+pub struct RunningAutoscaler {
+    groups: Mutex<Option<Autoscaler>>,
+    pools: Mutex<BTreeMap<String, PoolScaling>>,
+}
 
 impl RunningAutoscaler {
     /// The state of a job's policies; `None` unless this server leads.
     pub fn status(&self, state: &State, job: &JobKey) -> Option<Vec<AutoscalingStatus>> {
-        let mut autoscaler = self.0.lock();
+        let mut autoscaler = self.groups.lock();
         let autoscaler = autoscaler.as_mut()?;
         autoscaler.sync(state, wall_clock());
         Some(autoscaler.status(state, job))
+    }
+
+    /// The state of a pool's policy; `None` unless this server leads and scales the pool.
+    pub fn pool(&self, name: &str) -> Option<PoolScaling> {
+        self.pools.lock().get(name).cloned()
+    }
+
+    pub(super) fn report_pool(&self, name: &str, status: PoolScaling) {
+        self.pools.lock().insert(name.to_owned(), status);
+    }
+
+    pub(super) fn forget_pools(&self) {
+        self.pools.lock().clear();
     }
 }
 
@@ -44,10 +62,10 @@ impl RunningAutoscaler {
 pub(super) async fn run(context: LeaderContext, term: u64, ended: CancellationToken) {
     if !context.config.autoscaler.is_off {
         let seed = Seed::of(Uuid::new_v4(), term);
-        *context.autoscaler.0.lock() = Some(Autoscaler::new(context.config.autoscaler.job_limit, seed));
+        *context.autoscaler.groups.lock() = Some(Autoscaler::new(context.config.autoscaler.job_limit, seed));
         let (pending, queries) = (JoinSet::new(), Arc::new(Semaphore::new(MAX_QUERIES)));
         ended.run_until_cancelled(AutoscalerService { context: context.clone(), term, pending, queries }.run()).await;
-        *context.autoscaler.0.lock() = None;
+        *context.autoscaler.groups.lock() = None;
         metrics::autoscaler_policies(0);
     }
 }
@@ -92,7 +110,7 @@ impl AutoscalerService {
 
     fn step<'e>(&mut self, state: &State, events: impl IntoIterator<Item = Event<'e>>) {
         let (now, mut actions) = (wall_clock(), Vec::new());
-        if let Some(autoscaler) = &mut *self.context.autoscaler.0.lock() {
+        if let Some(autoscaler) = &mut *self.context.autoscaler.groups.lock() {
             actions.extend(events.into_iter().flat_map(|event| autoscaler.step(state, now, event)));
             metrics::autoscaler_policies(autoscaler.policies());
         }

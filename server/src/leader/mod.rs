@@ -25,6 +25,7 @@ pub mod gc;
 pub mod scheduling;
 
 mod autoscaling;
+mod pools;
 mod server_health;
 mod tasks;
 #[cfg(test)]
@@ -93,6 +94,10 @@ async fn lead(
     services.spawn(deployments::watch(context.clone(), ended.clone()));
     services.spawn(ended.clone().run_until_cancelled_owned(deployments::analyse(context.clone(), term)));
     services.spawn(autoscaling::run(context.clone(), term, ended.clone()));
+    for (pool, policy) in context.config.autoscaler.pools.iter().filter(|_| !context.config.autoscaler.is_off) {
+        let scale = pools::scale(context.clone(), term, pool.clone(), policy.clone());
+        services.spawn(ended.clone().run_until_cancelled_owned(scale));
+    }
     services.spawn(failure_detection::run(context.clone(), term, ended.clone()));
     for task in tasks::all() {
         services.spawn(tasks::repeat(task, context.clone(), ended.clone()));
@@ -110,6 +115,7 @@ async fn lead(
         warn!(raft.term = term, "leader services did not stop in time");
     }
     context.task_runs.clear();
+    context.autoscaler.forget_pools();
     if is_restored {
         info!(raft.term = term, "backup restored: restarting leader services");
     } else {

@@ -6,6 +6,7 @@ use clap::Subcommand;
 use orch_api::NodePool;
 use orch_api::client::QueryOptions;
 use orch_api::namespace::NodePoolSchedulerConfiguration;
+use orch_api::scaling::PoolScaling;
 use orch_hcl::{BodyReader, Labels};
 
 use crate::commands::spec_file;
@@ -105,6 +106,12 @@ pub(super) async fn run(context: &Context, command: NodePoolCommand) -> CommandR
         NodePoolCommand::Info(args) => {
             let pool = resolve::node_pool(context, &args.pool).await?;
             terminal::out(if args.json { to_json(&pool)? } else { detail(&pool) });
+            // Older servers, and those without a leader, cannot tell.
+            if !args.json
+                && let Ok(Some(scaling)) = context.client.node_pool_scaling(&pool.name).await
+            {
+                terminal::out(format!("\n{}\n{}", context.style.bold("Autoscaling"), autoscaling(&scaling)));
+            }
         }
         NodePoolCommand::Nodes(args) => {
             let pool = resolve::node_pool(context, &args.pool).await?;
@@ -183,6 +190,13 @@ fn detail(pool: &NodePool) -> String {
     for (key, value) in &pool.meta {
         pairs.add(format!("Meta {key}"), value);
     }
+    pairs.render()
+}
+
+fn autoscaling(scaling: &PoolScaling) -> String {
+    let PoolScaling { min, max, size, activity, problem } = scaling;
+    let mut pairs = Pairs::new();
+    pairs.add("Nodes", format!("{size} (from {min} to {max})")).add("Activity", activity).add_some("Problem", problem);
     pairs.render()
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
+use orch_api::scaling::PoolScaling;
 use orch_api::{BrakeStatus, PartHealth};
 use orch_model::JobKey;
 use orch_model::scaling::AutoscalingStatus;
@@ -23,6 +24,9 @@ pub trait Operations {
 
     /// What the autoscaler sees and decides for the groups of a job. Only the leader knows.
     fn autoscaling(&self, job: &JobKey) -> Result<Vec<AutoscalingStatus>, Error>;
+
+    /// What the autoscaler does with a node pool; `None` if it has no policy for it. Only the leader knows.
+    fn pool_scaling(&self, pool: &str) -> Option<PoolScaling>;
 
     /// Health of this server.
     async fn health(&self) -> PartHealth;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use orch_api::scaling::PoolScaling;
 use orch_api::{JobListStub, NodeListStub, NodePool};
 use orch_state::{Command, RULES_WITH_PARTITIONS, commands};
 
@@ -48,7 +49,14 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .lists::<JobListStub>()
         .params(&[jobs::META]),
+        Route::get("/v1/orch/node/pool/{node_pool}/autoscaling", READ, "Explain the autoscaling of a pool", scaling)
+            .answers::<Option<PoolScaling>>()
+            .of_leader(),
     ]
+}
+
+async fn scaling(call: Call, name: String) -> Result<Response, Error> {
+    call.answer(&call.agent.control()?.pool_scaling(&name))
 }
 
 async fn all(call: Call) -> Result<Response, Error> {

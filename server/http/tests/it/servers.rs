@@ -426,6 +426,10 @@ impl Operations for Servers {
         Ok(Vec::new())
     }
 
+    fn pool_scaling(&self, _: &str) -> Option<orch_api::scaling::PoolScaling> {
+        None
+    }
+
     async fn brake_status(&self) -> Result<BrakeStatus, Error> {
         let released = self.asked.lock().iter().any(|asked| asked == "release");
         let held = HeldNode { id: "a".into(), name: "node-1".into(), since: Timestamp(EPOCH).into() };

@@ -75,5 +75,5 @@ async fn a_token_sees_only_its_jobs_and_changes_only_those_that_it_may_plan() {
     let router = access::router(&servers);
     let answer = ask(&router, "PUT", PATH, &token, r#"{"Lose": ["pool=default"]}"#).await;
     assert!(!answer.body.contains("hidden") && answer.json()["HiddenGroups"] == 1, "{}", answer.body);
-    assert_eq!(ask(&router, "PUT", PATH, &token, &json!({"Jobs": [job("api", 1, 32)]}).to_string()).await.status, 403);
+    assert_eq!(ask(&router, "PUT", PATH, &token, json!({"Jobs": [job("api", 1, 32)]}).to_string()).await.status, 403);
 }

@@ -60,7 +60,7 @@ pub fn simulate(state: &State, scenario: Scenario, seed: Seed) -> Result<Simulat
     run.lose(&scenario.lost);
     run.drain(&scenario.drained);
     scenario.jobs.into_iter().try_for_each(|job| run.register(job))?;
-    run.settle(state.last_index(), !added.is_empty());
+    run.settle(state.last_index(), !scenario.added.is_empty());
     let groups = run.effects.finish(&run.state, scenario.lost.iter().chain(&scenario.drained));
     Ok(Simulation { state: run.state, groups, added })
 }

@@ -1,0 +1,3 @@
+node_pool "workers" {
+  description = "Nodes that come and go with the work"
+}

@@ -1,0 +1,94 @@
+//! Adds nodes to pools whose allocations wait for room, and gives up nodes that can be spared.
+
+mod controller;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use orch_model::NodeId;
+use orch_model::node::DrainDeadline;
+use orch_model::seed::Seed;
+use orch_state::commands::{DrainRequest, PurgeNode, SetDrain};
+use orch_state::{Command, RULES_WITH_DRAINS};
+use tracing::{info, warn};
+
+use self::controller::{DRAINED_BY, PoolAction, PoolController};
+use super::LeaderContext;
+use crate::clock::wall_clock;
+use crate::config::PoolPolicy;
+
+const TICK: Duration = Duration::from_secs(1);
+
+/// The pause is at least so many times as long as the last step took, which bounds the cost in a large cluster.
+const REST_FACTOR: u32 = 50;
+
+/// Scales one pool until it is cancelled.
+pub(super) async fn scale(context: LeaderContext, term: u64, pool: String, policy: PoolPolicy) {
+    context.store.wait_rules(RULES_WITH_DRAINS).await;
+    let mut controller = PoolController::new(pool.clone(), policy.limits);
+    let mut reported = String::new();
+    loop {
+        let (state, began) = (context.store.snapshot(), Instant::now());
+        let step = move || (controller.step(&state, wall_clock(), Seed::new(rand::random())), controller);
+        let action;
+        (action, controller) = tokio::task::spawn_blocking(step).await.unwrap_or_else(|error| {
+            warn!(%error, pool, "scaling of a node pool panicked");
+            (None, PoolController::new(pool.clone(), policy.limits))
+        });
+        let pause = TICK.max(began.elapsed() * REST_FACTOR);
+        context.autoscaler.report_pool(&pool, controller.status());
+        match action {
+            Some(PoolAction::Request(request)) => {
+                info!(
+                    pool,
+                    size = request.size,
+                    remove = request.remove.len(),
+                    reason = request.reason,
+                    "scaling node pool"
+                );
+                let answer = policy.target.send(&request, policy.timeout).await;
+                controller.answered(&request, answer, wall_clock());
+            }
+            Some(action) => propose(&context, term, commands(&action)).await,
+            None => {}
+        }
+        let problem = controller.status().problem;
+        if problem != reported {
+            match problem.as_str() {
+                "" => info!(pool, "node pool can be scaled again"),
+                problem => warn!(pool, problem, "cannot scale node pool"),
+            }
+            reported = problem;
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// A failure is only logged: the next step sees the state as it is, and decides anew.
+async fn propose(context: &LeaderContext, term: u64, commands: Vec<Command>) {
+    for command in commands {
+        if let Err(error) = context.consensus.propose_in_term(term, command).await {
+            return warn!(%error, "cannot change a node of a scaled pool");
+        }
+    }
+}
+
+fn commands(action: &PoolAction) -> Vec<Command> {
+    let set = |node_id: NodeId, drain: Option<DrainRequest>| {
+        let meta = BTreeMap::from([(DRAINED_BY.0.to_owned(), DRAINED_BY.1.to_owned())]);
+        Command::SetDrain(SetDrain { node_id, drain, mark_eligible: drain.is_none(), meta })
+    };
+    // Without a deadline: saving a node is no reason to stop work that cannot move.
+    let drain = DrainRequest { deadline: DrainDeadline::Never, ignore_system_jobs: false };
+    match action {
+        PoolAction::Request(_) => Vec::new(),
+        PoolAction::Drain(nodes) => nodes.iter().map(|node| set(*node, Some(drain))).collect(),
+        // Only a running drain can be cancelled, and only that removes our mark from the node.
+        PoolAction::Keep(nodes) => nodes.iter().flat_map(|node| [set(*node, Some(drain)), set(*node, None)]).collect(),
+        PoolAction::Purge(nodes) => {
+            nodes.iter().map(|&node_id| Command::PurgeNode(PurgeNode { node_id, seed: rand::random() })).collect()
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! The controller with the real state and scheduler, and a target that the test plays.
+
+use std::sync::Arc;
+
+use orch_api::scaling::PoolSizeRequest;
+use orch_model::allocation::{AllocUpdate, ClientStatus};
+use orch_model::evaluation::EvalStatus;
+use orch_model::node::{NodeDescription, NodeStatus, NodeVolume};
+use orch_model::testing::{job, node};
+use orch_model::{EvalId, Job, Nanos, RaftId, Timestamp};
+use orch_scheduler::what_if::commit;
+use orch_scheduler::{DrainStep, Memo, Overlay, Request, schedule};
+use orch_state::commands::{
+    ApplyPlans, CompleteDrain, FormCluster, MigrateAllocs, NodeTransition, NodeTransitions, RegisterJob, RegisterNode,
+    UpdateAllocs,
+};
+use orch_state::{Entry, RULES, State, apply};
+
+use super::*;
+use crate::config::PoolLimits;
+
+const LIMITS: PoolLimits = PoolLimits {
+    min: 0,
+    max: 5,
+    idle_after: Nanos::from_secs(60),
+    join_timeout: Nanos::from_secs(300),
+    drain_timeout: Nanos::from_secs(900),
+};
+
+struct Pool {
+    state: State,
+    controller: PoolController,
+    now: Timestamp,
+    seed: Seed,
+    /// What the target answers.
+    answer: Result<(), String>,
+    /// Whether clients start and stop what they should.
+    obeys: bool,
+}
+
+impl Pool {
+    /// Nodes with room for two allocations of [`web`] each.
+    fn of(nodes: u32) -> Self {
+        let (mut state, now) = (State::default(), Timestamp(1_000_000_000));
+        let command = Command::FormCluster(FormCluster { cluster_id: Default::default(), version: RULES });
+        apply(&mut state, 1, &Entry { rules: RULES, stamp: now, command });
+        let controller = PoolController::new("default".into(), LIMITS);
+        let mut pool = Self { state, controller, now, seed: Seed::new(1), answer: Ok(()), obeys: true };
+        (1..=nodes).for_each(|number| pool.join(number, |_| {}));
+        pool
+    }
+
+    fn join(&mut self, number: u32, change: impl FnOnce(&mut NodeDescription)) {
+        let node = node(number).size(4000, 1000);
+        let (node_id, mut described) = (node.clone().build().id, node.description());
+        change(&mut described);
+        let command =
+            RegisterNode { node_id, description: Arc::new(described), server: RaftId(1), seed: self.seed.next_u64() };
+        self.apply(Command::RegisterNode(command));
+    }
+
+    fn run(&mut self, job: Job) {
+        let eval_id = EvalId::from_uuid(self.seed.uuid());
+        self.apply(Command::RegisterJob(Box::new(RegisterJob::new(job, eval_id))));
+    }
+
+    fn shut_down(&mut self, name: &str) {
+        let node = self.state.nodes().find(|node| node.described.name == name).unwrap();
+        let (node_id, epoch, description) = (node.id, node.session.epoch, String::new());
+        let transitions = vec![NodeTransition { node_id, epoch, status: NodeStatus::Down, description, left: true }];
+        let seed = self.seed.next_u64();
+        self.apply(Command::NodeTransitions(NodeTransitions { transitions, seed }));
+    }
+
+    /// Applies a command, and lets scheduler, clients and drains react.
+    fn apply(&mut self, command: Command) {
+        let index = self.state.last_index().0 + 1;
+        apply(&mut self.state, index, &Entry { rules: RULES, stamp: self.now, command });
+        for _ in 0..4 {
+            let open =
+                self.state.evals().filter(|eval| matches!(eval.status, EvalStatus::Pending | EvalStatus::Blocked));
+            for eval in open.cloned().collect::<Vec<_>>() {
+                let (state, seed, memo) = (&self.state, Seed::new(self.seed.next_u64()), &mut Memo::new());
+                let plan =
+                    schedule(Request { state, overlay: &Overlay::default(), eval: &eval, now: self.now, seed, memo })
+                        .plan;
+                commit(&mut self.state, Command::ApplyPlans(ApplyPlans { plans: vec![plan] }));
+            }
+            let alive = self.state.allocs().filter(|alloc| self.obeys && !alloc.is_client_terminal());
+            let updates = alive.map(|alloc| {
+                let client_status =
+                    if alloc.desired.is_stop() { ClientStatus::Complete } else { ClientStatus::Running };
+                (
+                    alloc.node_id,
+                    AllocUpdate { id: alloc.id, client_status, tasks: Arc::default(), health: None, services: None },
+                )
+            });
+            let update = UpdateAllocs { updates: updates.collect(), seed: self.seed.next_u64() };
+            commit(&mut self.state, Command::UpdateAllocs(update));
+            let DrainStep { migrate, stop, complete } = DrainStep::next(&self.state, self.now);
+            commit(
+                &mut self.state,
+                Command::MigrateAllocs(MigrateAllocs { migrate, stop, seed: self.seed.next_u64() }),
+            );
+            for (node_id, started_at) in complete {
+                commit(&mut self.state, Command::CompleteDrain(CompleteDrain { node_id, started_at }));
+            }
+        }
+    }
+
+    /// The actions of so many seconds.
+    fn pass(&mut self, seconds: i64) -> Vec<String> {
+        let mut log = Vec::new();
+        for _ in 0..seconds / 5 {
+            self.now = self.now.plus(Nanos::from_secs(5));
+            let Some(action) = self.controller.step(&self.state, self.now, Seed::new(self.seed.next_u64())) else {
+                continue;
+            };
+            log.push(self.describe(&action));
+            if let PoolAction::Request(request) = &action {
+                self.controller.answered(request, self.answer.clone(), self.now);
+            }
+            commands(&action).into_iter().for_each(|command| self.apply(command));
+        }
+        log
+    }
+
+    fn describe(&self, action: &PoolAction) -> String {
+        let names = |ids: &[NodeId]| {
+            ids.iter().map(|id| format!(" {}", self.state.node(id).unwrap().described.name)).collect::<String>()
+        };
+        match action {
+            PoolAction::Request(PoolSizeRequest { size, remove, .. }) => {
+                format!("size {size}") + &remove.iter().map(|node| format!(" -{}", node.name)).collect::<String>()
+            }
+            PoolAction::Drain(nodes) => format!("drain{}", names(nodes)),
+            PoolAction::Keep(nodes) => format!("keep{}", names(nodes)),
+            PoolAction::Purge(nodes) => format!("purge{}", names(nodes)),
+        }
+    }
+}
+
+fn web(count: i64) -> Job {
+    let mut web = Job { node_pool: "default".into(), ..job("web", count) };
+    let group = &mut web.task_groups[0];
+    group.tasks[0].resources.get_or_insert_default().memory_mb = 400;
+    (group.update, group.migrate) = (None, None);
+    web
+}
+
+const NOTHING: [&str; 0] = [];
+
+#[test]
+fn a_pool_asks_once_for_the_nodes_that_its_waiting_allocations_need_up_to_its_maximum() {
+    let mut pool = Pool::of(1);
+    pool.run(web(5));
+    assert_eq!(pool.pass(100), ["size 3"]);
+    pool.join(2, |_| {});
+    assert_eq!(pool.pass(100), NOTHING);
+    pool.run(web(50));
+    assert_eq!(pool.pass(100), ["size 5"]);
+    (3..=5).for_each(|number| pool.join(number, |_| {}));
+    assert_eq!(pool.pass(1000), NOTHING);
+    assert_eq!(pool.controller.status().activity, "Allocations wait for room, but the pool is at its maximum");
+}
+
+#[test]
+fn no_node_is_added_for_work_that_would_not_fit_on_it() {
+    let mut pool = Pool::of(1);
+    pool.run(web(1));
+    let mut big = Job { id: "big".into(), ..web(1) };
+    big.task_groups[0].tasks[0].resources.get_or_insert_default().memory_mb = 4000;
+    pool.run(big);
+    assert_eq!(pool.pass(1000), NOTHING);
+    assert!(pool.controller.status().activity.contains("would not give them any"));
+}
+
+#[test]
+fn an_empty_pool_begins_with_one_node_and_asks_again_if_that_does_not_join() {
+    let mut pool = Pool::of(0);
+    pool.run(web(4));
+    assert_eq!(pool.pass(310), ["size 1", "size 1"]);
+    assert_eq!(pool.controller.status().problem, "1 nodes were asked for, but the pool has 0 after 5m0s");
+    pool.join(1, |_| {});
+    assert_eq!(pool.pass(10), ["size 2"]);
+    assert_eq!(pool.controller.status().problem, "");
+}
+
+#[test]
+fn a_spare_node_is_drained_given_up_and_purged_also_by_the_next_leader() {
+    let mut pool = Pool::of(1);
+    pool.run(web(1));
+    pool.join(2, |_| {});
+    assert_eq!(pool.pass(60), NOTHING);
+    assert_eq!(pool.pass(10), ["size 2", "drain node-2"]);
+    pool.controller = PoolController::new("default".into(), LIMITS);
+    assert_eq!(pool.pass(100), ["size 1 -node-2"]);
+    pool.shut_down("node-2");
+    assert_eq!(pool.pass(1000), ["purge node-2"]);
+}
+
+/// Two nodes with one allocation each.
+fn half_empty(change: impl Fn(&mut NodeDescription)) -> Pool {
+    let mut pool = Pool::of(0);
+    for number in 1..=2 {
+        pool.join(number, &change);
+        if number == 1 {
+            pool.run(Job { id: "filler".into(), ..web(1) });
+        }
+        pool.run(web(number.into()));
+    }
+    pool.run(Job { id: "filler".into(), ..web(0) });
+    pool
+}
+
+#[test]
+fn work_is_moved_together_but_never_off_a_node_with_a_volume() {
+    let mut pool = half_empty(|_| {});
+    assert_eq!(pool.pass(200), ["size 2", "drain node-2", "size 1 -node-2"]);
+    assert_eq!(pool.state.allocs().filter(|alloc| !alloc.is_terminal()).count(), 2);
+
+    let volume = NodeVolume { path: "/srv".into(), read_only: false, id: None };
+    let mut pool = half_empty(|node| drop(node.host_volumes.insert("data".into(), volume.clone())));
+    assert_eq!(pool.pass(1000), NOTHING);
+}
+
+#[test]
+fn nothing_is_drained_while_the_target_fails_and_a_node_that_it_cannot_remove_is_kept() {
+    let mut pool = half_empty(|_| {});
+    pool.answer = Err("the webhook has not answered".into());
+    assert!(pool.pass(300).iter().all(|action| action == "size 2"));
+    assert_eq!(pool.controller.status().problem, "the webhook has not answered");
+    pool.answer = Ok(());
+    while !pool.pass(5).contains(&"drain node-2".to_owned()) {}
+    pool.answer = Err("gone".into());
+    assert_eq!(pool.pass(10), ["size 1 -node-2", "keep node-2"]);
+    assert!(pool.state.nodes().all(|node| node.is_ready()));
+}
+
+#[test]
+fn a_drain_is_cancelled_when_it_takes_too_long_or_its_node_is_needed() {
+    for is_needed in [false, true] {
+        let mut pool = half_empty(|_| {});
+        pool.obeys = false;
+        assert_eq!(pool.pass(100), ["size 2", "drain node-2"]);
+        if is_needed {
+            pool.run(web(3));
+        }
+        assert_eq!(pool.pass(if is_needed { 5 } else { 880 }), ["keep node-2"]);
+    }
+}
