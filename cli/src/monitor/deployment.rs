@@ -90,6 +90,8 @@ fn failure(failed: &Deployment, problem: Option<&Problem>, last: &Deployment) ->
         text.push_str(&format!(" ({})", printable(cause.clone())));
     }
     if let Some((_, stable)) = failed.status_description.split_once(ROLLING_BACK).filter(|_| last.id != failed.id) {
+        // The figures of an analysis, or the dependency that has failed, may follow the version.
+        let stable = stable.split_once(':').map_or(stable, |(version, _)| version);
         let outcome = if last.status == DeploymentStatus::Successful { "runs again" } else { "could not be restored" };
         text.push_str(&format!("; version {stable} {outcome}"));
     }
@@ -141,6 +143,14 @@ async fn rollback_of(context: &Context, failed: &Deployment) -> anyhow::Result<O
 mod tests {
     use super::*;
     use crate::views::deployments::tests::{SHORT, deployment};
+
+    #[test]
+    fn the_restored_version_is_named_without_the_cause_that_follows_it() {
+        let status_description = format!("Failed due to a dependency{ROLLING_BACK}3: group \"web\" was skipped");
+        let failed = Deployment { job_version: 4, status_description, ..deployment() };
+        let rollback = Deployment { id: "next".into(), status: DeploymentStatus::Successful, ..deployment() };
+        assert_eq!(failure(&failed, None, &rollback), "Version 4 failed; version 3 runs again");
+    }
 
     #[test]
     fn a_rollback_is_recognised_by_the_description_of_the_failed_deployment() {
