@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use orch_go_json::GoJson;
 use orch_model::job::ScalingPolicy;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// A scaling policy in a list.
@@ -130,8 +131,9 @@ pub struct PoolScaling {
     pub problem: String,
 }
 
-/// What the target of a node pool receives. It may receive the same request again.
-#[derive(Debug, Clone, PartialEq, GoJson)]
+/// What the target of a node pool receives. It may receive the same request again. Empty lists are `[]`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct PoolSizeRequest {
     /// Name of the pool.
     pub pool: String,
@@ -146,10 +148,11 @@ pub struct PoolSizeRequest {
 }
 
 /// A node in a request for a pool's size.
-#[derive(Debug, Clone, PartialEq, GoJson)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct PoolSizeRequestNode {
     /// ID of the node.
-    #[json(rename = "ID")]
+    #[serde(rename = "ID")]
     pub id: String,
     /// Its name.
     pub name: String,

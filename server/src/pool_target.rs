@@ -6,6 +6,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
 use orch_api::scaling::{PoolSizeRequest, PoolSizeRequestNode};
 use orch_http_client::{Endpoint, TlsSettings, cause};
 use orch_model::Nanos;
@@ -89,12 +91,13 @@ fn command(program: &PathBuf, args: &[String], request: &PoolSizeRequest) -> tok
     let mut command = tokio::process::Command::new(program);
     command.args(args).env("ORCH_POOL", &request.pool).env("ORCH_POOL_SIZE", request.size.to_string());
     command.env("ORCH_POOL_REMOVE", names(&request.remove));
-    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).process_group(0);
     command
 }
 
 async fn run(mut command: tokio::process::Command, body: &[u8]) -> Result<(), String> {
     let mut child = command.spawn().map_err(|error| format!("cannot be started: {error}"))?;
+    let mut group = UnfinishedGroup(child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw));
     let (Some(mut stdin), Some(mut stderr)) = (child.stdin.take(), child.stderr.take()) else { return Ok(()) };
     let mut errors = Vec::new();
     // A program need not read its input. Its children may keep the pipes open, so only its own end counts.
@@ -112,9 +115,20 @@ async fn run(mut command: tokio::process::Command, body: &[u8]) -> Result<(), St
         status = pipes => status,
         status = child.wait() => status,
     };
+    group.0 = None;
     match status.map_err(|error| format!("cannot be awaited: {error}"))? {
         status if status.success() => Ok(()),
         status => Err(format!("has failed with {status}{}", quoted(&errors))),
+    }
+}
+
+/// Kills a command with its children, if it is given up at its timeout or at the end of the leadership.
+struct UnfinishedGroup(Option<Pid>);
+
+impl Drop for UnfinishedGroup {
+    fn drop(&mut self) {
+        // It fails only if all have ended just now.
+        let _ended = self.0.map(|leader| killpg(leader, Signal::SIGKILL));
     }
 }
 
@@ -137,11 +151,18 @@ mod tests {
             let target = PoolTarget::Command { program: "/bin/sh".into(), args: vec!["-c".into(), script.into()] };
             target.send(&request, Duration::from_secs(seconds)).await
         };
-        assert_eq!(send(r#"grep -q '"Size":3' && test "$ORCH_POOL $ORCH_POOL_SIZE" = "gpu 3""#, 60).await, Ok(()));
+        assert_eq!(
+            send(r#"grep -qF '"Size":3,"Keep":[]' && test "$ORCH_POOL $ORCH_POOL_SIZE" = "gpu 3""#, 60).await,
+            Ok(())
+        );
         assert_eq!(
             send("echo no quota >&2; exit 7", 60).await.unwrap_err(),
             "the command has failed with exit status: 7: \"no quota\""
         );
-        assert_eq!(send("exec sleep 600", 1).await.unwrap_err(), "the command has not answered within 1s");
+        // The lock is free again only once the child of the shell has ended.
+        let lock = tempfile::NamedTempFile::new().unwrap();
+        let locking = |command: &str| format!("flock {} {command}; exit $?", lock.path().display());
+        assert_eq!(send(&locking("sleep 600"), 1).await.unwrap_err(), "the command has not answered within 1s");
+        assert_eq!(send(&locking("true"), 60).await, Ok(()));
     }
 }
