@@ -31,13 +31,18 @@ pub(crate) fn evaluate(state: &State, key: &JobKey, mut seed: Seed, memo: &mut M
 }
 
 /// Opens the waiting gates of a job. Returns the dependencies that were not met, by group.
+///
+/// The later steps of a batch job stay closed: they get the room of the earlier ones, and need none beside them.
 pub fn open_gates(state: &mut State, key: &JobKey, eval_id: EvalId) -> BTreeMap<String, Vec<String>> {
     let Some(row) = state.job_row(key).filter(|row| row.progress.is_waiting()).cloned() else {
         return BTreeMap::new();
     };
     let (mut targets, mut gates, mut unmet) = (Targets::new(state), BTreeMap::new(), BTreeMap::new());
     for group in row.job.task_groups.iter().filter(|group| *row.progress.gate(&group.name) == Gate::Waiting) {
-        gates.insert(group.name.clone(), Gate::Open);
+        let mut dependencies = row.job.dependencies_of(group);
+        if !row.job.is_batch() || !dependencies.any(|it| it.job.is_empty() && it.condition().needs_end()) {
+            gates.insert(group.name.clone(), Gate::Open);
+        }
         for dependency in row.job.dependencies_of(group).filter(|it| targets.verdict(&row.job, it) != Verdict::Met) {
             unmet.entry(group.name.clone()).or_insert_with(Vec::new).push(dependency.to_string());
         }

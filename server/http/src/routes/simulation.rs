@@ -89,6 +89,10 @@ async fn admit(call: &Call, job: Arc<Job>) -> Result<Job, Error> {
         return Err(denied());
     }
     jobs::admit(call, &mut job).await?;
+    if job.is_template() {
+        let remedy = "simulate it without its `periodic` or `parameterized` block";
+        return Err(Error::invalid(format!("job {:?} never runs itself: {remedy}", job.id.as_str())));
+    }
     Ok(job)
 }
 

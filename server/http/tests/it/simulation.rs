@@ -52,9 +52,22 @@ async fn a_changed_job_is_rolled_out_to_its_end() {
 }
 
 #[tokio::test]
+async fn the_later_steps_of_a_batch_job_need_no_room_beside_the_first() {
+    let mut steps = job("steps", 1, 32);
+    let mut later = steps["TaskGroups"][0].clone();
+    (later["Name"], later["DependsOn"]) = (json!("later"), json!([{"Group": "web", "Condition": "completed"}]));
+    steps["TaskGroups"].as_array_mut().unwrap().push(later);
+    steps["Type"] = json!("batch");
+    assert_eq!(simulate(json!({"Jobs": [steps]})).await, ["steps Started=1"]);
+}
+
+#[tokio::test]
 async fn a_scenario_that_names_nothing_or_too_much_is_refused() {
     let router = router(Some(cluster()), None);
+    let mut template = job("worker", 1, 32);
+    (template["Type"], template["ParameterizedJob"]) = (json!("batch"), json!({}));
     for (request, message) in [
+        (json!({"Jobs": [template]}), "never runs itself"),
         (json!({}), "nothing to simulate"),
         (json!({"Lose": ["datacenter=mars"]}), "no node matches \"datacenter=mars\""),
         (json!({"Lose": ["rack=1"]}), "use datacenter, pool, class or meta.KEY"),
