@@ -53,6 +53,15 @@ pub struct GroupRuns {
     pub changed_in: u64,
     /// The versions in the job's history for which all instances have completed.
     pub completed_in: BTreeSet<u64>,
+    /// The newest of them whose group is the one that last ran to its end. An automatic revert does not change it.
+    pub last_completed: Option<u64>,
+}
+
+impl GroupRuns {
+    pub fn complete(&mut self, version: u64) {
+        self.completed_in.insert(version);
+        self.last_completed = Some(version);
+    }
 }
 
 impl Gate {
@@ -92,12 +101,13 @@ impl JobProgress {
         self.runs.get(&group.name).is_some_and(|runs| version >= runs.changed_in) && group.ends_on_success()
     }
 
-    /// The progress with which `new` begins; `self` is that of the previous version `old`.
+    /// The progress with which `new` begins; `self` is that of the previous version. `history` has the earlier versions,
+    /// oldest first.
     ///
     /// Servers run this while they apply a command, so any change to its results, or to what [`update_kind`] finds
     /// destructive, needs a new rules version.
     #[must_use]
-    pub fn for_version(&self, old: Option<&Job>, new: &Job) -> Self {
+    pub fn for_version(&self, history: &[&Job], new: &Job) -> Self {
         let is_gated = |group: &&TaskGroup| new.dependencies_of(group).next().is_some();
         let gated = new.task_groups.iter().filter(|_| !new.stop && !new.is_template()).filter(is_gated);
         let mut next = Self {
@@ -106,12 +116,15 @@ impl JobProgress {
             ..Self::default()
         };
         for group in new.task_groups.iter().filter(|group| !new.is_batch() && group.ends_on_success()) {
-            let unchanged = old.filter(|old| {
+            let is_same = |old: &&&Job| {
                 old.group(&group.name).is_some_and(TaskGroup::ends_on_success)
                     && update_kind(old, new, &group.name) != UpdateKind::Destructive
-            });
+            };
             let runs = next.runs.entry(group.name.clone()).or_default();
-            match unchanged {
+            let has_run_last =
+                history.iter().filter(|old| Some(old.version) == runs.last_completed).any(|old| is_same(&old));
+            match history.last().filter(is_same) {
+                _ if has_run_last => runs.complete(new.version),
                 Some(old) if runs.completed_in.contains(&old.version) => drop(runs.completed_in.insert(new.version)),
                 // The allocations of a stopped job may have been collected.
                 Some(old) if !old.stop => {}

@@ -334,7 +334,8 @@ impl Group<'_> {
         }
         let text = if desired == 0 && self.spec.is_autoscaled() {
             "The autoscaler has scaled the group to 0".to_owned()
-        } else if desired == 0 && self.allocs.iter().all(|alloc| alloc.is_terminal()) {
+        } else if desired == 0 && self.standing.health.is_none() && self.allocs.iter().all(|alloc| alloc.is_terminal())
+        {
             "The group has no allocations, because its count is 0 or no node suits it".to_owned()
         } else if running > 0 {
             format!("{running} of {} {}", count(desired.max(running), "allocation"), verb(running, "runs", "run"))

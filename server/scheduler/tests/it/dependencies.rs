@@ -236,6 +236,8 @@ fn an_automatic_revert_does_not_run_the_old_migration() {
     assert_eq!(world.end("migrate", ClientStatus::Complete), ["web:3"]);
     world.change_deployment(&key("app"), DeploymentChange::Fail(DeploymentFailure::ByUser));
     assert_eq!(world.advance(), ["web:1"]);
+    world.roll_out();
+    assert_eq!(world.run(reverting(app("c", "4"))), ["web:4"], "the revert has not undone the migration");
 }
 
 #[test]

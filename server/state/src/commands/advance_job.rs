@@ -41,7 +41,7 @@ impl AdvanceJob {
                 gate.clone_from(self.gates.get(name).unwrap_or(&Gate::Waiting));
             }
             for (_, runs) in progress.runs.iter_mut().filter(|(name, _)| self.completed.contains(name)) {
-                runs.completed_in.insert(self.job.version);
+                runs.complete(self.job.version);
             }
         });
         if let Err(refusal) = self.update_deployment(tx) {

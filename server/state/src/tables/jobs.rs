@@ -105,7 +105,7 @@ impl Tx<'_> {
         index_by_kind(self.state, &key, &job);
         self.state.routes.put(&key, &job);
         let job = Arc::new(job);
-        let progress = progress::for_version(old.as_deref(), &job);
+        let progress = progress::for_version(self.state, &job);
         let mut row = match old {
             Some(row) => JobRow {
                 job: Arc::clone(&job),

@@ -70,10 +70,12 @@ impl Tx<'_> {
     }
 }
 
-/// The progress with which a new version of a job begins; `old` is the row of the previous one.
-pub(crate) fn for_version(old: Option<&JobRow>, job: &Job) -> Arc<JobProgress> {
-    let previous = old.map(|row| Arc::clone(&row.progress)).unwrap_or_default();
-    let next = previous.for_version(old.map(|row| &*row.job), job);
+/// The progress with which a new version of a job begins. `state` does not have that version yet.
+pub(crate) fn for_version(state: &State, job: &Job) -> Arc<JobProgress> {
+    let key = job.key();
+    let previous = state.job_row(&key).map(|row| Arc::clone(&row.progress)).unwrap_or_default();
+    let history: Vec<&Job> = state.job_versions(&key).map(Arc::as_ref).collect();
+    let next = previous.for_version(&history, job);
     if next == *previous { previous } else { Arc::new(next) }
 }
 
