@@ -114,6 +114,7 @@ fn model_of(state: &State, added: &AddedNodes) -> Result<(Arc<NodeDescription>, 
 fn select<'s>(state: &'s State, selector: &str) -> Result<Vec<&'s Arc<Node>>, Error> {
     let all = |is_named: &dyn Fn(&Node) -> bool| state.nodes().filter(|node| is_named(node)).collect::<Vec<_>>();
     let found = match selector.split_once('=') {
+        Some((key, "")) => return Err(Error::invalid(format!("the selector {key:?} lacks its value"))),
         Some(("datacenter" | "dc", name)) => all(&|node| node.described.datacenter == name),
         Some(("pool", name)) => all(&|node| node.described.node_pool == name),
         Some(("class", name)) => all(&|node| node.described.node_class == name),

@@ -68,6 +68,7 @@ async fn a_scenario_that_names_nothing_or_too_much_is_refused() {
     (template["Type"], template["ParameterizedJob"]) = (json!("batch"), json!({}));
     for (request, message) in [
         (json!({"Jobs": [template]}), "never runs itself"),
+        (json!({"Lose": ["class="]}), "lacks its value"),
         (json!({}), "nothing to simulate"),
         (json!({"Lose": ["datacenter=mars"]}), "no node matches \"datacenter=mars\""),
         (json!({"Lose": ["rack=1"]}), "use datacenter, pool, class or meta.KEY"),
