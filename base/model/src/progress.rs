@@ -91,6 +91,10 @@ impl JobProgress {
         self.gates.values().any(|gate| *gate == Gate::Waiting)
     }
 
+    pub fn has_skipped(&self) -> bool {
+        self.gates.values().any(|gate| gate.skip().is_some())
+    }
+
     /// Whether a group of a service has completed for this version of its job, and so does not run again.
     pub fn is_complete(&self, job: &Job, group: &str) -> bool {
         self.runs.get(group).is_some_and(|runs| runs.completed_in.contains(&job.version))

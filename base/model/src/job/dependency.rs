@@ -18,14 +18,15 @@ pub struct Dependency {
     pub group: String,
     /// Name of another task of the same group. Only in tasks.
     pub task: String,
-    /// `started`, `healthy` (default), `completed`, `failed` or `finished`.
+    /// `started`, `healthy`, `completed`, `failed` or `finished`. The default is `completed` for a group of this job that
+    /// can complete and for a task that restarts only on failure, and otherwise `healthy`.
     pub condition: String,
     /// Longest time to wait; default: no limit.
     pub timeout: Option<Nanos>,
 }
 
 impl Dependency {
-    /// The condition. Admission rejects unknown ones, so they count as the default here.
+    /// The condition. Admission rejects unknown ones, so they count as `healthy` here.
     pub fn condition(&self) -> Condition {
         Condition::parse(&self.condition).unwrap_or(Condition::Healthy)
     }
@@ -114,6 +115,11 @@ impl Job {
     /// Whether a group as a whole can complete. That of a system job cannot: another node may join.
     pub fn may_complete(&self, group: &TaskGroup) -> bool {
         self.is_batch() || (self.kind() == Some(JobType::Service) && group.ends_on_success())
+    }
+
+    /// Whether another group of the job waits for the end of this one, as for a migration.
+    pub fn awaits_end_of(&self, group: &str) -> bool {
+        self.dependencies().any(|it| it.job.is_empty() && it.group == group && it.condition().needs_end())
     }
 
     /// The dependencies of a group: its own, and those of the job unless they name the group itself.

@@ -69,7 +69,7 @@ fn advance<'s>(row: &'s JobRow, targets: &mut Targets<'s>, now: Timestamp, eval_
     let unrecorded = job.task_groups.iter().filter(is_unrecorded);
     let completed = unrecorded.filter(|group| targets.status(row, &group.name) == Some(GroupStatus::Completed));
     let completed: Vec<_> = completed.map(|group| group.name.clone()).collect();
-    let fails_deployment = row.active_deployment.is_some() && progress.gates.values().any(|gate| gate.skip().is_some());
+    let fails_deployment = row.active_deployment.is_some() && progress.has_skipped();
     (!gates.is_empty() || !completed.is_empty() || fails_deployment).then(|| AdvanceJob {
         job: job.version_key(),
         attempt: progress.attempt,

@@ -37,10 +37,23 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         let older = || {
             newest(&mut slots.iter().filter_map(|slot| slot.holder.map(|holder| holder.alloc())))
                 .or_else(|| newest(&mut slots.iter().filter_map(|slot| slot.replaces)))
+                .or(self.last_served)
         };
         let wanted = self.wanted_canaries(slots).or_else(|| (!self.gate().is_open()).then_some(0));
         let canaries = wanted.map(|wanted| CanaryPhase { wanted, older: older() });
         Self { canaries, ..*self }
+    }
+
+    /// Lets a group return from a count of 0 in its old version, if the new one was given up or requests wait for it.
+    pub(super) fn find_last_served(&self, members: &[GroupAlloc<'a>]) -> Option<&'a Arc<Allocation>> {
+        if self.gate().is_open() || !(self.gate().skip().is_some() || self.group.is_autoscaled()) {
+            return None;
+        }
+        let has_served = |alloc: &&Arc<Allocation>| {
+            let is_proven = !alloc.canary && (alloc.deployment_id.is_none() || alloc.is_healthy());
+            is_proven && alloc.desired.is_stop() && alloc.client_status != ClientStatus::Failed
+        };
+        members.iter().map(|member| member.alloc).filter(has_served).max_by_key(|alloc| alloc.job.version)
     }
 
     /// The number of canaries, or `None` if the version needs no promotion.

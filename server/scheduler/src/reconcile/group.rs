@@ -27,6 +27,8 @@ pub(super) struct GroupReconciler<'s, 'a> {
     pub(super) pace: RolloutPace<'a>,
     /// Set while the current version waits for its promotion, or for its dependencies.
     pub(super) canaries: Option<CanaryPhase<'a>>,
+    /// An ended allocation of the version that the group runs behind its gate, if no live one is left to copy.
+    pub(super) last_served: Option<&'a Arc<Allocation>>,
 }
 
 /// The result for one group.
@@ -71,7 +73,15 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             Some(JobType::Service | JobType::System) => true,
             Some(JobType::Batch | JobType::Sysbatch) | None => false,
         };
-        Self { input, job, group, strategy, pace: RolloutPace::of(group, takes_steps, rollout), canaries: None }
+        Self {
+            input,
+            job,
+            group,
+            strategy,
+            pace: RolloutPace::of(group, takes_steps, rollout),
+            canaries: None,
+            last_served: None,
+        }
     }
 
     pub(super) fn is_batch(&self) -> bool {
@@ -87,10 +97,11 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         reschedule::policy_of(self.job, self.group)
     }
 
-    pub(super) fn decide(&self, mut members: Vec<GroupAlloc<'a>>, stops: &mut Vec<Stop>) -> ReconciledGroup<'a> {
+    pub(super) fn decide(mut self, mut members: Vec<GroupAlloc<'a>>, stops: &mut Vec<Stop>) -> ReconciledGroup<'a> {
         if self.input.progress.is_complete(self.job, &self.group.name) {
             return self.leave_complete(&members, stops);
         }
+        self.last_served = self.find_last_served(&members);
         // A proven version that returns from a count of 0 is not deployed again.
         let is_proven = self.job.stable && self.group.is_autoscaled();
         let is_first = !is_proven && !members.iter().any(|member| member.update == RequiredUpdate::Current);
@@ -98,7 +109,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         let first_stop = stops.len();
         let runs_beside = |member: &GroupAlloc<'_>| member.canary && self.strategy.runs_canaries_beside();
         let canaries: Vec<_> = members.extract_if(.., |member| runs_beside(member)).collect();
-        let mut slots = slots_of(self, members, stops, &mut decisions);
+        let mut slots = slots_of(&self, members, stops, &mut decisions);
         self.strategy.stop_surplus(&self.with_canaries(&slots), &mut slots, stops);
         // The surplus may have been all that the new version has to replace.
         let this = self.with_canaries(&slots);

@@ -169,7 +169,8 @@ fn a_migration_runs_once_for_each_change_of_its_group_before_the_rollout() {
 
     assert_eq!(world.run(app("b", "3")), ["migrate:b"]);
     assert_eq!(world.roll_out(), NOTHING, "a migration that runs is not complete");
-    assert_eq!(world.deployment("app").0, DeploymentStatus::Running);
+    let rollout = &world.state.active_deployment(&key("app")).unwrap().groups["migrate"];
+    assert_eq!(rollout.healthy, 0, "nor is it progress");
     assert_eq!(world.end("migrate", ClientStatus::Complete), ["web:3"]);
     assert_eq!(world.roll_out(), ["web:3"]);
     assert_eq!(world.deployment("app").0, DeploymentStatus::Successful);
@@ -202,6 +203,11 @@ fn a_failed_migration_leaves_the_old_version_serving_until_a_retry_succeeds() {
     world.roll_out();
     world.collect_garbage();
     assert_eq!(world.advance(), NOTHING);
+    world.scale("app", "web", 0);
+    world.clients_obey();
+    world.collect_garbage();
+    assert_eq!(world.scale("app", "web", 3), ["web:1"; 3]);
+    world.roll_out();
 
     assert_eq!(world.retry("app").unwrap(), ["migrate:b"]);
     assert_eq!(world.end("migrate", ClientStatus::Complete), ["web:2"]);
@@ -211,9 +217,11 @@ fn a_failed_migration_leaves_the_old_version_serving_until_a_retry_succeeds() {
 }
 
 #[test]
-fn the_next_version_makes_its_own_attempt_at_a_failed_migration() {
+fn the_next_submission_makes_its_own_attempt_at_a_failed_migration() {
     let mut world = World::with_deployed(app("a", "1"));
     world.run(app("b", "2"));
+    world.end("migrate", ClientStatus::Failed);
+    assert_eq!(world.run(app("b", "2")), ["migrate:b"]);
     world.end("migrate", ClientStatus::Failed);
     assert_eq!(world.run(app("b", "3")), ["migrate:b"]);
     assert_eq!(world.end("migrate", ClientStatus::Complete), ["web:3"]);

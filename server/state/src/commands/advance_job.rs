@@ -70,7 +70,7 @@ impl AdvanceJob {
             }
         });
         match tx.state.deployment(&id).cloned() {
-            Some(deployment) if row.progress.gates.values().any(|gate| gate.skip().is_some()) => {
+            Some(deployment) if row.progress.has_skipped() => {
                 fail(tx, &deployment, DeploymentReason::FailedDependency(Rollback::None))
             }
             Some(_) | None => Ok(()),

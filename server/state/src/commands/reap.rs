@@ -8,6 +8,7 @@ use orch_model::{AllocId, Allocation, Deployment, DeploymentId, EvalId, JobKey, 
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
+use crate::row::JobRow;
 use crate::state::State;
 use crate::tx::Tx;
 
@@ -93,6 +94,7 @@ impl State {
                 !group.is_some_and(|group| row.progress.counts_version(group, alloc.job.version))
                     || row.progress.is_complete(&row.job, alloc.group_name())
             }
+            Some(JobType::Service | JobType::System) | None if is_last_model(row, alloc) => false,
             Some(JobType::Service | JobType::System) | None => {
                 let is_dead = row.status == JobStatus::Dead && row.live_evals == 0;
                 is_dead || alloc.desired.is_stop() || alloc.next.is_some() || !self.stands_for_an_instance(alloc)
@@ -121,4 +123,12 @@ impl State {
         let mut allocs = self.allocs_of_deployment(&deployment.id);
         !deployment.is_active() && !holds && allocs.all(|alloc| alloc.is_terminal())
     }
+}
+
+/// Whether new instances of a group behind its gate would copy the version of a stopped allocation, because none runs.
+fn is_last_model(row: &JobRow, alloc: &Allocation) -> bool {
+    let group = alloc.group_name();
+    alloc.client_status == ClientStatus::Complete
+        && !row.progress.gate(group).is_open()
+        && row.summary.get(group).is_none_or(|counts| counts.running == 0 && counts.starting == 0)
 }

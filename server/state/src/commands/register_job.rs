@@ -15,7 +15,7 @@ use crate::tx::Tx;
 
 /// Write a new version of a job, after admission has filled in its defaults and validated it.
 ///
-/// A job equal to the current version creates an evaluation, but no version.
+/// A job equal to the current version creates an evaluation, but no version, unless a group of that service was skipped.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RegisterJob {
     /// Its indexes, version and status are ignored.
@@ -82,8 +82,10 @@ impl RegisterJob {
             }
         }
         tx.pin_variables(&mut job);
+        // A repeated submission of a service whose migration has failed must not look like a success.
+        let is_retry = !job.is_batch() && tx.state.job_row(&job.key()).is_some_and(|row| row.progress.has_skipped());
         let job = match current {
-            Some(current) if same_spec(&current, &job) => current,
+            Some(current) if same_spec(&current, &job) && !is_retry => current,
             Some(_) | None => write_version(tx, job, self.submission.clone().map(Arc::new)),
         };
         if job.is_template() {

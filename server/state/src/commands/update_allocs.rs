@@ -61,8 +61,7 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
     if let Some(services) = &update.services {
         alloc.services = Some(Arc::clone(services));
     }
-    // It may have finished before its client could find it healthy.
-    let health = if alloc.deployment_id.is_some() && alloc.has_finished() { Some(true) } else { update.health };
+    let health = health_after(&alloc, update.health);
     let health_moved = health.is_some_and(|healthy| set_health(tx, &mut alloc, healthy));
     let is_same =
         alloc.client_status == old.client_status && alloc.tasks == old.tasks && alloc.services == old.services;
@@ -74,6 +73,17 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
     let key = alloc.job_key();
     tx.put_alloc(alloc);
     Some((key, trigger))
+}
+
+/// The health of an allocation whose client has `reported` this one.
+///
+/// One that has finished is healthy, even before `min_healthy_time`. A migration is healthy only then: otherwise each
+/// attempt that runs for a while before it fails would extend the progress deadline.
+fn health_after(alloc: &Allocation, reported: Option<bool>) -> Option<bool> {
+    if alloc.deployment_id.is_some() && alloc.has_finished() {
+        return Some(true);
+    }
+    reported.filter(|is_healthy| !(*is_healthy && alloc.job.awaits_end_of(alloc.group_name())))
 }
 
 /// Whether an outdated allocation has ended by itself. Its replacement by the current version may have waited for that,

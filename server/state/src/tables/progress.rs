@@ -101,13 +101,12 @@ fn is_dependent(job: &Job) -> bool {
 fn is_progressing(row: &JobRow) -> bool {
     let (job, progress) = (&row.job, &row.progress);
     let is_unfinished = |group: &TaskGroup| job.may_complete(group) && !progress.is_complete(job, &group.name);
-    // A deployment that begins after a group was skipped has to fail.
-    let has_skipped = || progress.gates.values().any(|gate| gate.skip().is_some());
+    // With a skipped group, a deployment that begins only later has to fail.
     progress.is_waiting()
         || (!progress.is_empty()
             && !job.stop
             && !job.is_batch()
-            && (has_skipped() || job.task_groups.iter().any(is_unfinished)))
+            && (progress.has_skipped() || job.task_groups.iter().any(is_unfinished)))
 }
 
 /// The indexes agree with a job's row.

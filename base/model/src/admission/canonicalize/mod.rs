@@ -1,5 +1,6 @@
 //! Fills in every default, so that a logged job keeps its meaning when defaults change.
 
+mod dependencies;
 mod group;
 mod policies;
 mod service;
@@ -10,7 +11,7 @@ pub(super) use task::DEFAULT_IDENTITY;
 
 use super::{AdmissionContext, implied};
 use crate::ids::Namespace;
-use crate::job::{Affinity, Condition, Constraint, Job, JobType, MAX_JOB_NAME, Operator, WorkloadIdentity};
+use crate::job::{Affinity, Constraint, Job, JobType, MAX_JOB_NAME, Operator, WorkloadIdentity};
 
 /// Fills in every default of `job`. Idempotent.
 ///
@@ -23,6 +24,7 @@ pub fn canonicalize(job: &mut Job, ctx: &AdmissionContext<'_>) {
         group::fill(job, i);
     }
     policies::keep_job_update(job);
+    dependencies::fill(job);
     add_vault_identities(job, ctx);
     implied::add(job);
 }
@@ -56,20 +58,6 @@ fn fill_job(job: &mut Job, ctx: &AdmissionContext<'_>) {
     }
     fill_constraints(&mut job.constraints);
     fill_affinities(&mut job.affinities);
-    fill_dependencies(job);
-}
-
-fn fill_dependencies(job: &mut Job) {
-    let of_groups = job.task_groups.iter_mut().flat_map(|group| {
-        group.depends_on.iter_mut().chain(group.tasks.iter_mut().flat_map(|task| &mut task.depends_on))
-    });
-    for dependency in job.depends_on.iter_mut().chain(of_groups) {
-        default_text(&mut dependency.condition, Condition::Healthy.as_str());
-        // So that launched and dispatched children wait for their own group.
-        if dependency.job == job.id.as_str() && !dependency.group.is_empty() {
-            dependency.job.clear();
-        }
-    }
 }
 
 /// Gives each task with a `vault` block the identity with which it logs in, unless it defines one itself.

@@ -77,3 +77,16 @@ fn groups_that_need_a_newer_client_are_kept_off_older_ones() {
         assert_eq!(job.task_groups[0].constraints.iter().any(|it| it.l_target == "${attr.orch.features}"), is_new);
     }
 }
+
+#[test]
+fn a_target_that_can_complete_is_awaited_to_its_end_by_default() {
+    for (kind, on, expected) in
+        [("service", "", "healthy"), ("service", "failure", "completed"), ("batch", "", "completed")]
+    {
+        let job = canonical(json!({"ID": "j", "Type": kind, "TaskGroups": [
+            {"Name": "a", "Tasks": [task("t")], "DependsOn": [{"Group": "b"}, {"Job": "other", "Group": "b"}]},
+            {"Name": "b", "Tasks": [task("t")], "RestartPolicy": {"On": on}},
+        ]}));
+        assert_eq!(job.dependencies().map(|it| &*it.condition).collect::<Vec<_>>(), [expected, "healthy"]);
+    }
+}
