@@ -2,7 +2,7 @@
 #
 #   orch agent -dev -config=examples/pool/server.hcl
 #   orch node pool apply examples/pool/workers.hcl
-#   orch job run examples/pool/job.hcl
+#   orch job run -detach examples/pool/job.hcl
 
 autoscaler {
   pool "workers" {
