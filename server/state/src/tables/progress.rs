@@ -94,8 +94,9 @@ pub(crate) fn index(state: &mut State, key: &JobKey) {
     }
 }
 
+/// The parent stands for its children. There may be thousands, and garbage collection asks for each of them.
 fn is_dependent(job: &Job) -> bool {
-    !job.stop && job.dependencies().any(|dependency| !dependency.job.is_empty())
+    !job.stop && job.parent_id.is_empty() && job.dependencies().any(|dependency| !dependency.job.is_empty())
 }
 
 fn is_progressing(row: &JobRow) -> bool {
