@@ -123,7 +123,7 @@ pub struct PoolScaling {
     pub min: u64,
     /// The most nodes.
     pub max: u64,
-    /// Number of nodes, without those that are down or being given up.
+    /// Number of nodes, except nodes that are down or that the autoscaler drains.
     pub size: u64,
     /// What it does or waits for, as a sentence without a full stop.
     pub activity: String,

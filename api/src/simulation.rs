@@ -88,7 +88,7 @@ pub struct SimulatedGroup {
     pub moved: u64,
     /// Replaced or changed in place by a new version.
     pub updated: u64,
-    /// New instances, and those that were waiting for room.
+    /// New instances, and queued instances that get a node.
     pub started: u64,
     /// Ended without a replacement.
     pub stopped: u64,

@@ -1,4 +1,4 @@
-//! The order in which the groups of a stopped job end: a group runs until those that depend on it have ended.
+//! The order in which the groups of a stopped job end: a group runs until its dependents have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -16,7 +16,7 @@ pub struct GroupEffect {
     pub moved: u32,
     /// Replaced or changed in place by a new version.
     pub updated: u32,
-    /// New instances, and those that were waiting for room.
+    /// New instances, and queued instances that get a node.
     pub started: u32,
     /// Ended without a replacement. Evicted and lost ones that wait for room count here too.
     pub stopped: u32,

@@ -134,7 +134,7 @@ impl SimulationRun<'_> {
         Ok(())
     }
 
-    /// Schedules the jobs that were given an evaluation after `seen`, and those that wait if there is more room.
+    /// Schedules the jobs that were given an evaluation after `seen`, and blocked jobs if there is more room.
     fn settle(&mut self, mut seen: StateIndex, mut has_more_room: bool) {
         for _ in 0..MAX_ROUNDS {
             let created = self.state.evals_by_creation((StateIndex(seen.0 + 1), EvalId::default())..);

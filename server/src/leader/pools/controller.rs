@@ -58,9 +58,9 @@ pub(super) struct PoolController {
 
 /// The nodes of a pool that are not down.
 struct Members<'s> {
-    /// Those that count towards its size.
+    /// Nodes that count towards the pool's size.
     staying: Vec<&'s Arc<Node>>,
-    /// Those that we drain, or have drained.
+    /// Nodes that the autoscaler drains, or has drained.
     leaving: Vec<&'s Arc<Node>>,
 }
 

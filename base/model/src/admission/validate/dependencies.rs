@@ -1,4 +1,4 @@
-//! Rules about `depends_on`. Those that involve other jobs are checked by the servers.
+//! Rules about `depends_on`. The servers check dependencies on other jobs.
 
 use std::collections::BTreeMap;
 

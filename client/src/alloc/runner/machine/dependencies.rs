@@ -51,7 +51,7 @@ impl AllocMachine {
         deadlines.min()
     }
 
-    /// Starts the tasks whose dependencies are met, and fails those that have waited in vain.
+    /// Starts tasks whose dependencies are met, and fails tasks whose dependency has failed or timed out.
     pub(super) fn advance_gates(&mut self, now: Timestamp, actions: &mut Vec<(usize, TaskAction)>) {
         for index in 0..self.tasks.len() {
             let Some(member) = self.tasks.get(index).filter(|member| self.is_held(member)) else { continue };
