@@ -179,7 +179,7 @@ impl World {
                 let seed = self.seed();
                 self.alloc_at(*at).map(|(id, node)| {
                     let task = TaskState { restarts: u32::try_from(*at % 3).unwrap(), ..TaskState::default() };
-                    let service = self.state.alloc(&id).and_then(|alloc| Some(&alloc.task_group()?.services[0]));
+                    let service = self.state.alloc(&id).and_then(|alloc| alloc.task_group()?.services.first());
                     let report = service.map(|service| ServiceReport {
                         key: ServiceKey::of(None, service),
                         status: [ServiceStatus::Starting, ServiceStatus::Passing, ServiceStatus::Critical][*at % 3],
