@@ -25,6 +25,8 @@ pub(super) struct GroupReconciler<'s, 'a> {
     pub(super) group: &'s TaskGroup,
     pub(super) strategy: &'s dyn Strategy,
     pub(super) pace: RolloutPace<'a>,
+    /// Kept here, because it is read for each allocation and the job stores its type as text.
+    pub(super) is_batch: bool,
     /// Set while the current version waits for its promotion, or for its dependencies.
     pub(super) canaries: Option<CanaryPhase<'a>>,
     /// An ended allocation of the version that the group runs behind its gate, if no live one is left to copy.
@@ -79,13 +81,10 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             group,
             strategy,
             pace: RolloutPace::of(group, takes_steps, rollout),
+            is_batch: job.is_batch(),
             canaries: None,
             last_served: None,
         }
-    }
-
-    pub(super) fn is_batch(&self) -> bool {
-        self.job.is_batch()
     }
 
     /// Whether the group may run the current version.
@@ -182,7 +181,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             return None;
         }
         // Behind a gate, the new allocation would repeat the work of an older version.
-        let may_end = || self.is_batch() || (self.group.ends_on_success() && !slot.is_some_and(Slot::was_displaced));
+        let may_end = || self.is_batch || (self.group.ends_on_success() && !slot.is_some_and(Slot::was_displaced));
         if !self.gate().is_open() && may_end() {
             return None;
         }

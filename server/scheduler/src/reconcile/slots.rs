@@ -120,11 +120,11 @@ enum AllocCondition {
 
 impl<'a> GroupReconciler<'_, 'a> {
     fn condition(&self, alloc: &Allocation) -> AllocCondition {
-        if alloc.desired.is_stop() || (self.is_batch() && self.ended_in_older_version(alloc)) {
+        if alloc.desired.is_stop() || (self.is_batch && self.ended_in_older_version(alloc)) {
             return AllocCondition::Ended;
         }
         match alloc.client_status {
-            ClientStatus::Complete if self.is_batch() => return AllocCondition::Finished,
+            ClientStatus::Complete if self.is_batch => return AllocCondition::Finished,
             ClientStatus::Complete if self.has_done_its_work(alloc) => return AllocCondition::Finished,
             ClientStatus::Complete => return AllocCondition::Ended,
             ClientStatus::Failed => return AllocCondition::Failed,
@@ -188,7 +188,7 @@ impl<'a> GroupReconciler<'_, 'a> {
 
     /// Whether a new allocation of the same instance counts as the successor of one that has ended.
     fn allows_successor(&self, alloc: &Allocation) -> bool {
-        if alloc.next.is_some() || (self.is_batch() && alloc.job.version != self.job.version) {
+        if alloc.next.is_some() || (self.is_batch && alloc.job.version != self.job.version) {
             return false;
         }
         match alloc.stop_reason {

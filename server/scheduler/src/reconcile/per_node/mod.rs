@@ -64,7 +64,7 @@ impl<'s> PerNode<'s> {
     /// Why an allocation must stop without a replacement; `None` if it may stay, or is replaced on its node.
     fn objection(&self, slot: &Slot<'_>, group: &GroupReconciler<'_, '_>) -> Option<StopReason> {
         let fitness = self.fitness(slot.instance);
-        let runs_once = group.is_batch();
+        let runs_once = group.is_batch;
         let member = match slot.holder.as_ref()? {
             // The node is drained: the instance of one node does not move to another.
             SlotHolder::Migrating(_) => return Some(StopReason::NodeTainted),
