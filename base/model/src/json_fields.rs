@@ -10,9 +10,10 @@ use crate::evaluation::EvalStatus;
 use crate::ids::{JobId, Namespace, Secret, StateIndex};
 use crate::job::JobStatus;
 use crate::node::{Eligibility, NodeStatus};
+use crate::sizing::Resource;
 use crate::time::{Nanos, Timestamp};
 
-plain_fields!(JobId, Namespace, StateIndex, Nanos, Timestamp, DiffType);
+plain_fields!(JobId, Namespace, StateIndex, Nanos, Timestamp, DiffType, Resource);
 plain_fields!(ClientStatus, DesiredStatus, ServiceStatus, TaskRunState);
 plain_fields!(DeploymentStatus, EvalStatus, JobStatus, NodeStatus, Eligibility);
 

@@ -45,6 +45,7 @@ pub mod progress;
 pub mod quota;
 pub mod scaling;
 pub mod service;
+pub mod sizing;
 pub mod variable;
 pub mod volume;
 

@@ -109,9 +109,6 @@ const GATES: &[Gate] = &[
     warned("expose", "paths have no effect: all paths are reachable at the port of the service", |job| {
         in_connect(job, |service| service.sidecar_proxy().is_some_and(|proxy| proxy.expose.is_some()))
     }),
-    warned("scaling", "of a task is stored, but no sizes are recommended yet", |job| {
-        in_tasks(job, |task, out| repeated(out, "scaling", task.scaling_policies.len()))
-    }),
     warned("stagger", "has no effect: an update continues as soon as the new allocations are healthy", |job| {
         let usual = [None, Some(Nanos::ZERO), Some(Nanos::from_secs(30))];
         in_groups(job, |group, out| {
@@ -229,10 +226,6 @@ fn nth_or_only(name: &'static str, index: usize, len: usize) -> Step {
 
 fn at_job(used: bool, name: &'static str) -> Vec<FieldPath> {
     if used { vec![FieldPath(vec![block(name)])] } else { Vec::new() }
-}
-
-fn repeated(out: &mut Vec<Vec<Step>>, name: &'static str, len: usize) {
-    out.extend((0..len).map(|i| vec![nth_or_only(name, i, len)]));
 }
 
 /// Calls `find` for every group; it pushes the path of each use, relative to the group.

@@ -392,8 +392,8 @@ fn an_unimplemented_feature_is_refused_or_warned_about() {
     let report = validate(&canonical(mesh), None, &ctx());
     let refused: Vec<_> = report.errors.iter().map(|error| error.path.to_string()).collect();
     assert_eq!(refused, ["group \"g\" > service.connect"]);
-    let sized = canonical(with("service", &[("t/ScalingPolicies", json!([{ "Type": "vertical_cpu" }]))]));
-    assert!(validate(&sized, None, &ctx()).warnings[0].contains("> scaling: `scaling` of a task is stored"));
+    let staggered = canonical(with("service", &[("g/Update", json!({ "Stagger": 1 }))]));
+    assert!(validate(&staggered, None, &ctx()).warnings[0].contains("`stagger` has no effect"));
     let minimal = validate(&canonical(minimal("service")), None, &ctx());
     assert_eq!(minimal, Report::default());
 }

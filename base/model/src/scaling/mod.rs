@@ -4,6 +4,7 @@ mod block;
 mod parse;
 mod policy;
 mod query;
+mod sizing_policy;
 mod status;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use serde_json::Value;
 pub use self::block::PolicyError;
 pub use self::policy::{ActivePeriods, Check, HISTORY, Policy, Source, StepLimits, Strategy, ThresholdAction};
 pub use self::query::{Operation, Query, TrafficMetric, UsageMetric};
+pub use self::sizing_policy::{SizingPolicy, Statistic};
 pub use self::status::{AutoscalingStatus, CheckStatus, HistoryPoint};
 use crate::ids::{EvalId, StateIndex};
 use crate::time::{Nanos, Timestamp};

@@ -6,7 +6,7 @@ use super::query::Query;
 use crate::job::{PeriodicConfig, ScalingPolicy, Schedule};
 use crate::time::Nanos;
 
-const MAX_CHECKS: usize = 32;
+pub(super) const MAX_CHECKS: usize = 32;
 const MAX_QUERY_BYTES: usize = 8 << 10;
 
 /// Shorter intervals are rounded up: they would repeat the same readings.

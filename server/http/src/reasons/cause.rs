@@ -189,9 +189,7 @@ fn slow_prestart(alloc: &Allocation, now: Timestamp) -> Option<Problem> {
 
 fn ending(end: &Termination, alloc: &Allocation, task: &Task) -> String {
     if end.oom_killed {
-        let resources = task.resources.clone().unwrap_or_default();
-        let limit = if alloc.oversubscribed { resources.memory_max_mb } else { 0 };
-        return format!("OOM killed at {} MiB", limit.max(resources.memory_mb));
+        return format!("OOM killed at {} MiB", task.memory_limit(alloc.oversubscribed));
     }
     match (end.signal.filter(|signal| *signal != 0), end.exit_code) {
         (Some(signal), _) => format!("killed by signal {signal}"),

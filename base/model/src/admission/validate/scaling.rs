@@ -1,25 +1,41 @@
-//! Rules about the `policy` of a group's `scaling` block.
+//! Rules about the `policy` of a `scaling` block.
 
 use super::Checks;
 use crate::admission::Step;
-use crate::job::{ScalingPolicy, TaskGroup};
+use crate::job::{ScalingPolicy, Task, TaskGroup};
 use crate::load::fixed_services;
-use crate::scaling::{Policy, PolicyError};
+use crate::scaling::{Policy, PolicyError, SizingPolicy};
+use crate::sizing::Resource;
 
 pub(super) fn policy(checks: &mut Checks<'_>, scaling: &ScalingPolicy, group: &TaskGroup) {
     match Policy::parse(scaling) {
         Ok(Some(policy)) => valid(checks, &policy, group),
         Ok(None) if scaling.policy.is_empty() => {}
         Ok(None) => checks.warn_of("policy", "has no `check`, so the group is not scaled automatically"),
-        Err(error) if error.is_foreign => {
-            checks.warn_of("policy", &format!("is left to a separate autoscaler: {error}"));
-        }
-        Err(error) if !scaling.enabled => checks.warn_of("policy", &format!("cannot be enabled: {error}")),
-        Err(PolicyError { keys, message, .. }) => {
-            let mut error = checks.about("policy", message);
-            error.path.0.extend(keys.into_iter().map(Step::Key));
-            checks.report.refuse(error);
-        }
+        Err(error) => unusable(checks, scaling, error),
+    }
+}
+
+pub(super) fn sizing_policy(checks: &mut Checks<'_>, scaling: &ScalingPolicy, task: &Task) {
+    let Some(resource) = Resource::ALL.into_iter().find(|it| it.policy_type() == scaling.r#type) else { return };
+    if resource == Resource::Cpu && resource.reserved_by(task).is_none() {
+        checks.warn_of("policy", "has no effect: the task reserves `cores`");
+    }
+    match SizingPolicy::parse(scaling, resource) {
+        Ok(policy) => policy.warnings.iter().for_each(|warning| checks.warn_of("policy", warning)),
+        Err(error) => unusable(checks, scaling, error),
+    }
+}
+
+fn unusable(checks: &mut Checks<'_>, scaling: &ScalingPolicy, error: PolicyError) {
+    if error.is_foreign {
+        checks.warn_of("policy", &format!("is left to a separate autoscaler: {error}"));
+    } else if scaling.enabled {
+        let mut refusal = checks.about("policy", error.message);
+        refusal.path.0.extend(error.keys.into_iter().map(Step::Key));
+        checks.report.refuse(refusal);
+    } else {
+        checks.warn_of("policy", &format!("cannot be enabled: {error}"));
     }
 }
 

@@ -248,6 +248,7 @@ fn small_blocks(checks: &mut Checks<'_>, task: &Task) {
     checks.each("scaling", &task.scaling_policies, |checks, policy| {
         checks.choice("type", &policy.r#type, &["vertical_cpu", "vertical_mem"]);
         group::bounds(checks, policy, None);
+        super::scaling::sizing_policy(checks, policy, task);
     });
     checks.unique("scaling", task.scaling_policies.iter().map(|policy| policy.r#type.as_str()));
 }
