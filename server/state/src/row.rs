@@ -10,6 +10,7 @@ use orch_model::job::{JobStatus, JobType};
 use orch_model::plan::PlanResult;
 use orch_model::progress::JobProgress;
 use orch_model::scaling::ScalingEvents;
+use orch_model::sizing::Recommendation;
 use orch_model::{AllocId, DeploymentId, Job, StateIndex, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +20,13 @@ pub(crate) struct ServiceRow {
     pub(crate) allocs: OrdSet<AllocId>,
     /// Index of the last change to one of the instances.
     pub(crate) index: StateIndex,
+}
+
+/// A recommendation. An automatic one stays after its dismissal, so that the leader does not make it again.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RecommendationRow {
+    pub recommendation: Recommendation,
+    pub is_dismissed: bool,
 }
 
 /// A job with its status and counts.

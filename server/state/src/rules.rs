@@ -111,3 +111,6 @@ pub const RULES_WITH_CANARY_ANALYSIS: u16 = 9;
 
 /// `depends_on`, `restart.on` and `exec` checks. An older leader would start all groups at once.
 pub const RULES_WITH_DEPENDENCIES: u16 = 9;
+
+/// Recommendations for the resources of tasks.
+pub const RULES_WITH_RECOMMENDATIONS: u16 = 9;

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::restore::{PendingRestore, Restored};
 use crate::route_index::RouteIndex;
-use crate::row::{JobRow, ServiceRow, Submission};
+use crate::row::{JobRow, RecommendationRow, ServiceRow, Submission};
 use crate::rules::{OLDEST_RULES, RULES};
 use crate::scope::{Scope, Table};
 use crate::usage::UsageView;
@@ -43,6 +43,8 @@ pub struct State {
     pub(crate) periodic_jobs: OrdSet<JobKey>,
     /// Jobs with autoscaling or canary analysis.
     pub(crate) metered_jobs: OrdSet<JobKey>,
+    /// Jobs with a task that has an enabled `scaling` block.
+    pub(crate) sized_jobs: OrdSet<JobKey>,
     /// Jobs that depend on other jobs, and are not stopped.
     pub(crate) dependent_jobs: OrdSet<JobKey>,
     /// Jobs with a group that waits for its dependencies, or has yet to complete.
@@ -53,6 +55,8 @@ pub struct State {
     /// The index of the last purge of each job.
     pub(crate) purges: OrdMap<JobKey, StateIndex>,
     pub(crate) purges_by_index: OrdMap<StateIndex, JobKey>,
+    /// By job, and then by group, task and resource.
+    pub(crate) recommendations: OrdMap<JobKey, Arc<Vec<RecommendationRow>>>,
     pub(crate) evals: OrdMap<EvalId, Arc<Evaluation>>,
     pub(crate) evals_by_job: OrdMap<JobKey, OrdSet<EvalId>>,
     pub(crate) evals_by_creation: ByCreation<EvalId>,

@@ -176,4 +176,11 @@ tables! {
         records: [Purge = 42 => load],
         save: 17,
     }
+    recommendations {
+        tables: [Recommendations = 43],
+        digest: [Recommendation = 43],
+        records: [Recommendation = 43 => load],
+        save: 18,
+        check: [check],
+    }
 }

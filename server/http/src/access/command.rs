@@ -17,6 +17,7 @@ pub(crate) fn target(command: &Command) -> Option<Target> {
         Command::Autoscale(command) => &command.job.job.namespace,
         Command::AdvanceJob(command) => &command.job.job.namespace,
         Command::RetryJob(command) => &command.key.namespace,
+        Command::ChangeRecommendations(command) => &command.job_key().namespace,
         Command::DispatchJob(command) => &command.job.namespace,
         Command::LaunchJob(command) => &command.job.namespace,
         Command::RollOutVariables(command) => &command.key.namespace,

@@ -35,6 +35,7 @@ mod nodes;
 mod quotas;
 mod reap;
 mod reclaim;
+mod recommendations;
 mod register_job;
 mod register_node;
 mod restore_state;
@@ -74,6 +75,7 @@ pub use node_pools::{DeleteNodePool, PutNodePool, no_node_pool};
 pub use nodes::{EvaluateNode, NodeTransition, NodeTransitions, PurgeNode, SetEligibility};
 pub use quotas::ChangeQuota;
 pub use reap::Reap;
+pub use recommendations::ChangeRecommendations;
 pub use register_job::RegisterJob;
 pub use register_node::{DescribeNode, RegisterNode};
 pub(crate) use restore_state::discard_stalled_restore;
@@ -199,6 +201,8 @@ commands! {
     AdvanceJob(Box<AdvanceJob>) = "advance_job",
     /// Run the failed and skipped groups of a job again.
     RetryJob(RetryJob) = "retry_job",
+    /// Make, dismiss or withdraw recommendations for the resources of tasks.
+    ChangeRecommendations(ChangeRecommendations) = "change_recommendations",
 }
 
 /// The reply to a command.

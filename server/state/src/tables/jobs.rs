@@ -6,7 +6,7 @@ use std::sync::Arc;
 use orch_model::allocation::ClientStatus;
 use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::ids::PlanId;
-use orch_model::job::{JobStatus, JobType, JobVersionTag};
+use orch_model::job::{JobStatus, JobType, JobVersionTag, Task};
 use orch_model::plan::PlanResult;
 use orch_model::progress::JobProgress;
 use orch_model::scaling::ScalingEvents;
@@ -50,6 +50,11 @@ impl State {
     /// The jobs with autoscaling or canary analysis that are neither stopped nor templates.
     pub fn metered_jobs(&self) -> impl Iterator<Item = &Arc<JobRow>> {
         self.metered_jobs.iter().filter_map(|key| self.jobs.get(key))
+    }
+
+    /// The jobs with a task that has an enabled `scaling` block, except stopped ones and children.
+    pub fn sized_jobs(&self) -> impl Iterator<Item = &Arc<Job>> {
+        self.sized_jobs.iter().filter_map(|key| self.job(key))
     }
 
     /// Jobs by the routes in their tags.
@@ -132,6 +137,7 @@ impl Tx<'_> {
         self.put_row(&key, row);
         self.remove_old_versions(&key);
         self.settle_progress(&key);
+        self.review_recommendations(&key);
     }
 
     /// The row of a new job. Allocations and evaluations of a purged job with the same key count towards it.
@@ -216,6 +222,8 @@ impl Tx<'_> {
         self.state.system_jobs.remove(key);
         self.state.periodic_jobs.remove(key);
         self.state.metered_jobs.remove(key);
+        self.state.sized_jobs.remove(key);
+        self.review_recommendations(key);
         progress::index(self.state, key);
         self.state.routes.remove(key);
         self.remove_claims(|claim| claim.job == *key);
@@ -291,6 +299,7 @@ fn index_by_kind(state: &mut State, key: &JobKey, job: &Job) {
         (&mut state.system_jobs, is_standing(job)),
         (&mut state.periodic_jobs, is_scheduled(job)),
         (&mut state.metered_jobs, is_metered(job)),
+        (&mut state.sized_jobs, is_sized(job)),
     ] {
         if is_member {
             set.insert(key.clone());
@@ -308,6 +317,10 @@ fn is_scheduled(job: &Job) -> bool {
 fn is_metered(job: &Job) -> bool {
     let mut groups = job.task_groups.iter();
     !job.stop && !job.is_template() && groups.any(|group| group.is_autoscaled() || group.canary_analysis().is_some())
+}
+
+fn is_sized(job: &Job) -> bool {
+    !job.stop && job.parent_id.is_empty() && job.task_groups.iter().flat_map(|group| &group.tasks).any(Task::is_sized)
 }
 
 /// Whether a job is to run on every node.
@@ -367,14 +380,15 @@ pub(crate) fn check_rows(state: &State, breaches: &mut Vec<String>) {
                 row.live_allocs, row.live_evals
             ));
         }
-        if is_scheduled(&row.job) != state.periodic_jobs.contains(&key) {
-            breaches.push(format!("the index of periodic jobs is wrong about job {key}"));
-        }
-        if is_metered(&row.job) != state.metered_jobs.contains(&key) {
-            breaches.push(format!("the index of metered jobs is wrong about job {key}"));
-        }
-        if is_standing(&row.job) != state.system_jobs.contains(&key) {
-            breaches.push(format!("the index of system jobs is wrong about job {key}"));
+        for (kind, index, is_member) in [
+            ("periodic", &state.periodic_jobs, is_scheduled(&row.job)),
+            ("metered", &state.metered_jobs, is_metered(&row.job)),
+            ("sized", &state.sized_jobs, is_sized(&row.job)),
+            ("system", &state.system_jobs, is_standing(&row.job)),
+        ] {
+            if is_member != index.contains(&key) {
+                breaches.push(format!("the index of {kind} jobs is wrong about job {key}"));
+            }
         }
         progress::check(state, row, breaches);
         if row.status != row.derived_status() {

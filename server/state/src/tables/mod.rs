@@ -31,6 +31,7 @@ pub(crate) mod nodes;
 pub(crate) mod progress;
 pub(crate) mod purges;
 pub(crate) mod quotas;
+pub(crate) mod recommendations;
 pub(crate) mod root_keys;
 pub(crate) mod services;
 pub(crate) mod signing_keys;

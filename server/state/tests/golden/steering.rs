@@ -1,7 +1,8 @@
-//! A job that is autoscaled, and whose second group is skipped and retried.
+//! A job that is autoscaled and sized, and whose second group is skipped and retried.
 
 use orch_model::job::{Dependency, ScalingPolicy};
 use orch_model::progress::{Gate, Skip};
+use orch_model::sizing::{Recommendation, Resource};
 
 use super::*;
 
@@ -22,6 +23,22 @@ pub(super) fn commands(created: u64) -> Vec<Command> {
     let eval = |number| EvalId::from_uuid(uuid(number));
     let advance = AdvanceJob { job: version.clone(), attempt: 0, gates, completed: Vec::new(), eval_id: eval(901) };
     let (message, meta) = ("load".to_owned(), BTreeMap::new());
+    let recommend = |resource: Resource| {
+        Command::ChangeRecommendations(ChangeRecommendations::Put(Box::new(Recommendation {
+            id: resource.to_string(),
+            namespace: job.namespace.clone(),
+            job_id: job.id.clone(),
+            group: first.clone(),
+            task: job.task_groups[0].tasks[0].name.clone(),
+            resource,
+            value: 77,
+            meta: [("reason".to_owned(), "idle".into())].into(),
+            stats: [("mean".to_owned(), 1.5)].into(),
+            automatic: true,
+            ..Recommendation::default()
+        })))
+    };
+    let [cpu, memory] = Resource::ALL.map(recommend);
     vec![
         register(job, 900),
         Command::AdvanceJob(Box::new(advance)),
@@ -35,5 +52,9 @@ pub(super) fn commands(created: u64) -> Vec<Command> {
             meta,
             eval_id: eval(903),
         })),
+        cpu,
+        memory,
+        Command::ChangeRecommendations(ChangeRecommendations::Dismiss { job: key("steps"), ids: vec!["CPU".into()] }),
+        Command::ChangeRecommendations(ChangeRecommendations::Withdraw { job: key("steps"), id: "MemoryMB".into() }),
     ]
 }

@@ -33,6 +33,7 @@ mod nodes;
 mod plans;
 mod quotas;
 mod reap;
+mod recommendations;
 mod restore;
 mod rollouts;
 mod root_keys;
