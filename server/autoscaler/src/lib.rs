@@ -2,8 +2,12 @@
 //!
 //! [`Autoscaler`] has a `controller` for each group with a policy. A controller turns the reports of nodes into `readings`,
 //! asks the `strategy` of each check for a count, and lets `pace` decide how fast to get there.
+//!
+//! [`sizing`] recommends CPU and memory for tasks.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
+
+pub mod sizing;
 
 mod autoscaler;
 mod checks;

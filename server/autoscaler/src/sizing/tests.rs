@@ -1,0 +1,155 @@
+use orch_model::job::ScalingPolicy;
+use orch_model::seed::Seed;
+use orch_model::sizing::{Histogram, OomKill, Resource};
+use orch_model::{Job, Nanos, Timestamp, testing};
+use orch_state::RecommendationRow;
+use orch_state::commands::ChangeRecommendations;
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use super::Assessment;
+
+const HOUR: Nanos = Nanos::from_secs(3600);
+
+/// A task that reserves 1,000 MiB, with its recommendation.
+struct SizedTask {
+    job: Job,
+    stored: Option<RecommendationRow>,
+    writes: u32,
+}
+
+impl SizedTask {
+    /// `scaling` has the fields of a policy in the API.
+    fn new(scaling: Value) -> Self {
+        let mut job = testing::job("web", 1);
+        let scaling = ScalingPolicy { r#type: "vertical_mem".into(), ..serde_json::from_value(scaling).unwrap() };
+        job.task_groups[0].tasks[0].scaling_policies = vec![scaling];
+        Self { job, stored: None, writes: 0 }
+    }
+
+    fn assess(&self, samples: &[u32], change: impl FnOnce(&mut Assessment<'_>)) -> Assessment<'_> {
+        let mut usage = Histogram::default();
+        samples.iter().for_each(|sample| usage.record(*sample, HOUR));
+        let mut assessment = Assessment {
+            job: &self.job,
+            group: "web",
+            task: &self.job.task_groups[0].tasks[0],
+            resource: Resource::Memory,
+            reserved: 1000,
+            usage,
+            observed: HOUR,
+            oom_kill: None,
+            memory_limit: 1000,
+            silent_nodes: 0,
+            stored: self.stored.as_ref(),
+            now: Timestamp(1),
+        };
+        change(&mut assessment);
+        assessment
+    }
+
+    /// The value that users see after an evaluation.
+    fn evaluate(&mut self, samples: &[u32], change: impl FnOnce(&mut Assessment<'_>)) -> Option<u32> {
+        if let Some(change) = self.assess(samples, change).change(&mut Seed::new(1)) {
+            self.writes += 1;
+            self.stored = match change {
+                ChangeRecommendations::Put(new) => {
+                    Some(RecommendationRow { recommendation: *new, is_dismissed: false })
+                }
+                ChangeRecommendations::Dismiss { .. } | ChangeRecommendations::Withdraw { .. } => None,
+            };
+        }
+        self.stored.as_ref().filter(|row| !row.is_dismissed).map(|row| row.recommendation.value)
+    }
+
+    fn using(&mut self, sample: u32) -> Option<u32> {
+        self.evaluate(&[sample], |_| {})
+    }
+}
+
+fn killed_at(limit_mb: u32) -> impl Fn(&mut Assessment<'_>) {
+    move |it| it.oom_kill = Some(OomKill { limit_mb, age: HOUR })
+}
+
+#[test]
+fn the_highest_strategy_with_headroom_is_recommended_within_the_bounds() {
+    let median = json!({ "strategy": { "app-sizing-percentile": { "percentile": "50" } } });
+    let named = |name: &str| json!({ "strategy": { name: {} } });
+    for (scaling, expected) in [
+        (json!({}), Some(460)),
+        (json!({ "Policy": { "check": { "a": named("app-sizing-max") } } }), Some(460)),
+        (json!({ "Policy": { "check": { "a": median } } }), Some(115)),
+        (json!({ "Policy": { "check": { "a": median, "b": named("app-sizing-avg") } } }), Some(230)),
+        (json!({ "Policy": { "check": { "a": named("a-plugin") } } }), None),
+        (json!({ "Policy": { "evaluate_after": "61m" } }), None),
+        (json!({ "Min": 500 }), Some(500)),
+        (json!({ "Max": 300 }), Some(300)),
+        (json!({ "Min": 1001 }), Some(1001)),
+        (json!({ "Enabled": false }), None),
+    ] {
+        assert_eq!(SizedTask::new(scaling.clone()).evaluate(&[100, 100, 400], |_| {}), expected, "{scaling}");
+    }
+}
+
+#[test]
+fn a_recommendation_follows_large_changes_and_ends_when_the_reservation_fits() {
+    let mut task = SizedTask::new(json!({}));
+    assert_eq!([800, 200, 210, 400, 860].map(|used| task.using(used)), [None, Some(230), Some(230), Some(460), None]);
+}
+
+#[test]
+fn a_dismissed_recommendation_returns_only_with_another_value() {
+    let mut task = SizedTask::new(json!({}));
+    task.using(200);
+    task.stored.as_mut().unwrap().is_dismissed = true;
+    assert_eq!([200, 240, 300].map(|used| task.using(used)), [None, None, Some(345)]);
+}
+
+#[test]
+fn a_cooldown_holds_a_value_unless_the_task_is_killed() {
+    let mut task = SizedTask::new(json!({ "Policy": { "cooldown": "1h" } }));
+    assert_eq!([200, 400].map(|used| task.using(used)), [Some(230), Some(230)]);
+    assert_eq!(task.evaluate(&[400], |it| it.now = it.now.plus(HOUR)), Some(460));
+    assert_eq!(task.evaluate(&[], killed_at(1000)), Some(1500));
+}
+
+#[test]
+fn a_kill_at_a_former_limit_bounds_decreases_and_asks_for_no_increase() {
+    let after = |limit| SizedTask::new(json!({})).evaluate(&[20], killed_at(limit));
+    assert_eq!([after(400), after(900)], [Some(600), None]);
+}
+
+#[test]
+fn hints_name_kills_at_the_present_limit_and_a_tenth_of_the_reservation() {
+    let task = SizedTask::new(json!({ "Enabled": false }));
+    let hint = |used, change: &dyn Fn(&mut Assessment<'_>)| task.assess(&[used], change).hint();
+    assert_eq!(hint(100, &|_| {}).unwrap(), "has used at most 100 of 1000 MiB for 60m: try memory = 115");
+    assert_eq!(hint(5, &killed_at(1000)).unwrap(), "was OOM killed at 1000 MiB, 60m ago: try memory = 1500");
+    assert_eq!(hint(101, &|_| {}), None);
+    assert_eq!(hint(5, &killed_at(700)), None);
+    assert_eq!(hint(5, &|it| it.silent_nodes = 1), None);
+    assert_eq!(hint(5, &|it| it.observed = Nanos::from_secs(59)), None);
+}
+
+proptest! {
+    #[test]
+    fn steady_usage_is_written_at_most_once(base in 100..3000_u32, noise in prop::collection::vec(0..=3_u32, 50)) {
+        let mut task = SizedTask::new(json!({}));
+        for percent in noise {
+            task.using(base + base * percent / 100);
+        }
+        prop_assert!(task.writes <= 1);
+    }
+
+    #[test]
+    fn values_stay_within_the_bounds_and_do_not_fall_on_lost_data(
+        steps in prop::collection::vec((0..5000_u32, 0..2_usize), 1..30),
+    ) {
+        let (mut task, mut last) = (SizedTask::new(json!({ "Min": 200, "Max": 2000 })), 1000);
+        for (used, silent_nodes) in steps {
+            let value = task.evaluate(&[used], |it| it.silent_nodes = silent_nodes).unwrap_or(1000);
+            prop_assert!((200..=2000).contains(&value) && (silent_nodes == 0 || value >= last));
+            last = value;
+        }
+    }
+}
