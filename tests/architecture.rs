@@ -65,6 +65,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-api",
             "orch-jobspec",
             "orch-state",
+            // Explains the sizes of tasks as the leader judges them.
+            "orch-autoscaler",
             // When a failed allocation is replaced.
             "orch-scheduler",
             "orch-node-api",
