@@ -38,6 +38,7 @@ pub mod scaling;
 pub mod search;
 pub mod service;
 pub mod simulation;
+pub mod sizing;
 pub mod stats;
 pub mod usage;
 pub mod variable;

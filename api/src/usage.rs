@@ -1,5 +1,7 @@
 //! CPU and memory in use, and the requests that ingress proxies have carried.
 
+use std::collections::BTreeMap;
+
 use orch_go_json::GoJson;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -78,4 +80,11 @@ pub struct RouteRequests {
     pub errors: u64,
     /// All requests, as pairs of a duration in microseconds and the number of requests that took it.
     pub durations: Vec<(u64, u64)>,
+}
+
+/// A server's question for the past usage of jobs on a node.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct UsageHistoryQuery {
+    /// IDs of the jobs by namespace.
+    pub jobs: BTreeMap<String, Vec<String>>,
 }

@@ -21,7 +21,7 @@ use tracing::{info, warn};
 
 use crate::alloc::registry::Registry;
 use crate::alloc::usage::TaskMeter;
-use crate::alloc::{disk_watch, hooks, load, telemetry};
+use crate::alloc::{disk_watch, hooks, load, sampler, telemetry};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::context::Context;
@@ -45,6 +45,7 @@ use crate::probe::Probes;
 use crate::services::{catalogue, consul};
 use crate::session::{AgentStatus, ServerContact, Session, Transport};
 use crate::state::LocalState;
+use crate::usage_history::{self, UsageHistory};
 
 /// Capacity of the queues between the event loop, the session and the handle.
 const QUEUE: usize = 16;
@@ -129,6 +130,7 @@ impl Client {
             vaults: Arc::new(VaultClusters::open(&config.vaults)?),
             catalog: Arc::default(),
             load,
+            usage_history: UsageHistory::open(&config.state_dir).into(),
             networks,
             foreign_ports: ForeignPorts::default(),
             probes: Probes::default(),
@@ -220,6 +222,8 @@ impl Service {
         others.spawn(catalogue::serve_dns(Arc::clone(&context), stop_others.clone()));
         others.spawn(until(&stop_others, catalogue::keep_on_disk(Arc::clone(&context))));
         others.spawn(until(&stop_others, load::report_usage(Arc::clone(&context), registry.clone())));
+        others.spawn(until(&stop_others, sampler::run(Arc::clone(&context), registry.clone())));
+        others.spawn(usage_history::keep_saved(Arc::clone(&context.usage_history), context.clock, stop_others.clone()));
         others.spawn(until(&stop_others, retention::enforce(Arc::clone(&context))));
         others.spawn(until(&stop_others, context.foreign_ports.clone().publish(description.clone())));
         others.spawn(until(&stop_others, consul::keep(Arc::clone(&context), description.clone())));

@@ -28,6 +28,7 @@ use crate::node::vaults::VaultClusters;
 use crate::node::volumes::HostVolumes;
 use crate::probe::Probes;
 use crate::state::LocalState;
+use crate::usage_history::UsageHistory;
 
 /// Shared resources of the agent's parts.
 #[derive(Debug, ThreadSafe)]
@@ -49,6 +50,7 @@ pub(crate) struct Context {
     pub(crate) catalog: Arc<Catalog>,
     /// Takes reports of load for the leader.
     pub(crate) load: mpsc::Sender<Load>,
+    pub(crate) usage_history: Arc<UsageHistory>,
     pub(crate) consul: ConsulWorkloads,
     pub(crate) networks: Networks,
     pub(crate) foreign_ports: ForeignPorts,

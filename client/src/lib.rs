@@ -29,6 +29,7 @@ mod server_request;
 mod services;
 mod session;
 mod state;
+mod usage_history;
 
 #[cfg(test)]
 mod testing;

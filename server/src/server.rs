@@ -230,7 +230,7 @@ impl Server {
             autoscaler: Arc::clone(&self.control_plane.autoscaler),
         };
         self.tasks.spawn(Arc::clone(&self.control_plane.keyring).use_services(self.serving.clone()));
-        self.tasks.spawn(leader::run(leader_context, self.serving.clone()));
+        self.tasks.spawn(leader::run(leader_context, Arc::clone(&self.control_plane) as _, self.serving.clone()));
         self.tasks.spawn(purge_log(Arc::clone(&self.node), self.running.clone()));
         let divergence = DivergenceWatcher {
             departure: self.departure(),

@@ -14,8 +14,9 @@ use orch_api::usage::NodeUsageReport;
 pub use orch_api::volume::{HostVolumeInfo, HostVolumeRequest};
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth, StreamFrame};
 use orch_model::allocation::{ScheduleOverride, SchedulePause};
+use orch_model::sizing::JobHistory;
 pub use orch_model::units::TerminalSize;
-use orch_model::{AllocId, Allocation, HostVolumeId, NodeId};
+use orch_model::{AllocId, Allocation, HostVolumeId, JobKey, NodeId};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::error::{Error, Kind};
@@ -137,6 +138,9 @@ pub trait LocalNode: Send + Sync + 'static {
 
     /// Measures all running allocations, and lists the recent requests of the node's ingress proxy.
     async fn usage(&self) -> NodeUsageReport;
+
+    /// The past usage of a job and its children on this node; `None` if nothing was measured.
+    fn usage_history(&self, job: &JobKey) -> Option<JobHistory>;
 
     /// Metadata of the node.
     fn metadata(&self) -> NodeMetadata;

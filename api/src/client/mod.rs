@@ -25,6 +25,7 @@ mod job_logs;
 mod jobs;
 mod nodes;
 mod services;
+mod sizing;
 mod variables;
 mod volumes;
 

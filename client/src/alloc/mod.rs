@@ -14,6 +14,7 @@ pub(crate) mod load;
 pub(crate) mod ports;
 pub(crate) mod registry;
 pub(crate) mod runner;
+pub(crate) mod sampler;
 pub(crate) mod telemetry;
 pub(crate) mod usage;
 

@@ -12,7 +12,8 @@ use orch_api::usage::NodeUsageReport;
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth};
 use orch_model::allocation::{ClientStatus, ScheduleOverride, SchedulePause};
 use orch_model::node::NodeDescription;
-use orch_model::{AllocId, Allocation, HostVolumeId, NodeId};
+use orch_model::sizing::JobHistory;
+use orch_model::{AllocId, Allocation, HostVolumeId, JobKey, NodeId};
 use orch_node_api::job_logs::{LineFilter, LogLineStream};
 use orch_node_api::local::{
     ByteStream, Connection, ExecRequest, ExecSession, FrameStream, HostVolumeInfo, HostVolumeRequest, LogRequest,
@@ -244,6 +245,10 @@ impl LocalNode for Handle {
 
     async fn usage(&self) -> NodeUsageReport {
         self.usage.report().await
+    }
+
+    fn usage_history(&self, job: &JobKey) -> Option<JobHistory> {
+        self.context.usage_history.of_job(job, self.context.clock.now())
     }
 
     fn metadata(&self) -> NodeMetadata {

@@ -14,6 +14,7 @@
 
 pub mod agent;
 pub mod control;
+pub mod usage_history;
 
 mod access;
 mod audit;
@@ -35,6 +36,7 @@ mod limits;
 mod list;
 mod monitor;
 mod natural_order;
+mod node_report;
 mod openapi;
 mod params;
 mod query;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use http::header;
 use orch_api::usage::{MeasuredAlloc, NodeUsageReport, RouteRequests, TRAFFIC_SECONDS, TrafficRow};
 use orch_model::node::NodeStatus;
 use orch_model::units::float;
@@ -16,10 +15,10 @@ use orch_model::{AllocId, JobKey, Namespace, NodeId};
 use orch_state::State;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
-use tracing::debug;
 
 use crate::control::{Consistency, ControlPlane};
 use crate::error::{Error, Kind};
+use crate::node_report::{self, CONCURRENT_NODES};
 use crate::{Body, Request};
 
 pub(crate) const NODE_PATH: &str = "/v1/client/usage";
@@ -35,8 +34,6 @@ const PATIENCE: Duration = Duration::from_millis(200);
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Nodes that have not answered by then are left out.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(15);
-const CONCURRENT_NODES: usize = 128;
-const MAX_REPORT_BYTES: usize = 16 << 20;
 
 /// The latest survey of this server.
 #[derive(Debug)]
@@ -142,26 +139,8 @@ impl Survey {
     }
 }
 
-/// `None` if the node does not answer, or is too old for the question.
 async fn ask(control: &dyn ControlPlane, node: NodeId) -> Option<(NodeId, NodeUsageReport)> {
-    let answer = async {
-        let mut request = Request::new(Body::empty());
-        *request.uri_mut() = format!("{NODE_PATH}?node_id={node}").parse().map_err(reason)?;
-        request.headers_mut().insert(header::HOST, header::HeaderValue::from_static("node"));
-        request.headers_mut().insert(crate::hop::FORWARDED, header::HeaderValue::from_static("1"));
-        let (head, body) = control.node_http(node, request).await.map_err(reason)?.into_parts();
-        if !head.status.is_success() {
-            return Err(reason(head.status));
-        }
-        serde_json::from_slice(&axum::body::to_bytes(body, MAX_REPORT_BYTES).await.map_err(reason)?).map_err(reason)
-    };
-    let report = timeout(NODE_TIMEOUT, answer).await.unwrap_or_else(|elapsed| Err(reason(elapsed)));
-    let report = report.inspect_err(|error| debug!(node_id = %node, error, "node did not report its usage"));
-    Some((node, report.ok()?))
-}
-
-fn reason(error: impl ToString) -> String {
-    error.to_string()
+    Some((node, node_report::ask(control, node, NODE_PATH, Request::new(Body::empty()), NODE_TIMEOUT).await?))
 }
 
 /// Requests by namespace, service and route. The empty route stands for the whole service.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_http::control::Forwarding;
 use orch_thread_safe::ThreadSafe;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -52,11 +53,11 @@ pub struct LeaderContext {
 }
 
 /// Runs the leader's services whenever this server leads, until `shutdown`.
-pub async fn run(context: LeaderContext, shutdown: CancellationToken) {
+pub async fn run(context: LeaderContext, nodes: Arc<dyn Forwarding>, shutdown: CancellationToken) {
     let mut leadership = context.consensus.leadership();
     loop {
         let now = leadership.borrow_and_update().clone();
-        if now.is_self && lead(&context, now.term, &mut leadership, &shutdown).await {
+        if now.is_self && lead(&context, &nodes, now.term, &mut leadership, &shutdown).await {
             continue;
         }
         tokio::select! {
@@ -69,6 +70,7 @@ pub async fn run(context: LeaderContext, shutdown: CancellationToken) {
 /// Leads until the end of `term`, or until a backup is restored. Returns `true` in the latter case.
 async fn lead(
     context: &LeaderContext,
+    nodes: &Arc<dyn Forwarding>,
     term: u64,
     leadership: &mut watch::Receiver<Leadership>,
     shutdown: &CancellationToken,
@@ -99,7 +101,7 @@ async fn lead(
         services.spawn(ended.clone().run_until_cancelled_owned(scale));
     }
     services.spawn(failure_detection::run(context.clone(), term, ended.clone()));
-    for task in tasks::all() {
+    for task in tasks::all(Arc::clone(nodes)) {
         services.spawn(tasks::repeat(task, context.clone(), ended.clone()));
     }
     services.close();

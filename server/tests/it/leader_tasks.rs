@@ -22,6 +22,7 @@ async fn only_the_leader_shows_the_last_run_of_each_task() {
         "launch_jobs",
         "maintain_certificates",
         "maintain_root_keys",
+        "recommend_sizes",
         "reseal_secrets",
         "roll_out_variables",
         "watch_members",

@@ -14,6 +14,7 @@ pub(crate) enum Object {
     VolumeClaim,
     /// The `scaling` block of a group. Its ID contains namespace and job.
     ScalingPolicy,
+    Recommendation,
 }
 
 impl Object {
@@ -33,6 +34,7 @@ impl Object {
                 state.volume_claims().find(|claim| claim.id == id).map(|claim| claim.job.namespace.clone())
             }
             Self::ScalingPolicy => None,
+            Self::Recommendation => state.recommendations().find(|it| it.id == id).map(|it| it.namespace.clone()),
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::{Request, Response};
 
 /// A part of [`ControlPlane`](super::ControlPlane).
 #[async_trait]
-pub trait Forwarding {
+pub trait Forwarding: Send + Sync {
     /// Whether this server is the leader.
     fn leads(&self) -> bool;
 

@@ -40,11 +40,13 @@ mod operator;
 mod overview;
 mod pools;
 mod quotas;
+mod recommendations;
 mod scaling;
 mod scaling_policies;
 mod search;
 mod services;
 mod simulation;
+mod sizes;
 mod status;
 mod usage;
 mod variable_use;
@@ -74,6 +76,8 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
                 versions::routes(),
                 scaling::routes(),
                 scaling_policies::routes(),
+                recommendations::routes(),
+                sizes::routes(),
                 why::routes(),
                 job_logs::routes(),
             ],
@@ -133,6 +137,11 @@ pub(crate) static CLIENTS: LazyLock<Vec<Route>> = LazyLock::new(|| {
 ///
 /// Their requests are for the agent that gets them: a client must not forward them to a server.
 pub(crate) static SERVERS: LazyLock<Vec<Route>> = LazyLock::new(|| {
-    let routes = [volumes::routes_between_agents(), job_logs::routes_between_agents(), usage::routes_between_agents()];
+    let routes = [
+        volumes::routes_between_agents(),
+        job_logs::routes_between_agents(),
+        usage::routes_between_agents(),
+        sizes::routes_between_agents(),
+    ];
     routes.into_iter().flatten().map(Route::of_every_agent).collect()
 });

@@ -22,26 +22,33 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/scaling/policies", LIST, "List the scaling policies of jobs", all)
             .lists::<ScalingPolicyListStub>()
-            .params(&[text("job", "Only those of this job"), text("type", "Only those of this type")]),
+            .params(&[
+                text("job", "Only those of this job"),
+                text("type", "Only those whose type begins with this: `horizontal`, `vertical_cpu`, `vertical_mem`"),
+            ]),
         Route::get("/v1/scaling/policy/{policy_id}", READ, "Read a scaling policy", read_scaling_policy)
             .reads::<ScalingPolicy>(),
     ]
 }
 
-/// The policies of the groups of all jobs that are not stopped, by ID.
+/// The policies of the groups and tasks of all jobs that are not stopped, by ID.
 pub(super) fn policies(view: &View, is_wanted: impl Fn(&orch_model::Job) -> bool) -> Vec<Arc<ScalingPolicy>> {
     let jobs = view.jobs().map(|row| &row.job).filter(|job| !job.stop && is_wanted(job));
-    let of_job = |job: &Arc<orch_model::Job>| {
-        let groups = job.task_groups.iter().filter_map(|group| Some((group, group.scaling.as_ref()?)));
-        let policies = groups.map(|(group, policy)| ScalingPolicy {
-            id: ScalingPolicy::id_of(&job.key(), &group.name),
-            create_index: job.create_index,
-            modify_index: job.job_modify_index,
-            ..policy.clone()
-        });
-        policies.map(Arc::new).collect::<Vec<_>>()
-    };
-    let mut found: Vec<_> = jobs.flat_map(of_job).collect();
+    let mut found = Vec::new();
+    for job in jobs {
+        let (key, create_index, modify_index) = (job.key(), job.create_index, job.job_modify_index);
+        let listed =
+            |policy: &ScalingPolicy, id| Arc::new(ScalingPolicy { id, create_index, modify_index, ..policy.clone() });
+        for group in &job.task_groups {
+            found.extend(group.scaling.iter().map(|policy| listed(policy, ScalingPolicy::id_of(&key, &group.name))));
+            // The usage of a child counts for the policy of its parent.
+            for task in group.tasks.iter().filter(|_| job.parent_id.is_empty()) {
+                found.extend(
+                    task.scaling_policies.iter().map(|it| listed(it, it.id_in_task(&key, &group.name, &task.name))),
+                );
+            }
+        }
+    }
     found.sort_by(|a, b| a.id.cmp(&b.id));
     found
 }
@@ -52,7 +59,7 @@ async fn all(call: Call) -> Result<Response, Error> {
         let mut found = policies(view, |candidate| {
             read.is_in(&candidate.namespace) && (job.is_empty() || candidate.id.as_str() == job)
         });
-        found.retain(|policy| (kind.is_empty() || policy.r#type == kind) && policy.id.starts_with(&read.prefix));
+        found.retain(|policy| policy.r#type.starts_with(&kind) && policy.id.starts_with(&read.prefix));
         page(
             read,
             found,

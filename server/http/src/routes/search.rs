@@ -6,7 +6,7 @@ use orch_acl::Acl;
 use orch_api::search::{SearchRequest, SearchResponse};
 use orch_model::{AllocId, DeploymentId, EvalId, HostVolume, Namespace, NodeId};
 
-use super::{jobs, namespaces, pools, scaling_policies};
+use super::{jobs, namespaces, pools, recommendations, scaling_policies};
 use crate::Response;
 use crate::call::Call;
 use crate::control::{Scope, Table, View};
@@ -20,8 +20,11 @@ use crate::{ids, limits};
 const CONTEXTS: [&str; 8] =
     ["allocs", "deployment", "evals", "host_volumes", "jobs", "namespaces", "node_pools", "nodes"];
 
+/// Contexts that `all` leaves out.
+const NAMED_CONTEXTS: [&str; 2] = ["recommendations", "scaling_policy"];
+
 /// The tables of the contexts.
-pub(super) const TABLES: [Table; 8] = [
+pub(super) const TABLES: [Table; 9] = [
     Table::Jobs,
     Table::Allocs,
     Table::Evals,
@@ -30,6 +33,7 @@ pub(super) const TABLES: [Table; 8] = [
     Table::Nodes,
     Table::Namespaces,
     Table::NodePools,
+    Table::Recommendations,
 ];
 
 pub(super) const ANYTHING: Access = Access::Any(&[
@@ -50,10 +54,10 @@ async fn prefix(mut call: Call) -> Result<Response, Error> {
     let request: SearchRequest = call.json().await?;
     let contexts: Vec<&str> = match request.context.as_str() {
         "" | "all" => CONTEXTS.to_vec(),
-        one => CONTEXTS.iter().copied().filter(|context| *context == one).collect(),
+        one => CONTEXTS.into_iter().chain(NAMED_CONTEXTS).filter(|context| *context == one).collect(),
     };
     if contexts.is_empty() {
-        let known = CONTEXTS.join(", ");
+        let known = [&CONTEXTS[..], &NAMED_CONTEXTS].concat().join(", ");
         return Err(Error::invalid(format!("context {:?} is not one of {known} and all", request.context)));
     }
     let namespace = match request.namespace.as_str() {
@@ -117,6 +121,10 @@ impl Search<'_> {
             "node_pools" => {
                 let names = pools::collect_pools(self.view).into_iter().map(|pool| pool.name);
                 named(names.filter(|name| self.acl.allows_node_pool(name, NodePoolCapability::Read)).collect())
+            }
+            "recommendations" => {
+                let visible = self.view.recommendations().filter(|it| self.is_in(&it.namespace, recommendations::READ));
+                named(visible.map(|it| it.id.clone()).collect())
             }
             "scaling_policy" => {
                 let any = [Capability::ListScalingPolicies, Capability::ReadJob];

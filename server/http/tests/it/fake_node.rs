@@ -112,6 +112,9 @@ impl LocalNode for FakeNode {
     async fn usage(&self) -> orch_api::usage::NodeUsageReport {
         super::usage::report_of(self)
     }
+    fn usage_history(&self, job: &orch_model::JobKey) -> Option<orch_model::sizing::JobHistory> {
+        Some(super::sizing::history_of(self, job))
+    }
     async fn checks(&self, _: AllocId) -> Result<Vec<CheckResult>, Error> {
         let check = CheckResult { id: "c1".into(), status: "success".into(), ..CheckResult::default() };
         Ok(vec![check])

@@ -33,6 +33,7 @@ mod routing;
 mod scaling;
 mod servers;
 mod simulation;
+mod sizing;
 mod ui;
 mod usage;
 mod variable_use;

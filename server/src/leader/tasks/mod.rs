@@ -13,14 +13,17 @@ mod members;
 mod resealing;
 mod root_keys;
 mod service_certificates;
+mod sizes;
 mod variable_locks;
 mod variable_rollouts;
 mod wrapping;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use orch_http::control::Forwarding;
 use orch_model::{StateIndex, Timestamp};
 use orch_state::{Scope, Table};
 use parking_lot::Mutex;
@@ -39,11 +42,12 @@ const IDLE: Duration = Duration::from_secs(60);
 const BUSY: Duration = Duration::from_secs(1);
 
 /// Creates every task for a new leader.
-pub(super) fn all() -> Vec<Box<dyn Task>> {
+pub(super) fn all(nodes: Arc<dyn Forwarding>) -> Vec<Box<dyn Task>> {
     vec![
         Box::new(drains::DrainNodes::default()),
         Box::new(launches::LaunchJobs::default()),
         Box::new(dependencies::AdvanceJobs::default()),
+        Box::new(sizes::RecommendSizes::new(nodes)),
         Box::new(garbage::CollectGarbage),
         Box::new(certificates::MaintainCertificates::default()),
         Box::new(acl_tokens::DeleteExpiredTokens),

@@ -1,0 +1,163 @@
+//! Measures running tasks for their history.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orch_driver::{TaskId, TaskStats};
+use orch_model::job::Task;
+use orch_model::load::REPORT_INTERVAL;
+use orch_model::units::float;
+use orch_model::{Nanos, Timestamp};
+
+use crate::alloc::registry::{AllocView, Registry};
+use crate::alloc::runner::RunningTask;
+use crate::context::Context;
+use crate::node::host_stats::core_capacity;
+use crate::usage_history::Sample;
+
+/// A driver that hangs must not end the sampling of other tasks.
+const DRIVER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The peak of a task's memory within this time after its start is taken as the need of each start.
+const START_PHASE: Nanos = Nanos::from_secs(300);
+
+/// The tasks that a sampler measures.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Sampled {
+    WithPolicy,
+    WithoutPolicy,
+}
+
+impl Sampled {
+    const fn interval(self) -> Duration {
+        match self {
+            Self::WithPolicy => REPORT_INTERVAL,
+            Self::WithoutPolicy => Duration::from_secs(60),
+        }
+    }
+
+    fn includes(self, task: &Task) -> bool {
+        task.is_sized() == (self == Self::WithPolicy)
+    }
+}
+
+/// The counters of one run of a task at its previous sample.
+#[derive(Debug, Clone, Copy)]
+struct Baseline {
+    started: Timestamp,
+    time: Timestamp,
+    cpu_nanos: u64,
+    max_usage: u64,
+    start_peak: u64,
+}
+
+impl Baseline {
+    const fn at_start(started: Timestamp) -> Self {
+        Self { started, time: started, cpu_nanos: 0, max_usage: 0, start_peak: 0 }
+    }
+
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a float cast saturates")]
+    fn advance(&mut self, now: Timestamp, stats: &TaskStats, mhz_per_core: f64) -> Sample {
+        // The kernel drops the page cache before it kills a task. Mapped files stay: programs, and shared memory.
+        let droppable = stats.memory_cache.saturating_sub(stats.memory_mapped_file);
+        let memory =
+            stats.memory_usage.saturating_sub(droppable).max(stats.memory_rss).saturating_add(stats.memory_swap);
+        // A new high-water mark shows a peak between two samples.
+        let has_peaked = stats.memory_max_usage > self.max_usage;
+        let peak = memory.max(if has_peaked { stats.memory_max_usage.saturating_sub(droppable) } else { 0 });
+        // It is repeated, or the history of a long run would forget what the next start needs.
+        if self.time.since(self.started) < START_PHASE {
+            self.start_peak = self.start_peak.max(peak);
+        }
+        let period = now.since(self.time).max(Nanos::from_secs(1));
+        let cores = float(stats.cpu_nanos.saturating_sub(self.cpu_nanos)) / float(period.0.unsigned_abs());
+        (self.time, self.cpu_nanos, self.max_usage) = (now, stats.cpu_nanos, stats.memory_max_usage);
+        let mebibytes = |bytes: u64| u32::try_from(bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX);
+        Sample {
+            period,
+            mhz: (cores * mhz_per_core).ceil() as u32,
+            memory_mb: mebibytes(memory),
+            peak_mb: mebibytes(peak.max(self.start_peak)),
+        }
+    }
+}
+
+/// Runs until the future is dropped.
+pub(crate) async fn run(context: Arc<Context>, registry: Registry) {
+    tokio::join!(repeat(&context, &registry, Sampled::WithPolicy), repeat(&context, &registry, Sampled::WithoutPolicy));
+}
+
+/// While no such task runs, it waits for a change of the allocations.
+async fn repeat(context: &Context, registry: &Registry, sampled: Sampled) {
+    let (mut changes, mut baselines) = (registry.subscribe(), BTreeMap::new());
+    loop {
+        tokio::time::sleep(sampled.interval()).await;
+        changes.mark_unchanged();
+        let mut views = registry.running();
+        views.retain(|view| {
+            view.alloc.task_group().is_some_and(|it| it.tasks.iter().any(|task| sampled.includes(task)))
+        });
+        baselines = sample_all(context, &views, sampled, baselines).await;
+        if views.is_empty() && changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Measures one task after the other, so that a full node sees no burst. Returns the new baselines.
+async fn sample_all(
+    context: &Context,
+    views: &[AllocView],
+    sampled: Sampled,
+    mut previous: BTreeMap<TaskId, Baseline>,
+) -> BTreeMap<TaskId, Baseline> {
+    let mhz_per_core = core_capacity(&context.description.borrow());
+    let (mut baselines, mut samples) = (BTreeMap::new(), Vec::new());
+    for view in views {
+        for RunningTask { id, driver } in view.running_tasks().await.unwrap_or_default() {
+            let task = view.alloc.task_group().and_then(|group| group.task(&id.task)).filter(|it| sampled.includes(it));
+            let started = view.task(&id.task).map(|state| state.started_at).filter(|started| !started.is_none());
+            let Some((task, started)) = task.zip(started) else { continue };
+            let mut baseline = previous.remove(&id).unwrap_or(Baseline::at_start(started));
+            // A driver that reports no memory cannot measure.
+            if let Ok(Ok(stats)) = tokio::time::timeout(DRIVER_TIMEOUT, driver.stats(&id)).await
+                && stats.memory_usage.max(stats.memory_rss) > 0
+            {
+                let sample = baseline.advance(context.clock.now(), &stats, mhz_per_core);
+                // After a restart of the agent, the first sample covers time that the history has already.
+                let period = sample.period.min((sampled.interval() * 2).into());
+                samples.push((&*view.alloc, task.name.as_str(), Sample { period, ..sample }));
+            }
+            baselines.insert(id, baseline);
+        }
+    }
+    context.usage_history.record(&samples, context.clock.now());
+    baselines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sample_leaves_out_the_page_cache_and_includes_peaks_between_samples() {
+        let mut baseline = Baseline::at_start(Timestamp(0));
+        let mut sample = |seconds, cpu_seconds: u64, max_usage_mb: u64| {
+            let stats = TaskStats {
+                cpu_nanos: cpu_seconds * 1_000_000_000,
+                memory_rss: 20 << 20,
+                memory_cache: 110 << 20,
+                memory_mapped_file: 10 << 20,
+                memory_usage: 130 << 20,
+                memory_max_usage: max_usage_mb << 20,
+                ..TaskStats::default()
+            };
+            let sample = baseline.advance(Timestamp(0).plus(Nanos::from_secs(seconds)), &stats, 2000.0);
+            (sample.mhz, sample.memory_mb, sample.peak_mb)
+        };
+        assert_eq!(sample(400, 100, 150), (500, 30, 50));
+        assert_eq!(sample(410, 120, 400), (4000, 30, 300));
+        assert_eq!(sample(420, 120, 400), (0, 30, 50), "only the peak of the start is repeated");
+    }
+}

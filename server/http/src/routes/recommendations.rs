@@ -1,0 +1,230 @@
+//! Recommendations for the CPU and memory of tasks: listing, submitting, applying, dismissing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orch_api::sizing::{
+    Recommendation, RecommendationApplyRequest, RecommendationApplyResponse, RecommendationRequest, ResizeFailure,
+    ResizedJob,
+};
+use orch_model::{Job, JobKey, StateIndex};
+use orch_state::commands::{ChangeRecommendations, RegisterJob};
+use orch_state::{Command, RULES_WITH_RECOMMENDATIONS, State, Submission};
+use uuid::Uuid;
+
+use super::jobs;
+use crate::access::denied;
+use crate::call::Call;
+use crate::control::{Consistency, Scope, Table};
+use crate::error::Error;
+use crate::lenient::field_names;
+use crate::list::{Key, Rows, page, to_value};
+use crate::route::{Access, Capability, Object, Route, text};
+use crate::write::new_eval_id;
+use crate::{Response, query};
+
+const SCOPES: [Scope; 1] = [Scope::Table(Table::Recommendations)];
+
+pub(super) const READ: &[Capability] = &[Capability::ReadJob, Capability::SubmitRecommendation, Capability::SubmitJob];
+
+/// Limit on `Meta` and `Stats` together, as JSON.
+const MAX_NOTES_BYTES: usize = 16 << 10;
+
+/// Limit on the IDs of one request.
+const MAX_IDS: usize = 1000;
+
+pub(crate) fn routes() -> Vec<Route> {
+    const WRITE: Access = Access::Body(&[Capability::SubmitRecommendation, Capability::SubmitJob]);
+    vec![
+        Route::get(
+            "/v1/recommendations",
+            Access::Namespace(READ),
+            "List recommendations for the resources of tasks",
+            list,
+        )
+        .lists::<Recommendation>()
+        .params(&[
+            text("job", "Only those of this job"),
+            text("group", "Only those of this group"),
+            text("task", "Only those of this task"),
+        ]),
+        Route::get(
+            "/v1/recommendation/{recommendation_id}",
+            Access::Object(Object::Recommendation, READ),
+            "Read a recommendation",
+            read,
+        )
+        .reads::<Recommendation>(),
+        Route::put("/v1/recommendation", WRITE, "Create or replace a recommendation", submit)
+            .takes::<RecommendationRequest>()
+            .answers::<Recommendation>(),
+        Route::put(
+            "/v1/recommendations/apply",
+            WRITE,
+            "Dismiss recommendations, or apply them, which needs `submit-job`",
+            apply,
+        )
+        .takes::<RecommendationApplyRequest>()
+        .answers::<RecommendationApplyResponse>(),
+    ]
+}
+
+async fn list(call: Call) -> Result<Response, Error> {
+    let matches = |name, value: &str| ["", value].contains(&call.params.get(name));
+    query::list(&call, &SCOPES, |view, read| {
+        let visible = view.recommendations().filter(|it| read.is_in(&it.namespace) && it.id.starts_with(&read.prefix));
+        let mut found: Vec<_> = visible
+            .filter(|it| matches("job", it.job_id.as_str()) && matches("group", &it.group) && matches("task", &it.task))
+            .collect();
+        found.sort_by_key(|it| &it.id);
+        let rows = Rows {
+            key: &|it: &&Recommendation| Key::Text(it.id.clone()),
+            full: &|it| to_value(*it),
+            fields: field_names::<Recommendation>(),
+            row: &|it| Recommendation::clone(it),
+        };
+        page(read, found, &rows)
+    })
+    .await
+}
+
+async fn read(call: Call, id: String) -> Result<Response, Error> {
+    query::object(&call, &SCOPES, |view| {
+        view.recommendations().find(|it| it.id == id).cloned().ok_or_else(|| not_found(&id))
+    })
+    .await
+}
+
+fn not_found(id: &str) -> Error {
+    Error::not_found(format!("recommendation {id:?} not found"))
+}
+
+async fn submit(mut call: Call) -> Result<Response, Error> {
+    let RecommendationRequest {
+        namespace,
+        job_id,
+        job_version,
+        group,
+        task,
+        resource,
+        value,
+        meta,
+        stats,
+        enforce_version,
+    } = call.json().await?;
+    let namespace = if namespace.is_empty() { call.params.namespace() } else { namespace.as_str().into() };
+    call.permit(&namespace)?;
+    call.need_rules(RULES_WITH_RECOMMENDATIONS).await?;
+    let resource = resource.ok_or_else(|| Error::invalid("Resource must be CPU or MemoryMB"))?;
+    let bytes = serde_json::json!(meta).to_string().len() + serde_json::json!(stats).to_string().len();
+    if bytes > MAX_NOTES_BYTES {
+        return Err(Error::invalid(format!("Meta and Stats have {bytes} bytes; the limit is {MAX_NOTES_BYTES}")));
+    }
+    let (id, job_id) = (Uuid::new_v4().to_string(), job_id.as_str().into());
+    let new = Recommendation {
+        id,
+        namespace,
+        job_id,
+        job_version,
+        group,
+        task,
+        resource,
+        value,
+        meta,
+        stats,
+        enforce_version,
+        ..Recommendation::default()
+    };
+    let index = change(&call, ChangeRecommendations::Put(Box::new(new.clone()))).await?;
+    let view = call.agent.control()?.view(Consistency::Linearizable).await?;
+    let mut stored = view.recommendations_of(&new.job_key()).iter().map(|row| &row.recommendation);
+    // A new version of the job may have removed it since.
+    call.written(stored.find(|it| it.target() == new.target()).unwrap_or(&new), index)
+}
+
+async fn change(call: &Call, change: ChangeRecommendations) -> Result<StateIndex, Error> {
+    Ok(call.propose(Command::ChangeRecommendations(change)).await?.index)
+}
+
+/// Changes nothing unless all IDs exist and are permitted.
+async fn apply(mut call: Call) -> Result<Response, Error> {
+    let request: RecommendationApplyRequest = call.json().await?;
+    call.permit_some_namespace()?;
+    let count = request.apply.len() + request.dismiss.len();
+    if !(1..=MAX_IDS).contains(&count) {
+        return Err(Error::invalid(format!("Apply and Dismiss have {count} IDs; they need 1 to {MAX_IDS}")));
+    }
+    if let Some(id) = request.apply.iter().find(|id| request.dismiss.contains(id)) {
+        return Err(Error::invalid(format!("recommendation {id:?} cannot be both applied and dismissed")));
+    }
+    let view = call.agent.control()?.view(Consistency::Linearizable).await?;
+    let (applied, dismissed) = (by_job(&call, &view, &request.apply)?, by_job(&call, &view, &request.dismiss)?);
+    if !applied.keys().all(|job| call.acl().allows(job.namespace.as_str(), &[Capability::SubmitJob])) {
+        return Err(denied());
+    }
+    let (mut response, mut index) = (RecommendationApplyResponse::default(), view.last_index());
+    for (job, chosen) in dismissed {
+        index = change(&call, ChangeRecommendations::Dismiss { job, ids: ids(&chosen) }).await?;
+    }
+    for (key, chosen) in applied {
+        match resize(&call, view.job(&key).ok_or_else(jobs::not_found)?, &chosen).await {
+            Ok(resized) => {
+                index = StateIndex(resized.eval_create_index);
+                response.updated_jobs.push(resized);
+            }
+            Err(error) => response.errors.push(ResizeFailure {
+                namespace: key.namespace.to_string(),
+                job_id: key.job_id.to_string(),
+                recommendations: ids(&chosen),
+                error: error.to_string(),
+            }),
+        }
+    }
+    call.written(&response, index)
+}
+
+fn by_job<'s>(
+    call: &Call,
+    state: &'s State,
+    ids: &[String],
+) -> Result<BTreeMap<JobKey, Vec<&'s Recommendation>>, Error> {
+    let (mut missing, mut found) = (BTreeSet::from_iter(ids), BTreeMap::<_, Vec<_>>::new());
+    for recommendation in state.recommendations().filter(|it| missing.remove(&it.id)) {
+        call.permit(&recommendation.namespace)?;
+        found.entry(recommendation.job_key()).or_default().push(recommendation);
+    }
+    missing.first().map_or(Ok(found), |id| Err(not_found(id)))
+}
+
+fn ids(recommendations: &[&Recommendation]) -> Vec<String> {
+    recommendations.iter().map(|it| it.id.clone()).collect()
+}
+
+/// Registers the job with new resources, which also removes the recommendations.
+async fn resize(call: &Call, stored: &Job, chosen: &[&Recommendation]) -> Result<ResizedJob, Error> {
+    let mut job = Job { version_tag: None, ..stored.clone() };
+    chosen.iter().for_each(|recommendation| recommendation.apply_to(&mut job));
+    jobs::permit_volumes(&call.acl(), &job)?;
+    let report = jobs::admit(call, &mut job).await?;
+    let command = RegisterJob {
+        enforce_index: Some(stored.job_modify_index),
+        // The autoscaler changes counts without a new version.
+        preserve_counts: true,
+        // The source text has the old resources, so the new version has none.
+        submission: call.submitter().await?.map(|it| Submission { submitter: Some(it), ..Submission::default() }),
+        ..RegisterJob::new(job, new_eval_id())
+    };
+    let written = call.write_job(Command::RegisterJob(Box::new(command))).await?;
+    if written.job_modify_index == stored.job_modify_index {
+        // The job had these values already, so no version was written.
+        change(call, ChangeRecommendations::Dismiss { job: stored.key(), ids: ids(chosen) }).await?;
+    }
+    Ok(ResizedJob {
+        namespace: stored.namespace.to_string(),
+        job_id: stored.id.to_string(),
+        job_modify_index: written.job_modify_index.0,
+        eval_id: written.eval_id.map(|id| id.to_string()).unwrap_or_default(),
+        eval_create_index: written.index.0,
+        warnings: report.warnings_text(),
+        recommendations: ids(chosen),
+    })
+}
