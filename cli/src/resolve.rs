@@ -3,6 +3,7 @@
 use anyhow::bail;
 use orch_api::client::QueryOptions;
 use orch_api::quota::QuotaSpec;
+use orch_api::sizing::Recommendation;
 use orch_api::{AllocListStub, Deployment, Evaluation, JobListStub, Namespace, NodeListStub, NodePool};
 
 use crate::context::Context;
@@ -92,6 +93,14 @@ fn unique<T>(
         Some(one) => Ok(one),
         None => bail!("No {what}(s) with prefix or id {given:?} found"),
     }
+}
+
+/// The recommendation whose ID begins with `given`.
+pub(crate) async fn recommendation(context: &Context, given: &str) -> anyhow::Result<Recommendation> {
+    let (found, _) = context.client.recommendations("", "", "", &by_prefix(context, given)?).await?;
+    let row =
+        |it: &Recommendation| vec![it.id.clone(), it.job_id.to_string(), it.task.clone(), it.resource.to_string()];
+    unique("recommendation", given, found, |it| &it.id, &["ID", "Job", "Task", "Resource"], row)
 }
 
 /// The allocation whose ID begins with `given`.

@@ -38,6 +38,7 @@ fn every_example_file_is_tested() {
         "rolling.hcl",
         "secret.hcl",
         "shop.hcl",
+        "sized.hcl",
         "system.hcl",
         "variables.hcl",
         "variables.vars.hcl",

@@ -48,6 +48,7 @@ mod secrets;
 mod service_certificates;
 mod service_variables;
 mod services;
+mod sizing;
 mod tasks;
 mod top;
 mod ui;

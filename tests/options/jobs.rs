@@ -23,7 +23,10 @@ fn add_keys(list: &List, headers: &[String], seen: &mut BTreeSet<Vec<&'static st
     if !seen.insert(keys.iter().map(|key| key.name).collect()) {
         return;
     }
-    let block = headers.last().unwrap().split(' ').next().unwrap();
+    let block = match headers.last().unwrap().as_str() {
+        "scaling \"cpu\"" => "task_scaling",
+        header => header.split(' ').next().unwrap(),
+    };
     for key in keys {
         let path = format!("{block}.{}", key.name);
         let is_whole = matches!(list.status(&path), Some(Status::Warned | Status::Refused | Status::Label));

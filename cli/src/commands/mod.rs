@@ -18,6 +18,7 @@ mod namespace;
 mod node;
 mod operator;
 mod quota;
+mod recommendation;
 mod scaling;
 mod server;
 mod service;
@@ -112,6 +113,11 @@ enum Command {
     Quota {
         #[command(subcommand)]
         command: quota::QuotaCommand,
+    },
+    /// List, apply and dismiss recommendations for the CPU and memory of tasks
+    Recommendation {
+        #[command(subcommand)]
+        command: recommendation::RecommendationCommand,
     },
     /// Show the scaling policies of jobs
     Scaling {
@@ -263,6 +269,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Node { command } => node::run(context, command).await,
         Command::Operator { command } => operator::run(context, command).await,
         Command::Quota { command } => quota::run(context, command).await,
+        Command::Recommendation { command } => recommendation::run(context, command).await,
         Command::Scaling { command } => scaling::run(context, command).await,
         Command::Server { command } => server::run(context, command).await,
         Command::Service { command } => service::run(context, command).await,

@@ -2,12 +2,13 @@
 
 use clap::Subcommand;
 use orch_api::client::QueryOptions;
+use orch_api::sizing::TaskSize;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Pairs, Table, Verbose, to_json};
 use crate::terminal;
-use crate::views::autoscaling;
+use crate::views::{autoscaling, sizes};
 
 #[derive(Debug, Subcommand)]
 #[command(defer = true, disable_help_subcommand = true)]
@@ -33,7 +34,7 @@ pub(crate) struct ScalingPolicyListArgs {
     /// Only policies of this job
     #[arg(long, value_name = "id", default_value = "", hide_default_value = true)]
     job: String,
-    /// Only policies of this type, such as horizontal
+    /// Only policies of this type, such as horizontal or vertical
     #[arg(long = "type", value_name = "type", default_value = "", hide_default_value = true)]
     kind: String,
     /// Print JSON
@@ -87,10 +88,16 @@ pub(crate) async fn run(context: &Context, command: ScalingCommand) -> CommandRe
                 .add("Enabled", policy.enabled)
                 .add("Target", target(&policy.target))
                 .add("Min", policy.min.unwrap_or_default())
-                .add("Max", policy.max.unwrap_or_default());
+                .add("Max", policy.max.map_or_else(|| "none".to_owned(), |max| max.to_string()));
             terminal::out(pairs.render());
             let of = |key: &str| policy.target.get(key).map_or("", String::as_str);
-            terminal::out(autoscaling::of_job(context, of("Namespace"), of("Job"), Some(of("Group"))).await);
+            let is_own = |size: &TaskSize| {
+                [&*size.group, &size.task, size.resource.policy_type()] == [of("Group"), of("Task"), &policy.r#type]
+            };
+            terminal::out(match of("Task") {
+                "" => autoscaling::of_job(context, of("Namespace"), of("Job"), Some(of("Group"))).await,
+                _ => sizes::of_job(&context.in_namespace(of("Namespace")), of("Job"), &is_own).await,
+            });
             terminal::out(format!("\n{}\n{}\n", context.style.bold("Policy"), to_json(&policy.policy)?));
         }
     }

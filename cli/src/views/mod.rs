@@ -7,3 +7,4 @@ pub(crate) mod jobs;
 pub(crate) mod nodes;
 pub(crate) mod placement;
 pub(crate) mod reasons;
+pub(crate) mod sizes;

@@ -138,7 +138,7 @@ async fn follow(context: &Context, eval: &str, detach: bool, verbose: Verbose) -
     monitor::rollout(context, eval, verbose).await
 }
 
-fn print_warnings(style: Style, warnings: &str) {
+pub(super) fn print_warnings(style: Style, warnings: &str) {
     if !warnings.is_empty() {
         terminal::line(style.yellow(&format!("Job Warnings:\n{warnings}\n")));
     }

@@ -13,7 +13,7 @@ use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Pairs, Table, Verbose, from_now, now, time_nanos, to_json};
-use crate::views::{allocations, deployments, jobs, placement, reasons};
+use crate::views::{allocations, deployments, jobs, placement, reasons, sizes};
 use crate::{resolve, terminal};
 
 #[derive(Debug, clap::Args)]
@@ -97,6 +97,9 @@ async fn detail(context: &Context, args: &JobStatusArgs, given: &str) -> Command
             .add_some("Next", &reasons.summary.command);
     }
     terminal::out(overview.render());
+    if !args.short {
+        terminal::out(sizes::hints(&context, &found.id).await);
+    }
     if job.is_template() {
         let children = children::read(&context, &found.id).await?;
         terminal::out(children::sections(&job, &summary, &children, context.style));

@@ -3,7 +3,7 @@
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Verbose, to_json};
-use crate::views::{autoscaling, reasons};
+use crate::views::{autoscaling, reasons, sizes};
 use crate::{resolve, terminal};
 
 #[derive(Debug, clap::Args)]
@@ -23,6 +23,7 @@ pub(super) async fn run(context: &Context, args: JobWhyArgs) -> CommandResult {
     terminal::out(if args.json { to_json(&why)? } else { reasons::of_job(&why, args.verbose, context.style) });
     if !args.json {
         terminal::out(autoscaling::of_job(context, &found.namespace, &found.id, None).await);
+        terminal::out(sizes::of_job(&context.in_namespace(&found.namespace), &found.id, &|_| true).await);
     }
     Ok(SUCCESS)
 }
