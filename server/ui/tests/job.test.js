@@ -384,3 +384,19 @@ browse("an autoscaled group shows its checks, and a canary analysis its steps", 
   await sees(page, "Step 2: ahead");
   await inspect(page, "job-analysis");
 });
+
+browse("a recommendation is dismissed, and another applied", async (page) => {
+  await runJob(spec("sized"));
+  const recommendation = { JobID: "sized", Group: "app", Task: "main", Stats: { max: 28 }, Meta: { reason: "seen in a <b>load test</b>" } };
+  for (const Resource of ["CPU", "MemoryMB"]) await api("/recommendation", { body: { ...recommendation, Resource, Value: 32 } });
+  await page.goto("jobs/sized");
+  await sees(page, "seen in a <b>load test</b>");
+  await inspect(page, "job-sizes");
+  await press(page, "Dismiss 32 MHz for main");
+  await confirm(page, "Dismiss");
+  await press(page, "Apply 32 MiB for main");
+  await confirm(page, "Apply", "new version of sized");
+  await page.getByRole("region", { name: "Task sizes" }).waitFor({ state: "detached" });
+  const { CPU, MemoryMB } = (await api("/job/sized")).TaskGroups[0].Tasks[0].Resources;
+  assert.deepEqual([CPU, MemoryMB], [10, 32]);
+});

@@ -155,7 +155,7 @@ export const restart = (jobs) =>
   });
 
 /** @type {(title: string, text: string, action: string, send: () => Promise<unknown>, done: string, danger?: boolean) => void} */
-const confirm = (title, text, action, send, done, danger) =>
+export const confirm = (title, text, action, send, done, danger) =>
   ask({ title, body: html`<p>${text}</p>`, action, danger, run: () => send().then(() => done) });
 
 /** @type {(label: string, attributes: object) => unknown} */

@@ -13,6 +13,7 @@ import { Events } from "./events.js";
 import { Dependencies } from "./graph.js";
 import { lazy } from "./lazy.js";
 import { Allocations } from "./lists.js";
+import { Sizes } from "./sizes.js";
 import { TaskActions } from "./task_actions.js";
 
 /** @import {Column} from "../../core/list.js" */
@@ -157,6 +158,7 @@ export function Overview({ job, why, tab }) {
           <${RevertedAnalyses} job=${job} />
           ${!job.Stop && job.TaskGroups.some((it) => it.Scaling?.Policy?.check) && html`<${Autoscaling} job=${job} />`}
           ${why && html`<${Section} title="Groups"><${Groups} job=${job} why=${why} groups=${job.TaskGroups} /><//>`}`}
+    ${!job.Stop && html`<${Sizes} key=${job.Version} job=${job} />`}
     <${TaskActions} job=${job} />
     ${!isTemplate(job) && html`<${Events} job=${job} />`}
     <${About} job=${job} />`;

@@ -206,3 +206,14 @@ export type Problem = { file: string; line: number; column: number; length: numb
 
 /** A job's text in the editor. `index` is the `JobModifyIndex` of the version that the user started from. */
 export type Draft = { source: string; variables: string; index?: number };
+
+type UsageStats = Partial<Record<string, number>> | null;
+export type TaskSize = {
+  Group: string;
+  Task: string;
+  Resource: "CPU" | "MemoryMB";
+  Reserved: number;
+  Stats: UsageStats;
+  Hint: string;
+  Recommendation: { ID: string; Value: number; Stats: UsageStats; Meta: Record<string, unknown> | null } | null;
+};
