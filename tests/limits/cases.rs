@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::inputs::{
     constrained, dispatch, dynamic, evaluating, findings, hcl, inserting, job, job_with, large_middleware, letters,
-    list_of, nested, pattern, patterns, reading_template, routers, tagged, template,
+    list_of, nested, pattern, patterns, reading_template, recommendation, routers, tagged, template,
 };
 use crate::target::{Outcome, Setup, Target, outcome};
 use crate::{connections, proxy};
@@ -174,6 +174,17 @@ pub(crate) const TABLE: &[Row] = table! {
                 it.put("/v1/orch/simulate", &json!({ "Add": [{ "Like": "pool=default", "Count": n }] }))
             })
             .on(Setup::Node),
+        ],
+        "`Meta` and `Stats` of a [recommendation](sizing.md); IDs that one request applies or dismisses": "16 KiB; 1,000" => [
+            exact("notes of a recommendation", 16 * KIB, "the limit is 16384", |it, n| {
+                it.register(&job())?;
+                it.put("/v1/recommendation", &recommendation(n))
+            }),
+            exact("dismissed recommendations", 1000, "1 to 1000", |it, n| {
+                it.register(&job())?;
+                let id = it.api().put("/v1/recommendation", &recommendation(100))?["ID"].clone();
+                it.put("/v1/recommendations/apply", &json!({ "Dismiss": vec![id; n] }))
+            }),
         ],
         "Writes that wait on one server": "2,048; more get status 429" => [
             exact("waiting writes", 2048, "2048 pending writes", connections::waiting_writes).on(Setup::Pair),

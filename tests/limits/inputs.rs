@@ -33,6 +33,12 @@ pub(crate) fn inserting(kibibytes: usize, field: &str, value: fn(String) -> Valu
     job
 }
 
+/// A recommendation for [`job`] whose `Meta` and `Stats` have so many bytes of JSON.
+pub(crate) fn recommendation(bytes: usize) -> Value {
+    let meta = json!({ "a": letters(bytes - r#"{"a":""}{}"#.len()) });
+    json!({ "JobID": "job", "Group": "group", "Task": "task", "Resource": "CPU", "Value": 50, "Meta": meta })
+}
+
 pub(crate) fn letters(count: usize) -> String {
     "a".repeat(count)
 }
