@@ -1,6 +1,7 @@
 //! How many nodes a pool lacks, and which it can spare. Both are found by simulation.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 
 use orch_model::node::NodeDescription;
@@ -41,24 +42,69 @@ fn placed(outcome: &Simulation) -> u32 {
     groups.map(|(_, effect)| effect.no_room_before.saturating_sub(effect.no_room)).sum()
 }
 
-/// At most `limit` of `candidates` that can be drained together without leaving work behind; the least busy first.
-pub fn spare_nodes(state: &State, candidates: &[&Arc<Node>], limit: usize, seed: Seed) -> Vec<NodeId> {
-    let mut candidates: Vec<&Node> =
-        candidates.iter().map(|node| &***node).filter(|node| may_leave(state, node)).collect();
+/// Why a node is not given up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StayReason {
+    Server,
+    SlowDrain,
+    Ineligible,
+    Data,
+    BatchWork,
+    Deployment,
+    NoRoom,
+}
+
+/// The words after a node's name.
+impl fmt::Display for StayReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Server => "is also a server",
+            Self::SlowDrain => "could not be drained within drain_timeout",
+            Self::Ineligible => "was made ineligible",
+            Self::Data => "holds a volume or a sticky disk",
+            Self::BatchWork => "runs batch work",
+            Self::Deployment => "runs a job that is being deployed",
+            Self::NoRoom => "has work that fits nowhere else",
+        })
+    }
+}
+
+/// The result of a search for nodes to give up. Nodes that the search did not reach are in neither list.
+#[derive(Debug, Default)]
+pub struct SpareNodes<'n> {
+    /// They can be drained together without leaving work behind; the least busy first.
+    pub spare: Vec<NodeId>,
+    pub staying: BTreeMap<StayReason, Vec<&'n Node>>,
+}
+
+/// Finds at most `limit` spare nodes among `candidates`. `protects` gives the reasons that the state does not show.
+pub fn spare_nodes<'n>(
+    state: &State,
+    candidates: &[&'n Arc<Node>],
+    protects: &dyn Fn(&Node) -> Option<StayReason>,
+    limit: usize,
+    seed: Seed,
+) -> SpareNodes<'n> {
+    let mut candidates = candidates.to_vec();
     let reserved = |node: &Node| work(state, node).map(|alloc| alloc.usage.memory.0 + 1).sum::<u64>();
     candidates.sort_by_cached_key(|node| (reserved(node), std::cmp::Reverse(node.create_index)));
-    let (mut spare, mut trials) = (Vec::new(), 0);
+    let (mut found, mut trials) = (SpareNodes::default(), 0);
     for node in candidates {
-        if spare.len() >= limit || trials >= MAX_TRIALS {
+        if found.spare.len() >= limit || trials >= MAX_TRIALS {
             break;
         }
-        let is_empty = work(state, node).next().is_none();
-        trials += usize::from(!is_empty);
-        if is_empty || can_drain(state, spare.iter().copied().chain([node.id]).collect(), seed) {
-            spare.push(node.id);
+        let lacks_room = || {
+            work(state, node).next()?;
+            trials += 1;
+            (!can_drain(state, found.spare.iter().copied().chain([node.id]).collect(), seed))
+                .then_some(StayReason::NoRoom)
+        };
+        match protects(node).or_else(|| binding(state, node)).or_else(lacks_room) {
+            Some(reason) => found.staying.entry(reason).or_default().push(node),
+            None => found.spare.push(node.id),
         }
     }
-    spare
+    found
 }
 
 /// The allocations of a node that would have to move or finish.
@@ -67,19 +113,26 @@ fn work<'s>(state: &'s State, node: &Node) -> impl Iterator<Item = &'s Arc<Alloc
     allocs.filter(|alloc| alloc.job.is_batch() || !runs_on_every_node(&alloc.job))
 }
 
-/// Whether a node holds neither data nor work that a move would harm.
-fn may_leave(state: &State, node: &Node) -> bool {
-    let is_bound = |alloc: &Arc<Allocation>| {
-        let group = alloc.task_group();
-        let disk = group.and_then(|group| group.ephemeral_disk.as_ref());
-        alloc.job.is_batch()
-            || disk.is_some_and(|disk| disk.sticky && !disk.migrate)
-            || state.active_deployment(&alloc.job_key()).is_some()
-    };
-    node.is_ready()
-        && node.described.host_volumes.values().all(|volume| volume.read_only)
-        && state.host_volumes_of_node(&node.id).next().is_none()
-        && !work(state, node).any(is_bound)
+/// The data or work of a node that a move would harm.
+fn binding(state: &State, node: &Node) -> Option<StayReason> {
+    if !node.is_ready() {
+        return Some(StayReason::Ineligible);
+    }
+    if node.described.host_volumes.values().any(|volume| !volume.read_only)
+        || state.host_volumes_of_node(&node.id).next().is_some()
+    {
+        return Some(StayReason::Data);
+    }
+    work(state, node).find_map(|alloc| {
+        let disk = alloc.task_group().and_then(|group| group.ephemeral_disk.as_ref());
+        if disk.is_some_and(|disk| disk.sticky && !disk.migrate) {
+            Some(StayReason::Data)
+        } else if alloc.job.is_batch() {
+            Some(StayReason::BatchWork)
+        } else {
+            state.active_deployment(&alloc.job_key()).map(|_| StayReason::Deployment)
+        }
+    })
 }
 
 fn can_drain(state: &State, drained: BTreeSet<NodeId>, seed: Seed) -> bool {

@@ -2,14 +2,14 @@
 //!
 //! Drains carry a mark in the replicated state, so a new leader finishes what an earlier one began.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_api::scaling::{PoolScaling, PoolSizeRequest, PoolSizeRequestNode};
 use orch_model::node::{DrainStatus, Eligibility, NodeDescription, NodeStatus};
 use orch_model::seed::Seed;
 use orch_model::{Nanos, Node, NodeId, Timestamp};
-use orch_scheduler::pool_size::{lacking_nodes, spare_nodes};
+use orch_scheduler::pool_size::{SpareNodes, StayReason, lacking_nodes, spare_nodes};
 use orch_scheduler::simulation::{typical, waiting_jobs};
 use orch_state::State;
 
@@ -20,6 +20,9 @@ pub(super) const DRAINED_BY: (&str, &str) = ("drained_by", "orch-autoscaler");
 
 /// Pause after a request that has failed.
 const RETRY_DELAY: Nanos = Nanos::from_secs(10);
+
+/// A node whose drain has timed out stays for so many times `drain_timeout`: each attempt moves work in vain.
+const SLOW_DRAIN_PAUSE: i64 = 8;
 
 /// The most nodes that one request adds.
 const MAX_STEP: u32 = 100;
@@ -44,6 +47,10 @@ pub(super) struct PoolController {
     growing_to: Option<(u32, Timestamp)>,
     /// Since when each node could be spared without a break.
     spare_since: BTreeMap<NodeId, Timestamp>,
+    /// Until when each node stays because its drain has timed out.
+    slow_until: BTreeMap<NodeId, Timestamp>,
+    /// Names of the servers. The node of an agent with both roles has the same name.
+    pub(super) servers: BTreeSet<String>,
     /// When the target has agreed to remove each node.
     released: BTreeMap<NodeId, Timestamp>,
     /// Whether the target has answered since the last step.
@@ -72,6 +79,8 @@ impl PoolController {
             model: None,
             growing_to: None,
             spare_since: BTreeMap::new(),
+            slow_until: BTreeMap::new(),
+            servers: BTreeSet::new(),
             released: BTreeMap::new(),
             has_answered: false,
             failure: None,
@@ -119,6 +128,7 @@ impl PoolController {
             self.spare_since.clear();
             return self.grow(&members, wanted);
         }
+        self.shortfall.clear();
         self.release(&members, now).or_else(|| self.shrink(state, &members, (now, seed), has_answered))
     }
 
@@ -166,8 +176,11 @@ impl PoolController {
     }
 
     /// The nodes that were about to leave, and are needed again or cannot be given up.
-    fn nodes_to_keep(&self, members: &Members<'_>, wanted: u32, now: Timestamp) -> Option<Vec<NodeId>> {
+    fn nodes_to_keep(&mut self, members: &Members<'_>, wanted: u32, now: Timestamp) -> Option<Vec<NodeId>> {
         let is_stuck = |node: &Node| node.drain.is_some_and(|it| now.since(it.started_at) >= self.limits.drain_timeout);
+        let until = now.plus(Nanos(self.limits.drain_timeout.0.saturating_mul(SLOW_DRAIN_PAUSE)));
+        self.slow_until.retain(|_, until| *until > now);
+        self.slow_until.extend(members.leaving.iter().filter(|node| is_stuck(node)).map(|node| (node.id, until)));
         let unreleased = members.leaving.iter().copied().filter(|node| !self.released.contains_key(&node.id));
         let kept = unreleased.filter(|node| wanted > self.size || self.failure.is_some() || is_stuck(node));
         // A node that the target has shut down for an earlier leader is of no use.
@@ -207,9 +220,18 @@ impl PoolController {
             return None;
         }
         let limit = self.size.saturating_sub(self.limits.min) as usize;
-        let spare = spare_nodes(state, &members.staying, limit, seed).into_iter();
-        self.spare_since = spare.map(|id| (id, self.spare_since.get(&id).copied().unwrap_or(now))).collect();
+        let protects = |node: &Node| {
+            let server = self.servers.contains(&node.described.name).then_some(StayReason::Server);
+            server.or_else(|| self.slow_until.get(&node.id).map(|_| StayReason::SlowDrain))
+        };
+        let SpareNodes { spare, staying } = spare_nodes(state, &members.staying, &protects, limit, seed);
+        self.spare_since =
+            spare.into_iter().map(|id| (id, self.spare_since.get(&id).copied().unwrap_or(now))).collect();
         let Some(first) = self.spare_since.values().min() else {
+            self.activity.extend(staying.iter().map(|(reason, nodes)| match nodes.len() - 1 {
+                0 => format!("; node {:?} {reason}", nodes[0].described.name),
+                others => format!("; node {:?} {reason}, like {others} more", nodes[0].described.name),
+            }));
             return self.failure.is_some().then(|| self.request(self.size, members, "the last request has failed"));
         };
         let due = self.spare_since.iter().filter(|(_, since)| now.since(**since) >= self.limits.idle_after);

@@ -30,6 +30,7 @@ pub(super) async fn scale(context: LeaderContext, term: u64, pool: String, polic
     let mut controller = PoolController::new(pool.clone(), policy.limits);
     let mut reported = String::new();
     loop {
+        controller.servers = context.consensus.members().into_iter().map(|status| status.member.name).collect();
         let (state, began) = (context.store.snapshot(), Instant::now());
         let step = move || (controller.step(&state, wall_clock(), Seed::new(rand::random())), controller);
         let action;

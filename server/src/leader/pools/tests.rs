@@ -222,6 +222,7 @@ fn work_is_moved_together_but_never_off_a_node_with_a_volume() {
     let volume = NodeVolume { path: "/srv".into(), read_only: false, id: None };
     let mut pool = half_empty(|node| drop(node.host_volumes.insert("data".into(), volume.clone())));
     assert_eq!(pool.pass(1000), NOTHING);
+    assert!(pool.controller.status().activity.ends_with("\"node-2\" holds a volume or a sticky disk, like 1 more"));
 }
 
 #[test]
@@ -248,4 +249,31 @@ fn a_drain_is_cancelled_when_it_takes_too_long_or_its_node_is_needed() {
         }
         assert_eq!(pool.pass(if is_needed { 5 } else { 880 }), ["keep node-2"]);
     }
+}
+
+#[test]
+fn a_drain_that_has_timed_out_is_not_repeated_at_once() {
+    let mut pool = half_empty(|_| {});
+    pool.obeys = false;
+    assert_eq!(pool.pass(980), ["size 2", "drain node-2", "keep node-2"]);
+    assert_eq!(pool.pass(7000), NOTHING);
+    assert!(pool.controller.status().activity.contains("\"node-2\" could not be drained within drain_timeout"));
+    assert_eq!(pool.pass(400), ["size 2", "drain node-2"]);
+}
+
+#[test]
+fn the_node_of_a_server_is_never_given_up() {
+    let mut pool = Pool::of(2);
+    pool.controller.servers.insert("node-2".into());
+    assert_eq!(pool.pass(200), ["size 2", "drain node-1", "size 1 -node-1"]);
+}
+
+#[test]
+fn missing_nodes_are_no_problem_once_no_work_waits_for_them() {
+    let mut pool = Pool::of(0);
+    pool.run(web(4));
+    pool.pass(310);
+    pool.run(web(0));
+    pool.pass(310);
+    assert_eq!(pool.controller.status().problem, "");
 }
