@@ -23,10 +23,10 @@ use crate::sessions::reports::SilenceReports;
 pub mod deployments;
 pub mod failure_detection;
 pub mod gc;
+pub mod pools;
 pub mod scheduling;
 
 mod autoscaling;
-mod pools;
 mod server_health;
 mod tasks;
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! they wait for a user, for dependencies, or for room for an allocation that was evicted.
 
 mod analyser;
+mod analyses;
 mod analysis;
 mod observe;
 mod watcher;
@@ -17,6 +18,7 @@ use orch_model::{AllocId, DeploymentId, JobKey, Nanos, Timestamp};
 use orch_state::commands::DeploymentFailure;
 
 pub(super) use analyser::analyse;
+pub use analyses::CanaryAnalyses;
 pub use observe::observe;
 pub(super) use watcher::watch;
 

@@ -6,17 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_api::scaling::{PoolScaling, PoolSizeRequest, PoolSizeRequestNode};
-use orch_model::node::{DrainStatus, Eligibility, NodeDescription, NodeStatus};
+use orch_model::node::{DrainDeadline, DrainStatus, Eligibility, NodeDescription, NodeStatus};
 use orch_model::seed::Seed;
 use orch_model::{Nanos, Node, NodeId, Timestamp};
 use orch_scheduler::pool_size::{SpareNodes, StayReason, lacking_nodes, spare_nodes};
 use orch_scheduler::simulation::{typical, waiting_jobs};
-use orch_state::State;
+use orch_state::commands::{DrainRequest, PurgeNode, SetDrain};
+use orch_state::{Command, State};
 
 use crate::config::PoolLimits;
 
 /// The entry in the metadata of a drain that marks it as ours.
-pub(super) const DRAINED_BY: (&str, &str) = ("drained_by", "orch-autoscaler");
+const DRAINED_BY: (&str, &str) = ("drained_by", "orch-autoscaler");
 
 /// Pause after a request that has failed.
 const RETRY_DELAY: Nanos = Nanos::from_secs(10);
@@ -28,7 +29,7 @@ const SLOW_DRAIN_PAUSE: i64 = 8;
 const MAX_STEP: u32 = 100;
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum PoolAction {
+pub enum PoolAction {
     /// Send this to the target, and pass its answer to [`PoolController::answered`].
     Request(PoolSizeRequest),
     Drain(Vec<NodeId>),
@@ -37,8 +38,29 @@ pub(super) enum PoolAction {
     Purge(Vec<NodeId>),
 }
 
+impl PoolAction {
+    /// The commands that carry it out; none for a request.
+    pub fn commands(&self, mut seed: Seed) -> Vec<Command> {
+        let set = |node_id: NodeId, drain: Option<DrainRequest>| {
+            let meta = BTreeMap::from([(DRAINED_BY.0.to_owned(), DRAINED_BY.1.to_owned())]);
+            Command::SetDrain(SetDrain { node_id, drain, mark_eligible: drain.is_none(), meta })
+        };
+        // Without a deadline: saving a node is no reason to stop work that cannot move.
+        let drain = DrainRequest { deadline: DrainDeadline::Never, ignore_system_jobs: false };
+        match self {
+            Self::Request(_) => Vec::new(),
+            Self::Drain(nodes) => nodes.iter().map(|node| set(*node, Some(drain))).collect(),
+            // Only a running drain can be cancelled, and only that removes our mark from the node.
+            Self::Keep(nodes) => nodes.iter().flat_map(|node| [set(*node, Some(drain)), set(*node, None)]).collect(),
+            Self::Purge(nodes) => {
+                nodes.iter().map(|&node_id| Command::PurgeNode(PurgeNode { node_id, seed: seed.next_u64() })).collect()
+            }
+        }
+    }
+}
+
 #[derive(Debug)]
-pub(super) struct PoolController {
+pub struct PoolController {
     pool: String,
     limits: PoolLimits,
     /// What a new node is like. It is remembered while the pool is empty.
@@ -72,7 +94,7 @@ struct Members<'s> {
 }
 
 impl PoolController {
-    pub(super) fn new(pool: String, limits: PoolLimits) -> Self {
+    pub fn new(pool: String, limits: PoolLimits) -> Self {
         Self {
             pool,
             limits,
@@ -90,7 +112,7 @@ impl PoolController {
         }
     }
 
-    pub(super) fn status(&self) -> PoolScaling {
+    pub fn status(&self) -> PoolScaling {
         PoolScaling {
             min: self.limits.min.into(),
             max: self.limits.max.into(),
@@ -101,7 +123,7 @@ impl PoolController {
     }
 
     /// The next action, if one is due.
-    pub(super) fn step(&mut self, state: &State, now: Timestamp, seed: Seed) -> Option<PoolAction> {
+    pub fn step(&mut self, state: &State, now: Timestamp, seed: Seed) -> Option<PoolAction> {
         let has_answered = std::mem::take(&mut self.has_answered);
         let nodes: Vec<_> = state.nodes().filter(|node| node.described.node_pool == self.pool).collect();
         self.model = typical(nodes.iter().copied()).or_else(|| self.model.take());
@@ -133,7 +155,7 @@ impl PoolController {
     }
 
     /// Takes the target's answer to `request`.
-    pub(super) fn answered(&mut self, request: &PoolSizeRequest, answer: Result<(), String>, now: Timestamp) {
+    pub fn answered(&mut self, request: &PoolSizeRequest, answer: Result<(), String>, now: Timestamp) {
         self.has_answered = answer.is_ok();
         self.failure = answer.err().map(|problem| (now, problem));
         if self.has_answered {

@@ -4,17 +4,13 @@ mod controller;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use orch_model::NodeId;
-use orch_model::node::DrainDeadline;
 use orch_model::seed::Seed;
-use orch_state::commands::{DrainRequest, PurgeNode, SetDrain};
 use orch_state::{Command, RULES_WITH_DRAINS};
 use tracing::{info, warn};
 
-use self::controller::{DRAINED_BY, PoolAction, PoolController};
+pub use self::controller::{PoolAction, PoolController};
 use super::LeaderContext;
 use crate::clock::wall_clock;
 use crate::config::PoolPolicy;
@@ -52,7 +48,7 @@ pub(super) async fn scale(context: LeaderContext, term: u64, pool: String, polic
                 let answer = policy.target.send(&request, policy.timeout).await;
                 controller.answered(&request, answer, wall_clock());
             }
-            Some(action) => propose(&context, term, commands(&action)).await,
+            Some(action) => propose(&context, term, action.commands(Seed::new(rand::random()))).await,
             None => {}
         }
         let problem = controller.status().problem;
@@ -72,24 +68,6 @@ async fn propose(context: &LeaderContext, term: u64, commands: Vec<Command>) {
     for command in commands {
         if let Err(error) = context.consensus.propose_in_term(term, command).await {
             return warn!(%error, "cannot change a node of a scaled pool");
-        }
-    }
-}
-
-fn commands(action: &PoolAction) -> Vec<Command> {
-    let set = |node_id: NodeId, drain: Option<DrainRequest>| {
-        let meta = BTreeMap::from([(DRAINED_BY.0.to_owned(), DRAINED_BY.1.to_owned())]);
-        Command::SetDrain(SetDrain { node_id, drain, mark_eligible: drain.is_none(), meta })
-    };
-    // Without a deadline: saving a node is no reason to stop work that cannot move.
-    let drain = DrainRequest { deadline: DrainDeadline::Never, ignore_system_jobs: false };
-    match action {
-        PoolAction::Request(_) => Vec::new(),
-        PoolAction::Drain(nodes) => nodes.iter().map(|node| set(*node, Some(drain))).collect(),
-        // Only a running drain can be cancelled, and only that removes our mark from the node.
-        PoolAction::Keep(nodes) => nodes.iter().flat_map(|node| [set(*node, Some(drain)), set(*node, None)]).collect(),
-        PoolAction::Purge(nodes) => {
-            nodes.iter().map(|&node_id| Command::PurgeNode(PurgeNode { node_id, seed: rand::random() })).collect()
         }
     }
 }

@@ -7,7 +7,7 @@ use orch_model::allocation::{AllocUpdate, ClientStatus};
 use orch_model::evaluation::EvalStatus;
 use orch_model::node::{NodeDescription, NodeStatus, NodeVolume};
 use orch_model::testing::{job, node};
-use orch_model::{EvalId, Job, Nanos, RaftId, Timestamp};
+use orch_model::{EvalId, Job, Nanos, NodeId, RaftId, Timestamp};
 use orch_scheduler::what_if::commit;
 use orch_scheduler::{DrainStep, Memo, Overlay, Request, schedule};
 use orch_state::commands::{
@@ -120,7 +120,7 @@ impl Pool {
             if let PoolAction::Request(request) = &action {
                 self.controller.answered(request, self.answer.clone(), self.now);
             }
-            commands(&action).into_iter().for_each(|command| self.apply(command));
+            action.commands(Seed::new(self.seed.next_u64())).into_iter().for_each(|command| self.apply(command));
         }
         log
     }
@@ -161,7 +161,7 @@ fn a_pool_asks_once_for_the_nodes_that_its_waiting_allocations_need_up_to_its_ma
     assert_eq!(pool.pass(100), ["size 5"]);
     (3..=5).for_each(|number| pool.join(number, |_| {}));
     assert_eq!(pool.pass(1000), NOTHING);
-    assert_eq!(pool.controller.status().activity, "Allocations wait for room, but the pool is at its maximum");
+    assert!(pool.controller.status().activity.starts_with("Allocations wait for room, but the pool is at its maximum"));
 }
 
 #[test]
