@@ -37,6 +37,7 @@ impl Seed {
     }
 
     /// A hash of the seed and `id`, to break ties between ids. Does not advance the sequence.
+    #[inline]
     pub fn rank(&self, id: Uuid) -> u64 {
         let (high, low) = id.as_u64_pair();
         mix(self.0 ^ mix(high ^ mix(low)))

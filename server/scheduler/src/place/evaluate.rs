@@ -194,21 +194,23 @@ pub(super) fn port_usage<'h>(
     }
 }
 
-/// The last fit score; neighbouring nodes are often alike.
+/// The last fit scores. A cluster has few sizes of nodes, and its empty nodes of one size score alike.
 #[derive(Debug, Default)]
 pub(super) struct FitCache {
-    of: Option<(Usage, Usage, f64)>,
+    /// Usage, capacity and score.
+    entries: [Option<(Usage, Usage, f64)>; 4],
+    newest: usize,
 }
 
 impl FitCache {
+    #[inline]
     fn fit(&mut self, algorithm: Algorithm, used: Usage, capacity: Usage) -> f64 {
-        match &self.of {
-            Some((last_used, last_capacity, score)) if *last_used == used && *last_capacity == capacity => *score,
-            _ => {
-                let score = fit(algorithm, used, capacity);
-                self.of = Some((used, capacity, score));
-                score
-            }
+        if let Some((.., score)) = self.entries.iter().flatten().find(|it| it.1 == capacity && it.0 == used) {
+            return *score;
         }
+        let score = fit(algorithm, used, capacity);
+        self.newest = (self.newest + 1) % self.entries.len();
+        self.entries[self.newest] = Some((used, capacity, score));
+        score
     }
 }
