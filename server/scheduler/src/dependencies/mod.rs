@@ -86,6 +86,12 @@ fn gate<'s>(row: &'s JobRow, group: &TaskGroup, targets: &mut Targets<'s>, now: 
     for dependency in row.job.dependencies_of(group) {
         match targets.verdict(&row.job, dependency) {
             Verdict::Met => {}
+            // The target may still run, and even succeed.
+            Verdict::Impossible(_) if dependency.job.is_empty() && targets.has_missed_deadline(row) => {
+                skips.push(failure(format!(
+                    "the deployment's progress_deadline passed while it waited for {dependency}"
+                )));
+            }
             Verdict::Impossible(skip) => skips.push(skip),
             Verdict::Pending if deadline(row, dependency).is_some_and(|at| at <= now) => {
                 let timeout = dependency.timeout.unwrap_or_default();

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orch_model::allocation::ClientStatus;
-use orch_model::deployment::DeploymentStatus;
+use orch_model::deployment::{DeploymentReason, DeploymentStatus};
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::{Condition, Dependency, TaskGroup};
 use orch_model::progress::{Gate, Skip};
@@ -103,6 +103,13 @@ impl<'s> Targets<'s> {
     pub(super) fn has_failed_deployment(&self, row: &JobRow) -> bool {
         let latest = self.state.latest_deployment(&row.job.key());
         latest.is_some_and(|it| it.status == DeploymentStatus::Failed && it.job == row.job.version_key())
+    }
+
+    /// Whether it has failed for lack of progress.
+    pub(super) fn has_missed_deadline(&self, row: &JobRow) -> bool {
+        let latest = self.state.latest_deployment(&row.job.key());
+        self.has_failed_deployment(row)
+            && latest.is_some_and(|it| matches!(it.reason, DeploymentReason::ProgressDeadline(_)))
     }
 
     /// The status of the group that has come least far. A batch job has failed only once all its groups have ended.
