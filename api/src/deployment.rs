@@ -197,6 +197,7 @@ impl DeploymentState {
             placed_canaries,
             analysis,
             gate,
+            from_zero: _,
         } = rollout;
         Self {
             waits_for_dependencies: !gate.is_open(),

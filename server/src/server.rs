@@ -268,11 +268,10 @@ impl Server {
 
     /// Tells proxies what to meter, and passes their reports on.
     fn spawn_metering(&self, context: Arc<SessionContext>) {
-        let (node, channels, autoscales) =
-            (Arc::clone(&self.node), Arc::clone(&self.channels), !self.config.autoscaler.is_off);
+        let (node, channels, config) = (Arc::clone(&self.node), Arc::clone(&self.channels), Arc::clone(&self.config));
         self.tasks.spawn(self.serving.clone().run_until_cancelled_owned(async move {
             let SessionContext { metered, load, store, identity, .. } = &*context;
-            tokio::join!(metered.run(store, autoscales), load.forward(identity, &node, &channels));
+            tokio::join!(metered.run(store, &config.autoscaler), load.forward(identity, &node, &channels));
         }));
     }
 

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{AllocId, DeploymentId, JobKey, JobVersionKey, StateIndex};
+use crate::job::{CanaryAnalysis, TaskGroup, UpdateStrategy};
 use crate::progress::Gate;
 use crate::time::{Nanos, Timestamp};
 
@@ -75,6 +76,23 @@ impl Deployment {
     /// Whether a group has canaries that are not promoted yet.
     pub fn needs_promotion(&self) -> bool {
         self.groups.values().any(GroupRollout::needs_promotion)
+    }
+
+    /// Whether it has failed, but a group that was asleep goes on trying the version: it has no old instance to protect.
+    pub fn exempts(&self, group: &TaskGroup) -> bool {
+        self.status == DeploymentStatus::Failed
+            && !matches!(self.reason, DeploymentReason::FailedByUser(_))
+            && group.may_sleep()
+            && self.groups.get(&group.name).is_none_or(|rollout| rollout.from_zero)
+    }
+
+    /// Whether a higher count adds no instance to a group. Beside canaries and behind a gate, it adds old ones.
+    pub fn halts(&self, group: &TaskGroup, gate: &Gate) -> bool {
+        matches!(self.status, DeploymentStatus::Paused | DeploymentStatus::Failed)
+            && group.update.as_ref().is_some_and(UpdateStrategy::is_rolling)
+            && gate.is_open()
+            && !self.groups.get(&group.name).is_some_and(GroupRollout::needs_promotion)
+            && !self.exempts(group)
     }
 
     /// Whether all groups are complete, so that the deployment is successful.
@@ -330,6 +348,9 @@ pub struct GroupRollout {
     /// A copy of the group's gate. No deadline runs until it opens.
     #[serde(skip_serializing_if = "Gate::is_open")]
     pub gate: Gate,
+    /// Whether the group may sleep, and had no instance when its rollout began.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub from_zero: bool,
 }
 
 /// How far the analysis of a group's canaries has come.
@@ -354,6 +375,20 @@ impl AnalysisProgress {
 }
 
 impl GroupRollout {
+    /// A rollout in which `total` allocations must become healthy, `canaries` of them before the promotion.
+    pub fn new(update: &UpdateStrategy, total: u32, canaries: u32) -> Self {
+        let shares = update.analysis.as_ref().filter(|_| canaries > 0).and_then(CanaryAnalysis::shares);
+        Self {
+            auto_revert: update.auto_revert.unwrap_or_default(),
+            auto_promote: update.auto_promote.unwrap_or_default() && shares.is_none(),
+            analysis: shares.map(|shares| AnalysisProgress { shares, ..AnalysisProgress::default() }),
+            progress_deadline: update.progress_deadline.unwrap_or_default(),
+            desired_total: total,
+            desired_canaries: canaries,
+            ..Self::default()
+        }
+    }
+
     /// Whether it has canaries that are not promoted yet.
     pub const fn needs_promotion(&self) -> bool {
         self.desired_canaries > 0 && !self.promoted

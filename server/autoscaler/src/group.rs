@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use orch_model::allocation::ClientStatus;
 use orch_model::deployment::DeploymentStatus;
-use orch_model::job::{TaskGroup, UpdateStrategy};
+use orch_model::job::TaskGroup;
 use orch_model::scaling::ScalingEvent;
-use orch_model::{Allocation, Job, JobKey, Timestamp};
+use orch_model::{Allocation, JobKey, Timestamp};
 use orch_state::{JobRow, State};
 
 /// The key in the data of scaling events by which autoscalers name their policy.
@@ -78,7 +78,7 @@ impl<'s> GroupStatus<'s> {
             limit: limit.unwrap_or(u32::MAX),
             ready: u32::try_from(allocs.iter().filter(|alloc| alloc.is_ready()).count()).unwrap_or(u32::MAX),
             allocs,
-            rollout: Rollout::of(state, job, group),
+            rollout: Rollout::of(state, row, group),
             last_change: events.iter().find_map(change).flatten(),
             foreign_event: events.iter().find(is_foreign).map(|event| event.time),
         }
@@ -86,18 +86,16 @@ impl<'s> GroupStatus<'s> {
 }
 
 impl Rollout {
-    fn of(state: &State, job: &Job, group: &TaskGroup) -> Self {
+    fn of(state: &State, row: &JobRow, group: &TaskGroup) -> Self {
+        let (job, gate) = (&row.job, row.progress.gate(&group.name));
         let Some(deployment) = state.latest_deployment(&job.key()).filter(|it| it.job == job.version_key()) else {
             return Self::Settled;
         };
         let has_canaries = deployment.groups.get(&group.name).is_some_and(|rollout| rollout.needs_promotion());
-        let is_rolling = group.update.as_ref().is_some_and(UpdateStrategy::is_rolling);
         match deployment.status {
-            status @ (DeploymentStatus::Paused | DeploymentStatus::Failed) if is_rolling && !has_canaries => {
-                Self::Halted(status)
-            }
+            status if deployment.halts(group, gate) => Self::Halted(status),
             DeploymentStatus::Running | DeploymentStatus::Paused => Self::Running,
-            DeploymentStatus::Failed if has_canaries => Self::Rejected,
+            DeploymentStatus::Failed if has_canaries && gate.is_open() => Self::Rejected,
             DeploymentStatus::Failed | DeploymentStatus::Successful | DeploymentStatus::Cancelled => Self::Settled,
         }
     }

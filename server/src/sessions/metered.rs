@@ -14,6 +14,7 @@ use orch_state::{JobRow, Scope, State, Table};
 use tokio::sync::{Notify, watch};
 use tracing::error;
 
+use crate::config::AutoscalerConfig;
 use crate::consensus::Store;
 
 /// Shortest pause between two updates of the list.
@@ -38,8 +39,8 @@ impl MeteredFeed {
         receiver
     }
 
-    /// Runs until the future is dropped. With `autoscales` unset, only canaries are metered.
-    pub async fn run(&self, store: &Store, autoscales: bool) {
+    /// Runs until the future is dropped. If the autoscaler is off, only canaries are metered.
+    pub async fn run(&self, store: &Store, autoscaler: &AutoscalerConfig) {
         // Every change of a job's allocations or deployments replaces its row.
         let mut known: BTreeMap<JobKey, (Arc<JobRow>, Vec<MeteredService>)> = BTreeMap::new();
         loop {
@@ -56,7 +57,7 @@ impl MeteredFeed {
                 let services = match former.remove(&row.job.key()) {
                     Some((old, services)) if Arc::ptr_eq(&old, row) => services,
                     old => {
-                        let services = services_of(&state, row, autoscales);
+                        let services = services_of(&state, row, autoscaler);
                         is_changed |= old.map(|(_, services)| services).unwrap_or_default() != services;
                         services
                     }
@@ -86,17 +87,17 @@ impl MeteredFeed {
     }
 }
 
-fn services_of(state: &State, row: &JobRow, autoscales: bool) -> Vec<MeteredService> {
+fn services_of(state: &State, row: &JobRow, autoscaler: &AutoscalerConfig) -> Vec<MeteredService> {
     let (job, mut found) = (&row.job, Vec::new());
     for group in &job.task_groups {
-        let scaling = group.scaling.as_ref().filter(|scaling| autoscales && scaling.is_automatic());
+        let scaling = group.scaling.as_ref().filter(|scaling| !autoscaler.is_off && scaling.is_automatic());
         let policy = scaling.and_then(|scaling| Policy::parse(scaling).ok()?).filter(Policy::reads_traffic);
         let canary_share = canary_share(state, row, group);
         if policy.is_none() && canary_share.is_none() {
             continue;
         }
         let sleeps = policy.is_some_and(|policy| policy.idle_after.is_some() && !policy.is_dry_run);
-        let failure = sleeps.then(|| start_failure(state, row, group)).flatten();
+        let failure = sleeps.then(|| start_failure(state, row, group, autoscaler)).flatten();
         found.extend(fixed_services(job, group).into_iter().map(|(name, tags)| MeteredService {
             namespace: job.namespace.to_string(),
             name,
@@ -121,7 +122,7 @@ fn canary_share(state: &State, row: &JobRow, group: &TaskGroup) -> Option<u8> {
 }
 
 /// Why no instance of a group is coming. Visitors read it, so it has no names and no messages of drivers.
-fn start_failure(state: &State, row: &JobRow, group: &TaskGroup) -> Option<String> {
+fn start_failure(state: &State, row: &JobRow, group: &TaskGroup, autoscaler: &AutoscalerConfig) -> Option<String> {
     let key = row.job.key();
     let is_wanted = |alloc: &&Arc<Allocation>| alloc.group_name() == group.name && !alloc.desired.is_stop();
     let mut failure = None;
@@ -134,12 +135,17 @@ fn start_failure(state: &State, row: &JobRow, group: &TaskGroup) -> Option<Strin
     }
     let is_queued = group.count > 0 && row.summary.get(&group.name).is_some_and(|summary| summary.queued > 0);
     let deployment = state.latest_deployment(&key).filter(|latest| latest.job == row.job.version_key());
-    let halt = deployment.and_then(|deployment| match deployment.status {
-        DeploymentStatus::Failed => Some("its deployment has failed"),
-        DeploymentStatus::Paused => Some("its deployment is paused"),
-        DeploymentStatus::Running | DeploymentStatus::Successful | DeploymentStatus::Cancelled => None,
-    });
-    failure.or(halt.or(is_queued.then_some("no node has room for it")).map(str::to_owned))
+    let gate = row.progress.gate(&group.name);
+    let halt = match deployment.filter(|deployment| deployment.halts(group, gate)) {
+        Some(paused) if paused.status == DeploymentStatus::Paused => Some("its deployment is paused"),
+        Some(_) => Some("its deployment has failed"),
+        None if gate.skip().is_some() && state.last_served(&row.job, &group.name).is_none() => {
+            Some("a dependency has failed")
+        }
+        // A scaled pool may get another node while the request is held.
+        None => (is_queued && !autoscaler.pools.contains_key(&row.job.node_pool)).then_some("no node has room for it"),
+    };
+    failure.or(halt.map(str::to_owned))
 }
 
 /// How a task of an allocation has failed, unless it runs again.

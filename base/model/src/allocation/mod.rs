@@ -315,6 +315,12 @@ impl Allocation {
             && self.has_succeeded()
     }
 
+    /// Whether the servers have stopped it in good health, so that a group without instances can return to its version.
+    pub fn has_served(&self) -> bool {
+        let is_proven = !self.canary && (self.deployment_id.is_none() || self.is_healthy());
+        is_proven && self.desired.is_stop() && self.client_status != ClientStatus::Failed
+    }
+
     /// The text of `ClientDescription` in the API.
     pub fn client_description(&self) -> &'static str {
         if self.exceeded_max_run() {

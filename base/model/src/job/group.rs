@@ -157,6 +157,11 @@ impl TaskGroup {
         self.scaling.as_ref().is_some_and(ScalingPolicy::is_automatic)
     }
 
+    /// Whether an autoscaler may take its count to 0, so that a new version may first run long after its submission.
+    pub fn may_sleep(&self) -> bool {
+        self.scaling.as_ref().is_some_and(|scaling| scaling.is_automatic() && scaling.min == Some(0))
+    }
+
     pub fn canary_analysis(&self) -> Option<&CanaryAnalysis> {
         self.update.as_ref()?.analysis.as_ref()
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use orch_model::Allocation;
 use orch_model::allocation::{ClientStatus, StopReason};
+use orch_model::diff::{UpdateKind, update_kind};
 use orch_model::job::UpdateStrategy;
 use orch_model::plan::Stop;
 
@@ -49,11 +50,11 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         if self.gate().is_open() || !(self.gate().skip().is_some() || self.group.is_autoscaled()) {
             return None;
         }
-        let has_served = |alloc: &&Arc<Allocation>| {
-            let is_proven = !alloc.canary && (alloc.deployment_id.is_none() || alloc.is_healthy());
-            is_proven && alloc.desired.is_stop() && alloc.client_status != ClientStatus::Failed
-        };
-        members.iter().map(|member| member.alloc).filter(has_served).max_by_key(|alloc| alloc.job.version)
+        members
+            .iter()
+            .map(|member| member.alloc)
+            .filter(|alloc| alloc.has_served())
+            .max_by_key(|alloc| alloc.job.version)
     }
 
     /// The number of canaries, or `None` if the version needs no promotion.
@@ -70,6 +71,12 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
                 // A failed migration serves nothing that a canary would protect.
                 let serves = |holder: &&SlotHolder<'_>| holder.is_live() || !self.group.ends_on_success();
                 let outdated = holders.filter(|holder| is_outdated(holder) && serves(holder)).count();
+                // A group that wakes behind its gate is about to get instances of its old version.
+                let woken = self.last_served.filter(|_| slots.iter().all(|slot| slot.holder.is_none()));
+                let is_replaced = |old: &Arc<Allocation>| {
+                    update_kind(&old.job, self.job, &self.group.name) == UpdateKind::Destructive
+                };
+                let outdated = outdated + usize::from(woken.is_some_and(is_replaced));
                 let wanted = self.strategy.canaries(update, outdated);
                 (wanted > 0 && outdated > 0 && !self.is_revert(slots)).then_some(wanted)
             }

@@ -101,8 +101,9 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             return self.leave_complete(&members, stops);
         }
         self.last_served = self.find_last_served(&members);
-        // A proven version that returns from a count of 0 is not deployed again.
-        let is_proven = self.job.stable && self.group.is_autoscaled();
+        // A proven version that returns from a count of 0 is not deployed again. With several groups, another one
+        // may have made it stable.
+        let is_proven = self.job.stable && self.group.is_autoscaled() && self.job.task_groups.len() == 1;
         let is_first = !is_proven && !members.iter().any(|member| member.update == RequiredUpdate::Current);
         let mut decisions = GroupDecisions::default();
         let first_stop = stops.len();

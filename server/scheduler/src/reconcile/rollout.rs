@@ -5,8 +5,8 @@
 //! health sets the pace, and without one nothing is paced.
 
 use orch_model::allocation::ClientStatus;
-use orch_model::deployment::{AnalysisProgress, Deployment, DeploymentReason, DeploymentStatus, GroupRollout};
-use orch_model::job::{CanaryAnalysis, TaskGroup, UpdateStrategy};
+use orch_model::deployment::{Deployment, DeploymentReason, DeploymentStatus, GroupRollout};
+use orch_model::job::{TaskGroup, UpdateStrategy};
 use orch_model::plan::DeploymentUpdate;
 use orch_model::{Allocation, Job};
 
@@ -84,6 +84,7 @@ impl<'a> RolloutPace<'a> {
         match rollout {
             Rollout::Free => Self::Stepwise { max_parallel, deployment: None },
             Rollout::Running(deployment) => Self::Stepwise { max_parallel, deployment: Some(deployment) },
+            Rollout::Held(deployment) if deployment.exempts(group) => Self::AtOnce,
             Rollout::Held(deployment) => Self::Held(deployment),
         }
     }
@@ -131,17 +132,8 @@ impl<'a> RolloutPace<'a> {
         match self {
             Self::AtOnce | Self::Held(_) | Self::Stepwise { deployment: Some(_), .. } => None,
             Self::Stepwise { deployment: None, .. } => {
-                let update = group.update.as_ref()?;
-                let shares = update.analysis.as_ref().filter(|_| canaries > 0).and_then(CanaryAnalysis::shares);
-                Some(GroupRollout {
-                    auto_revert: update.auto_revert.unwrap_or_default(),
-                    auto_promote: update.auto_promote.unwrap_or_default() && shares.is_none(),
-                    analysis: shares.map(|shares| AnalysisProgress { shares, ..AnalysisProgress::default() }),
-                    progress_deadline: update.progress_deadline.unwrap_or_default(),
-                    desired_total: u32::try_from(total).unwrap_or(u32::MAX),
-                    desired_canaries: u32::try_from(canaries).unwrap_or(u32::MAX),
-                    ..GroupRollout::default()
-                })
+                let [total, canaries] = [total, canaries].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
+                Some(GroupRollout::new(group.update.as_ref()?, total, canaries))
             }
         }
     }

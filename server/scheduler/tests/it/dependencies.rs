@@ -16,6 +16,8 @@ use proptest::prelude::*;
 
 use crate::world::World;
 
+mod sleep;
+
 fn on(group: &str, condition: &str) -> Dependency {
     Dependency { group: group.into(), condition: condition.into(), ..Dependency::default() }
 }

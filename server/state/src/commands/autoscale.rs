@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use orch_model::deployment::{DeploymentStatus, GroupRollout};
+use orch_model::diff::{UpdateKind, update_kind};
 use orch_model::evaluation::Trigger;
 use orch_model::scaling::ScalingEvent;
 use orch_model::{Deployment, EvalId, Job, JobVersionKey};
@@ -10,7 +12,8 @@ use serde_json::Value;
 
 use super::scale_job::record_event;
 use super::{MAX_GROUP_COUNT, Reply, requested_eval};
-use crate::tables::deployments::restart_deadline;
+use crate::state::State;
+use crate::tables::deployments::{is_rolled_out, restart_deadline};
 use crate::tx::Tx;
 
 /// Change the count of a group in the current version of its job.
@@ -49,7 +52,16 @@ impl Autoscale {
             if self.to < self.from {
                 return Reply::conflict("job scaling blocked due to active deployment");
             }
-            self.extend(tx, &deployment);
+            if deployment.groups.contains_key(&self.group) {
+                self.extend(tx, &deployment);
+            } else if let Some(rollout) = self.rollout_after_sleep(tx.state, &job) {
+                tx.update_deployment(deployment.id, |deployment| {
+                    deployment.groups.insert(self.group.clone(), rollout);
+                    if deployment.status == DeploymentStatus::Running {
+                        deployment.reason = deployment.running_reason();
+                    }
+                });
+            }
         }
         tx.change_version(&self.job, u64::from(self.to), |job| {
             let scaled = job.task_groups.iter_mut().filter(|group| group.name == self.group);
@@ -74,6 +86,22 @@ impl Autoscale {
     fn applies_to(&self, job: &Job) -> bool {
         let group = job.group(&self.group).filter(|group| group.is_autoscaled());
         !job.stop && job.version_key() == self.job && group.is_some_and(|group| group.count == i64::from(self.from))
+    }
+
+    /// The part of a group that wakes while the other groups of its job are being deployed.
+    fn rollout_after_sleep(&self, state: &State, job: &Job) -> Option<GroupRollout> {
+        let group =
+            job.group(&self.group).filter(|group| self.from == 0 && self.to > 0 && is_rolled_out(job, group))?;
+        let (update, gate) = (group.update.as_ref()?, state.job_row(&self.job.job)?.progress.gate(&self.group));
+        // Behind its gate, it wakes in its old version.
+        let old = state.last_served(job, &self.group).filter(|_| !gate.is_open());
+        let is_replaced = old.is_some_and(|old| update_kind(&old.job, job, &self.group) == UpdateKind::Destructive);
+        let canaries = if is_replaced { u32::try_from(update.canary()).unwrap_or(0).min(self.to) } else { 0 };
+        Some(GroupRollout {
+            gate: gate.clone(),
+            from_zero: old.is_none(),
+            ..GroupRollout::new(update, self.to, canaries)
+        })
     }
 
     /// Adds the new instances to the rollout of the group.

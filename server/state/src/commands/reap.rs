@@ -4,11 +4,12 @@ use orch_model::allocation::ClientStatus;
 use orch_model::deployment::DeploymentStatus;
 use orch_model::job::{JobStatus, JobType};
 use orch_model::node::NodeStatus;
-use orch_model::{AllocId, Allocation, Deployment, DeploymentId, EvalId, JobKey, NodeId};
+use orch_model::{AllocId, Allocation, Deployment, DeploymentId, EvalId, Job, JobKey, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
 use crate::row::JobRow;
+use crate::rules::RULES_WITH_AUTOSCALING;
 use crate::state::State;
 use crate::tx::Tx;
 
@@ -94,12 +95,34 @@ impl State {
                 !group.is_some_and(|group| row.progress.counts_version(group, alloc.job.version))
                     || row.progress.is_complete(&row.job, alloc.group_name())
             }
-            Some(JobType::Service | JobType::System) | None if is_last_model(row, alloc) => false,
+            Some(JobType::Service | JobType::System) | None
+                if is_last_model(row, alloc) || self.outlasts_sleep(row, alloc) =>
+            {
+                false
+            }
             Some(JobType::Service | JobType::System) | None => {
                 let is_dead = row.status == JobStatus::Dead && row.live_evals == 0;
                 is_dead || alloc.desired.is_stop() || alloc.next.is_some() || !self.stands_for_an_instance(alloc)
             }
         }
+    }
+
+    /// The newest allocation of a group that [has served](Allocation::has_served).
+    pub fn last_served(&self, job: &Job, group: &str) -> Option<&Allocation> {
+        let key = job.key();
+        let allocs = self.allocs_of_job(&key).map(|alloc| &**alloc);
+        allocs.filter(|alloc| has_served_in(alloc, job, group)).max_by_key(|alloc| recency(alloc))
+    }
+
+    /// Whether an allocation is that one of a group at 0, which may have to return in this version behind a later gate.
+    fn outlasts_sleep(&self, row: &JobRow, alloc: &Allocation) -> bool {
+        let group = row.job.group(alloc.group_name()).filter(|group| group.count == 0);
+        let is_newer =
+            |other: &Allocation| has_served_in(other, &row.job, alloc.group_name()) && recency(other) > recency(alloc);
+        self.rules() >= RULES_WITH_AUTOSCALING
+            && group.is_some_and(|group| group.may_sleep() || row.progress.gates.contains_key(&group.name))
+            && alloc.has_served()
+            && !self.allocs_of_job(&alloc.job_key()).any(|other| is_newer(other))
     }
 
     /// Whether a failed service allocation still prevents another from being placed for its instance.
@@ -131,4 +154,13 @@ fn is_last_model(row: &JobRow, alloc: &Allocation) -> bool {
     alloc.client_status == ClientStatus::Complete
         && !row.progress.gate(group).is_open()
         && row.summary.get(group).is_none_or(|counts| counts.running == 0 && counts.starting == 0)
+}
+
+fn has_served_in(alloc: &Allocation, job: &Job, group: &str) -> bool {
+    alloc.has_served() && alloc.job.create_index == job.create_index && alloc.group_name() == group
+}
+
+fn recency(alloc: &Allocation) -> impl Ord + use<> {
+    // Reversed, so that a search in the order of IDs ends early.
+    (alloc.job.version, alloc.create_index, std::cmp::Reverse(alloc.id))
 }

@@ -13,6 +13,7 @@ use orch_model::{
 use super::SnapshotLoader;
 use crate::digest::{Digest, DigestTag};
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
+use crate::rules::RULES_WITH_AUTOSCALING;
 use crate::scope::{Scope, Table};
 use crate::state::State;
 use crate::tx::{Tx, adjust};
@@ -93,6 +94,13 @@ impl Tx<'_> {
             group.desired_total = group.desired_total.min(count);
             group.desired_canaries = group.desired_canaries.min(count);
             group.gate = row.progress.gate(name).clone();
+            let is_old = |alloc: &Arc<Allocation>| {
+                alloc.group_name() == name && !alloc.desired.is_stop() && alloc.job.version != job.version
+            };
+            group.from_zero = self.rules >= RULES_WITH_AUTOSCALING
+                && spec.is_some_and(TaskGroup::may_sleep)
+                && group.gate.is_open()
+                && !self.state.allocs_of_job(&key).any(is_old);
             spec.is_some()
         });
         if deployment.groups.is_empty() {
@@ -161,7 +169,9 @@ impl Tx<'_> {
             }
             false
         });
-        if status == DeploymentStatus::Successful {
+        if status == DeploymentStatus::Successful
+            && !self.state.job_version(&old.job).is_some_and(|job| has_only_migrated(&old, job))
+        {
             self.set_stable(&old.job, true);
         }
         true
@@ -267,8 +277,14 @@ impl Tx<'_> {
     }
 }
 
+/// Whether a deployment has run nothing but migrations, while the service slept. The next wake has to prove the version.
+fn has_only_migrated(deployment: &Deployment, job: &Job) -> bool {
+    deployment.groups.keys().all(|name| job.group(name).is_some_and(TaskGroup::ends_on_success))
+        && job.task_groups.iter().any(|group| group.may_sleep() && group.count == 0 && is_rolled_out(job, group))
+}
+
 /// Whether a group is updated by deployments.
-fn is_rolled_out(job: &Job, group: &TaskGroup) -> bool {
+pub(crate) fn is_rolled_out(job: &Job, group: &TaskGroup) -> bool {
     let has_deployments = match job.kind() {
         Some(JobType::Service | JobType::System) => true,
         Some(JobType::Batch | JobType::Sysbatch) | None => false,

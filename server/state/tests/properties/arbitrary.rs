@@ -139,6 +139,7 @@ fn deployment_id() -> impl Strategy<Value = DeploymentId> {
 fn rollout() -> impl Strategy<Value = GroupRollout> {
     (any::<[bool; 3]>(), any::<i64>(), 0..3_u32, prop_oneof![0..4_u32, any::<u32>()]).prop_map(
         |([auto_revert, auto_promote, promoted], deadline, desired_canaries, counts)| GroupRollout {
+            from_zero: false,
             auto_revert,
             auto_promote,
             promoted,
