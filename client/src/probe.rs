@@ -17,6 +17,9 @@ const OUTPUT_BYTES: usize = 3 << 10;
 /// Limit of a request, beyond the timeout of its check.
 const LONGEST: Duration = Duration::from_secs(3600);
 
+/// Time in which the proxy of a container engine finds out that a task does not listen.
+const PROXY_DELAY: Duration = Duration::from_millis(100);
+
 /// Redirects that a check follows on the same host.
 const MAX_REDIRECTS: usize = 10;
 
@@ -29,6 +32,11 @@ pub(crate) enum Probe {
         port: u16,
         /// The network of the process, if it is not the host's.
         namespace: Option<PathBuf>,
+    },
+    /// The same behind the proxy of a container engine, which accepts each connection, and closes it if the task does not.
+    PublishedPort {
+        host: String,
+        port: u16,
     },
     Tcp {
         host: String,
@@ -135,6 +143,7 @@ impl Probes {
         let run = async {
             match probe {
                 Probe::Port { host, port, namespace } => accepts(host, *port, namespace.as_deref()).await,
+                Probe::PublishedPort { host, port } => stays_open(host, *port).await,
                 Probe::Tcp { host, port } => match TcpStream::connect((host.as_str(), *port)).await {
                     Ok(_) => Outcome::passing("nomad: tcp ok"),
                     Err(error) => Outcome::critical(format!("cannot connect to {host}:{port}: {error}")),
@@ -299,6 +308,14 @@ async fn accepts(host: &str, port: u16, namespace: Option<&Path>) -> Outcome {
     }
 }
 
+async fn stays_open(host: &str, port: u16) -> Outcome {
+    let Ok(stream) = connect(host, port, None).await else { return accepts(host, port, None).await };
+    match tokio::time::timeout(PROXY_DELAY, stream.peek(&mut [0])).await {
+        Ok(Ok(0) | Err(_)) => Outcome::critical("the connection was closed at once"),
+        Ok(Ok(_)) | Err(_) => Outcome::passing(""),
+    }
+}
+
 /// Connects from within `namespace`: the host cannot reach every kind of CNI network.
 async fn connect(host: &str, port: u16, namespace: Option<&Path>) -> std::io::Result<TcpStream> {
     let (Some(namespace), Ok(ip)) = (namespace.map(Path::to_owned), host.parse::<IpAddr>()) else {
@@ -412,6 +429,17 @@ mod tests {
         assert_eq!(run(port).await, Verdict::Critical);
         let tcp = TcpListener::bind((HOST, 0)).await.unwrap();
         assert_eq!(run(tcp.local_addr().unwrap().port()).await, Verdict::Passing);
+    }
+
+    #[tokio::test]
+    async fn a_published_port_is_ready_when_a_connection_stays_open() {
+        let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = proxy.local_addr().unwrap().port();
+        let (closed, ()) = tokio::join!(stays_open("127.0.0.1", port), async { drop(proxy.accept().await) });
+        assert_eq!(
+            [closed.verdict, stays_open("127.0.0.1", port).await.verdict],
+            [Verdict::Critical, Verdict::Passing]
+        );
     }
 
     #[test]

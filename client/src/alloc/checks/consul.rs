@@ -74,7 +74,9 @@ fn check(planned: &PlannedCheck, (verdict, output): (Verdict, &str)) -> Check {
             output: output.to_owned(),
             ..named
         },
-        Probe::Tcp { host, port } | Probe::Port { host, port, .. } => Check { tcp: authority(host, *port), ..check },
+        Probe::Tcp { host, port } | Probe::Port { host, port, .. } | Probe::PublishedPort { host, port } => {
+            Check { tcp: authority(host, *port), ..check }
+        }
         Probe::Grpc { is_tls, host, port, service, skips_verification, server_name } => Check {
             grpc: format!("{}/{service}", authority(host, *port)),
             grpc_use_tls: *is_tls,

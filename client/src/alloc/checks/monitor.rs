@@ -424,7 +424,9 @@ impl MonitoredCheck {
         let label = &self.plan.label;
         // The body of a response and the output of a script may be secret, and may differ each time.
         let text = match *self.plan.probe {
-            Probe::Port { port, .. } => format!("{label} {port} accepts no connections"),
+            Probe::Port { port, .. } | Probe::PublishedPort { port, .. } => {
+                format!("{label} {port} accepts no connections")
+            }
             Probe::Script { .. } => format!("{label} fails"),
             _ if outcome.status_code > 0 => format!("{label}: {}", outcome.status_code),
             _ => format!("{label}: {}", outcome.output),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use orch_model::allocation::{AllocServices, ServiceKey};
 use orch_model::interpolation::{MAX_INSERTED, replace_variables};
 use orch_model::job::{CheckRestart, LifecycleKind, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
+use orch_model::scaling::Policy;
 use orch_model::{Allocation, Nanos};
 use sha2::{Digest as _, Sha256};
 
@@ -291,8 +292,17 @@ impl Planner<'_> {
                 port: found.map_or(port, |found| found.task_port),
                 namespace: Some(self.inputs.namespace.clone()),
             },
+            // A held request has no other instance to try. Other groups may run servers that close unknown connections.
+            None if self.wakes_by_request() && self.group.tasks.iter().any(|task| task.driver == "docker") => {
+                Probe::PublishedPort { host: host.to_owned(), port }
+            }
             None => Probe::Port { host: host.to_owned(), port, namespace: None },
         }
+    }
+
+    fn wakes_by_request(&self) -> bool {
+        let scaling = self.group.scaling.as_ref().filter(|_| self.group.may_sleep());
+        scaling.and_then(|scaling| Policy::parse(scaling).ok()?).is_some_and(|policy| policy.idle_after.is_some())
     }
 
     /// Address and port for a label, or for a number. Without either, the address of the node and port 0.
