@@ -66,9 +66,11 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
                 usize::try_from(rollout.desired_canaries).ok()
             }
             RolloutPace::Stepwise { deployment: None, .. } => {
-                let update = self.group.update.as_ref().filter(|update| update.canary() > 0)?;
+                // The canary of a migration would run beside the one that it replaces.
+                let is_migration = || self.job.awaits_end_of(&self.group.name);
+                let update = self.group.update.as_ref().filter(|update| update.canary() > 0 && !is_migration())?;
                 let holders = slots.iter().filter_map(|slot| slot.holder.as_ref());
-                // A failed migration serves nothing that a canary would protect.
+                // A failed attempt to complete serves nothing that a canary would protect.
                 let serves = |holder: &&SlotHolder<'_>| holder.is_live() || !self.group.ends_on_success();
                 let outdated = holders.filter(|holder| is_outdated(holder) && serves(holder)).count();
                 // A group that wakes behind its gate is about to get instances of its old version.

@@ -266,6 +266,17 @@ fn canaries_start_after_the_migration_and_a_lost_instance_is_replaced_in_its_old
 }
 
 #[test]
+fn a_migration_has_no_canary_beside_the_one_that_it_replaces() {
+    let mut world = World::with_deployed(app("a", "1"));
+    world.run(app("b", "1"));
+    world.clients_obey();
+    let mut next = app("c", "1");
+    next.task_groups[0].update.as_mut().unwrap().canary = Some(1);
+    world.run(next);
+    assert_eq!(labels(&world.alive()), ["migrate:c", "web:1", "web:1"]);
+}
+
+#[test]
 fn a_missing_job_is_waited_for_until_the_timeout_and_an_open_gate_stays_open() {
     let awaited = Dependency { timeout: Some(Nanos::from_secs(60)), ..on_job("auth", "healthy") };
     let mut world = World::with_nodes();
