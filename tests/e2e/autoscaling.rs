@@ -15,8 +15,7 @@ const EXAMPLE: &str = include_str!("../../examples/autoscaled.hcl");
 
 /// Gives an agent an ingress, and starts it.
 fn start_with_ingress(agent: &mut Agent) -> SocketAddr {
-    let proxy = SocketAddr::from((agent.ip, 8081));
-    agent.configure(&format!("ingress {{\n  entrypoint \"web\" {{ address = \"{proxy}\" }}\n}}\n"));
+    let proxy = agent.add_ingress();
     agent.start();
     proxy
 }

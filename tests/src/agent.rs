@@ -78,6 +78,13 @@ impl Agent {
         written.unwrap_or_else(|error| panic!("writing {}: {error}", path.display()));
     }
 
+    /// Configures an ingress for the next start, and returns its address.
+    pub fn add_ingress(&self) -> std::net::SocketAddr {
+        let proxy = (self.ip, 8081).into();
+        self.configure(&format!("ingress {{\n  entrypoint \"web\" {{ address = \"{proxy}\" }}\n}}\n"));
+        proxy
+    }
+
     /// Starts the process and waits until its API responds.
     #[track_caller]
     pub fn start(&mut self) {
