@@ -42,6 +42,7 @@ pub(crate) struct AllocRun {
     pub(crate) number: u64,
     pub(crate) status: ClientStatus,
     started_at: Timestamp,
+    is_migration: bool,
 }
 
 /// Next step of an allocation, with the number of its run.
@@ -110,8 +111,12 @@ impl Client {
             } else if !alloc.predecessors().any(|old| self.is_running_handed_over(state, &old)) {
                 self.next_run += 1;
                 self.add_health_check(alloc);
-                let run =
-                    AllocRun { number: self.next_run, status: ClientStatus::Pending, started_at: Timestamp::NONE };
+                let run = AllocRun {
+                    number: self.next_run,
+                    status: ClientStatus::Pending,
+                    started_at: Timestamp::NONE,
+                    is_migration: is_migration(alloc),
+                };
                 self.runs.insert(alloc.id, run);
                 actions.push((alloc.id, AllocAction::Start(self.next_run)));
             }
@@ -171,11 +176,14 @@ impl Client {
             run.started_at = now;
         }
         let (started, finished) = (run.started_at, if status.is_terminal() { now } else { Timestamp::NONE });
+        let has_migrated = run.is_migration && status == ClientStatus::Complete;
         // A failure before the health is known makes the allocation unhealthy.
-        let health = self.pending_health_check(&id).filter(|_| status == ClientStatus::Failed).map(|deployment| {
-            self.health_checks.insert(id, HealthCheck { deployment, is_reported: true });
-            false
-        });
+        let health = self.pending_health_check(&id).filter(|_| status == ClientStatus::Failed || has_migrated).map(
+            |deployment| {
+                self.health_checks.insert(id, HealthCheck { deployment, is_reported: true });
+                has_migrated
+            },
+        );
         self.queue_update(id, status, started, finished, health);
         true
     }
@@ -217,4 +225,9 @@ impl Client {
             }
         }
     }
+}
+
+/// Whether an allocation of a service ends by itself. It is healthy once it has.
+pub(crate) fn is_migration(alloc: &Allocation) -> bool {
+    alloc.task_group().is_some_and(|group| group.ends_on_success())
 }

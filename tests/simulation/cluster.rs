@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use orch_model::allocation::{AllocUpdate, ClientStatus};
 use orch_model::deployment::DeploymentStatus;
-use orch_model::evaluation::Trigger;
+use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::ids::{ClusterId, RaftId};
 use orch_model::node::{Eligibility, NodeStatus};
 use orch_model::operator::{Algorithm, SchedulerConfig};
@@ -20,15 +20,17 @@ use orch_server::sessions::SilentSession;
 use orch_state::commands::*;
 use orch_state::{Command, Entry, RULES, Reply, State, apply, snapshot};
 
-use crate::client::{AllocAction, Client};
+use crate::client::{AllocAction, Client, is_migration};
 use crate::coverage::Coverage;
-use crate::invariants::{self, ClientContacts, Registrations, TerminalAllocs};
+use crate::invariants::{self, ClientContacts, Registrations, SucceededSteps, TerminalAllocs};
 use crate::leader::{Leader, Now, WorkerStep};
 use crate::trace::{Trace, summary};
-use crate::workload::{self, Fault, RolloutAction, TaskBehaviour, UserAction};
+use crate::workload::{self, Fault, RolloutAction, TaskBehaviour, UserAction, Workload};
 
+pub(crate) use controllers::Controllers;
 use events::{Damage, Event, Proposer};
 
+mod controllers;
 mod deployments;
 mod events;
 mod faults;
@@ -64,6 +66,10 @@ pub(crate) struct Cluster {
     pub(crate) client_contacts: ClientContacts,
     pub(crate) trace: Trace,
     pub(crate) coverage: Coverage,
+    succeeded_steps: SucceededSteps,
+    workload: Workload,
+    /// Requests a second to each autoscaled service.
+    requests: u64,
     /// Source of all randomness. Reordering its draws changes the runs of all seeds.
     seed: Seed,
     start: Instant,
@@ -124,7 +130,7 @@ impl Server {
 }
 
 impl Cluster {
-    pub(crate) fn new(number: u64) -> Self {
+    pub(crate) fn new(number: u64, workload: Workload) -> Self {
         let mut seed = Seed::of(EvalId::default().as_uuid(), number);
         let start = Instant::now();
         let state = State::default();
@@ -141,6 +147,9 @@ impl Cluster {
             client_contacts: ClientContacts::default(),
             trace: Trace::default(),
             coverage: Coverage::default(),
+            succeeded_steps: SucceededSteps::default(),
+            workload,
+            requests: 0,
             seed,
             start,
             now_ms: 0,
@@ -167,6 +176,9 @@ impl Cluster {
             cluster.after(0, Event::SendSessionReport(server));
         }
         cluster.after(0, Event::LeaderTick);
+        if workload == Workload::Steered {
+            cluster.after(0, Event::ControllerTick);
+        }
         cluster.after(60_000, Event::RetryConflicts);
         cluster.after(20_000, Event::CollectGarbage);
         cluster
@@ -277,6 +289,10 @@ impl Cluster {
                 self.leader_tick();
                 self.after(500, Event::LeaderTick);
             }
+            Event::ControllerTick => {
+                self.run_controllers();
+                self.after(1000, Event::ControllerTick);
+            }
             Event::WatcherTimer { at } if self.watcher_timer == Some(at) => self.watcher_timer_expired(),
             Event::WatcherActionDone { term, id, done } if term == self.leader.term => {
                 self.watcher_action_done(id, done);
@@ -350,6 +366,7 @@ impl Cluster {
             matches!(
                 event,
                 Event::LeaderTick
+                    | Event::ControllerTick
                     | Event::RetryConflicts
                     | Event::SendSessionReport(_)
                     | Event::SessionReport { .. }
@@ -386,8 +403,12 @@ impl Cluster {
                 return Some(format!("node {} is {:?}: {client:?}", client.number, node.map(|node| node.status)));
             }
         }
+        if self.has_due_gate() {
+            return Some("a gate is due".to_owned());
+        }
         let mut evals = self.state.evals().filter(|eval| !eval.status.is_terminal());
-        let conflict = evals.find(|eval| eval.trigger == Trigger::MaxPlanAttempts);
-        conflict.map(|eval| format!("evaluation {} waits for a retry after plan conflicts", eval.id))
+        // The leader cancels superseded evaluations at its next tick, and retries those with conflicts later.
+        let due = evals.find(|eval| eval.status == EvalStatus::Pending || eval.trigger == Trigger::MaxPlanAttempts);
+        due.map(|eval| format!("evaluation {} of {} is {}", eval.id, eval.job_id, eval.status))
     }
 }

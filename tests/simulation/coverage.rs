@@ -9,7 +9,9 @@ use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::JobType;
 use orch_model::plan::PlanResult;
-use orch_state::{Reply, State};
+use orch_state::{Command, Reply, State};
+
+use crate::workload::Workload;
 
 /// Situations that every full simulation must reach: invariants that hold without them prove little.
 const EXPECTED: [&str; 27] = [
@@ -42,13 +44,29 @@ const EXPECTED: [&str; 27] = [
     "launched job",
 ];
 
+/// The same for [`Workload::Steered`].
+const EXPECTED_STEERED: [&str; 12] = [
+    "scale-out",
+    "scale-in",
+    "sleep",
+    "wake",
+    "passed analysis",
+    "failed analysis",
+    "completed migration",
+    "skipped group",
+    "retry",
+    "recommendation",
+    "requested node",
+    "released node",
+];
+
 /// How often a simulation reached each of the expected situations.
 #[derive(Debug, Default)]
 pub(crate) struct Coverage(BTreeMap<&'static str, usize>);
 
 impl Coverage {
     pub(crate) fn add(&mut self, situation: &'static str, times: usize) {
-        assert!(EXPECTED.contains(&situation), "EXPECTED does not contain {situation:?}");
+        assert!(EXPECTED.contains(&situation) || EXPECTED_STEERED.contains(&situation), "{situation:?} is not listed");
         *self.0.entry(situation).or_default() += times;
     }
 
@@ -106,6 +124,19 @@ impl Coverage {
         self.add("replacement by an older version", new.filter(is_outdated).count());
     }
 
+    pub(crate) fn record_command(&mut self, command: &Command, reply: &Reply) {
+        let situation = match command {
+            _ if matches!(reply, Reply::Rejected(_)) => return,
+            Command::Autoscale(change) if change.from == 0 => "wake",
+            Command::Autoscale(change) if change.to == 0 => "sleep",
+            Command::Autoscale(change) if change.to > change.from => "scale-out",
+            Command::Autoscale(_) => "scale-in",
+            Command::RetryJob(_) => "retry",
+            _ => return,
+        };
+        self.add(situation, 1);
+    }
+
     fn record_deployments(&mut self, before: &State, after: &State) {
         for deployment in after.deployments() {
             if before.deployment(&deployment.id).map(|before| before.status) == Some(deployment.status) {
@@ -124,8 +155,12 @@ impl Coverage {
         }
     }
 
-    pub(crate) fn assert_complete(&self) {
-        for situation in EXPECTED {
+    pub(crate) fn assert_complete(&self, workload: Workload) {
+        let expected: &[&str] = match workload {
+            Workload::Plain => &EXPECTED,
+            Workload::Steered => &EXPECTED_STEERED,
+        };
+        for situation in expected {
             assert!(self.0.get(situation).is_some_and(|times| *times > 0), "no seed reached: {situation}");
         }
     }

@@ -20,6 +20,7 @@ use orch_server::sessions::SilentSession;
 use orch_state::commands::{NodeTransitions, PutEvals};
 use orch_state::{Changes, Command, State};
 
+use crate::cluster::Controllers;
 use crate::invariants::rolling_limits;
 
 /// Number of evaluations that are processed concurrently.
@@ -35,6 +36,7 @@ pub(crate) struct Leader {
     detector_clock: AwakeTime,
     pub(crate) watcher: DeploymentWatcher,
     pub(crate) launches: LaunchCalendar,
+    pub(crate) controllers: Controllers,
     pub(crate) workers: BTreeMap<u64, Worker>,
     /// Published state changes that the leader has not processed.
     pub(crate) changes: VecDeque<Changes>,
@@ -93,6 +95,7 @@ impl Leader {
             detector_clock: clock,
             watcher: DeploymentWatcher::default(),
             launches: LaunchCalendar::default(),
+            controllers: Controllers::new(term),
             workers: BTreeMap::new(),
             changes: VecDeque::new(),
             has_pending_transitions: false,

@@ -15,6 +15,15 @@ pub(crate) const TEMPLATE: &str = "job-8";
 /// Environment variable of a task that holds its [`TaskBehaviour`].
 const BEHAVIOUR: &str = "BEHAVIOUR";
 
+/// The jobs that users submit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Workload {
+    /// Jobs of all types.
+    Plain,
+    /// Jobs with policies and dependencies, in a pool that is scaled.
+    Steered,
+}
+
 /// A fault of machines, network or servers, or a new machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -186,7 +195,11 @@ fn random_update_strategy(seed: &mut Seed) -> UpdateStrategy {
 
 /// A random version of one of the jobs.
 pub(crate) fn random_job(seed: &mut Seed) -> Job {
-    let number = seed.below(JOBS);
+    numbered_job(seed.below(JOBS), seed)
+}
+
+/// A random version of one job. Its number decides its type.
+pub(crate) fn numbered_job(number: u64, seed: &mut Seed) -> Job {
     let count = i64::try_from(seed.below(9)).unwrap();
     let mut job = testing::job(&format!("job-{number}"), count);
     let kind = match number {

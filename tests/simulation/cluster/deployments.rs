@@ -92,7 +92,7 @@ impl Cluster {
     pub(super) fn start_health_check(&mut self, client: usize, alloc_id: AllocId, run: u64) {
         let Some(deployment) = self.clients[client].pending_health_check(&alloc_id) else { return };
         let Some(alloc) = self.state.alloc(&alloc_id).cloned() else { return };
-        let Some(update) = update_strategy(&alloc) else { return };
+        let Some(update) = update_strategy(&alloc).filter(|_| !is_migration(&alloc)) else { return };
         let is_unhealthy = match TaskBehaviour::of(&alloc.job) {
             TaskBehaviour::NeverHealthy => true,
             TaskBehaviour::Healthy | TaskBehaviour::Crashes => self.injects_faults && self.chance(4),

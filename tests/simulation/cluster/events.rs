@@ -25,6 +25,7 @@ pub(super) enum Event {
     /// The leader processes state changes and starts workers.
     ProcessChanges,
     LeaderTick,
+    ControllerTick,
     /// The timer of the deployment watcher expires.
     WatcherTimer {
         at: u64,

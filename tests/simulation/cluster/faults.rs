@@ -142,7 +142,10 @@ impl Cluster {
         let eval_id = self.eval_id();
         let command = match action {
             UserAction::RegisterJob => {
-                let job = workload::random_job(&mut self.seed);
+                let job = match self.workload {
+                    Workload::Plain => workload::random_job(&mut self.seed),
+                    Workload::Steered => crate::steered_jobs::random_job(&mut self.seed),
+                };
                 Some(Command::RegisterJob(Box::new(RegisterJob::new(job, eval_id))))
             }
             UserAction::StopJob | UserAction::PurgeJob => {
@@ -179,6 +182,10 @@ impl Cluster {
                 let mark_eligible = drain.is_none() && self.chance(50);
                 let set = |node_id| SetDrain { node_id, drain, mark_eligible, meta: BTreeMap::new() };
                 self.random_node().map(|node_id| Command::SetDrain(set(node_id)))
+            }
+            // This workload has nothing to dispatch.
+            UserAction::DispatchJob if self.workload == Workload::Steered => {
+                self.random_job_key().map(|key| Command::RetryJob(RetryJob { key, eval_id, submitter: None }))
             }
             UserAction::DispatchJob => Some(Command::DispatchJob(Box::new(DispatchJob {
                 job: JobKey::new(&"default".into(), &workload::TEMPLATE.into()),

@@ -110,6 +110,8 @@ impl Cluster {
         let applied = apply(&mut self.state, self.last_index, &entry);
         self.coverage.record(&before, &self.state, &applied.reply);
         invariants::launches::check(&before, &self.state, &entry.command);
+        self.succeeded_steps.check(&before, &self.state);
+        self.coverage.record_command(&entry.command, &applied.reply);
         let changed = applied.changes.allocs_to_send.iter().map(|(node, _)| *node);
         for node in changed.chain(applied.changes.nodes.iter().copied()).collect::<BTreeSet<_>>() {
             if let Some(client) = self.clients.iter().position(|client| client.node_id == node) {

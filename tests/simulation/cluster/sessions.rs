@@ -142,18 +142,18 @@ impl Cluster {
         }
         let is_started = self.clients[client].set_status(alloc_id, run, ClientStatus::Running, now);
         let alloc = self.state.alloc(&alloc_id).cloned();
-        let is_batch = alloc.as_ref().is_some_and(|alloc| alloc.job.r#type.ends_with("batch"));
+        let ends = alloc.as_ref().is_some_and(|alloc| alloc.job.is_batch() || is_migration(alloc));
         // After the faults, crashes must end. Those of a deployment do when it fails; others would be rescheduled for
         // ever.
         let crashes = alloc.is_some_and(|alloc| {
             TaskBehaviour::of(&alloc.job) == TaskBehaviour::Crashes
                 && (self.injects_faults || alloc.deployment_id.is_some())
         });
-        let fails = self.injects_faults && self.chance(if is_batch { 20 } else { 10 });
+        let fails = self.injects_faults && self.chance(if ends { 20 } else { 10 });
         if !is_started {
             return;
         }
-        if is_batch || fails || crashes {
+        if ends || fails || crashes {
             let status = if fails || crashes { ClientStatus::Failed } else { ClientStatus::Complete };
             let duration = if crashes { self.between(200, 1500) } else { self.between(500, 40_000) };
             self.after(duration, Event::TasksExit { client, alloc: alloc_id, run, status });

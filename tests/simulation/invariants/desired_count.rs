@@ -44,9 +44,15 @@ fn check_evaluation_is_noop(state: &State, key: &JobKey, now: Timestamp) {
 
 fn check_counts(state: &State, job: &Job) {
     for (position, group) in (0_u16..).zip(&job.task_groups) {
+        let progress = &state.job_row(&job.key()).unwrap().progress;
+        if !progress.gate(&group.name).is_open() || progress.is_complete(job, &group.name) {
+            continue;
+        }
         // Completed allocations of a batch job count, until a new version replaces them.
         let is_done = |status, version| {
-            job.kind() == Some(JobType::Batch) && status == ClientStatus::Complete && version == job.version
+            let is_final = status == ClientStatus::Complete
+                || (status == ClientStatus::Failed && group.reschedule_policy.is_none());
+            job.kind() == Some(JobType::Batch) && is_final && version == job.version
         };
         let count = state
             .allocs_of_job(&job.key())
@@ -55,7 +61,9 @@ fn check_counts(state: &State, job: &Job) {
             .filter(|alloc| !alloc.is_terminal() || is_done(alloc.client_status, alloc.job.version))
             .count();
         let desired = usize::try_from(group.count).unwrap();
-        assert!(count <= desired, "{}.{} has {count} allocations instead of {desired}", job.id, group.name);
+        // A step is scaled without a new version, so its completed instances stay.
+        let is_step = job.is_batch() && !progress.is_empty();
+        assert!(count <= desired || is_step, "{}.{} has {count} allocations instead of {desired}", job.id, group.name);
         if count < desired && !job.all_at_once && !is_halted(state, job, group) {
             check_no_node_fits(state, job, position);
         }

@@ -11,17 +11,21 @@ mod nodes_run_desired_allocs;
 mod reachable_nodes;
 mod registrations;
 pub(crate) mod rolling_limits;
+mod scaling_bounds;
+mod steps;
 mod stopped_allocs_end;
 mod terminal_allocs;
 mod unique_names;
 
 pub(crate) use reachable_nodes::ClientContacts;
 pub(crate) use registrations::Registrations;
+pub(crate) use steps::SucceededSteps;
 pub(crate) use terminal_allocs::TerminalAllocs;
 
 /// Checks the invariants that hold after every log entry.
 pub(crate) fn after_entry(cluster: &mut Cluster) {
     consistent_state::check(&cluster.state);
+    scaling_bounds::check(&cluster.state);
     cluster.terminal_allocs.check(&cluster.state);
     cluster.registrations.check(&cluster.state);
 }

@@ -1,0 +1,31 @@
+//! A group starts only after the groups that it waits for have completed, and no instance of a step succeeds twice.
+
+use std::collections::BTreeSet;
+
+use orch_model::JobVersionKey;
+use orch_state::State;
+
+/// The instances that have succeeded, also those that are garbage collected.
+#[derive(Debug, Default)]
+pub(crate) struct SucceededSteps(BTreeSet<(JobVersionKey, String, u32)>);
+
+impl SucceededSteps {
+    /// Compares the states before and after a log entry.
+    pub(crate) fn check(&mut self, before: &State, after: &State) {
+        for alloc in after.allocs().filter(|alloc| alloc.job.dependencies().next().is_some()) {
+            let (version, name) = (alloc.job.version_key(), alloc.name());
+            let step = (version.clone(), alloc.group_name().to_owned(), alloc.index);
+            if before.alloc(&alloc.id).is_none() {
+                assert!(!self.0.contains(&step), "{name} runs again in {version:?}");
+                let row = after.job_row(&version.job).filter(|row| row.job.version_key() == version);
+                assert!(row.is_none_or(|row| row.progress.gate(&step.1).is_open()), "{name} starts behind its gate");
+            }
+            if alloc.has_finished() || (alloc.job.is_batch() && alloc.has_succeeded()) {
+                self.0.insert(step);
+            } else if before.alloc(&alloc.id).is_some_and(|old| old.has_succeeded()) {
+                // A user has stopped it, which asks for another run.
+                self.0.remove(&step);
+            }
+        }
+    }
+}
