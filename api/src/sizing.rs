@@ -97,7 +97,8 @@ pub struct TaskSize {
     pub resource: Resource,
     /// The reservation of each instance.
     pub reserved: u32,
-    /// `min`, `mean`, `p99` and `max` of an instance's usage; `null` before the first measurement.
+    /// `min`, `mean`, `p99` and `max` of an instance's usage, and the `peak` of memory with page cache; `null` before
+    /// the first measurement.
     pub stats: BTreeMap<String, f64>,
     /// How long the task was measured, in nanoseconds.
     pub observed: Nanos,

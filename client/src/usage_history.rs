@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use orch_host::files::{self, Durability, Mode};
+use orch_model::job::Task;
 use orch_model::sizing::{JobHistory, OomKill, RETENTION, TaskHistory};
 use orch_model::{Allocation, Job, JobKey, Nanos, Timestamp};
 use parking_lot::Mutex;
@@ -29,6 +30,7 @@ pub(crate) struct Sample {
     pub(crate) mhz: u32,
     /// At the end of the period.
     pub(crate) memory_mb: u32,
+    /// The high-water mark of the run.
     pub(crate) peak_mb: u32,
 }
 
@@ -61,9 +63,17 @@ impl UsageHistory {
         Some(history)
     }
 
-    /// Records that the task at `index` of an allocation has run out of memory.
-    pub(crate) fn record_kill(&self, alloc: &Allocation, index: usize, now: Timestamp) {
-        let Some(task) = alloc.task_group().and_then(|group| group.tasks.get(index)) else { return };
+    pub(crate) fn has_measured(&self, job: &Job) -> bool {
+        self.jobs.lock().contains_key(&owner(job))
+    }
+
+    /// Records the high-water mark of a run that has ended.
+    pub(crate) fn record_peak(&self, alloc: &Allocation, task: &Task, peak_mb: u32, now: Timestamp) {
+        self.change(alloc, &task.name, now, &mut |history| history.memory_peaks.record(peak_mb, Nanos::ZERO));
+    }
+
+    /// Records that a process of a task was killed for lack of memory.
+    pub(crate) fn record_kill(&self, alloc: &Allocation, task: &Task, now: Timestamp) {
         let kill = OomKill { limit_mb: task.memory_limit(alloc.oversubscribed), age: Nanos::ZERO };
         self.change(alloc, &task.name, now, &mut |history| history.record_kill(kill));
     }
@@ -78,7 +88,7 @@ impl UsageHistory {
             self.change(alloc, task, now, &mut |history| {
                 history.cpu.record(sample.mhz, sample.period);
                 history.memory.record(sample.memory_mb, sample.period);
-                history.memory.record(sample.peak_mb, Nanos::ZERO);
+                history.memory_peaks.record(sample.peak_mb, Nanos::ZERO);
                 history.observed = Nanos(history.observed.0.saturating_add(uncounted)).min(RETENTION);
             });
         }

@@ -41,7 +41,7 @@ fn usage_on_a_node_becomes_recommendations_that_outlast_restarts() {
     assert!(!cli.ok(["recommendation", "list"]).contains(&cpu));
     cli.ok(["recommendation", "apply", "-detach", &memory]);
     let resources = &api.get("/v1/job/cache").unwrap()["TaskGroups"][0]["Tasks"][0]["Resources"];
-    assert!(resources["CPU"] == 1000 && (46..128).contains(&resources["MemoryMB"].as_u64().unwrap()), "{resources}");
+    assert!(resources["CPU"] == 1000 && (46..512).contains(&resources["MemoryMB"].as_u64().unwrap()), "{resources}");
 
     // Without a running task, only the saved history can show the peak.
     cli.ok(["job", "stop", "-detach", "cache"]);
@@ -71,6 +71,19 @@ fn an_invalid_policy_of_a_task_is_refused_with_its_line() {
 
 mod needs_root {
     use super::*;
+
+    #[test]
+    fn a_peak_at_the_very_end_of_a_run_is_recorded() {
+        let cluster = Cluster::builder().servers(1).clients(1).start();
+        let ending =
+            EXAMPLE.replace("; signal.pause()", "").replace("job \"cache\" {", "job \"cache\" {\n  type = \"batch\"");
+        cluster.run_job(&ending);
+        wait_for("the peak is known", SOON, || {
+            let sizes = cluster.api().get("/v1/orch/job/cache/sizes")?;
+            ensure!(sizes[1]["Stats"]["peak"].as_f64() >= Some(40.0), "{sizes}");
+            Ok(())
+        });
+    }
 
     #[test]
     fn a_task_that_is_killed_for_memory_is_pointed_out_and_gets_more() {

@@ -82,13 +82,17 @@ pub(crate) async fn run(context: &Context, command: ScalingCommand) -> CommandRe
                 terminal::out(to_json(&policy)?);
                 return Ok(SUCCESS);
             }
+            let bound = |bound: Option<i64>| match bound.unwrap_or_default() {
+                0 if policy.target.contains_key("Task") => "<default>".to_owned(),
+                bound => bound.to_string(),
+            };
             let mut pairs = Pairs::new();
             pairs
                 .add("ID", args.verbose.id(&policy.id))
                 .add("Enabled", policy.enabled)
                 .add("Target", target(&policy.target))
-                .add("Min", policy.min.unwrap_or_default())
-                .add("Max", policy.max.map_or_else(|| "none".to_owned(), |max| max.to_string()));
+                .add("Min", bound(policy.min))
+                .add("Max", bound(policy.max));
             terminal::out(pairs.render());
             let of = |key: &str| policy.target.get(key).map_or("", String::as_str);
             let is_own = |size: &TaskSize| {

@@ -22,7 +22,8 @@ pub(crate) async fn of_job(context: &Context, job: &str, is_shown: &dyn Fn(&Task
     if sizes.is_empty() {
         return String::new();
     }
-    let mut table = Table::new(["Group", "Task", "Resource", "Reserved", "Mean", "P99", "Max", "Measured For"]);
+    let mut table =
+        Table::new(["Group", "Task", "Resource", "Reserved", "Mean", "P99", "Max", "Peak With Cache", "Measured For"]);
     for size in &sizes {
         let unit = size.resource.unit();
         let used = |name| size.stats.get(name).map_or_else(|| "-".to_owned(), |value| format!("{value:.0} {unit}"));
@@ -34,6 +35,7 @@ pub(crate) async fn of_job(context: &Context, job: &str, is_shown: &dyn Fn(&Task
             used("mean"),
             used("p99"),
             used("max"),
+            used("peak"),
             duration(size.observed.0 / 1_000_000_000),
         ]);
     }
@@ -56,6 +58,9 @@ fn remarks(sizes: &[TaskSize]) -> String {
                 short_id(&it.id)
             )
         }));
+        let reason =
+            size.recommendation.as_ref().and_then(|it| it.meta.get("reason")?.as_str().filter(|_| it.automatic));
+        lines.extend(reason.filter(|_| size.decision.is_empty()).map(|reason| format!("  because {reason}\n")));
     }
     lines.concat()
 }

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_driver::{TaskId, TaskStats};
+use orch_driver::{Driver, ExitStatus, TaskId, TaskStats};
 use orch_model::job::Task;
 use orch_model::load::REPORT_INTERVAL;
 use orch_model::units::float;
-use orch_model::{Nanos, Timestamp};
+use orch_model::{Allocation, Nanos, Timestamp};
 
 use crate::alloc::registry::{AllocView, Registry};
 use crate::alloc::runner::RunningTask;
@@ -19,8 +19,8 @@ use crate::usage_history::Sample;
 /// A driver that hangs must not end the sampling of other tasks.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The peak of a task's memory within this time after its start is taken as the need of each start.
-const START_PHASE: Nanos = Nanos::from_secs(300);
+/// The report of an exit waits for the last measurement.
+const END_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The tasks that a sampler measures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,16 +45,14 @@ impl Sampled {
 /// The counters of one run of a task at its previous sample.
 #[derive(Debug, Clone, Copy)]
 struct Baseline {
-    started: Timestamp,
     time: Timestamp,
     cpu_nanos: u64,
-    max_usage: u64,
-    start_peak: u64,
+    oom_kills: u64,
 }
 
 impl Baseline {
-    const fn at_start(started: Timestamp) -> Self {
-        Self { started, time: started, cpu_nanos: 0, max_usage: 0, start_peak: 0 }
+    const fn at_start(time: Timestamp) -> Self {
+        Self { time, cpu_nanos: 0, oom_kills: 0 }
     }
 
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a float cast saturates")]
@@ -63,23 +61,43 @@ impl Baseline {
         let droppable = stats.memory_cache.saturating_sub(stats.memory_mapped_file);
         let memory =
             stats.memory_usage.saturating_sub(droppable).max(stats.memory_rss).saturating_add(stats.memory_swap);
-        // A new high-water mark shows a peak between two samples.
-        let has_peaked = stats.memory_max_usage > self.max_usage;
-        let peak = memory.max(if has_peaked { stats.memory_max_usage.saturating_sub(droppable) } else { 0 });
-        // It is repeated, or the history of a long run would forget what the next start needs.
-        if self.time.since(self.started) < START_PHASE {
-            self.start_peak = self.start_peak.max(peak);
-        }
         let period = now.since(self.time).max(Nanos::from_secs(1));
         let cores = float(stats.cpu_nanos.saturating_sub(self.cpu_nanos)) / float(period.0.unsigned_abs());
-        (self.time, self.cpu_nanos, self.max_usage) = (now, stats.cpu_nanos, stats.memory_max_usage);
-        let mebibytes = |bytes: u64| u32::try_from(bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX);
+        *self = Self { time: now, cpu_nanos: stats.cpu_nanos, oom_kills: stats.oom_kills };
         Sample {
             period,
             mhz: (cores * mhz_per_core).ceil() as u32,
             memory_mb: mebibytes(memory),
-            peak_mb: mebibytes(peak.max(self.start_peak)),
+            peak_mb: peak_mb(stats),
         }
+    }
+}
+
+fn mebibytes(bytes: u64) -> u32 {
+    u32::try_from(bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX)
+}
+
+/// 0 if the driver cannot measure the task.
+fn peak_mb(stats: &TaskStats) -> u32 {
+    mebibytes(stats.memory_max_usage.max(stats.memory_usage).max(stats.memory_rss))
+}
+
+/// Records the peak of a run that has just ended, and whether it ran out of memory.
+pub(crate) async fn record_end(
+    context: &Context,
+    alloc: &Allocation,
+    driver: &dyn Driver,
+    id: &TaskId,
+    status: &ExitStatus,
+) {
+    let Some(task) = alloc.task_group().and_then(|group| group.task(&id.task)) else { return };
+    let history = &context.usage_history;
+    if status.oom_killed {
+        history.record_kill(alloc, task, context.clock.now());
+    } else if (task.is_sized() || history.has_measured(&alloc.job))
+        && let Ok(Ok(stats)) = tokio::time::timeout(END_TIMEOUT, driver.stats(id)).await
+    {
+        history.record_peak(alloc, task, peak_mb(&stats), context.clock.now());
     }
 }
 
@@ -120,10 +138,13 @@ async fn sample_all(
             let started = view.task(&id.task).map(|state| state.started_at).filter(|started| !started.is_none());
             let Some((task, started)) = task.zip(started) else { continue };
             let mut baseline = previous.remove(&id).unwrap_or(Baseline::at_start(started));
-            // A driver that reports no memory cannot measure.
             if let Ok(Ok(stats)) = tokio::time::timeout(DRIVER_TIMEOUT, driver.stats(&id)).await
-                && stats.memory_usage.max(stats.memory_rss) > 0
+                && peak_mb(&stats) > 0
             {
+                // The task itself may survive the kill of one of its processes.
+                if stats.oom_kills > baseline.oom_kills {
+                    context.usage_history.record_kill(&view.alloc, task, context.clock.now());
+                }
                 let sample = baseline.advance(context.clock.now(), &stats, mhz_per_core);
                 // After a restart of the agent, the first sample covers time that the history has already.
                 let period = sample.period.min((sampled.interval() * 2).into());
@@ -141,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sample_leaves_out_the_page_cache_and_includes_peaks_between_samples() {
+    fn only_the_peak_of_a_sample_includes_the_page_cache() {
         let mut baseline = Baseline::at_start(Timestamp(0));
         let mut sample = |seconds, cpu_seconds: u64, max_usage_mb: u64| {
             let stats = TaskStats {
@@ -156,8 +177,8 @@ mod tests {
             let sample = baseline.advance(Timestamp(0).plus(Nanos::from_secs(seconds)), &stats, 2000.0);
             (sample.mhz, sample.memory_mb, sample.peak_mb)
         };
-        assert_eq!(sample(400, 100, 150), (500, 30, 50));
-        assert_eq!(sample(410, 120, 400), (4000, 30, 300));
-        assert_eq!(sample(420, 120, 400), (0, 30, 50), "only the peak of the start is repeated");
+        assert_eq!(sample(400, 100, 150), (500, 30, 150));
+        assert_eq!(sample(410, 120, 400), (4000, 30, 400));
+        assert_eq!(sample(420, 120, 0), (0, 30, 130), "the kernel has no high-water mark");
     }
 }

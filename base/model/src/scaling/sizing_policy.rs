@@ -19,7 +19,7 @@ pub struct SizingPolicy {
     pub evaluation_interval: Nanos,
     /// How long a task is measured before the first recommendation.
     pub evaluate_after: Nanos,
-    /// Time for which a recommendation keeps its value.
+    /// Time for which a recommendation is not lowered.
     pub cooldown: Nanos,
     /// One for each check, and never empty. The highest result counts.
     pub statistics: Vec<Statistic>,

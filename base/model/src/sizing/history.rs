@@ -38,7 +38,7 @@ impl JobHistory {
     pub fn decay(&mut self, elapsed: Nanos) {
         self.tasks.retain(|_, tasks| {
             tasks.values_mut().for_each(|task| task.decay(elapsed));
-            tasks.retain(|_, task| !task.memory.is_empty() || task.oom_kill.is_some());
+            tasks.retain(|_, task| !task.memory_peaks.is_empty() || task.oom_kill.is_some());
             !tasks.is_empty()
         });
     }
@@ -49,7 +49,10 @@ impl JobHistory {
 #[serde(default)]
 pub struct TaskHistory {
     pub cpu: Histogram,
+    /// Without the page cache.
     pub memory: Histogram,
+    /// The kernel's high-water marks. They include the page cache, but miss no peak between two samples.
+    pub memory_peaks: Histogram,
     /// How long the task was measured. Instances that run side by side count once.
     pub observed: Nanos,
     /// The kill at the highest limit.
@@ -80,6 +83,7 @@ impl TaskHistory {
     pub fn merge(&mut self, other: &Self) {
         self.cpu.merge(&other.cpu);
         self.memory.merge(&other.memory);
+        self.memory_peaks.merge(&other.memory_peaks);
         self.observed = self.observed.max(other.observed);
         if let Some(kill) = other.oom_kill {
             self.record_kill(kill);
@@ -89,6 +93,7 @@ impl TaskHistory {
     fn decay(&mut self, elapsed: Nanos) {
         self.cpu.decay(elapsed);
         self.memory.decay(elapsed);
+        self.memory_peaks.decay(elapsed);
         if let Some(kill) = self.oom_kill.take() {
             self.record_kill(OomKill { age: Nanos(kill.age.0.saturating_add(elapsed.0)), ..kill });
         }

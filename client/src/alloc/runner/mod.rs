@@ -376,7 +376,6 @@ impl AllocRunner {
         if let Some(input) = input {
             if matches!(&input, TaskInput::Exited { status, .. } if status.oom_killed) {
                 metrics::task_oom_killed();
-                self.context.usage_history.record_kill(&self.alloc, index, self.context.clock.now());
             }
             self.step(AllocInput::Task(index, input));
         }

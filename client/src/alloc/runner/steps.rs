@@ -17,6 +17,7 @@ use super::machine::{AllocInput, KillReason, TaskAction, TaskInput};
 use super::{AllocRunner, IoResult, RunningTask, shutdown_delay};
 use crate::alloc::hooks::interpolate::Variables;
 use crate::alloc::hooks::{self, Changed, Effects, PrepareError, TaskSetup};
+use crate::alloc::sampler;
 
 /// Bytes of a command's output that are kept, of each stream.
 const KEPT_OUTPUT: u64 = 3 << 10;
@@ -214,11 +215,13 @@ impl AllocRunner {
         let Some(task) = self.task(index) else { return };
         let Ok(driver) = hooks::driver(&self.context, task).map(Arc::clone) else { return };
         let id = self.task_id(index, run);
+        let (context, alloc) = (Arc::clone(&self.context), Arc::clone(&self.alloc));
         self.io.push(Box::pin(async move {
             let status = driver.wait(&id).await.unwrap_or_else(|error| orch_driver::ExitStatus {
                 message: ErrorChain(&error).to_string(),
                 ..orch_driver::ExitStatus::default()
             });
+            sampler::record_end(&context, &alloc, &*driver, &id, &status).await;
             IoResult { index, input: Some(TaskInput::Exited { run, status }), ..IoResult::default() }
         }));
     }

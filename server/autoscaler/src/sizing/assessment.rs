@@ -39,6 +39,8 @@ pub struct Assessment<'s> {
     pub resource: Resource,
     pub reserved: u32,
     pub usage: Histogram,
+    /// The high-water mark of memory, with the page cache; `None` for CPU.
+    pub(super) peak: Option<u32>,
     pub observed: Nanos,
     /// Always `None` for CPU.
     pub(super) oom_kill: Option<OomKill>,
@@ -67,7 +69,7 @@ impl Assessment<'_> {
         }
         let (used, share) = match self.resource {
             Resource::Cpu => (self.usage.percentile(99.0), "99% of "),
-            Resource::Memory => (self.usage.max(), ""),
+            Resource::Memory => (self.usage.max().max(self.peak.unwrap_or_default()), ""),
         };
         let is_known = self.observed >= HINT_AFTER && self.silent_nodes == 0;
         let is_oversized = reserved > SMALL && used <= reserved / 10 && value < reserved / 2;
@@ -116,6 +118,7 @@ impl Assessment<'_> {
             .into_iter()
             .chain([("min".to_owned(), self.usage.min().into())])
             .filter(|_| !self.usage.is_empty())
+            .chain(self.peak.filter(|peak| *peak > 0).map(|peak| ("peak".to_owned(), peak.into())))
             .collect()
     }
 
@@ -165,7 +168,7 @@ impl Assessment<'_> {
             if is_near(value, old.value, TOLERANCE_PERCENT) {
                 return (keep, format!("Recommends {} {unit}: {reason}", old.value));
             }
-            if policy.cooldown > Nanos::ZERO && pause > Nanos::ZERO && !is_killed {
+            if policy.cooldown > Nanos::ZERO && pause > Nanos::ZERO && value < old.value {
                 return (keep, format!("Wants {value} {unit} after the cooldown, in {}: {reason}", rounded(pause)));
             }
         }
@@ -192,6 +195,20 @@ impl Assessment<'_> {
         })
     }
 
+    /// The lowest memory that is known to be enough. It is no reason for an increase: the page cache fills any limit.
+    fn safe_floor(&self) -> Option<(u32, String)> {
+        let (peak, period) = (self.peak?, rounded(self.observed));
+        let (value, seen) =
+            (plus(peak, HEADROOM_PERCENT), format!("the peak over {period}, with page cache, is {peak} MiB"));
+        let reason_to_keep = match self.task.driver.as_str() {
+            "wasm" => "the limit of a Wasm task also counts memory that it has not touched".to_owned(),
+            "docker" if self.task.may_end(self.job) => "a peak at the end of a container cannot be measured".to_owned(),
+            _ if value > self.reserved => seen,
+            _ => return Some((value, format!("{seen}, plus {HEADROOM_PERCENT}%"))),
+        };
+        Some((self.reserved, reason_to_keep))
+    }
+
     /// The reservation that the usage calls for, and the reason.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a float cast saturates")]
     fn wanted(&self, policy: &SizingPolicy) -> (u32, String) {
@@ -203,6 +220,7 @@ impl Assessment<'_> {
                 format!("{statistic} over {period} is {used} {unit}, plus {HEADROOM_PERCENT}%"),
             )
         });
+        let of_peak = self.safe_floor().filter(|_| policy.statistics.contains(&Statistic::Max));
         // A kill also bounds later decreases, unless a higher `memory_max` has taken its cause away.
         let kill = self.unresolved_kill().or(self.oom_kill.filter(|_| self.memory_limit == self.reserved));
         let of_kill = kill.map(|OomKill { limit_mb, .. }| {
@@ -210,7 +228,8 @@ impl Assessment<'_> {
             let value = if limit_mb < self.memory_limit { value.min(self.reserved) } else { value };
             (value, format!("the task was OOM killed at {limit_mb} MiB"))
         });
-        let (value, reason) = of_usage.chain(of_kill).max().unwrap_or_default();
+        let (value, reason) =
+            of_peak.into_iter().chain(of_usage).chain(of_kill).max_by_key(|(value, _)| *value).unwrap_or_default();
         let bounded = value.clamp(policy.min, policy.max).max(self.resource.minimum_for(self.task));
         match bounded.cmp(&value) {
             std::cmp::Ordering::Less => (bounded, format!("{reason}, but the maximum is {bounded}")),

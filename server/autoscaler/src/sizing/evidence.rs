@@ -98,6 +98,7 @@ impl<'s> Evidence<'s> {
                     resource,
                     reserved,
                     usage: history.map(|history| history.of(resource).clone()).unwrap_or_default(),
+                    peak: history.filter(|_| resource == Resource::Memory).map(|history| history.memory_peaks.max()),
                     observed: history.map_or(Nanos::ZERO, |history| history.observed),
                     oom_kill: history.and_then(|history| history.oom_kill).filter(|_| resource == Resource::Memory),
                     memory_limit: task.memory_limit(self.state.oversubscribes_memory(&job.node_pool)),

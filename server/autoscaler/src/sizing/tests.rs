@@ -37,6 +37,7 @@ impl SizedTask {
             resource: Resource::Memory,
             reserved: 1000,
             usage,
+            peak: Some(0),
             observed: HOUR,
             oom_kill: None,
             memory_limit: 1000,
@@ -106,11 +107,30 @@ fn a_dismissed_recommendation_returns_only_with_another_value() {
 }
 
 #[test]
-fn a_cooldown_holds_a_value_unless_the_task_is_killed() {
+fn a_cooldown_delays_only_lower_values() {
     let mut task = SizedTask::new(json!({ "Policy": { "cooldown": "1h" } }));
-    assert_eq!([200, 400].map(|used| task.using(used)), [Some(230), Some(230)]);
-    assert_eq!(task.evaluate(&[400], |it| it.now = it.now.plus(HOUR)), Some(460));
+    assert_eq!([200, 400, 200].map(|used| task.using(used)), [Some(230), Some(460), Some(460)]);
+    assert_eq!(task.evaluate(&[200], |it| it.now = it.now.plus(HOUR)), Some(230));
     assert_eq!(task.evaluate(&[], killed_at(1000)), Some(1500));
+}
+
+#[test]
+fn the_peak_with_page_cache_bounds_decreases_and_asks_for_no_increase() {
+    let with_peak = |scaling, peak| SizedTask::new(scaling).evaluate(&[20], |it| it.peak = Some(peak));
+    assert_eq!([with_peak(json!({}), 200), with_peak(json!({}), 1000)], [Some(230), None]);
+    let of_samples = json!({ "Policy": { "check": { "a": { "strategy": { "app-sizing-percentile": {} } } } } });
+    assert_eq!(with_peak(of_samples, 1000), Some(23));
+}
+
+#[test]
+fn memory_is_not_lowered_where_peaks_cannot_be_measured() {
+    for (driver, kind, expected) in
+        [("wasm", "service", None), ("docker", "batch", None), ("docker", "service", Some(23))]
+    {
+        let mut task = SizedTask::new(json!({}));
+        (task.job.task_groups[0].tasks[0].driver, task.job.r#type) = (driver.into(), kind.into());
+        assert_eq!((task.using(20), task.assess(&[20], |_| {}).hint().is_some()), (expected, expected.is_some()));
+    }
 }
 
 #[test]
@@ -126,6 +146,7 @@ fn hints_name_kills_at_the_present_limit_and_a_tenth_of_the_reservation() {
     assert_eq!(hint(100, &|_| {}).unwrap(), "has used at most 100 of 1000 MiB for 60m: try memory = 115");
     assert_eq!(hint(5, &killed_at(1000)).unwrap(), "was OOM killed at 1000 MiB, 60m ago: try memory = 1500");
     assert_eq!(hint(101, &|_| {}), None);
+    assert_eq!(hint(5, &|it| it.peak = Some(101)), None);
     assert_eq!(hint(5, &killed_at(700)), None);
     assert_eq!(hint(5, &|it| it.silent_nodes = 1), None);
     assert_eq!(hint(5, &|it| it.observed = Nanos::from_secs(59)), None);

@@ -37,8 +37,11 @@ pub(super) fn policies(view: &View, is_wanted: impl Fn(&orch_model::Job) -> bool
     let mut found = Vec::new();
     for job in jobs {
         let (key, create_index, modify_index) = (job.key(), job.create_index, job.job_modify_index);
-        let listed =
-            |policy: &ScalingPolicy, id| Arc::new(ScalingPolicy { id, create_index, modify_index, ..policy.clone() });
+        let listed = |policy: &ScalingPolicy, id| {
+            // Nomad's command line cannot read a bound of `null`.
+            let (min, max) = (policy.min.or(Some(0)), policy.max.or(Some(0)));
+            Arc::new(ScalingPolicy { id, min, max, create_index, modify_index, ..policy.clone() })
+        };
         for group in &job.task_groups {
             found.extend(group.scaling.iter().map(|policy| listed(policy, ScalingPolicy::id_of(&key, &group.name))));
             // The usage of a child counts for the policy of its parent.

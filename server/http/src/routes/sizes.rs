@@ -47,6 +47,10 @@ async fn of_job(call: Call, id: String) -> Result<Response, Error> {
         sizes.retain(|size| !size.hint.is_empty() || size.recommendation.is_some());
         // The leader decides with more data.
         sizes.iter_mut().for_each(|size| size.decision.clear());
+    } else if call.agent.info.admission.metric_sources.is_none() {
+        for size in sizes.iter_mut().filter(|size| !size.decision.is_empty()) {
+            "Is not followed: the autoscaler is disabled".clone_into(&mut size.decision);
+        }
     }
     call.answer(&sizes)
 }

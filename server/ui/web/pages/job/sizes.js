@@ -16,6 +16,8 @@ const EVERY_MS = 30_000;
 const amount = ({ Resource }, value) => (value === undefined ? "–" : Resource === "CPU" ? megahertz(value) : mebibytes(value));
 /** @type {(size: TaskSize) => string} */
 const resource = ({ Resource }) => (Resource === "CPU" ? "CPU" : "Memory");
+/** @type {(stats?: TaskSize["Stats"]) => number | undefined} */
+const peak = (stats) => stats?.peak ?? stats?.max;
 
 /** @param {{job: Job, size: TaskSize, reload: () => void}} props */
 function Choices({ job, size, reload }) {
@@ -43,7 +45,7 @@ export function Sizes({ job }) {
     { title: "Task", kind: "wide wrap", cell: (it) => html`${it.Group} / ${it.Task}<p class="muted">${it.Hint || String(it.Recommendation?.Meta?.reason ?? "")}</p>` },
     { title: "Resource", cell: resource },
     { title: "Reserved", kind: "number", cell: (it) => amount(it, it.Reserved) },
-    { title: "Peak", kind: "number", cell: (it) => amount(it, (it.Stats ?? it.Recommendation?.Stats)?.max) },
+    { title: "Peak", kind: "number", cell: (it) => amount(it, peak(it.Stats ?? it.Recommendation?.Stats)) },
     { title: "Recommended", kind: "number", cell: (it) => amount(it, it.Recommendation?.Value) },
     { title: "Actions", cell: (it) => html`<${Choices} job=${job} size=${it} reload=${reload} />` },
   ];
