@@ -126,6 +126,11 @@ impl Controller {
             let reason = "the count is outside the bounds of the policy".to_owned();
             return Ok(Decision { count: within, unbounded: count, cause: "bounds", reason });
         }
+        // Behind its next gate, the group can only return to a version that has run. An older one may not fit the schema.
+        if count == 0 && group.has_passed_gate && self.policy.idle_after.is_some() {
+            let reason = "a new version runs once when its dependencies are met".to_owned();
+            return Ok(Decision { count: 1, unbounded: 1, cause: WAKE, reason });
+        }
         let mut all = self.policy.checks.iter().zip(&self.results);
         if let Some((check, _)) =
             all.find(|(check, it)| check.fails_on_error && it.problem.is_some() && it.wanted.is_none())

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use orch_model::allocation::ClientStatus;
 use orch_model::deployment::DeploymentStatus;
 use orch_model::job::TaskGroup;
+use orch_model::progress::Gate;
 use orch_model::scaling::ScalingEvent;
 use orch_model::{Allocation, JobKey, Timestamp};
 use orch_state::{JobRow, State};
@@ -31,6 +32,8 @@ pub(crate) struct GroupStatus<'s> {
     pub(crate) allocs: Vec<&'s Allocation>,
     pub(crate) ready: u32,
     pub(crate) rollout: Rollout,
+    /// Whether its dependencies are met for the current version, and it has not been scaled since the submission.
+    pub(crate) has_passed_gate: bool,
     /// The last change that starts a cooldown, and whether it was an increase.
     pub(crate) last_change: Option<(Timestamp, bool)>,
     /// The last event of a separate autoscaler.
@@ -79,6 +82,8 @@ impl<'s> GroupStatus<'s> {
             ready: u32::try_from(allocs.iter().filter(|alloc| alloc.is_ready()).count()).unwrap_or(u32::MAX),
             allocs,
             rollout: Rollout::of(state, row, group),
+            has_passed_gate: row.progress.gates.get(&group.name).is_some_and(Gate::is_open)
+                && events.first().is_none_or(|event| event.create_index < job.job_modify_index),
             last_change: events.iter().find_map(change).flatten(),
             foreign_event: events.iter().find(is_foreign).map(|event| event.time),
         }

@@ -32,6 +32,7 @@ impl Bench {
                 allocs,
                 ready: count,
                 rollout,
+                has_passed_gate: false,
                 last_change: None,
                 foreign_event: None,
             },
@@ -43,6 +44,7 @@ impl Bench {
         if let Some(Decision { count, cause, .. }) = decision {
             self.group.last_change = (cause != WAKE).then_some((at(self.second), count > self.group.count));
             (self.group.count, self.group.ready) = (count, count);
+            self.group.has_passed_gate = false;
         }
     }
 
@@ -217,6 +219,14 @@ fn a_group_sleeps_after_its_idle_time_and_wakes_for_the_held_requests() {
     let mut bench = Bench::new(0, 20, 3, policy);
     bench.hold(10, Some(30.0));
     assert_eq!([bench.hold(599, Some(0.0)), bench.hold(1, Some(0.0)), bench.pass(Some(25.0))], [1, 0, 3]);
+}
+
+#[test]
+fn a_sleeping_group_runs_once_after_its_migration() {
+    let mut bench = Bench::new(0, 20, 0, concurrency(10.0));
+    assert_eq!(bench.hold(20, Some(0.0)), 0);
+    bench.group.has_passed_gate = true;
+    assert_eq!([bench.hold(10, Some(0.0)), bench.hold(300, Some(0.0))], [1, 0]);
 }
 
 #[test]
