@@ -287,7 +287,13 @@ impl Group<'_> {
                 let text = format!(
                     "The canaries are judged by their traffic: step {step} of {steps}, with {share}% of the requests"
                 );
-                reasons.push(Weight::Waiting, Reason { text, ..Reason::default() });
+                let settings = self.spec.canary_analysis();
+                let interval = settings.and_then(|it| it.interval).unwrap_or_default();
+                let needed = settings.and_then(|it| it.min_requests).unwrap_or_default();
+                let has_deadline = !analysis.since.is_none() && rollout.progress_deadline > Nanos::ZERO;
+                let deadline = has_deadline.then(|| analysis.since.plus(rollout.progress_deadline.max(interval)));
+                let text = format!("{text}, for {interval} and until they have had {needed} requests");
+                reasons.add(Weight::Waiting, text, deadline.unwrap_or_default());
             }
             DeploymentStatus::Running if rollout.needs_promotion() && !rollout.auto_promote => {
                 reasons.push(Weight::Stuck, promotion_reason(deployment));

@@ -64,9 +64,15 @@ pub(crate) fn explain_job(
             .iter()
             .filter_map(|group| group.failing_deployment.clone())
             .min_by_key(|it| it.until.0),
-        health: groups.iter().map(|group| group.health).max(),
+        health: worst_health(job, &groups.iter().map(|group| group.health).collect::<Vec<_>>()),
         groups: groups.into_iter().map(|group| group.report).collect(),
     }
+}
+
+/// A service at 0 is not complete, though its migration is.
+fn worst_health(job: &Job, groups: &[JobHealth]) -> Option<JobHealth> {
+    let sleeps = !job.is_batch() && groups.contains(&JobHealth::ScaledToZero);
+    groups.iter().copied().filter(|health| !sleeps || *health != JobHealth::Complete).max()
 }
 
 const EVALUATING: &str = "The scheduler has yet to process the latest change";
