@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use orch_model::JobVersionKey;
 use orch_state::State;
 
-/// The instances that have succeeded, also those that are garbage collected.
+/// The instances that have succeeded, garbage collected ones included.
 #[derive(Debug, Default)]
 pub(crate) struct SucceededSteps(BTreeSet<(JobVersionKey, String, u32)>);
 
