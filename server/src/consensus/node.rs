@@ -289,9 +289,11 @@ impl RaftNode {
         if !matches!(receiver.await, Ok(Ok(()))) {
             warn!("cannot sync the raft log before shutdown");
         }
+        // Tasks of openraft may outlive its core. Their handles would keep the directory locked.
+        drop(tokio::task::spawn_blocking(move || log.close()).await);
     }
 
-    fn log(&self) -> Option<Log> {
+    pub(super) fn log(&self) -> Option<Log> {
         self.log.lock().clone()
     }
 

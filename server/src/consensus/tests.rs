@@ -61,6 +61,15 @@ async fn single_server(dir: &TempDir) -> (Arc<RaftNode>, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopped_node_unlocks_its_log_although_a_handle_is_left() {
+    let dir = TempDir::new().unwrap();
+    let (node, _) = single_server(&dir).await;
+    let _handle = node.log().unwrap();
+    node.stop().await;
+    RealDisk::open(dir.path().join("raft")).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proposal_for_another_term_is_refused() {
     let dir = TempDir::new().unwrap();
     let (node, term) = single_server(&dir).await;
