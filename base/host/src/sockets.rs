@@ -3,9 +3,38 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::os::fd::{AsRawFd as _, BorrowedFd};
 
 /// The state of listening sockets in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
+
+/// The bytes that a TCP connection has carried in both directions, with retransmissions and the headers of TCP and IP;
+/// `None` if the kernel does not say.
+pub fn wire_bytes(socket: BorrowedFd<'_>, is_ipv6: bool) -> Option<u64> {
+    // Offsets in `struct tcp_info` of linux/tcp.h, whose newer fields libc lacks. The kernel only ever appends to it.
+    const BYTES_RECEIVED: usize = 128;
+    const SEGMENTS_OUT: usize = 136;
+    const SEGMENTS_IN: usize = 140;
+    const BYTES_SENT: usize = 200;
+    let mut info = [0_u8; BYTES_SENT + 8];
+    let mut length = libc::socklen_t::try_from(info.len()).ok()?;
+    // SAFETY: the kernel writes at most `length` bytes into `info`, and both outlive the call.
+    let result = unsafe {
+        libc::getsockopt(
+            socket.as_raw_fd(),
+            libc::IPPROTO_TCP,
+            libc::TCP_INFO,
+            info.as_mut_ptr().cast(),
+            &raw mut length,
+        )
+    };
+    let info = info.get(..usize::try_from(length).ok()?).filter(|_| result == 0)?;
+    let long = |at: usize| Some(u64::from_ne_bytes(*info.get(at..)?.first_chunk()?));
+    let short = |at: usize| Some(u64::from(u32::from_ne_bytes(*info.get(at..)?.first_chunk()?)));
+    // TCP's header has 32 bytes with timestamps, which Linux sends by default.
+    let header = 32 + if is_ipv6 { 40 } else { 20 };
+    Some(long(BYTES_SENT)? + long(BYTES_RECEIVED)? + (short(SEGMENTS_OUT)? + short(SEGMENTS_IN)?) * header)
+}
 
 /// Whether another socket listens on `addr`.
 pub fn is_taken(addr: SocketAddr) -> bool {

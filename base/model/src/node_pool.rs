@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::StateIndex;
 use crate::naming::{check_description, check_name};
 use crate::operator::Algorithm;
+use crate::time::Nanos;
 
 /// A pool of nodes. Each job runs in one pool.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -20,6 +21,9 @@ pub struct NodePool {
     pub algorithm: Option<Algorithm>,
     /// Whether memory oversubscription is enabled; `None` for the setting of the cluster.
     pub memory_oversubscription: Option<bool>,
+    /// How long nodes that are down are kept; `None` for the servers' `node_gc_threshold`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_gc_threshold: Option<Nanos>,
     pub create_index: StateIndex,
     pub modify_index: StateIndex,
 }

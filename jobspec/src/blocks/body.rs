@@ -137,6 +137,11 @@ impl<'d, 'p> Body<'d, 'p> {
         self.read(key, KeyKind::Int, |reader| reader.opt_i64(key))
     }
 
+    /// A whole number, or else a string that ends in `%`. The one that is not given is `None` or empty.
+    pub(super) fn int_or_percent(&mut self, key: &'static str) -> (Option<i64>, String) {
+        self.read(key, KeyKind::Int, |reader| reader.opt_i64_or_percent(key)).unwrap_or_default()
+    }
+
     /// A whole number, 0 if absent.
     pub(super) fn int(&mut self, key: &'static str) -> i64 {
         self.opt_int(key).unwrap_or_default()

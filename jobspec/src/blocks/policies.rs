@@ -6,9 +6,14 @@ use orch_model::job::{CanaryAnalysis, MigrateStrategy, ReschedulePolicy, Restart
 use super::Body;
 
 pub(super) fn update(mut body: Body<'_, '_>) -> UpdateStrategy {
+    let (max_parallel, max_parallel_share) = body.int_or_percent("max_parallel");
     let update = UpdateStrategy {
         stagger: body.opt_nanos("stagger"),
-        max_parallel: body.opt_int("max_parallel"),
+        max_parallel,
+        max_parallel_share,
+        max_failures: body.text("max_failures"),
+        stage_label: body.text("stage_label"),
+        stages: body.texts("stages"),
         health_check: body.text("health_check"),
         min_healthy_time: body.opt_nanos("min_healthy_time"),
         healthy_deadline: body.opt_nanos("healthy_deadline"),

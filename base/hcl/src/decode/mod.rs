@@ -273,6 +273,14 @@ impl<'d> BodyReader<'d> {
         self.read(key, "a whole number", |value| value.to_number().and_then(crate::number::Number::as_i64))
     }
 
+    /// A 64-bit integer, or else a string that ends in `%`. The other part is `None` or empty.
+    pub fn opt_i64_or_percent(&mut self, key: &str) -> Option<(Option<i64>, String)> {
+        self.read(key, "a whole number", |value| match value.to_text().filter(|text| text.ends_with('%')) {
+            Some(percent) => Some((None, percent.into_owned())),
+            None => Some((Some(value.to_number()?.as_i64()?), String::new())),
+        })
+    }
+
     /// A number; strings are parsed.
     pub fn opt_f64(&mut self, key: &str) -> Option<f64> {
         self.read(key, "a number", |value| value.to_number().map(crate::number::Number::as_f64))

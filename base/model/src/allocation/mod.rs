@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::ids::{AllocId, DeploymentId, EvalId, JobKey, JobVersionKey, NodeId, StateIndex};
-use crate::job::{Job, TaskGroup};
+use crate::job::{Job, TaskGroup, UpdateStrategy};
 use crate::node::DeviceModel;
 use crate::time::{Nanos, Timestamp};
 use crate::units::Usage;
@@ -23,7 +23,7 @@ pub use event::{EventKind, TaskEvent, Termination};
 pub use explain::{Score, ScoreEntry, Scorer};
 pub use service::{AllocServices, ServiceInstance, ServiceKey, ServiceReport, ServiceStatus};
 pub use status::{ClientStatus, DesiredStatus, StopReason};
-pub use task_state::{ScheduleOverride, SchedulePause, TaskRunState, TaskState};
+pub use task_state::{ScheduleOverride, SchedulePause, TaskHold, TaskRunState, TaskState};
 
 /// An instance of a task group that is placed on a node, with its status.
 ///
@@ -227,6 +227,21 @@ impl<J> Allocation<J> {
         self.client_status == ClientStatus::Pending && self.tasks.iter().any(|task| task.paused.is_paused())
     }
 
+    /// Whether it has not begun, because its node downloads what it needs or its predecessor holds off the update.
+    pub fn is_staging(&self) -> bool {
+        !self.is_terminal() && self.tasks.iter().any(|task| task.staging)
+    }
+
+    /// Whether an update has stopped it, and it still runs. Its node may keep it in place of its successor.
+    pub fn may_stand_in(&self) -> bool {
+        self.stop_reason == Some(StopReason::Updated) && !self.is_client_terminal()
+    }
+
+    /// Whether one of its tasks holds off restarts and updates.
+    pub fn is_held(&self) -> bool {
+        !self.is_client_terminal() && self.tasks.iter().any(|task| task.hold.is_some())
+    }
+
     /// Whether its resources count as used on its node.
     ///
     /// True until the client reports that it has ended, even if it should stop, unless a replacement on the same node
@@ -268,11 +283,11 @@ impl Allocation {
         !self.is_terminal() && limit.is_some_and(|limit| away < limit)
     }
 
-    /// Whether it has started and not ended: it runs, waits for a restart, or ran when its node disconnected.
+    /// Whether it has begun and not ended: it runs, waits for downloads or a restart, or ran when its node disconnected.
     pub fn has_run(&self) -> bool {
         match self.client_status {
             ClientStatus::Running | ClientStatus::Unknown => true,
-            ClientStatus::Pending => self.tasks.iter().any(|task| !task.started_at.is_none()),
+            ClientStatus::Pending => self.tasks.iter().any(|task| task.staging || !task.started_at.is_none()),
             ClientStatus::Complete | ClientStatus::Failed | ClientStatus::Lost => false,
         }
     }
@@ -339,6 +354,25 @@ impl Allocation {
     /// The group that it runs; `None` only if `group` is not an index of its job.
     pub fn task_group(&self) -> Option<&TaskGroup> {
         self.job.task_groups.get(usize::from(self.group))
+    }
+
+    /// See [`Job::keeps_nodes`].
+    pub fn keeps_node(&self) -> bool {
+        self.task_group().is_some_and(|group| self.job.keeps_nodes(group))
+    }
+
+    /// Whether it has failed before it was ever healthy, in a group with `max_failures`. Its version is not tried again
+    /// on its node.
+    pub fn is_tolerated_failure(&self) -> bool {
+        let has_failed = self.is_unhealthy() || self.client_status == ClientStatus::Failed && !self.is_healthy();
+        has_failed
+            && self.deployment_id.is_some()
+            && self.update_strategy().is_some_and(UpdateStrategy::tolerates_failures)
+    }
+
+    /// The `update` block of its group.
+    pub fn update_strategy(&self) -> Option<&UpdateStrategy> {
+        self.task_group()?.update.as_ref()
     }
 
     pub fn group_name(&self) -> &str {

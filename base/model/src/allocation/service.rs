@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Allocation, ClientStatus, TaskRunState, TaskState};
+use super::{Allocation, ClientStatus, StopReason, TaskRunState, TaskState};
 use crate::hash::Fnv;
 use crate::interpolation::{Inserted, replace_variables};
 use crate::job::{Service, Task, TaskGroup};
@@ -99,6 +99,12 @@ pub struct AllocServices {
     /// Addresses of the allocation in a network of its own. They are reported without services, too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
+    /// Whether the client may run it on after an update has stopped it. The client clears this before the real stop.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outlives_update: bool,
+    /// Whether the client does run it on, or again, although it knows of the stop.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stands_in: bool,
 }
 
 impl AllocServices {
@@ -201,7 +207,15 @@ impl TaskGroup {
 impl Allocation {
     /// The services that others can use: none before the client's first report, and none once the allocation should stop.
     pub fn service_instances(&self) -> impl Iterator<Item = ServiceInstance<'_>> {
-        self.instances_in(self.services.as_deref().filter(|_| !self.is_terminal()))
+        self.instances_in(self.services.as_deref().filter(|_| self.lists_services()))
+    }
+
+    /// Whether its services are in the catalogue. An outdated allocation stays there while it holds off the update, or
+    /// its successor on the same node downloads.
+    pub fn lists_services(&self) -> bool {
+        let Some(services) = self.services.as_ref().filter(|_| !self.is_client_terminal()) else { return false };
+        let runs_on = || self.stop_reason == Some(StopReason::Updated) && (self.handed_over || self.is_held());
+        !self.desired.is_stop() || services.stands_in || services.outlives_update && runs_on()
     }
 
     /// Whether it runs, and none of its tasks waits for a restart.
@@ -259,6 +273,8 @@ mod tests {
         let key = |task, service: &Service| ServiceKey::of(task, service);
         let report = |key| ServiceReport { key, port: 80, ..ServiceReport::default() };
         let reports = AllocServices {
+            outlives_update: false,
+            stands_in: false,
             addresses: Vec::new(),
             services: vec![
                 report(key(Some("app"), &group.tasks[0].services[0])),
@@ -297,7 +313,7 @@ mod tests {
             ..Default::default()
         };
         let services = vec![report("a", BTreeMap::new()), report("b", site("admin"))];
-        let mut reports = AllocServices { services, variables: site("shop"), addresses: Vec::new() };
+        let mut reports = AllocServices { services, variables: site("shop"), ..AllocServices::default() };
         let alloc = testing::alloc(7, &Arc::new(job));
         let names = |reports: &AllocServices| alloc.instances_in(Some(reports)).map(|it| it.name()).collect::<Vec<_>>();
         assert_eq!(names(&reports), ["shop", "admin"]);

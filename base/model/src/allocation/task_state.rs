@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::TaskEvent;
-use crate::time::Timestamp;
+use crate::time::{Nanos, Timestamp};
 
 /// State of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize, JsonSchema)]
@@ -96,6 +96,31 @@ impl ScheduleOverride {
     }
 }
 
+/// A task's request not to be restarted or updated for now.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TaskHold {
+    pub reason: String,
+    /// The latest end, by the clock of its node.
+    pub until: Timestamp,
+}
+
+impl TaskHold {
+    pub const MAX_DURATION: Nanos = Nanos::from_secs(24 * 3600);
+    pub const MAX_REASON_BYTES: usize = 256;
+
+    /// Validates a request for a hold.
+    pub fn check(reason: &str, duration: Nanos) -> Result<(), String> {
+        if reason.trim().is_empty() || reason.len() > Self::MAX_REASON_BYTES || reason.contains(char::is_control) {
+            return Err(format!("a hold needs a reason: one line of at most {} bytes", Self::MAX_REASON_BYTES));
+        }
+        if duration <= Nanos::ZERO || duration > Self::MAX_DURATION {
+            return Err("a hold needs a duration of at most 24h; set it again to extend it".to_owned());
+        }
+        Ok(())
+    }
+}
+
 /// State and history of a task, as its client reports them.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -118,6 +143,12 @@ pub struct TaskState {
     /// Whether its schedule pauses it.
     #[serde(skip_serializing_if = "is_default")]
     pub paused: SchedulePause,
+    /// Whether it waits for downloads, or for the end of the allocation that it replaces.
+    #[serde(skip_serializing_if = "is_default")]
+    pub staging: bool,
+    /// Set while it holds off restarts and updates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Box<TaskHold>>,
     /// The latest events, oldest first, at most [`TaskState::MAX_EVENTS`].
     pub events: Vec<TaskEvent>,
 }

@@ -168,7 +168,11 @@ pub(super) const GROUP: Shape = shape(
 
 const RESTART: Shape = shape(&[], &["RenderTemplates"], &[]);
 
-const UPDATE: Shape = shape(&["Stagger"], &[], &[child("Analysis", "Analysis", Matching::Free, &PLAIN)]);
+const UPDATE: Shape = shape(
+    &["Stagger"],
+    &[],
+    &[child("Analysis", "Analysis", Matching::Free, &PLAIN), child("Stages", "Stages", Matching::Free, &PLAIN)],
+);
 
 const SCALING: Shape = shape(
     &["ID", "Type", "CreateIndex", "ModifyIndex", "Target[Job]", "Target[Group]", "Target[Namespace]"],

@@ -17,6 +17,7 @@ mod resources;
 mod schedule;
 mod service;
 mod spec;
+mod stages;
 mod task;
 mod task_files;
 mod volume;
@@ -56,6 +57,7 @@ pub use spec::{
     Job, JobUiConfig, JobUiLink, JobVersionTag, Multiregion, MultiregionRegion, MultiregionStrategy,
     ParameterizedJobConfig, PeriodicConfig,
 };
+pub use stages::percent;
 pub use task::{
     Action, DispatchPayloadConfig, LogConfig, Secret, Task, TaskCsiPluginConfig, TaskLifecycleConfig, TaskSchedule,
     TaskScheduleCron, Vault, WorkloadIdentity,

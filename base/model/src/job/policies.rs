@@ -32,6 +32,18 @@ pub struct UpdateStrategy {
     /// Judges the canaries by their traffic, and promotes them.
     #[json(omit_empty)]
     pub analysis: Option<CanaryAnalysis>,
+    /// The share of the allocations that are replaced at the same time, such as `10%`. It overrides `MaxParallel`.
+    #[json(omit_empty)]
+    pub max_parallel_share: String,
+    /// The share of the updated nodes that may fail without failing the deployment, such as `5%`.
+    #[json(omit_empty)]
+    pub max_failures: String,
+    /// The key in the metadata of nodes whose values are the `Stages`.
+    #[json(omit_empty)]
+    pub stage_label: String,
+    /// Nodes are updated in the order of these values. All other nodes come last.
+    #[json(omit_empty)]
+    pub stages: Vec<String>,
 }
 
 /// How the allocations of a group are moved off a draining node.

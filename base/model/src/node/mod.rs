@@ -15,12 +15,14 @@ use crate::units::{MebiBytes, Mhz, Usage};
 mod class;
 mod devices;
 mod drain;
+mod heartbeat;
 mod ports;
 pub mod secret;
 
 pub use class::ComputedClass;
 pub use devices::{DeviceGroup, DeviceInstance, DeviceModel, DeviceUnit, DeviceValue, InvalidDeviceModel};
 pub use drain::{Drain, DrainDeadline, DrainRecord, DrainStatus};
+pub use heartbeat::{HEARTBEAT_INTERVAL_ATTRIBUTE, MAX_HEARTBEAT_INTERVAL, silence_allowance};
 pub use ports::{InvalidPorts, PortRange, PortSet};
 
 /// A node of the cluster.
@@ -70,6 +72,30 @@ pub struct Node {
 impl Node {
     /// Number of events that are kept.
     pub const MAX_EVENTS: usize = 10;
+
+    /// A node that has not registered yet.
+    pub fn new(id: NodeId, described: Arc<NodeDescription>) -> Self {
+        let eligibility = if described.default_ineligible { Eligibility::Ineligible } else { Eligibility::Eligible };
+        Self {
+            id,
+            described,
+            computed_class: ComputedClass::default(),
+            status: NodeStatus::Initializing,
+            status_description: String::new(),
+            status_updated_at: Timestamp::NONE,
+            given_up: false,
+            eligibility,
+            drain: None,
+            last_drain: None,
+            session: SessionRef::default(),
+            events: Vec::new(),
+            last_missed_heartbeat: StateIndex::default(),
+            last_alloc_update: StateIndex::default(),
+            eligible_since: StateIndex::default(),
+            create_index: StateIndex::default(),
+            modify_index: StateIndex::default(),
+        }
+    }
 
     /// Whether the scheduler may place allocations here.
     pub fn is_ready(&self) -> bool {

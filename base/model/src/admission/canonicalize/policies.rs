@@ -61,12 +61,17 @@ pub(in crate::admission) fn is_unset(update: &UpdateStrategy) -> bool {
         auto_promote,
         canary,
         analysis,
+        max_parallel_share,
+        max_failures,
+        stage_label,
+        stages,
     } = update;
     let durations = [stagger, min_healthy_time, healthy_deadline, progress_deadline];
     let is_zero = durations.iter().all(|duration| duration.unwrap_or_default() == Nanos::ZERO)
         && [max_parallel, canary].iter().all(|number| number.unwrap_or_default() == 0)
         && [auto_revert, auto_promote].iter().all(|flag| !flag.unwrap_or_default())
-        && health_check.is_empty()
+        && [health_check, max_parallel_share, max_failures, stage_label].iter().all(|text| text.is_empty())
+        && stages.is_empty()
         && analysis.is_none();
     let given = durations.iter().filter(|duration| duration.is_some()).count()
         + [max_parallel, canary].iter().filter(|number| number.is_some()).count()
@@ -86,7 +91,7 @@ pub(super) fn keep_job_update(job: &mut Job) {
         auto_revert: Some(false),
         auto_promote: Some(false),
         canary: Some(0),
-        analysis: None,
+        ..UpdateStrategy::default()
     };
     match job.kind() {
         Some(JobType::Service | JobType::System) => {
@@ -112,9 +117,19 @@ fn pick_text<L>(levels: &[Option<&L>], field: impl Fn(&L) -> &String, default: &
 }
 
 fn merged_update(levels: &[Option<&UpdateStrategy>]) -> UpdateStrategy {
+    let given = || levels.iter().copied().flatten();
+    // A number in a group overrides a share in its job.
+    let pace = given().find(|level| level.max_parallel.is_some() || !level.max_parallel_share.is_empty());
+    let stages = given().map(|level| &level.stages).find(|stages| !stages.is_empty());
+    // Each group gets a copy, so lists and texts are cut where they are still invalid.
+    let stages = stages.into_iter().flatten().take(UpdateStrategy::MAX_STAGES + 1);
     UpdateStrategy {
+        max_parallel_share: pick_text(&[pace], |l| &l.max_parallel_share, ""),
+        max_failures: pick_text(levels, |l| &l.max_failures, ""),
+        stage_label: pick_text(levels, |l| &l.stage_label, ""),
+        stages: stages.map(|stage| stage[..stage.ceil_char_boundary(MAX_WORD)].to_owned()).collect(),
         stagger: pick(levels, |l| l.stagger, Nanos::from_secs(30)),
-        max_parallel: pick(levels, |l| l.max_parallel, 1),
+        max_parallel: pick(&[pace], |l| l.max_parallel, 1),
         health_check: pick_text(levels, |l| &l.health_check, "checks"),
         min_healthy_time: pick(levels, |l| l.min_healthy_time, Nanos::from_secs(10)),
         healthy_deadline: pick(levels, |l| l.healthy_deadline, Nanos::from_secs(5 * 60)),
@@ -122,7 +137,7 @@ fn merged_update(levels: &[Option<&UpdateStrategy>]) -> UpdateStrategy {
         auto_revert: pick(levels, |l| l.auto_revert, false),
         auto_promote: pick(levels, |l| l.auto_promote, false),
         canary: pick(levels, |l| l.canary, 0),
-        analysis: levels.iter().copied().flatten().find_map(|level| level.analysis.as_ref()).map(filled_analysis),
+        analysis: given().find_map(|level| level.analysis.as_ref()).map(filled_analysis),
     }
 }
 

@@ -3,7 +3,7 @@
 use super::Checks;
 use crate::job::{
     CanaryAnalysis, DelayFunction, DisconnectStrategy, JobType, MigrateStrategy, ReschedulePolicy, RestartMode,
-    RestartOn, RestartPolicy, TaskGroup, UpdateStrategy,
+    RestartOn, RestartPolicy, TaskGroup, UpdateStrategy, percent,
 };
 use crate::load::fixed_services;
 use crate::time::Nanos;
@@ -59,6 +59,7 @@ fn update(checks: &mut Checks<'_>, update: &UpdateStrategy, group: &TaskGroup) {
         checks.block("analysis", "", |checks| analysis(checks, given, update, group));
     }
     checks.refuse_if(nanos(update.stagger).0 <= 0, "stagger", "must be positive");
+    stages(checks, update);
     if group.count > 1 && update.max_parallel() > group.count {
         checks.warn("max_parallel exceeds the group's count: every allocation is replaced at once");
     }
@@ -67,6 +68,42 @@ fn update(checks: &mut Checks<'_>, update: &UpdateStrategy, group: &TaskGroup) {
         for task in slow.collect::<Vec<_>>() {
             checks.refuse("progress_deadline", format!("is shorter than the kill_timeout of task {:?}", task.name));
         }
+    }
+}
+
+fn stages(checks: &mut Checks<'_>, update: &UpdateStrategy) {
+    const MAX_BYTES: usize = 63;
+    let UpdateStrategy { max_parallel_share, max_failures, stage_label, stages, .. } = update;
+    let is_share = max_parallel_share.is_empty() || percent(max_parallel_share).is_some_and(|share| share > 0);
+    checks.refuse_if(!is_share, "max_parallel", "must be a number, or a whole percentage from \"1%\" to \"100%\"");
+    let is_share = max_failures.is_empty() || percent(max_failures).is_some();
+    checks.refuse_if(!is_share, "max_failures", "must be a whole percentage from \"0%\" to \"100%\"");
+    if checks.kind != Some(JobType::System) {
+        let message = "is only possible in system jobs, whose instances belong to their nodes";
+        checks.refuse_if(!max_failures.is_empty(), "max_failures", message);
+        checks.refuse_if(!stages.is_empty(), "stages", message);
+    }
+    checks.refuse_if(update.is_staged() && !update.is_rolling(), "max_parallel", "must not be 0 in a staged rollout");
+    checks.refuse_if(
+        stage_label.is_empty() && !stages.is_empty(),
+        "stages",
+        "needs stage_label, a key of node metadata",
+    );
+    checks.refuse_if(
+        !stage_label.is_empty() && stages.is_empty(),
+        "stage_label",
+        "needs stages, the order of its values",
+    );
+    if stages.len() > UpdateStrategy::MAX_STAGES {
+        checks.refuse("stages", format!("must not be more than {}", UpdateStrategy::MAX_STAGES));
+    }
+    if stage_label.len() > MAX_BYTES {
+        checks.refuse("stage_label", format!("must not be longer than {MAX_BYTES} bytes"));
+    }
+    let is_valid =
+        |(at, stage): (usize, &String)| (1..=MAX_BYTES).contains(&stage.len()) && !stages[..at].contains(stage);
+    if !stages.iter().enumerate().all(is_valid) {
+        checks.refuse("stages", format!("must differ from each other, and have 1 to {MAX_BYTES} bytes each"));
     }
 }
 
