@@ -114,3 +114,6 @@ pub const RULES_WITH_DEPENDENCIES: u16 = 9;
 
 /// Recommendations for the resources of tasks.
 pub const RULES_WITH_RECOMMENDATIONS: u16 = 9;
+
+/// Staged rollouts, and progress deadlines that allow for nodes that are away, downloads and holds.
+pub const RULES_WITH_FLEETS: u16 = 9;

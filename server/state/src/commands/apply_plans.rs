@@ -237,8 +237,10 @@ fn place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>, placement: &Placement) ->
         Some(id) => tx.state.alloc(&id).map(|older| Arc::clone(&older.job)).ok_or(Misfit::VersionGone)?,
     };
     let previous = placement.previous.and_then(|id| tx.state.alloc(&id).cloned());
-    let handing_over = previous
+    let stand_in = previous.as_ref().and_then(|previous| tx.state.stand_in_for(previous)).cloned();
+    let handing_over = stand_in
         .as_ref()
+        .or(previous.as_ref())
         .filter(|old| old.node_id == placement.node_id && old.desired.is_stop() && old.holds_resources());
     let victims = victims(tx, placement);
     let group = job.task_groups.get(usize::from(placement.group));
@@ -252,12 +254,15 @@ fn place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>, placement: &Placement) ->
         return Err(Misfit::Quota);
     }
     let hands_over = handing_over.is_some();
+    if let Some(stand_in) = stand_in.as_ref().filter(|_| hands_over) {
+        tx.put_alloc(Allocation { handed_over: true, ..(**stand_in).clone() });
+    }
     if let Some(previous) = &previous {
         let mut old = (**previous).clone();
         if !old.handed_over || !tx.knows_deployments() {
             old.next = Some(placement.alloc_id);
         }
-        old.handed_over |= hands_over;
+        old.handed_over |= hands_over && stand_in.is_none();
         tx.put_alloc(old);
     }
     let mut alloc = new_alloc(plan, job, placement);

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Reply;
 use super::register_node::event;
+use crate::rules::RULES_WITH_FLEETS;
 use crate::tx::Tx;
 
 /// Start or cancel the drain of a node.
@@ -104,9 +105,16 @@ impl MigrateAllocs {
         let mut jobs: BTreeMap<JobKey, Trigger> = BTreeMap::new();
         let orders = self.migrate.iter().map(|id| (id, false)).chain(self.stop.iter().map(|id| (id, true)));
         for (id, stops) in orders {
-            let Some(old) = tx.state.alloc(id).filter(|alloc| !alloc.is_terminal()).cloned() else { continue };
+            let ends_stand_in = |alloc: &Allocation| stops && alloc.may_stand_in() && tx.rules >= RULES_WITH_FLEETS;
+            let found = tx.state.alloc(id).filter(|alloc| !alloc.is_terminal() || ends_stand_in(alloc));
+            let Some(old) = found.cloned() else { continue };
             let is_draining = tx.state.node(&old.node_id).is_some_and(|node| node.drain.is_some());
             if !is_draining || (old.transition.migrate && !stops) {
+                continue;
+            }
+            if old.may_stand_in() {
+                // Its instance belongs to its successor, so nothing replaces it.
+                tx.put_alloc_and_notify(Allocation { stop_reason: Some(StopReason::NodeTainted), ..(*old).clone() });
                 continue;
             }
             let mut alloc = (*old).clone();

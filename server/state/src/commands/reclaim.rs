@@ -31,12 +31,13 @@ impl State {
     }
 }
 
-/// Whether the allocation had started, and its client has neither heard of the stop nor stopped it by itself.
+/// Whether the allocation had started or belongs to its node, and its client has neither heard of the stop nor stopped it by itself.
 fn may_go_on(alloc: &Allocation, away: &Node) -> bool {
     alloc.client_status == ClientStatus::Lost
         && alloc.stop_reason == Some(StopReason::Lost)
         && alloc.alloc_modify_index > away.last_missed_heartbeat
-        && alloc.tasks.iter().any(|task| !task.started_at.is_none())
+        // One that has not started keeps its predecessor running until its downloads are complete.
+        && (alloc.keeps_node() || alloc.tasks.iter().any(|task| !task.started_at.is_none()))
         && alloc.task_group().and_then(TaskGroup::stopped_after_loss).is_none()
         && !was_drained(away)
 }

@@ -7,8 +7,8 @@ use orch_model::enrolment::AgentId;
 use orch_model::evaluation::Trigger;
 use orch_model::ids::RaftId;
 use orch_model::node::secret::hash_of_stored;
-use orch_model::node::{ComputedClass, Eligibility, NodeDescription, NodeEvent, NodeStatus, SessionRef};
-use orch_model::{Node, NodeId, StateIndex, Timestamp};
+use orch_model::node::{ComputedClass, NodeDescription, NodeEvent, NodeStatus, SessionRef};
+use orch_model::{Node, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
@@ -47,7 +47,7 @@ impl RegisterNode {
         let was_away = old.as_ref().is_some_and(|old| old.status != NodeStatus::Ready);
         let mut node = match &old {
             Some(old) => (**old).clone(),
-            None => self.new_node(),
+            None => Node::new(self.node_id, Arc::clone(&self.description)),
         };
         let class = ComputedClass::of(&self.description);
         let changed = old.as_ref().is_none_or(|old| old.computed_class != class);
@@ -82,30 +82,6 @@ impl RegisterNode {
             tx.add_evals(jobs, Some(self.node_id), self.seed);
         }
         Reply::Session { epoch }
-    }
-
-    fn new_node(&self) -> Node {
-        let eligibility =
-            if self.description.default_ineligible { Eligibility::Ineligible } else { Eligibility::Eligible };
-        Node {
-            id: self.node_id,
-            described: Arc::clone(&self.description),
-            computed_class: ComputedClass::default(),
-            status: NodeStatus::Initializing,
-            status_description: String::new(),
-            status_updated_at: Timestamp::NONE,
-            given_up: false,
-            eligibility,
-            drain: None,
-            last_drain: None,
-            session: SessionRef::default(),
-            events: Vec::new(),
-            last_missed_heartbeat: StateIndex::default(),
-            last_alloc_update: StateIndex::default(),
-            eligible_since: StateIndex::default(),
-            create_index: StateIndex::default(),
-            modify_index: StateIndex::default(),
-        }
     }
 }
 

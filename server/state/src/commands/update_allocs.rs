@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_model::allocation::{AllocUpdate, ClientStatus};
+use orch_model::allocation::{AllocUpdate, ClientStatus, StopReason};
 use orch_model::evaluation::Trigger;
 use orch_model::job::JobType;
 use orch_model::{Allocation, JobKey, NodeId};
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Reply;
 use super::alloc_health::set_health;
+use crate::rules::RULES_WITH_FLEETS;
 use crate::tx::Tx;
 
 /// Update allocations with the reports of their clients.
@@ -52,10 +53,17 @@ impl UpdateAllocs {
 fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<(JobKey, Option<Trigger>)> {
     let old = tx.state.alloc(&update.id).filter(|alloc| alloc.node_id == *node).cloned()?;
     let restarts = (old.client_status, update.client_status) == (ClientStatus::Running, ClientStatus::Pending);
-    if !old.client_status.can_become(update.client_status) || restarts && !tx.knows_restarts() {
+    let falls_back = tx.rules >= RULES_WITH_FLEETS && is_fallback(&old, update);
+    if !old.client_status.can_become(update.client_status) && !falls_back || restarts && !tx.knows_restarts() {
         return None;
     }
     let mut alloc = (*old).clone();
+    if falls_back {
+        let is_successor = |other: &&Arc<Allocation>| {
+            (other.index, other.group_name()) == (old.index, old.group_name()) && other.job_key() == old.job_key()
+        };
+        alloc.handed_over = tx.state.allocs_of_node(node).filter(is_successor).any(|other| other.holds_resources());
+    }
     alloc.tasks = update.tasks.clone();
     alloc.client_status = update.client_status;
     if let Some(services) = &update.services {
@@ -73,6 +81,15 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
     let key = alloc.job_key();
     tx.put_alloc(alloc);
     Some((key, trigger))
+}
+
+/// Whether a node has gone back to an allocation that an update had ended. A late report of its first life has no start
+/// after that end.
+fn is_fallback(old: &Allocation, update: &AllocUpdate) -> bool {
+    let ended_at = old.tasks.iter().map(|task| task.finished_at).max();
+    old.stop_reason == Some(StopReason::Updated)
+        && (old.client_status, update.client_status) == (ClientStatus::Complete, ClientStatus::Running)
+        && update.tasks.iter().map(|task| task.started_at).max() > ended_at
 }
 
 /// The health of an allocation whose client has `reported` this one.

@@ -15,12 +15,27 @@ use orch_model::{AllocId, Allocation, JobKey, JobVersionKey, NodeId, StateIndex}
 use super::{SnapshotLoader, services};
 use crate::digest::{Digest, DigestTag};
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
+use crate::rules::RULES_WITH_FLEETS;
 use crate::rules::RULES_WITH_RESTARTS;
 use crate::scope::{Scope, Table};
 use crate::state::{ByCreation, State};
 use crate::tx::{Tx, adjust};
 
 impl State {
+    /// The older allocation that its node runs in place of `ended`. The next successor takes over its resources, or else
+    /// each would wait for the other.
+    pub fn stand_in_for(&self, ended: &Allocation) -> Option<&Arc<Allocation>> {
+        if self.rules() < RULES_WITH_FLEETS || !ended.is_client_terminal() || ended.previous.is_none() {
+            return None;
+        }
+        self.allocs_of_node(&ended.node_id).find(|other| {
+            other.may_stand_in()
+                && (other.index, other.group_name()) == (ended.index, ended.group_name())
+                && other.job_key() == ended.job_key()
+                && other.create_index < ended.create_index
+        })
+    }
+
     pub fn alloc(&self, id: &AllocId) -> Option<&Arc<Allocation>> {
         self.allocs.get(id)
     }
@@ -123,6 +138,10 @@ impl Tx<'_> {
         let predecessors = ended.predecessors().filter_map(|id| self.state.allocs.get(&id));
         for predecessor in predecessors.filter(|old| handed_over_to(old)).cloned().collect::<Vec<_>>() {
             self.put_alloc(Allocation { handed_over: false, ..(*predecessor).clone() });
+        }
+        let stand_in = self.state.stand_in_for(ended).filter(|old| old.handed_over && ended.next.is_none()).cloned();
+        if let Some(stand_in) = stand_in {
+            self.put_alloc(Allocation { handed_over: false, ..(*stand_in).clone() });
         }
     }
 

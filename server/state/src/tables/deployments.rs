@@ -4,6 +4,7 @@ use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use orch_model::allocation::ClientStatus;
 use orch_model::deployment::{DeploymentReason, DeploymentStatus, GroupRollout};
 use orch_model::job::{JobType, TaskGroup, UpdateStrategy};
 use orch_model::{
@@ -13,7 +14,7 @@ use orch_model::{
 use super::SnapshotLoader;
 use crate::digest::{Digest, DigestTag};
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
-use crate::rules::RULES_WITH_AUTOSCALING;
+use crate::rules::{RULES_WITH_AUTOSCALING, RULES_WITH_FLEETS};
 use crate::scope::{Scope, Table};
 use crate::state::State;
 use crate::tx::{Tx, adjust};
@@ -245,7 +246,7 @@ impl Tx<'_> {
 
     /// Updates the counts of deployments for an allocation that was added, changed or removed.
     pub(crate) fn count_in_deployments(&mut self, old: Option<&Allocation>, new: Option<&Allocation>) {
-        let (before, after) = (RolloutMember::of(old), RolloutMember::of(new));
+        let (before, after) = (RolloutMember::of(old, self.rules), RolloutMember::of(new, self.rules));
         let ended = old.is_some_and(Allocation::is_terminal) != new.is_some_and(Allocation::is_terminal);
         if before == after && !ended {
             return;
@@ -301,10 +302,42 @@ struct RolloutMember<'a> {
     canary: bool,
     healthy: bool,
     unhealthy: bool,
+    /// Whether its group's deadline counts from its last change: see [`DeadlinePause`].
+    pause: Option<DeadlinePause>,
+}
+
+/// Why the time that an allocation takes says nothing about the new version. Each change restarts the progress deadline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DeadlinePause {
+    /// It has just been placed on a node that keeps its instances, which may have returned only now.
+    Placed,
+    /// Its node is away.
+    Away,
+    /// Its node downloads what it needs, or its predecessor holds off the update.
+    Staging,
+    /// It has failed, and `max_failures` may tolerate that.
+    Tolerated,
+}
+
+impl DeadlinePause {
+    fn of(alloc: &Allocation) -> Option<Self> {
+        // Replacements of a version that fails would extend the deadline for ever.
+        if alloc.is_healthy() || !alloc.reschedules.is_empty() {
+            None
+        } else if alloc.is_unhealthy() {
+            alloc.update_strategy().is_some_and(UpdateStrategy::tolerates_failures).then_some(Self::Tolerated)
+        } else if matches!(alloc.client_status, ClientStatus::Unknown | ClientStatus::Lost) {
+            alloc.keeps_node().then_some(Self::Away)
+        } else if alloc.is_staging() {
+            Some(Self::Staging)
+        } else {
+            (alloc.tasks.is_empty() && alloc.keeps_node()).then_some(Self::Placed)
+        }
+    }
 }
 
 impl<'a> RolloutMember<'a> {
-    fn of(alloc: Option<&'a Allocation>) -> Option<Self> {
+    fn of(alloc: Option<&'a Allocation>, rules: u16) -> Option<Self> {
         let alloc = alloc?;
         Some(Self {
             alloc: alloc.id,
@@ -313,6 +346,7 @@ impl<'a> RolloutMember<'a> {
             canary: alloc.canary,
             healthy: counts_as_healthy(alloc),
             unhealthy: alloc.is_unhealthy(),
+            pause: DeadlinePause::of(alloc).filter(|_| rules >= RULES_WITH_FLEETS),
         })
     }
 
@@ -329,7 +363,7 @@ pub(crate) fn counts_as_healthy(alloc: &Allocation) -> bool {
 }
 
 fn add_member(group: &mut GroupRollout, member: &RolloutMember<'_>, now: Timestamp) {
-    if group.require_progress_by.is_none() {
+    if group.require_progress_by.is_none() || member.pause.is_some() {
         restart_deadline(group, now);
     }
     if member.canary {
@@ -353,7 +387,8 @@ fn remove_member(group: &mut GroupRollout, member: &RolloutMember<'_>) {
 fn update_member(group: &mut GroupRollout, before: &RolloutMember<'_>, after: &RolloutMember<'_>, now: Timestamp) {
     group.healthy = adjust(group.healthy, before.healthy, after.healthy);
     group.unhealthy = adjust(group.unhealthy, before.unhealthy, after.unhealthy);
-    if after.healthy && !before.healthy {
+    // A node that comes and goes with a version that never gets healthy fails by its `healthy_deadline`.
+    if after.healthy && !before.healthy || after.pause != before.pause && !(after.unhealthy && after.pause.is_none()) {
         restart_deadline(group, now);
     }
 }

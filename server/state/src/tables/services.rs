@@ -140,7 +140,7 @@ struct Visible<'a> {
 
 impl<'a> Visible<'a> {
     fn of(alloc: &'a Allocation) -> Self {
-        Self { is_listed: alloc.services.is_some() && !alloc.is_terminal(), alloc }
+        Self { is_listed: alloc.lists_services(), alloc }
     }
 }
 

@@ -40,6 +40,8 @@ fn report(status: ServiceReport) -> Command {
         ServiceReport { key: ServiceKey::of(None, &service()), address: "10.0.0.2".into(), port: 8080, ..status };
     let services = AllocServices {
         services: vec![report],
+        outlives_update: false,
+        stands_in: false,
         addresses: Vec::new(),
         variables: [("NOMAD_ALLOC_INDEX".into(), "0".into())].into(),
     };
