@@ -55,6 +55,9 @@ impl DrainStep {
             return;
         }
         let only_system = left.iter().all(|alloc| alloc.job.kind() == Some(JobType::System));
+        if state.rules() >= orch_state::RULES_WITH_FLEETS {
+            self.stop.extend(left.iter().filter(|alloc| alloc.may_stand_in()).map(|alloc| alloc.id));
+        }
         for alloc in left.into_iter().filter(|alloc| !alloc.is_terminal()) {
             if drain.force_at.is_some_and(|at| at <= now) {
                 self.stop.push(alloc.id);

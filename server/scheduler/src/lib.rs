@@ -33,6 +33,7 @@ mod place;
 mod points;
 mod ports;
 mod rank;
+mod rollout_progress;
 mod unplaced;
 
 pub use drain::DrainStep;
@@ -41,6 +42,7 @@ pub use launches::LaunchCalendar;
 pub use memo::Memo;
 pub use overlay::{Lease, Overlay};
 pub use request::{Decision, Request};
+pub use rollout_progress::{InstanceProgress, RolloutInstance, rollout_progress};
 pub use schedule::{give_up, schedule};
 pub use unplaced::unplaced;
 pub use volume_node::{NoSuitableNode, VolumeRequirements, volume_node};

@@ -43,13 +43,14 @@ pub(crate) fn decide(request: Request<'_>, diagnoses: Option<&mut Diagnoses>) ->
     if job.is_some_and(|job| job.kind().is_none()) {
         return builder.fail("the job's type is unknown");
     }
-    let fitness = match NodeFitness::of(state, job, eval, memo) {
+    let fitness = match NodeFitness::of(state, job, eval.trigger, memo) {
         Ok(fitness) => fitness,
         Err(error) => return builder.fail(&error.to_string()),
     };
     let row_of = |id: &NodeId| state.usage().place_of(id).map(|row| row.0);
     let ids = &fitness.table.ids;
-    let nodes: Vec<_> = fitness.groups.iter().map(|fitness| GroupNodes { ids, fitness, row_of: &row_of }).collect();
+    let groups = fitness.groups.iter().zip(&fitness.turns);
+    let nodes: Vec<_> = groups.map(|(fitness, turns)| GroupNodes { ids, fitness, turns, row_of: &row_of }).collect();
     let key = eval.job_key();
     let allocs: Vec<&Arc<Allocation>> = state.allocs_of_job(&key).collect();
     let deployment = state.active_deployment(&key).or_else(|| state.latest_deployment(&key)).map(|found| &**found);

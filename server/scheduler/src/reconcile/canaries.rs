@@ -195,6 +195,5 @@ fn canary_numbers(slots: &[Slot<'_>], canaries: &[Slot<'_>]) -> impl Iterator<It
 /// The number of canaries for a job that runs on every node, where `canary` is a percentage.
 pub(super) fn percentage(update: &UpdateStrategy, outdated: usize) -> usize {
     let percent = usize::try_from(update.canary()).unwrap_or_default().min(100);
-    let max_parallel = usize::try_from(update.max_parallel()).unwrap_or_default();
-    (outdated * percent).div_ceil(100).min(max_parallel)
+    (outdated * percent).div_ceil(100).min(update.step_size(outdated))
 }

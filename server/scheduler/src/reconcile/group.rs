@@ -5,7 +5,8 @@ use std::sync::Arc;
 use orch_model::allocation::{ClientStatus, RescheduleEvent, StopReason};
 use orch_model::deployment::GroupRollout;
 use orch_model::evaluation::Trigger;
-use orch_model::job::{JobType, ReschedulePolicy, TaskGroup};
+use orch_model::job::{JobType, ReschedulePolicy, TaskGroup, UpdateStrategy};
+use orch_model::node::NodeStatus;
 use orch_model::plan::Stop;
 use orch_model::progress::Gate;
 use orch_model::{Allocation, Job};
@@ -27,6 +28,8 @@ pub(super) struct GroupReconciler<'s, 'a> {
     pub(super) pace: RolloutPace<'a>,
     /// Kept here, because it is read for each allocation and the job stores its type as text.
     pub(super) is_batch: bool,
+    /// Whether its instances stay on nodes that are away. A rollout then goes on without them.
+    pub(super) keeps_nodes: bool,
     /// Set while the current version waits for its promotion, or for its dependencies.
     pub(super) canaries: Option<CanaryPhase<'a>>,
     /// An ended allocation of the version that the group runs behind its gate, if no live one is left to copy.
@@ -57,8 +60,14 @@ pub(super) struct RolloutCounts<'a> {
     pub(super) has_failed: bool,
     /// Whether an allocation of an older version is disconnected.
     waits_for_return: bool,
-    /// Allocations of the active deployment.
+    /// Allocations of the active deployment, without those that are away or have failed within `max_failures`.
     in_deployment: usize,
+    /// Instances on nodes that are away, which the active deployment has yet to find healthy.
+    away: usize,
+    /// Allocations of the current version.
+    current: usize,
+    /// Those of them that have failed, if the group has `max_failures`.
+    tolerated: usize,
     /// Canaries of the active deployment.
     pub(super) canaries: usize,
 }
@@ -82,6 +91,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             strategy,
             pace: RolloutPace::of(group, takes_steps, rollout),
             is_batch: job.is_batch(),
+            keeps_nodes: job.keeps_nodes(group),
             canaries: None,
             last_served: None,
         }
@@ -107,13 +117,22 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         let is_first = !is_proven && !members.iter().any(|member| member.update == RequiredUpdate::Current);
         let mut decisions = GroupDecisions::default();
         let first_stop = stops.len();
+        // A node that has just returned has not reported yet.
+        let is_away = |alloc: &Allocation| {
+            alloc.client_status == ClientStatus::Unknown
+                || (self.input.node_status)(&alloc.node_id) != Some(NodeStatus::Ready)
+        };
+        let has_member_away =
+            self.keeps_nodes && members.iter().any(|member| self.pace.is_member(member.alloc) && is_away(member.alloc));
         let runs_beside = |member: &GroupAlloc<'_>| member.canary && self.strategy.runs_canaries_beside();
         let canaries: Vec<_> = members.extract_if(.., |member| runs_beside(member)).collect();
         let mut slots = slots_of(&self, members, stops, &mut decisions);
         self.strategy.stop_surplus(&self.with_canaries(&slots), &mut slots, stops);
         // The surplus may have been all that the new version has to replace.
-        let this = self.with_canaries(&slots);
+        let mut this = self.with_canaries(&slots);
         this.strategy.fill(&this, &slots, &mut decisions);
+        let is_reached = |slot: &&Slot<'_>| slot.holder.is_some_and(|it| !matches!(it, SlotHolder::Disconnected(_)));
+        this.pace = this.pace.among(this.group, slots.iter().filter(is_reached).count() + decisions.placements.len());
         decisions.updates.place += u32::try_from(decisions.placements.len()).unwrap_or(u32::MAX);
         decisions.updates.stop += u32::try_from(stops.len() - first_stop).unwrap_or(u32::MAX);
         let mut counts = RolloutCounts::default();
@@ -122,6 +141,10 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             this.settle(holder, &mut counts, &mut decisions);
         }
         this.settle_canaries(canaries, &slots, stops, &mut counts, &mut decisions);
+        counts.has_failed |=
+            this.group.update.as_ref().is_some_and(|it| !it.tolerates(counts.tolerated, counts.current));
+        // A version that has run nowhere must not become the stable one.
+        let is_unproven = counts.healthy == 0 && (has_member_away || counts.tolerated > 0);
         let is_new = !counts.outdated.is_empty()
             || !decisions.in_place.is_empty()
             || counts.waits_for_return
@@ -132,7 +155,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             None => {
                 let fresh = decisions.placements.iter().filter(|request| request.joins_rollout()).count();
                 let total = counts.in_deployment + counts.outdated.len() + decisions.in_place.len() + fresh;
-                decisions.rollout_total = Some(total);
+                decisions.rollout_total = Some(total.max(usize::from(is_unproven)));
                 total
             }
         };
@@ -144,8 +167,15 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         } else {
             None
         };
-        let is_settled = this.is_settled(waits, is_new || !decisions.delayed_reschedules.is_empty(), &counts);
-        this.replace_outdated(counts, &mut decisions);
+        let takes_steps = starts.is_some() || !this.pace.is_held() && this.pace.deployment().is_some();
+        let paced = if takes_steps { this.take_paced(&mut decisions) } else { Vec::new() };
+        let waits_for_old = is_new || !decisions.delayed_reschedules.is_empty();
+        let is_settled = !is_unproven && this.is_settled(waits, waits_for_old, &counts);
+        if is_settled && counts.away > 0 && counts.healthy > 0 && this.strategy.count().is_some() {
+            decisions.rollout_total = Some(counts.healthy);
+        }
+        let stage = this.open_stage(&slots, &paced);
+        let is_settled = this.take_step(counts, paced, stage, &mut decisions) && is_settled;
         ReconciledGroup { decisions, is_settled, starts }
     }
 
@@ -168,7 +198,10 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         let Some(deployment) = self.pace.deployment() else { return true };
         let Some(rollout) = deployment.groups.get(&self.group.name) else { return true };
         match self.strategy.count() {
-            Some(_) => !waits && counts.healthy >= usize::try_from(rollout.desired_total).unwrap_or(usize::MAX),
+            Some(_) => {
+                let away = if counts.healthy > 0 { counts.away } else { 0 };
+                !waits && counts.healthy + away >= usize::try_from(rollout.desired_total).unwrap_or(usize::MAX)
+            }
             None => !waits_for_old && counts.healthy >= counts.in_deployment,
         }
     }
@@ -246,8 +279,26 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         let is_finished = matches!(holder, SlotHolder::Finished(_));
         counts.healthy += usize::from(is_member && (holder.is_live() || is_finished) && alloc.is_healthy());
         counts.up_to_date += usize::from(is_current || is_finished);
-        counts.in_deployment += usize::from(is_member);
         counts.canaries += usize::from(is_member && alloc.canary);
+        counts.current += usize::from(is_current);
+        // One that fails after it was healthy counts as long as its deployment runs, and is replaced afterwards.
+        let fails_late = is_member
+            && matches!(holder, SlotHolder::Failed(_))
+            && self.group.update.as_ref().is_some_and(UpdateStrategy::tolerates_failures);
+        let is_tolerated = is_current && (fails_late || alloc.is_tolerated_failure());
+        let is_away = self.keeps_nodes && matches!(holder, SlotHolder::Disconnected(_));
+        if is_tolerated || is_away {
+            // Neither takes up a step, and the deployment ends without them.
+            let is_done = is_member && alloc.is_healthy() && !alloc.is_terminal();
+            counts.healthy += usize::from(is_done);
+            counts.in_deployment += usize::from(is_done);
+            counts.tolerated += usize::from(is_tolerated);
+            counts.away += usize::from(is_away && !is_done && (is_member || !is_current));
+            decisions.updates.ignore += 1;
+            decisions.occupants.extend((!alloc.is_client_terminal()).then_some(alloc));
+            return;
+        }
+        counts.in_deployment += usize::from(is_member);
         let is_frozen = self.pace.is_held() || self.canaries.is_some();
         match holder {
             SlotHolder::Live(member) => {
@@ -292,6 +343,10 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
                     return;
                 }
                 counts.down += 1;
+                if alloc.is_tolerated_failure() {
+                    decisions.updates.ignore += 1;
+                    return;
+                }
                 counts.has_failed |= is_member;
                 let is_replaced = self.reschedule(alloc, decisions);
                 // An in-place update neither hastens the replacement of a failed allocation nor waits for it.
@@ -339,17 +394,32 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         waits_until.is_some_and(|at| at <= due.plus(reschedule::RESCHEDULE_WINDOW))
     }
 
-    /// Replaces as many outdated allocations as may be taken down now. Those that are not serving go first.
-    fn replace_outdated(&self, counts: RolloutCounts<'a>, decisions: &mut GroupDecisions<'a>) {
+    /// Places as many `paced` first instances, and replaces as many outdated allocations, as may be down now on nodes up
+    /// to `stage`. Those that are not serving go first. Returns whether all first instances have had their turn.
+    fn take_step(
+        &self,
+        counts: RolloutCounts<'a>,
+        mut paced: Vec<PlacementRequest<'a>>,
+        stage: usize,
+        decisions: &mut GroupDecisions<'a>,
+    ) -> bool {
         let canaries = self.canaries.map(|phase| self.canary_budget(phase, &counts));
         let RolloutCounts { mut outdated, down, has_failed, .. } = counts;
-        outdated.sort_by_key(|alloc| (replacement_order(alloc), alloc.index));
+        outdated.sort_by_cached_key(|alloc| (self.stage_of(&alloc.node_id), replacement_order(alloc), alloc.index));
         decisions.in_place.sort_by_key(|alloc| (replacement_order(alloc), alloc.index));
         let silent = decisions.in_place.iter().filter(|alloc| !is_serving(alloc)).count();
         // Only new instances count here: migrations take nothing down, and failed allocations are in `down` already.
-        let new = decisions.placements.iter().filter(|request| request.stop_previous.is_none());
+        // In a staged rollout, only nodes without room are left among them.
+        let is_unpaced =
+            |request: &PlacementRequest<'_>| request.node.and_then(|it| self.strategy.turn_of(&it)).is_none();
+        let new = decisions.placements.iter().filter(|request| request.stop_previous.is_none() && is_unpaced(request));
         let budget = canaries.unwrap_or_else(|| self.pace.budget(down + new.count(), has_failed));
-        let now = outdated.len().min(budget.saturating_sub(silent));
+        let first = paced.partition_point(|request| self.stage_of_request(request) <= stage).min(budget);
+        decisions.placements.extend(paced.drain(..first));
+        decisions.updates.place -= u32::try_from(paced.len()).unwrap_or(u32::MAX).min(decisions.updates.place);
+        let budget = budget - first;
+        let due = outdated.partition_point(|alloc| self.stage_of(&alloc.node_id) <= stage);
+        let now = due.min(budget.saturating_sub(silent));
         decisions.budget = budget - now;
         let (counter, version) = match canaries {
             Some(_) => (&mut decisions.updates.canary, PlacedVersion::Canary),
@@ -361,5 +431,6 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             .drain(..now)
             .map(|alloc| PlacementRequest { version, ..self.strategy.replacement(alloc, StopReason::Updated) });
         decisions.placements.extend(replaced);
+        paced.is_empty()
     }
 }

@@ -23,6 +23,7 @@ mod replicated;
 mod reschedule;
 mod rollout;
 mod slots;
+mod stages;
 mod stop_order;
 mod strategy;
 mod survivor;
@@ -31,7 +32,7 @@ mod versions;
 #[cfg(test)]
 mod tests;
 
-pub use per_node::{Fitness, GroupNodes};
+pub use per_node::{Fitness, GroupNodes, NodeTurn};
 pub use reschedule::{RESCHEDULE_WINDOW, due as reschedule_due, policy_of};
 
 pub(crate) use rollout::is_serving;
@@ -117,7 +118,8 @@ pub struct GroupDecisions<'a> {
     pub disconnect_timeouts: Vec<(Timestamp, AllocId)>,
     /// Number of allocations per kind of update.
     pub updates: DesiredUpdates,
-    /// Number of instances in the rollout if all placements find room. Only for jobs that run on every node.
+    /// Number of instances in the rollout if all placements find room. Only for jobs that run on every node, and for
+    /// rollouts that end without the instances that are away.
     pub rollout_total: Option<usize>,
     /// Whether the group has no instance because no node is eligible. Only for jobs that run on every node.
     pub has_no_node: bool,
@@ -243,8 +245,8 @@ impl<'a> Reconciled<'a> {
     fn stop_unneeded(&mut self, input: &ReconcileInput<'_, 'a>, alloc: &Allocation) {
         let ended = match alloc.client_status {
             ClientStatus::Complete | ClientStatus::Lost => true,
-            // It would be replaced if the job were started again.
-            ClientStatus::Failed => input.job.is_none(),
+            // It would be replaced if the job were started again. Its node may run its predecessor until it is stopped.
+            ClientStatus::Failed => input.job.is_none() && alloc.previous.is_none(),
             ClientStatus::Pending | ClientStatus::Running | ClientStatus::Unknown => false,
         };
         if alloc.desired.is_stop() || ended {

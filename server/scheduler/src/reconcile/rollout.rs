@@ -89,6 +89,16 @@ impl<'a> RolloutPace<'a> {
         }
     }
 
+    /// The same pace for a group with `instances` on nodes that can be reached, of which a step may be a share.
+    pub(super) fn among(self, group: &TaskGroup, instances: usize) -> Self {
+        match (self, &group.update) {
+            (Self::Stepwise { deployment, .. }, Some(update)) => {
+                Self::Stepwise { max_parallel: update.step_size(instances), deployment }
+            }
+            (Self::Stepwise { .. } | Self::AtOnce | Self::Held(_), _) => self,
+        }
+    }
+
     pub(super) const fn is_held(self) -> bool {
         match self {
             Self::Held(_) => true,

@@ -307,7 +307,12 @@ impl<'a> SlotCandidates<'a> {
         for loser in self.live.iter().chain(&self.failed) {
             // A promoted canary ends the allocation beside it. All others had been replaced while they were away.
             let was_replaced = loser.alloc.next.is_some() || loser.update == RequiredUpdate::Current;
-            let reason = if was_replaced { StopReason::Reconnected } else { StopReason::NotNeeded };
+            let reason = match (was_replaced, loser.alloc.is_held()) {
+                (true, _) => StopReason::Reconnected,
+                // Only this reason lets its client wait for the end of the hold.
+                (false, true) => StopReason::Updated,
+                (false, false) => StopReason::NotNeeded,
+            };
             stops.push(stop(group.input, loser.alloc, reason));
         }
         for (duplicate, _) in self.disconnected {

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use orch_model::Allocation;
 use orch_model::allocation::StopReason;
 use orch_model::job::{TaskGroup, UpdateStrategy};
 use orch_model::plan::Stop;
+use orch_model::{Allocation, NodeId};
 
 use super::group::GroupReconciler;
-use super::per_node::{GroupNodes, PerNode};
+use super::per_node::{GroupNodes, NodeTurn, PerNode};
 use super::replicated::Replicated;
 use super::slots::Slot;
 use super::{GroupDecisions, PlacementRequest};
@@ -24,6 +24,11 @@ pub(super) trait Strategy {
 
     /// How many instances should exist; `None` if the nodes of the cluster decide it.
     fn count(&self) -> Option<usize>;
+
+    /// The place of a node in a staged rollout; `None` if the group has no stages.
+    fn turn_of(&self, _: &NodeId) -> Option<NodeTurn> {
+        None
+    }
 
     /// How many canaries precede an update that replaces `outdated` allocations.
     fn canaries(&self, update: &UpdateStrategy, outdated: usize) -> usize;

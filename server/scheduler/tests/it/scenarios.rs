@@ -272,6 +272,10 @@ fn set(mut job: Job, setting: &str) -> Job {
             group.update.get_or_insert_with(UpdateStrategy::default).max_parallel = Some(value.parse().unwrap());
             group.update.as_mut().unwrap().progress_deadline = Some(Nanos::from_secs(600));
         }
+        "share" => group.update.as_mut().unwrap().max_parallel_share = value.into(),
+        "max_failures" => group.update.as_mut().unwrap().max_failures = value.into(),
+        "stage_label" => group.update.as_mut().unwrap().stage_label = value.into(),
+        "stages" => group.update.as_mut().unwrap().stages = value.split(',').map(str::to_owned).collect(),
         "priority" => job.priority = value.parse().unwrap(),
         "canary" => group.update.as_mut().unwrap().canary = Some(value.parse().unwrap()),
         "auto_revert" => group.update.as_mut().unwrap().auto_revert = Some(value == "true"),

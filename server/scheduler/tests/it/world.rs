@@ -335,7 +335,10 @@ impl World {
                 .collect();
             let replaced = serving.iter().filter(|reason| **reason == Some(StopReason::Updated)).count();
             let max_parallel = usize::try_from(group.update.as_ref().unwrap().max_parallel()).unwrap();
-            let promised = usize::try_from(group.count).unwrap().saturating_sub(max_parallel);
+            // Instances that wait for their nodes hold up no rollout.
+            let is_away = |alloc: &&Arc<Allocation>| alloc.keeps_node() && alloc.client_status == ClientStatus::Unknown;
+            let away = self.state.allocs_of_job(&key).filter(is_away).count();
+            let promised = usize::try_from(group.count).unwrap().saturating_sub(max_parallel + away);
             assert!(
                 replaced == 0 || serving.len() - replaced >= promised,
                 "{replaced} of {} serving were replaced, and {promised} should stay: {plan:#?}",

@@ -2,7 +2,8 @@
 //!
 //! It gets a summary of each deployment after every change, and returns the actions to propose. The scheduler's
 //! reconciler detects that a rollout has succeeded. Every other running deployment has a deadline, so all of them end, unless
-//! they wait for a user, for dependencies, or for room for an allocation that was evicted.
+//! they wait for a user, for dependencies, for room for an allocation that was evicted, or for a node that downloads, holds
+//! off the update or is away.
 
 mod analyser;
 mod analyses;
@@ -52,7 +53,7 @@ pub struct DeploymentSummary {
     pub id: DeploymentId,
     pub job: JobKey,
     pub status: DeploymentStatus,
-    /// Number of healthy allocations.
+    /// Number of allocations that are healthy, or have failed within `max_failures`.
     pub healthy: u32,
     /// Deadline for the next healthy allocation; `None` if every group currently has enough of them, or has no deadline.
     pub progress_by: Option<Timestamp>,

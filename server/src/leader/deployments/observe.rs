@@ -1,10 +1,11 @@
 //! Summarises deployments for the watcher.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orch_model::allocation::{ClientStatus, StopReason};
 use orch_model::deployment::{Deployment, DeploymentStatus};
-use orch_model::job::HealthCheck;
+use orch_model::job::{HealthCheck, UpdateStrategy};
+use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Nanos};
 use orch_scheduler::reconcile::reschedule_due;
 use orch_state::State;
@@ -13,22 +14,56 @@ use super::{DeploymentSummary, Remedy, UnhealthyAlloc};
 
 pub fn observe(state: &State, deployment: &Deployment) -> DeploymentSummary {
     let is_running = deployment.status == DeploymentStatus::Running;
-    let failing: Vec<_> =
-        state.allocs_of_deployment(&deployment.id).filter(|alloc| is_running && is_unhealthy(alloc)).collect();
-    let unhealthy =
+    let (tolerant, failing): (Vec<_>, Vec<_>) = state
+        .allocs_of_deployment(&deployment.id)
+        .filter(|alloc| is_running && is_unhealthy(alloc))
+        .partition(|alloc| alloc.update_strategy().is_some_and(UpdateStrategy::tolerates_failures));
+    let mut unhealthy: Vec<_> =
         failing.iter().map(|alloc| UnhealthyAlloc { id: alloc.id, remedy: remedy(deployment, alloc) }).collect();
+    let one_of_each_group: BTreeMap<_, _> = tolerant.iter().map(|alloc| (alloc.group, *alloc)).collect();
+    let excess = one_of_each_group.values().filter(|alloc| has_too_many_failures(state, deployment, alloc));
+    unhealthy.extend(excess.map(|alloc| UnhealthyAlloc { id: alloc.id, remedy: Remedy::None }));
     let job = state.job_version(&deployment.job);
     let is_manual = |name: &&String| {
         let update = job.and_then(|job| job.group(name)?.update.as_ref());
         update.is_some_and(|update| update.health() == Some(HealthCheck::Manual))
     };
-    let evicted = state.allocs_of_deployment(&deployment.id).filter(|alloc| waits_for_room(alloc));
+    let is_excused = |alloc: &Allocation| waits_for_room(alloc) || waits_for_node(state, deployment, alloc);
+    let excused = state.allocs_of_deployment(&deployment.id).filter(|alloc| is_excused(alloc));
     let mut waiting: BTreeSet<String> = deployment.groups.keys().filter(is_manual).cloned().collect();
     waiting.extend(deployment.groups.iter().filter(|(_, group)| !group.gate.is_open()).map(|(name, _)| name.clone()));
-    // An eviction does not excuse a version that fails, which would otherwise be replaced for ever.
+    // Nothing excuses a version that fails, which would otherwise be replaced for ever.
     let failing: BTreeSet<_> = failing.iter().map(|alloc| alloc.group_name()).collect();
-    waiting.extend(evicted.map(|alloc| alloc.group_name()).filter(|group| !failing.contains(group)).map(str::to_owned));
-    DeploymentSummary::new(deployment, unhealthy, &waiting)
+    waiting.extend(excused.map(|alloc| alloc.group_name()).filter(|group| !failing.contains(group)).map(str::to_owned));
+    let mut summary = DeploymentSummary::new(deployment, unhealthy, &waiting);
+    // A tolerated failure frees a step as a healthy allocation does.
+    summary.healthy = summary.healthy.saturating_add(u32::try_from(tolerant.len()).unwrap_or(u32::MAX));
+    summary
+}
+
+/// Whether the version of `failed` has failed on more nodes than `max_failures` allows.
+///
+/// Nodes of its earlier deployments count, too. Otherwise one node that returns late and fails would be 100 %.
+fn has_too_many_failures(state: &State, deployment: &Deployment, failed: &Allocation) -> bool {
+    let key = failed.job_key();
+    let same = state.allocs_of_job(&key).filter(|alloc| {
+        let is_same = alloc.job.job_modify_index == failed.job.job_modify_index && alloc.group == failed.group;
+        is_same && !alloc.desired.is_stop() && alloc.next.is_none()
+    });
+    let (failures, reached) = same.fold((0, 0), |(sum, all), alloc| (sum + usize::from(is_unhealthy(alloc)), all + 1));
+    // Even with 100 %, a version fails that has no node left on which it could work.
+    let is_last = deployment.groups.get(failed.group_name()).is_some_and(|group| group.desired_total <= 1);
+    failures == reached && is_last || failed.update_strategy().is_some_and(|it| !it.tolerates(failures, reached))
+}
+
+/// Whether an allocation waits for downloads or a hold on its node, or is away while no other has shown that the version
+/// works.
+fn waits_for_node(state: &State, deployment: &Deployment, alloc: &Allocation) -> bool {
+    if state.node(&alloc.node_id).is_some_and(|node| node.status == NodeStatus::Ready) {
+        return alloc.is_staging();
+    }
+    let is_unproven = deployment.groups.get(alloc.group_name()).is_some_and(|group| group.healthy == 0);
+    is_unproven && alloc.keeps_node() && alloc.next.is_none()
 }
 
 /// Whether an allocation was evicted for a more important job, and its successor has no node yet.

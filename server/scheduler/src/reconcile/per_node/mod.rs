@@ -22,6 +22,8 @@ pub struct GroupNodes<'s> {
     pub ids: &'s [NodeId],
     /// The fitness of each row.
     pub fitness: &'s [Fitness],
+    /// The turn of each row in a staged rollout; empty for other groups.
+    pub turns: &'s [NodeTurn],
     /// The row of a node; `None` if the node is gone.
     pub row_of: &'s dyn Fn(&NodeId) -> Option<u32>,
 }
@@ -45,6 +47,14 @@ pub enum Fitness {
     Infeasible,
     /// It is in another datacenter or node pool, or the row is vacant.
     OutOfScope,
+}
+
+/// The place of a node in a staged rollout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NodeTurn {
+    pub stage: usize,
+    /// Whether it has resources for a first instance. A full node would take up a step for ever.
+    pub has_room: bool,
 }
 
 /// One instance on each eligible node, numbered by the node's row.
@@ -97,6 +107,11 @@ impl Strategy for PerNode<'_> {
 
     fn count(&self) -> Option<usize> {
         None
+    }
+
+    fn turn_of(&self, node: &NodeId) -> Option<NodeTurn> {
+        let turns = Some(self.nodes.turns).filter(|turns| !turns.is_empty())?;
+        turns.get((self.nodes.row_of)(node)? as usize).copied()
     }
 
     fn canaries(&self, update: &UpdateStrategy, outdated: usize) -> usize {
