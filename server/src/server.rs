@@ -20,7 +20,7 @@ use tokio::net::TcpListener;
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use crate::cluster::divergence::DivergenceWatcher;
 use crate::cluster::{ClusterMembership, Departure, Discovery, removal};
@@ -336,19 +336,10 @@ impl Server {
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE);
         let running = self.running.clone();
-        async move {
-            let serving = tonic::transport::Server::builder()
-                .http2_keepalive_interval(Some(Duration::from_secs(10)))
-                .initial_stream_window_size(4 << 20)
-                .initial_connection_window_size(16 << 20)
-                .add_service(access.guard(RpcService::Servers, raft))
-                .add_service(access.guard(RpcService::Servers, peers))
-                .add_service(access.guard(RpcService::Clients, clients))
-                .serve_with_incoming_shutdown(connections, running.cancelled_owned());
-            if let Err(error) = serving.await {
-                error!(%error, "RPC server failed");
-            }
-        }
+        let routes = tonic::service::Routes::new(access.guard(RpcService::Servers, raft))
+            .add_service(access.guard(RpcService::Servers, peers))
+            .add_service(access.guard(RpcService::Clients, clients));
+        crate::rpc::serve(routes, Box::pin(connections), running)
     }
 
     fn start_heartbeat_thread(&self, silence_reports: Arc<SilenceReports>) -> Result<HeartbeatReceiver, StartError> {

@@ -23,6 +23,10 @@ const MAX_GC_PASSES: usize = 10;
 
 #[async_trait]
 impl Operations for ServerControlPlane {
+    fn node_contacts(&self) -> Vec<orch_api::fleet::NodeContact> {
+        self.sessions.contacts()
+    }
+
     async fn system_gc(&self) -> HttpResult<()> {
         self.node.read_barrier().await.map_err(to_http_error)?;
         for _ in 0..MAX_GC_PASSES {

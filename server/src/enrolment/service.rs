@@ -82,7 +82,7 @@ impl EnrolmentService {
             let reply = self.answer(&request, &enrolment.public_key, proof, Some(address.ip())).await;
             match &reply {
                 EnrolmentReply::Refused { reason } if self.refusals.is_news(address.ip(), reason) => {
-                    warn!(peer = %address, role = %request.role, id = request.id, reason, "enrolment refused");
+                    warn!(peer = %address, role = %request.role, id = request.id, name = request.name, reason, "enrolment refused");
                 }
                 EnrolmentReply::Refused { .. } | EnrolmentReply::NotReady { .. } | EnrolmentReply::Enrolled(_) => {}
             }
@@ -201,7 +201,13 @@ impl EnrolmentService {
         state: &State,
         authority: StateIndex,
     ) -> Result<(), Refusal> {
-        let has_token = !request.join_token.is_empty();
+        // An approval is a join token whose secret is that of the node.
+        let approval = secret_hash(&request.node_secret);
+        let is_approved = matches!(id, AgentId::Client(_)) && state.join_token(&approval).is_some();
+        let has_token = !request.join_token.is_empty() || is_approved;
+        let refusal = |reason: &str| {
+            Refusal::ForGood(format!("{reason}, or `orch node approve {}` admits this one", hex::encode(approval)))
+        };
         let replaces_key = match id {
             AgentId::Server(raft_id) => {
                 if !has_token {
@@ -213,8 +219,8 @@ impl EnrolmentService {
             AgentId::Client(node_id) => {
                 let is_proven = proves_node(node_id, &request.node_secret, state)?;
                 if (state.is_closed() || self.config.requires_introduction) && !is_proven && !has_token {
-                    return Err(Refusal::ForGood(
-                        "a new client needs a token to join this cluster: `orch node join-token` makes one".into(),
+                    return Err(refusal(
+                        "a new client needs a token to join this cluster: `orch node join-token` makes one",
                     ));
                 }
                 is_proven
@@ -232,9 +238,18 @@ impl EnrolmentService {
             create_index: StateIndex(0),
             modify_index: StateIndex(0),
         };
-        let join_token = has_token.then(|| secret_hash(&request.join_token));
-        self.record(EnrolAgent { agent, replaces_key, join_token }).await?;
-        let trust = if has_token { "join token" } else { proof.name() };
+        let join_token = has_token.then(|| if is_approved { approval } else { secret_hash(&request.join_token) });
+        let is_new_client = matches!(id, AgentId::Client(_)) && state.enrolled_agent(id).is_none();
+        match self.record(EnrolAgent { agent, replaces_key, join_token }).await {
+            // The token in a disk image expires, or is used up.
+            Err(Refusal::ForGood(reason)) if is_new_client => return Err(refusal(&reason)),
+            recorded => recorded?,
+        }
+        let trust = match (is_approved, has_token) {
+            (true, _) => "approval",
+            (false, true) => "join token",
+            (false, false) => proof.name(),
+        };
         info!(%id, name = request.name, trust, "agent enrolled");
         Ok(())
     }

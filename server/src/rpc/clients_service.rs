@@ -13,12 +13,12 @@ use orch_proto::v1::clients_server::Clients;
 use orch_proto::v1::server_frame::Frame;
 use orch_proto::v1::{Bytes, ClientFrame, Close, Hello, ServerFrame, Welcome, client_frame};
 use orch_state::commands::RegisterNode;
-use orch_state::{Command, RULES_WITH_DEVICES, RejectionKind, Reply};
+use orch_state::{Command, RULES_WITH_DEVICES, RULES_WITH_FLEETS, RejectionKind, Reply};
 use orch_tls::{Peer, Role};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 use uuid::Uuid;
 
 use crate::consensus::ConsensusError;
@@ -129,13 +129,14 @@ impl SessionContext {
         frames: &mpsc::Sender<ServerFrame>,
         peer: &Peer,
     ) -> Result<(Arc<Session>, StateIndex, bool), Close> {
-        let refused = |reason: String| Close { reason, go_elsewhere: false, refused: true };
+        let refused = |reason: String| Close { reason, go_elsewhere: false, refused: true, is_copy: false };
         let own = self.identity.cluster_id_text();
         if own.is_empty() {
             return Err(Close {
                 reason: "this server belongs to no cluster yet".into(),
                 go_elsewhere: true,
                 refused: false,
+                is_copy: false,
             });
         }
         let is_foreign = || {
@@ -155,18 +156,23 @@ impl SessionContext {
                 hello.cluster_id
             );
             // Not refused for good: the backup of its cluster may be restored here later.
-            return Err(Close { reason, go_elsewhere: false, refused: false });
+            return Err(Close { reason, go_elsewhere: false, refused: false, is_copy: false });
         }
         let cluster_id = if hello.cluster_id.is_empty() { own } else { hello.cluster_id.clone() };
         let node_id = node_id(&hello.node_id).ok_or_else(|| refused("the node id is not a UUID".into()))?;
         if is_of_another_node(peer, node_id) {
             let reason = "the certificate belongs to another node".to_owned();
-            return Err(Close { reason, go_elsewhere: false, refused: false });
+            return Err(Close { reason, go_elsewhere: false, refused: false, is_copy: false });
         }
         let mut description: NodeDescription =
             document::decode(&hello.description).map_err(|error| refused(error.to_string()))?;
         self.wait_for_leader().await?;
+        if self.is_copy(node_id, &hello, &description).await {
+            warn!(%node_id, name = description.name, "two machines have one node ID: the copy takes a new identity");
+            return Err(Close { is_copy: true, ..refused("another machine runs with this node's identity".into()) });
+        }
         let withholds_devices = self.withhold_devices(&mut description).await;
+        let stated_interval = description.heartbeat_interval();
         let epoch = self.register(node_id, description).await?;
         if self.store.snapshot().node(&node_id).is_none_or(|node| node.session.epoch < epoch) {
             // The state here may be older than what the client has already seen.
@@ -174,9 +180,13 @@ impl SessionContext {
                 reason: "this server has not applied the registration yet".into(),
                 go_elsewhere: true,
                 refused: false,
+                is_copy: false,
             });
         }
         let session = self.sessions.open(node_id, epoch, frames);
+        // An older leader would give the node up after the usual time.
+        let long_interval = stated_interval.filter(|_| self.store.snapshot().rules() >= RULES_WITH_FLEETS);
+        long_interval.into_iter().for_each(|interval| session.allow_interval(interval));
         info!(%node_id, epoch, "client session opened");
         let servers = self.consensus.members().into_iter().map(|status| status.member.rpc_addr).collect();
         let welcome = Welcome {
@@ -184,6 +194,7 @@ impl SessionContext {
             epoch,
             beat_interval_ms: u32::try_from(self.beat_interval.as_millis()).unwrap_or(u32::MAX),
             servers,
+            long_interval: long_interval.is_some(),
             heartbeat_token: session.token.as_bytes().to_vec(),
             requires_tokens: self.security.requires_tokens(),
         };
@@ -202,7 +213,12 @@ impl SessionContext {
         if is_known && self.consensus.has_leader_contact() {
             return Ok(());
         }
-        Err(Close { reason: "this server cannot reach a leader".into(), go_elsewhere: true, refused: false })
+        Err(Close {
+            reason: "this server cannot reach a leader".into(),
+            go_elsewhere: true,
+            refused: false,
+            is_copy: false,
+        })
     }
 
     async fn register(&self, node_id: NodeId, mut description: NodeDescription) -> Result<u64, Close> {
@@ -220,14 +236,16 @@ impl SessionContext {
                     reason: format!("unexpected reply to the registration: {other:?}"),
                     go_elsewhere: true,
                     refused: false,
+                    is_copy: false,
                 }),
             },
             Err(ConsensusError::Rejected(rejection)) => Err(Close {
                 refused: rejection.kind == RejectionKind::Forbidden,
+                is_copy: false,
                 reason: rejection.message,
                 go_elsewhere: false,
             }),
-            Err(error) => Err(Close { reason: error.to_string(), go_elsewhere: true, refused: false }),
+            Err(error) => Err(Close { reason: error.to_string(), go_elsewhere: true, refused: false, is_copy: false }),
         }
     }
 }

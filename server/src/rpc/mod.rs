@@ -3,3 +3,6 @@
 pub mod clients_service;
 pub mod incoming;
 pub mod peers_service;
+mod serving;
+
+pub use serving::serve;

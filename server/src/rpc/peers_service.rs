@@ -192,6 +192,7 @@ impl Peers for PeersService {
                     node_id: NodeId::from_uuid(Uuid::from_slice(&beat.node_id).ok()?),
                     epoch: beat.epoch,
                     silent: Duration::from_millis(u64::from(beat.silent_ms)),
+                    allowance: Duration::from_millis(u64::from(beat.allowance_ms)),
                     restarting: beat.restarting,
                     dropped: beat.dropped,
                 })

@@ -125,7 +125,7 @@ impl ServedSession<'_> {
     }
 
     async fn close(&self, reason: &str) {
-        let close = Close { reason: reason.into(), go_elsewhere: true, refused: false };
+        let close = Close { reason: reason.into(), go_elsewhere: true, refused: false, is_copy: false };
         self.session.send(Frame::Close(close)).await;
     }
 
@@ -192,7 +192,7 @@ impl ServedSession<'_> {
                 error.to_string()
             }
         };
-        self.session.send(Frame::Close(Close { reason, go_elsewhere: false, refused: false })).await;
+        self.session.send(Frame::Close(Close { reason, go_elsewhere: false, refused: false, is_copy: false })).await;
         false
     }
 
@@ -374,8 +374,8 @@ async fn read(
         sessions.record_frame(session);
         let Some(frame) = frame.frame else { continue };
         let is_open = match frame {
-            client_frame::Frame::Beat(_) => {
-                session.reply_to_heartbeat();
+            client_frame::Frame::Beat(beat) => {
+                session.reply_to_heartbeat(&beat);
                 true
             }
             client_frame::Frame::Restarting(_) => {

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use orch_api::fleet::NodeContact;
+use orch_model::node::{MAX_HEARTBEAT_INTERVAL, silence_allowance};
 use orch_model::{AllocId, NodeId};
 use orch_proto::heartbeat::Preamble;
-use orch_proto::v1::{Empty, ServerFrame, server_frame::Frame};
+use orch_proto::v1::{Beat, Empty, ServerFrame, server_frame::Frame};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -22,6 +24,7 @@ use crate::transport::byte_stream::Connection;
 pub mod alloc_updates;
 pub(crate) mod client_session;
 mod context;
+mod copies;
 pub mod heartbeats;
 pub mod job_documents;
 pub mod load;
@@ -37,6 +40,8 @@ const CLOCK_TICK: Duration = Duration::from_secs(1);
 
 /// Time for a client to open a requested byte stream.
 const OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a client with a `heartbeat_interval`, whose link may be slow and full of a download.
+const FAR_OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The client sessions of this server, at most one per node.
 #[derive(Debug, Default)]
@@ -84,6 +89,10 @@ pub struct Session {
     heartbeat_ms: AtomicU64,
     /// Time of the last frame, in milliseconds of the frame clock.
     frame_ms: AtomicU64,
+    /// See [`SilentSession::allowance`]; in milliseconds.
+    allowance_ms: AtomicU64,
+    /// The client's traffic as of its last heartbeat frame: bytes, and the seconds in which it has counted them.
+    traffic: Mutex<(u64, u32)>,
     restarting: AtomicBool,
     dropped: AtomicBool,
     unsent: Mutex<UnsentChanges>,
@@ -115,6 +124,8 @@ pub struct SilentSession {
     pub epoch: u64,
     /// Time since the client was last heard.
     pub silent: Duration,
+    /// How much longer than other clients it may be silent, because of its `heartbeat_interval`.
+    pub allowance: Duration,
     /// Whether the agent has announced a restart.
     pub restarting: bool,
     /// Whether the connection was lost.
@@ -131,6 +142,8 @@ impl Sessions {
             token: Uuid::new_v4(),
             heartbeat_ms: AtomicU64::new(millis(self.heartbeat_clock.now())),
             frame_ms: AtomicU64::new(millis(self.frame_clock.now())),
+            allowance_ms: AtomicU64::new(0),
+            traffic: Mutex::default(),
             restarting: AtomicBool::new(false),
             dropped: AtomicBool::new(false),
             unsent: Mutex::default(),
@@ -177,24 +190,37 @@ impl Sessions {
         self.sessions.lock().get(node).filter(|session| !session.dropped.load(Ordering::Relaxed)).cloned()
     }
 
-    /// Sessions that have been silent for at least `limit`, or have lost their connection. Pauses of this server do not
-    /// count.
+    /// Sessions that have been silent for at least `limit` and their allowance, or have lost their connection. Pauses of
+    /// this server do not count.
     pub fn silent(&self, limit: Duration) -> Vec<SilentSession> {
+        let is_silent = |silence: &SilentSession| silence.silent >= limit + silence.allowance || silence.dropped;
+        self.sessions.lock().values().map(self.silence()).filter(is_silent).collect()
+    }
+
+    /// When each client was last heard, and its traffic.
+    pub fn contacts(&self) -> Vec<NodeContact> {
+        let silence = self.silence();
+        let contact = |session: &Arc<Session>| {
+            let (bytes, seconds) = *session.traffic.lock();
+            let silent_seconds = silence(session).silent.as_secs();
+            NodeContact { id: session.node_id.to_string(), silent_seconds, bytes, metered_seconds: seconds.into() }
+        };
+        self.sessions.lock().values().map(contact).collect()
+    }
+
+    /// Measures the silence of sessions as of now.
+    fn silence(&self) -> impl Fn(&Arc<Session>) -> SilentSession + use<> {
         let (heartbeat_now, frame_now) = (self.heartbeat_clock.now(), self.frame_clock.now());
         let since =
             |now: Duration, heard: &AtomicU64| now.saturating_sub(Duration::from_millis(heard.load(Ordering::Relaxed)));
-        self.sessions
-            .lock()
-            .values()
-            .map(|session| SilentSession {
-                node_id: session.node_id,
-                epoch: session.epoch,
-                silent: since(heartbeat_now, &session.heartbeat_ms).min(since(frame_now, &session.frame_ms)),
-                restarting: session.restarting.load(Ordering::Relaxed),
-                dropped: session.dropped.load(Ordering::Relaxed),
-            })
-            .filter(|silence| silence.silent >= limit || silence.dropped)
-            .collect()
+        move |session| SilentSession {
+            allowance: Duration::from_millis(session.allowance_ms.load(Ordering::Relaxed)),
+            node_id: session.node_id,
+            epoch: session.epoch,
+            silent: since(heartbeat_now, &session.heartbeat_ms).min(since(frame_now, &session.frame_ms)),
+            restarting: session.restarting.load(Ordering::Relaxed),
+            dropped: session.dropped.load(Ordering::Relaxed),
+        }
     }
 
     /// The epoch of each node's session.
@@ -242,7 +268,11 @@ impl Sessions {
         if !session.send(Frame::Open(id.clone())).await {
             return None;
         }
-        tokio::time::timeout(OPEN_STREAM_TIMEOUT, stream).await.ok()?.ok()
+        let is_far = session.allowance_ms.load(Ordering::Relaxed) > 0;
+        tokio::time::timeout(if is_far { FAR_OPEN_STREAM_TIMEOUT } else { OPEN_STREAM_TIMEOUT }, stream)
+            .await
+            .ok()?
+            .ok()
     }
 
     /// Passes a byte stream from a client to the caller of [`Sessions::open_stream`]. Returns `false` if nobody waits
@@ -320,9 +350,18 @@ impl Session {
         self.changed.notify_one();
     }
 
-    /// Replies to a heartbeat frame. If the queue is full, other frames already show the client that this server is
-    /// alive.
-    pub fn reply_to_heartbeat(&self) {
+    /// Allows for heartbeats at this interval from now on.
+    pub fn allow_interval(&self, interval: Duration) {
+        self.allowance_ms.store(millis(silence_allowance(interval.min(MAX_HEARTBEAT_INTERVAL))), Ordering::Relaxed);
+    }
+
+    /// Records a heartbeat frame and replies. If the queue is full, other frames already show the client that this
+    /// server is alive.
+    pub fn reply_to_heartbeat(&self, beat: &Beat) {
+        *self.traffic.lock() = (beat.wire_bytes, beat.metered_seconds);
+        if beat.next_ms > 0 {
+            self.allow_interval(Duration::from_millis(beat.next_ms.into()));
+        }
         if let Some(frames) = self.frames.upgrade() {
             drop(frames.try_send(ServerFrame { frame: Some(Frame::Beat(Empty {})) }));
         }
@@ -346,6 +385,17 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
+
+    #[test]
+    fn a_session_is_silent_only_after_the_interval_that_its_client_has_announced() {
+        let sessions = Sessions::default();
+        let session = sessions.open(NodeId::from_uuid(Uuid::nil()), 1, &mpsc::channel(1).0);
+        assert_eq!(sessions.silent(Duration::ZERO).len(), 1);
+        session.reply_to_heartbeat(&Beat { next_ms: 270_000, ..Beat::default() });
+        assert_eq!(sessions.silent(Duration::ZERO), []);
+        sessions.record_disconnect(&session);
+        assert_eq!(sessions.silent(Duration::ZERO)[0].allowance, Duration::from_secs(360));
+    }
 
     #[tokio::test]
     async fn a_stream_is_forgotten_when_its_caller_is_cancelled() {

@@ -135,6 +135,7 @@ impl SilenceReporter {
             node_id: *node_id,
             epoch: *epoch,
             silent: now.saturating_sub(*since),
+            allowance: state.node(node_id).map_or(Duration::ZERO, |node| node.described.silence_allowance()),
             restarting: false,
             dropped: true,
         });
@@ -167,6 +168,7 @@ impl SilenceReporter {
                 node_id: silence.node_id.as_uuid().as_bytes().to_vec(),
                 epoch: silence.epoch,
                 silent_ms: u32::try_from(silence.silent.as_millis()).unwrap_or(u32::MAX),
+                allowance_ms: u32::try_from(silence.allowance.as_millis()).unwrap_or(u32::MAX),
                 restarting: silence.restarting,
                 dropped: silence.dropped,
             })

@@ -3,11 +3,22 @@
 use std::sync::Arc;
 
 use orch_model::Allocation;
-use orch_model::allocation::AllocUpdate;
-use orch_state::{RULES_WITH_SERVICE_DETAILS, RULES_WITH_SERVICES};
+use orch_model::allocation::{AllocUpdate, TaskState};
+use orch_state::{RULES_WITH_FLEETS, RULES_WITH_SERVICE_DETAILS, RULES_WITH_SERVICES};
 
 /// Removes what `rules` do not know. Returns the rules under which the client must report again, or 0.
 pub(super) fn remove_unknown(update: &mut AllocUpdate, rules: u16) -> u16 {
+    if rules < RULES_WITH_FLEETS {
+        // Not worth a new session: the client obeys a hold whether the servers know it or not.
+        if update.tasks.iter().any(|task| task.staging || task.hold.is_some()) {
+            let plain = |task: &TaskState| TaskState { staging: false, hold: None, ..task.clone() };
+            update.tasks = update.tasks.iter().map(plain).collect();
+        }
+        if let Some(services) = update.services.as_mut().filter(|it| it.outlives_update || it.stands_in) {
+            let services = Arc::make_mut(services);
+            (services.outlives_update, services.stands_in) = (false, false);
+        }
+    }
     if rules < RULES_WITH_SERVICES {
         return update.services.take().map_or(0, |_| RULES_WITH_SERVICES);
     }
@@ -43,6 +54,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn holds_and_downloads_are_withheld_from_older_servers() {
+        let task = TaskState { staging: true, hold: Some(Box::default()), ..TaskState::default() };
+        let reported = AllocUpdate {
+            id: testing::alloc(1, &Arc::new(testing::job("shop", 1))).id,
+            client_status: ClientStatus::Running,
+            tasks: [task].into(),
+            health: None,
+            services: Some(Arc::new(AllocServices { outlives_update: true, ..AllocServices::default() })),
+        };
+        let plain =
+            AllocUpdate { tasks: [TaskState::default()].into(), services: Some(Arc::default()), ..reported.clone() };
+        for (rules, stored) in [(8, &plain), (9, &reported)] {
+            let mut update = reported.clone();
+            remove_unknown(&mut update, rules);
+            assert_eq!(&update, stored, "rules {rules}");
+        }
+    }
+
+    #[test]
     fn details_of_services_are_withheld_from_older_servers_and_asked_for_again() {
         let mut job = testing::job("shop", 1);
         let group = &mut job.task_groups[0];
@@ -53,7 +83,7 @@ mod tests {
         let detailed = ServiceReport { variables: site("b"), failure: "check fails".into(), ..Default::default() };
         let reported = |last: &ServiceReport| {
             let services = vec![ServiceReport::default(), last.clone()];
-            Some(Arc::new(AllocServices { services, variables: site("a"), addresses: Vec::new() }))
+            Some(Arc::new(AllocServices { services, variables: site("a"), ..AllocServices::default() }))
         };
         for (rules, stored, needed) in
             [(4, None, 8), (8, reported(&ServiceReport::default()), 9), (9, reported(&detailed), 0)]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::{Stream, StreamExt};
+use nix::sys::socket::{setsockopt, sockopt};
 use orch_tls::{AgentStream, Peer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -27,6 +28,9 @@ const PREFACE_BYTES: usize = 24;
 /// Backlog of the listening socket. All clients of a failed server connect to the others at once. The kernel has a
 /// limit, too.
 const BACKLOG: u32 = 16_384;
+
+/// The connection of a client closes when data stays unacknowledged for this long.
+const CLIENT_ACK_TIMEOUT_MS: u32 = 60_000;
 
 pub fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
@@ -137,7 +141,19 @@ impl RpcConnection {
     ) -> Self {
         let handshake =
             deadline.map(|at| Handshake { missing_bytes: PREFACE_BYTES, deadline: Box::pin(sleep_until(at)) });
-        Self { stream, peer, handshake, closing: Box::pin(entry.closing()), _entry: entry, _permit: permit }
+        let connection =
+            Self { stream, peer, handshake, closing: Box::pin(entry.closing()), _entry: entry, _permit: permit };
+        if connection.is_of_client()
+            && let Err(error) = setsockopt(connection.stream.tcp(), sockopt::TcpUserTimeout, &CLIENT_ACK_TIMEOUT_MS)
+        {
+            debug!(%error, "cannot set TCP_USER_TIMEOUT");
+        }
+        connection
+    }
+
+    /// Whether the other side has the certificate of a client.
+    pub fn is_of_client(&self) -> bool {
+        matches!(&self.peer, Peer::Member(member) if member.name.role == orch_tls::Role::Client)
     }
 }
 

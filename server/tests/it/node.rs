@@ -180,7 +180,7 @@ impl Session {
                 },
                 () = shared.changed.notified() => self.report().await,
                 () = shared.leaves.notified() => send(&self.frames, Frame::Leaving(Empty {})).await,
-                _ = beats.tick() => send(&self.frames, Frame::Beat(Beat { running: 0 })).await,
+                _ = beats.tick() => send(&self.frames, Frame::Beat(Beat { running: 0, ..Default::default() })).await,
             }
         }
     }

@@ -26,6 +26,7 @@ impl Cluster {
             }
         }
         let silent = reporter.sessions.iter().map(|(node_id, session)| SilentSession {
+            allowance: Duration::ZERO,
             node_id: *node_id,
             epoch: session.epoch,
             silent: now.saturating_sub(session.last_heard),

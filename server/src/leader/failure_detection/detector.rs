@@ -36,6 +36,8 @@ pub struct MonitoredNode {
     /// Whether the time has expired in which the node could return, after a restore or because of a group's
     /// `disconnect` block.
     pub given_up: bool,
+    /// How much longer than other nodes it may take to notice that its server has failed.
+    pub allowance: Duration,
 }
 
 impl MonitoredNode {
@@ -53,6 +55,7 @@ impl MonitoredNode {
                 epoch: node.session.epoch,
                 status: node.status,
                 given_up: node.given_up || must_register_again(node),
+                allowance: node.described.silence_allowance(),
             })
             .collect()
     }
@@ -221,12 +224,12 @@ impl Detector {
             let opened = self.sessions.get(&node.node_id).map_or(self.since, |(_, opened)| *opened);
             let last_alive = reported.unwrap_or(opened).max(opened);
             let silent = now.saturating_duration_since(last_alive);
-            let limit = self.config.silence + self.config.takeover;
+            let limit = self.config.silence + self.config.takeover + node.allowance;
             return (silent >= limit)
                 .then(|| format!("its server failed and it did not connect to another within {}s", silent.as_secs()));
         }
         let silence = report?.silent.get(&node.node_id).filter(|silence| silence.epoch == node.epoch)?;
-        let limit = if silence.restarting { self.config.restart } else { self.config.silence };
+        let limit = silence.allowance + if silence.restarting { self.config.restart } else { self.config.silence };
         // Without a leader, no server accepted its session. So only silence during this leadership counts.
         let counted = silence.silent.min(now.saturating_duration_since(self.since));
         (counted >= limit).then(|| format!("it was silent for {}s", silence.silent.as_secs()))
@@ -287,6 +290,7 @@ mod tests {
             epoch: 1,
             status,
             given_up: false,
+            allowance: Duration::ZERO,
         }
     }
 
@@ -295,6 +299,7 @@ mod tests {
             node_id: node.node_id,
             epoch: node.epoch,
             silent: Duration::from_secs(secs),
+            allowance: node.allowance,
             restarting: false,
             dropped: false,
         }
@@ -330,6 +335,18 @@ mod tests {
             |number| MonitoredNode { server: RaftId(0), given_up: true, ..node(number, NodeStatus::Initializing) };
         let nodes: Vec<_> = (0..100).map(node).collect();
         assert_eq!(statuses(&detector.judge(&nodes, now), NodeStatus::Down), 100);
+    }
+
+    #[test]
+    fn a_long_heartbeat_interval_is_allowed_for_also_when_the_server_of_the_node_fails() {
+        let secs = Duration::from_secs;
+        let nodes = [MonitoredNode { allowance: secs(360), ..node(1, NodeStatus::Ready) }];
+        for (silent, later, verdicts) in [(369, 0, 0), (370, 0, 1), (0, 372, 0), (0, 373, 1)] {
+            let start = Instant::now();
+            let (mut detector, now) = (Detector::new(DetectionConfig::default(), start), start + secs(1000));
+            detector.digest(RaftId(1), vec![silence(&nodes[0], silent)], now);
+            assert_eq!(detector.judge(&nodes, now + secs(later)).len(), verdicts, "{silent} s, {later} s later");
+        }
     }
 
     #[test]

@@ -118,7 +118,7 @@ async fn an_uncommitted_update_delays_neither_heartbeats_nor_the_end_of_the_sess
     };
     let updates = vec![document::encode(&update).unwrap()];
     send(client_frame::Frame::Updates(Updates { sequence: 1, updates }));
-    send(client_frame::Frame::Beat(Beat { running: 1 }));
+    send(client_frame::Frame::Beat(Beat { running: 1, ..Default::default() }));
     assert!(matches!(next(&mut incoming).await, Frame::Beat(_)));
     sessions.close_all();
     assert!(matches!(next(&mut incoming).await, Frame::Close(_)));
