@@ -371,6 +371,29 @@ pub struct TaskState {
     pub events: Vec<TaskEvent>,
     /// `scheduled_pause` if its schedule pauses it, `force_pause` or `force_run` if a user has overridden that.
     pub paused: String,
+    /// Present while it holds off restarts and updates.
+    #[json(omit_empty)]
+    pub hold: Option<TaskHold>,
+}
+
+/// A task's request not to be restarted or updated for now.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct TaskHold {
+    /// Why, for operators.
+    pub reason: String,
+    /// The latest end.
+    pub until: Time,
+}
+
+/// Request to hold off restarts and updates.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct AllocHoldRequest {
+    /// The task; empty for all running ones. Ignored on the socket of a task.
+    pub task: String,
+    /// Why: one line of at most 256 bytes.
+    pub reason: String,
+    /// Time until the hold ends by itself, such as `2h`; at most `24h`.
+    pub duration: String,
 }
 
 /// An event of a task.

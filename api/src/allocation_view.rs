@@ -242,6 +242,8 @@ impl TaskState {
             first_started_at: _,
             finished_at,
             paused,
+            staging: _,
+            hold,
             events,
         } = state;
         Self {
@@ -253,6 +255,9 @@ impl TaskState {
             finished_at: Time(*finished_at),
             events: events.iter().map(TaskEvent::of).collect(),
             paused: paused.as_str().to_owned(),
+            hold: hold
+                .as_ref()
+                .map(|hold| crate::allocation::TaskHold { reason: hold.reason.clone(), until: Time(hold.until) }),
         }
     }
 }

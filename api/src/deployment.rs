@@ -6,6 +6,7 @@ use orch_go_json::GoJson;
 use orch_model::deployment::{DeploymentStatus, GroupRollout};
 use orch_model::{Deployment as ModelDeployment, Nanos};
 
+use crate::fleet::StageProgress;
 use crate::json::Time;
 
 /// A rollout of a version of a job.
@@ -78,6 +79,10 @@ pub struct DeploymentState {
     /// Whether its `depends_on` keeps it from starting.
     #[json(omit_empty)]
     pub waits_for_dependencies: bool,
+    /// The present state of its instances, if they stay on their nodes. Only where one deployment of the job's current
+    /// version is read.
+    #[json(omit_empty)]
+    pub stages: Vec<StageProgress>,
 }
 
 /// Progress of a canary analysis.
@@ -201,6 +206,7 @@ impl DeploymentState {
         } = rollout;
         Self {
             waits_for_dependencies: !gate.is_open(),
+            stages: Vec::new(),
             auto_revert: *auto_revert,
             auto_promote: *auto_promote,
             progress_deadline: *progress_deadline,

@@ -22,6 +22,7 @@ pub mod drain_preview;
 pub mod evaluation;
 pub mod event;
 pub mod exec;
+pub mod fleet;
 pub mod fs;
 pub mod identity;
 pub mod ingress;

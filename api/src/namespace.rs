@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use orch_go_json::GoJson;
+use orch_model::Nanos;
 use orch_model::StateIndex;
 use orch_model::namespace::{NamespaceSpec, Permitted};
 use orch_model::node_pool::NodePool as NodePoolSpec;
@@ -71,6 +72,9 @@ pub struct NodePool {
     pub meta: BTreeMap<String, String>,
     /// Settings that differ from the cluster's.
     pub scheduler_configuration: Option<NodePoolSchedulerConfiguration>,
+    /// How long its nodes are kept while they are down; absent for the servers' `node_gc_threshold`.
+    #[json(rename = "NodeGCThreshold", omit_empty)]
+    pub node_gc_threshold: Option<Nanos>,
     /// Index of its creation.
     pub create_index: u64,
     /// Index of its last change.
@@ -161,8 +165,16 @@ impl Namespace {
 impl NodePool {
     /// Converts a stored node pool.
     pub fn of(spec: &NodePoolSpec) -> Self {
-        let NodePoolSpec { name, description, meta, algorithm, memory_oversubscription, create_index, modify_index } =
-            spec;
+        let NodePoolSpec {
+            name,
+            description,
+            meta,
+            algorithm,
+            memory_oversubscription,
+            node_gc_threshold,
+            create_index,
+            modify_index,
+        } = spec;
         let settings = NodePoolSchedulerConfiguration {
             scheduler_algorithm: algorithm.map(|algorithm| algorithm.to_string()).unwrap_or_default(),
             memory_oversubscription_enabled: *memory_oversubscription,
@@ -173,6 +185,7 @@ impl NodePool {
             description: description.clone(),
             meta: meta.clone(),
             scheduler_configuration: has_settings.then_some(settings),
+            node_gc_threshold: *node_gc_threshold,
             create_index: create_index.0,
             modify_index: modify_index.0,
         }
@@ -185,7 +198,11 @@ impl NodePool {
             "" => None,
             name => Some(name.parse().map_err(|error: orch_model::operator::UnknownAlgorithm| error.to_string())?),
         };
+        if self.node_gc_threshold.is_some_and(|threshold| threshold <= Nanos::ZERO) {
+            return Err("node_gc_threshold must be positive".to_owned());
+        }
         let spec = NodePoolSpec {
+            node_gc_threshold: self.node_gc_threshold,
             name: self.name.clone(),
             description: self.description.clone(),
             meta: self.meta.clone(),

@@ -8,12 +8,14 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::Stream;
+use orch_api::allocation::AllocHoldRequest;
 use orch_api::job_logs::NodeLogQuery;
 use orch_api::service::CheckResult;
 use orch_api::usage::NodeUsageReport;
 pub use orch_api::volume::{HostVolumeInfo, HostVolumeRequest};
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth, StreamFrame};
 use orch_model::allocation::{ScheduleOverride, SchedulePause};
+use orch_model::node::NodeDescription;
 use orch_model::sizing::JobHistory;
 pub use orch_model::units::TerminalSize;
 use orch_model::{AllocId, Allocation, HostVolumeId, JobKey, NodeId};
@@ -48,6 +50,17 @@ pub trait LocalNode: Send + Sync + 'static {
 
     /// An allocation that has a directory on this node.
     fn alloc(&self, id: AllocId) -> Option<Arc<Allocation>>;
+
+    /// Whether the agent has been without a server for longer than a change of the leader takes. If it has lost its
+    /// session only now, this waits for the next.
+    async fn is_cut_off(&self) -> bool;
+
+    /// The node with its allocations, as this agent knows them.
+    fn own_view(&self) -> (Arc<NodeDescription>, Vec<Allocation>);
+
+    /// Decides whether this agent keeps its identity against the one that has said hello to a server with it.
+    /// If it does not, it takes a new one.
+    fn keeps_identity(&self, other_instance: &str, other_has_moved: bool) -> bool;
 
     /// Lists a directory, sorted by name.
     async fn list(&self, alloc: AllocId, path: &str) -> Result<Vec<FileInfo>, Error>;
@@ -92,6 +105,11 @@ pub trait LocalNode: Send + Sync + 'static {
         task: &str,
         wanted: Option<ScheduleOverride>,
     ) -> Result<SchedulePause, Error>;
+
+    /// Lets a task, or all running ones, hold off restarts and updates. Without a request, ends their holds.
+    ///
+    /// Errors: `Invalid` for a bad request, `NotFound` for an unknown task, `Conflict` if it is not running.
+    async fn hold(&self, alloc: AllocId, task: Option<&str>, request: Option<&AllocHoldRequest>) -> Result<(), Error>;
 
     /// Runs a command inside a running task.
     ///

@@ -6,8 +6,8 @@ use http::Method;
 use super::jobs::bool_text;
 use super::{Client, Error, Frames, NO_BODY, QueryMeta, QueryOptions, path};
 use crate::allocation::{
-    ActionResponse, AllocListStub, AllocPauseRequest, AllocPauseResponse, AllocRestartRequest, AllocSignalRequest,
-    AllocStopResponse, Allocation,
+    ActionResponse, AllocHoldRequest, AllocListStub, AllocPauseRequest, AllocPauseResponse, AllocRestartRequest,
+    AllocSignalRequest, AllocStopResponse, Allocation,
 };
 use crate::fs::FileInfo;
 use crate::stats::AllocResourceUsage;
@@ -50,6 +50,16 @@ impl Client {
     /// Overrides the schedule of a task.
     pub async fn pause_task(&self, id: &str, request: &AllocPauseRequest) -> Result<AllocPauseResponse, Error> {
         self.write(Method::PUT, &path(["client", "allocation", id, "pause"]), &[], Some(request)).await
+    }
+
+    /// Lets tasks hold off restarts and updates.
+    pub async fn hold_tasks(&self, id: &str, request: &AllocHoldRequest) -> Result<ActionResponse, Error> {
+        self.write(Method::PUT, &path(["client", "allocation", id, "hold"]), &[], Some(request)).await
+    }
+
+    /// Ends the hold of a task, or with an empty name those of all.
+    pub async fn release_tasks(&self, id: &str, task: &str) -> Result<ActionResponse, Error> {
+        self.write(Method::DELETE, &path(["client", "allocation", id, "hold"]), &[("task", task)], None::<&()>).await
     }
 
     /// How the schedule of a task applies.

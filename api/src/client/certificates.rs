@@ -34,6 +34,11 @@ impl Client {
         self.write(Method::PUT, "/v1/orch/join-token", &[], Some(request)).await
     }
 
+    /// Admits the client that was refused with this code; safe to repeat.
+    pub async fn approve_client(&self, code: &str) -> Result<(), Error> {
+        self.write_bytes(Method::PUT, &path(["orch", "approval", code]), &[], None::<&()>).await.map(drop)
+    }
+
     /// Creates a token with which clients join, until it expires.
     pub async fn introduce_client(&self, request: &ClientIntroductionRequest) -> Result<ClientIntroduction, Error> {
         self.write(Method::PUT, "/v1/acl/identity/client-introduction-token", &[], Some(request)).await

@@ -8,6 +8,7 @@ use orch_model::node::Eligibility;
 use super::{Client, Error, NO_BODY, QueryMeta, QueryOptions, path};
 use crate::allocation::Allocation;
 use crate::drain_preview::DrainPreview;
+use crate::fleet::FleetSummary;
 use crate::job::JobListStub;
 use crate::namespace::NodePool;
 use crate::node::{
@@ -26,6 +27,11 @@ impl Client {
     /// A node; the id must be complete.
     pub async fn node(&self, id: &str, options: &QueryOptions) -> Result<(Node, QueryMeta), Error> {
         self.get(&path(["node", id]), options).await
+    }
+
+    /// Counts of the nodes. The parameters `label` and `pool` choose a key of metadata to count by, and a node pool.
+    pub async fn fleet(&self, options: &QueryOptions) -> Result<FleetSummary, Error> {
+        Ok(self.get("/v1/orch/fleet", options).await?.0)
     }
 
     /// The allocations of a node.

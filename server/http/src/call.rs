@@ -168,7 +168,11 @@ impl Call {
         let shows_all = self.route.access.shows_all_to(self.permission.lease.lock().caller());
         let acl = if shows_all { Caller::unlimited() } else { self.acl() };
         let visible = Visible { acl, any: self.route.access.item_capabilities() };
-        Read::from_params(&self.params, visible)
+        let mut read = Read::from_params(&self.params, visible)?;
+        if matches!(self.route.access, crate::access::Access::NodeSecret) {
+            read.wait = crate::params::wait(&self.params, crate::limits::MAX_NODE_WAIT)?;
+        }
+        Ok(read)
     }
 
     /// The body as JSON that is not decoded yet; `None` if it is empty.

@@ -43,6 +43,7 @@ mod query;
 mod reasons;
 #[cfg(test)]
 mod reference;
+mod rollouts;
 mod route;
 mod route_claims;
 mod router;
@@ -64,5 +65,6 @@ pub use cross_site::AllowedHosts;
 pub use hop::FORWARDED;
 pub use monitor::{AgentLog, LogMonitor, MonitorOptions};
 pub use orch_node_api::{Body, Error, Kind, LocalNode, Request, Response, error, local};
-pub use router::{Routers, from_address, over_loopback, router, routers};
+pub use router::{Routers, client_routers, from_address, over_loopback, router, routers};
+pub use routes::identity_claim::IDENTITY_CLAIM_PATH;
 pub use ui::{UiFiles, UiLabel, UiSettings, base_path};

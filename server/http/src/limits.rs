@@ -26,6 +26,8 @@ pub(crate) const GZIP_BLOCKING_BYTES: usize = 64 * 1024;
 pub(crate) const DEFAULT_WAIT: Duration = Duration::from_secs(300);
 /// Maximum `wait` of a blocking query.
 pub(crate) const MAX_WAIT: Duration = Duration::from_secs(300);
+/// The longest wait of a node's own query. Each repetition costs traffic on a metered link.
+pub(crate) const MAX_NODE_WAIT: Duration = Duration::from_secs(24 * 3600);
 /// Jitter: a wait is lengthened by up to this fraction, so that queries do not all return at once.
 pub(crate) const WAIT_JITTER_PART: u32 = 16;
 /// Bytes of a filter expression.

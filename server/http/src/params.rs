@@ -193,7 +193,7 @@ impl Read {
         Ok(Self {
             consistency: consistency(params)?,
             index: index(params)?,
-            wait: wait(params)?,
+            wait: wait(params, limits::MAX_WAIT)?,
             namespace: Some(params.namespace()).filter(|name| name.as_str() != "*"),
             prefix: params.get("prefix").to_owned(),
             filter: params.get("filter").to_owned(),
@@ -224,14 +224,14 @@ fn index(params: &Params) -> Result<StateIndex, Error> {
     }
 }
 
-fn wait(params: &Params) -> Result<Duration, Error> {
+pub(crate) fn wait(params: &Params, longest: Duration) -> Result<Duration, Error> {
     let invalid = || Error::invalid("Invalid wait time");
     match params.get("wait") {
         "" => Ok(limits::DEFAULT_WAIT),
         text => {
             let wait: Nanos = text.parse().map_err(|_| invalid())?;
             let wait = if wait.0 < 0 { return Err(invalid()) } else { wait.to_std() };
-            Ok(if wait.is_zero() { limits::DEFAULT_WAIT } else { wait.min(limits::MAX_WAIT) })
+            Ok(if wait.is_zero() { limits::DEFAULT_WAIT } else { wait.min(longest) })
         }
     }
 }

@@ -48,6 +48,15 @@ pub fn router(agent: Agent) -> Router {
 
 /// The routers of an agent's HTTP API.
 pub fn routers(agent: Agent) -> Routers {
+    routers_with(agent, &table::USERS, &table::CLIENTS)
+}
+
+/// The routers of an agent that is no server. A program that uses only these lacks the code of the servers' routes.
+pub fn client_routers(agent: Agent) -> Routers {
+    routers_with(agent, &table::USERS_OF_CLIENT, &table::USERS_OF_CLIENT)
+}
+
+fn routers_with(agent: Agent, users: &'static Table, clients: &'static Table) -> Routers {
     telemetry::describe();
     let shared = Arc::new(Shared {
         callers: Resolver::new(&agent),
@@ -62,7 +71,7 @@ pub fn routers(agent: Agent) -> Routers {
         started: Instant::now(),
     });
     let router = |audience| {
-        let state = RouterState { shared: shared.clone(), audience };
+        let state = RouterState { shared: shared.clone(), audience, users, clients };
         Router::new().fallback(handle).with_state(state)
     };
     Routers {
@@ -78,6 +87,8 @@ pub fn routers(agent: Agent) -> Routers {
 struct RouterState {
     shared: Arc<Shared>,
     audience: Audience,
+    users: &'static Table,
+    clients: &'static Table,
 }
 
 /// Who sends the requests to a router.
@@ -99,8 +110,7 @@ impl RouterState {
             Audience::Servers => (true, true),
         };
         let servers = is_server.then(|| &*table::SERVERS);
-        let clients = is_client.then(|| &*table::CLIENTS);
-        servers.into_iter().chain(clients).chain([&*table::USERS])
+        servers.into_iter().chain(is_client.then_some(self.clients)).chain([self.users])
     }
 }
 
@@ -172,8 +182,8 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     let verb = Verb::from_method(request.method()).ok_or_else(Error::method)?;
     let params = Params::parse(request.uri().query().unwrap_or(""))?;
     shared.agent.info.check_region(params.get("region"))?;
-    let found = state.tables().find_map(|table| table.find(&path));
-    let route = found.and_then(|found| found.route(verb));
+    let mut found = state.tables().find_map(|table| table.find(&path));
+    let mut route = found.and_then(|found| found.route(verb));
     let is_upgrade = request.headers().contains_key(header::UPGRADE);
     let changes = verb != Verb::Get || is_upgrade || route.is_some_and(|route| route.changes_on_get);
     shared.agent.info.allowed_hosts.check(&mut request, changes)?;
@@ -185,7 +195,18 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     }
     // Servers may know routes that this client does not.
     if shared.agent.control.is_none() && !found.is_some_and(|found| found.is_of_every_agent()) {
-        return tunnel(shared, request).await;
+        found = table::CUT_OFF.find(&path).filter(|_| !changes && state.audience == Audience::Users);
+        route = found.and_then(|found| found.route(verb));
+        match &shared.agent.local {
+            Some(local) if route.is_some() && local.is_cut_off().await => {}
+            _ => {
+                if let Some(route) = route {
+                    // Remembers the caller for a time without a server. The server decides about this request.
+                    drop(shared.callers.caller(&shared.agent, Door::Users, route.access, request.headers()).await);
+                }
+                return tunnel(shared, request).await;
+            }
+        }
     }
     let found = found.ok_or_else(Error::unknown_path)?;
     let route = route.ok_or_else(Error::method)?;

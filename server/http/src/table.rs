@@ -16,6 +16,12 @@ pub(crate) static SERVERS: LazyLock<Table> = LazyLock::new(|| Table::new(&*route
 /// The routes for clients, beside those for users. They are only served on connections between agents.
 pub(crate) static CLIENTS: LazyLock<Table> = LazyLock::new(|| Table::new(&*routes::CLIENTS));
 
+/// The routes for users in a build without a server.
+pub(crate) static USERS_OF_CLIENT: LazyLock<Table> = LazyLock::new(|| Table::new(&*routes::USERS_OF_CLIENT));
+
+/// The routes that a client answers in place of the servers while it has none.
+pub(crate) static CUT_OFF: LazyLock<Table> = LazyLock::new(|| Table::new(&*routes::CUT_OFF));
+
 /// Routes by path.
 #[derive(Debug)]
 pub(crate) struct Table {
@@ -132,6 +138,24 @@ mod tests {
                 let found = table.find(&path).and_then(|found| found.route(route.verb));
                 assert_eq!(found.map(|found| found.path), Some(route.path));
             }
+        }
+    }
+
+    #[test]
+    fn a_build_without_a_server_has_the_routes_of_every_agent() {
+        let own = |table: &Table| -> std::collections::BTreeSet<_> {
+            table.routes().filter(|route| route.is_of_every_agent).map(|route| format!("{route:?}")).collect()
+        };
+        let (all, of_client) = (own(&USERS), own(&USERS_OF_CLIENT));
+        // The description is made from all routes, so a server answers it.
+        assert_eq!(all.difference(&of_client).collect::<Vec<_>>(), ["Get /v1/openapi.json"]);
+    }
+
+    #[test]
+    fn a_client_without_a_server_requires_what_servers_require() {
+        for route in CUT_OFF.routes() {
+            let usual = USERS.routes().find(|usual| (usual.verb, usual.path) == (route.verb, route.path));
+            assert_eq!(usual.map(|usual| usual.access), Some(route.access), "{route:?}");
         }
     }
 

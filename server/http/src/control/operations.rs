@@ -28,6 +28,9 @@ pub trait Operations {
     /// What the autoscaler does with a node pool; `None` if it has no policy for it. Only the leader knows.
     fn pool_scaling(&self, pool: &str) -> Option<PoolScaling>;
 
+    /// When this server has last heard of each node whose session it has.
+    fn node_contacts(&self) -> Vec<orch_api::fleet::NodeContact>;
+
     /// Health of this server.
     async fn health(&self) -> PartHealth;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use orch_api::AllocMetric;
 use orch_api::why::{AllocReasons, Reason};
 use orch_model::allocation::ClientStatus;
-use orch_model::evaluation::EvalStatus;
+use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::node::NodeStatus;
 use orch_model::{AllocId, Allocation, Timestamp};
 use orch_state::State;
@@ -51,7 +51,9 @@ pub(crate) fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -
 /// Why it has ended, or will.
 fn add_end(state: &State, alloc: &Allocation, reasons: &mut Reasons) {
     let has_ended = alloc.is_client_terminal();
-    if let Some(reason) = alloc.stop_reason.filter(|_| alloc.desired.is_stop()) {
+    if let Some(text) = runs_on(state, alloc) {
+        reasons.add(Weight::Waiting, format!("It is outdated, and runs on {text}"), Timestamp::NONE);
+    } else if let Some(reason) = alloc.stop_reason.filter(|_| alloc.desired.is_stop()) {
         let by = alloc.preempted_by().map(|by| format!(": {}", job_name(state, Some(by)))).unwrap_or_default();
         let text =
             format!("{}: {}{by}", if has_ended { "It was stopped" } else { "It is stopping" }, reason.description());
@@ -67,12 +69,25 @@ fn add_end(state: &State, alloc: &Allocation, reasons: &mut Reasons) {
     }
 }
 
+/// Why an allocation still runs that an update has stopped, unless it is only stopping.
+pub(super) fn runs_on(state: &State, alloc: &Allocation) -> Option<String> {
+    let next = alloc.next.filter(|_| alloc.may_stand_in()).and_then(|next| state.alloc(&next));
+    match alloc.tasks.iter().find_map(|task| task.hold.as_ref()).filter(|_| alloc.may_stand_in()) {
+        Some(hold) => Some(format!("because a task holds off the update: {}", hold.reason)),
+        None if next?.is_staging() => Some("while its node downloads the new version".to_owned()),
+        None => next?.is_client_terminal().then(|| "because the new version has failed on its node".to_owned()),
+    }
+}
+
 fn add_replacement(state: &State, alloc: &Allocation, now: Timestamp, reasons: &mut Reasons) {
     if let Some(next) = alloc.next {
         reasons.add(Weight::Normal, format!("Allocation {next} replaced it"), Timestamp::NONE);
         return;
     }
     let followup = alloc.followup_eval.and_then(|id| state.eval(&id));
+    // The end of `lost_after` concerns only an allocation that is still away.
+    let is_void = |trigger| trigger == Trigger::MaxDisconnectTimeout && alloc.client_status != ClientStatus::Unknown;
+    let followup = followup.filter(|eval| !is_void(eval.trigger));
     if let Some(eval) = followup.filter(|eval| eval.status == EvalStatus::Pending && eval.wait_until > now) {
         reasons.add(Weight::Waiting, "It waits for a replacement".to_owned(), eval.wait_until);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use orch_api::why::Reason;
 use orch_model::allocation::ClientStatus;
 use orch_model::deployment::DeploymentStatus;
-use orch_model::evaluation::EvalStatus;
+use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::{Allocation, Nanos, Timestamp};
 use orch_scheduler::reconcile::{policy_of, reschedule_due};
 
@@ -88,7 +88,11 @@ impl Group<'_> {
             Some(DeploymentStatus::Paused) => return Err("its deployment is paused"),
             Some(DeploymentStatus::Running | DeploymentStatus::Successful | DeploymentStatus::Cancelled) | None => {}
         }
+        if failed.is_tolerated_failure() {
+            return Err("max_failures leaves its node to the next version");
+        }
         let followup = failed.followup_eval.and_then(|id| self.state.eval(&id));
+        let followup = followup.filter(|eval| eval.trigger != Trigger::MaxDisconnectTimeout);
         let planned = followup.filter(|eval| eval.status == EvalStatus::Pending).map(|eval| eval.wait_until);
         // In a deployment, no evaluation waits: its watcher asks for the replacement when it is due.
         let by_policy = || reschedule_due(policy_of(self.job, self.spec)?, failed);

@@ -85,12 +85,15 @@ impl Group<'_> {
             || self.standing.health == Some(JobHealth::Failing)
             || self.has_collected_failures()
             || rollout.is_some_and(|deployment| deployment.status == DeploymentStatus::Failed);
-        let is_short = !failures.is_empty() || self.unplaced.is_some() || self.tally.unknown > 0;
+        let is_away = |alloc: &&Arc<Allocation>| alloc.client_status == ClientStatus::Lost && alloc.next.is_none();
+        let are_all_away = self.runs_on_every_node() && self.desired() == 0 && self.allocs.iter().any(is_away);
+        let is_short = !failures.is_empty() || self.unplaced.is_some() || self.tally.unknown > 0 || are_all_away;
         let (ready, desired) = (self.tally.ready, self.desired());
+        let serves = ready > 0 || self.allocs.iter().any(|alloc| alloc.may_stand_in() && alloc.is_up());
         let done = self.tally.complete + self.tally.paused;
         if let Some(health) = self.standing.health.filter(|_| ready == 0 && failures.is_empty()) {
             health
-        } else if (has_failed || is_short) && ready > 0 {
+        } else if (has_failed || is_short) && serves {
             JobHealth::Degraded
         } else if has_failed {
             JobHealth::Failing
@@ -169,6 +172,7 @@ impl Group<'_> {
         self.add_lost(reasons);
         self.add_unplaced(reasons);
         self.add_evicted(reasons);
+        self.add_stand_ins(reasons);
         self.add_rollout(reasons);
         let unknown = self.tally.unknown;
         if unknown > 0 {
@@ -185,6 +189,24 @@ impl Group<'_> {
             reasons.add(Weight::Waiting, text, Timestamp::NONE);
         }
         self.add_normal(reasons);
+    }
+
+    fn add_stand_ins(&self, reasons: &mut Reasons) {
+        let mut by_cause = BTreeMap::<_, usize>::new();
+        for alloc in &self.allocs {
+            super::alloc::runs_on(self.state, alloc)
+                .into_iter()
+                .for_each(|cause| *by_cause.entry(cause).or_default() += 1);
+        }
+        // Each hold may have a reason of its own.
+        for (cause, number) in by_cause.into_iter().take(3) {
+            let text = format!(
+                "{} of an older version {} on {cause}",
+                count(number, "allocation"),
+                verb(number, "runs", "run")
+            );
+            reasons.add(Weight::Waiting, text, Timestamp::NONE);
+        }
     }
 
     /// Whether a service should have allocations, but has none and waits for none.

@@ -53,6 +53,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::put("/v1/orch/join-token", Access::Management, "Create a token with which agents join", create_token)
             .takes::<JoinTokenRequest>()
             .answers::<JoinTokenCreated>(),
+        Route::put("/v1/orch/approval/{code}", Access::Management, "Admit one client without a join token", approve),
         Route::put(
             "/v1/acl/identity/client-introduction-token",
             Access::Node(Level::Write),
@@ -166,6 +167,26 @@ async fn create_token(mut call: Call) -> Result<Response, Error> {
     }
     let (token, expires_at, index) = issue(&call, request, ttl).await?;
     call.written(&JoinTokenCreated { token, expiration_time: Time(expires_at) }, index)
+}
+
+/// Admits the client whose secret has the hash `code`, by a join token with that secret.
+async fn approve(call: Call, code: String) -> Result<Response, Error> {
+    must_issue_certificates(&call, "a new agent needs one, too (`orch tls cert create`)")?;
+    let mut secret = [0; 32];
+    hex::decode_to_slice(&code, &mut secret).map_err(|_| {
+        Error::invalid("the code has 64 hexadecimal digits: the servers log it when they refuse a client")
+    })?;
+    call.need_rules(RULES_WITH_CERTIFICATES).await?;
+    let token = JoinToken {
+        secret,
+        for_servers: false,
+        node_pool: String::new(),
+        agent_name: String::new(),
+        uses: 1,
+        // The machine may be switched off for long.
+        expires_at: Timestamp(now().0.saturating_add(MAX_TTL)),
+    };
+    call.write_plain(Command::CreateJoinToken(commands::CreateJoinToken { token })).await
 }
 
 async fn introduce(mut call: Call) -> Result<Response, Error> {

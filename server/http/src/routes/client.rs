@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use http::{HeaderValue, header};
 use orch_api::allocation::{
-    ActionResponse, AllocPauseRequest, AllocPauseResponse, AllocRestartRequest, AllocSignalRequest,
+    ActionResponse, AllocHoldRequest, AllocPauseRequest, AllocPauseResponse, AllocRestartRequest, AllocSignalRequest,
 };
 use orch_api::service::CheckResult;
 use orch_api::stats::NodeMetadataRequest;
@@ -66,6 +66,14 @@ pub(crate) fn routes() -> Vec<Route> {
             .of_every_agent()
             .takes::<AllocPauseRequest>()
             .answers::<AllocPauseResponse>(),
+        Route::put("/v1/client/allocation/{alloc_id}/hold", LIFECYCLE, "Hold off restarts and updates of tasks", hold)
+            .of_every_agent()
+            .takes::<AllocHoldRequest>()
+            .answers::<ActionResponse>(),
+        Route::delete("/v1/client/allocation/{alloc_id}/hold", LIFECYCLE, "End the holds of tasks", release)
+            .of_every_agent()
+            .params(&[text("task", "Only this task")])
+            .answers::<ActionResponse>(),
         Route::get(
             "/v1/client/allocation/{alloc_id}/snapshot",
             Access::AllocData,
@@ -98,6 +106,14 @@ pub(crate) fn routes() -> Vec<Route> {
             .params(&[NODE])
             .takes::<NodeMetadataRequest>()
             .answers::<NodeMetadata>(),
+        Route::get(
+            "/v1/allocation/{alloc_id}/checks",
+            allocations::READ,
+            "The same as /v1/client/allocation/{alloc_id}/checks",
+            checks,
+        )
+        .of_every_agent()
+        .answers::<BTreeMap<String, CheckResult>>(),
     ]
 }
 
@@ -167,6 +183,23 @@ async fn pause(call: Call, id: String) -> Result<Response, Error> {
             wanted.ok_or_else(|| Error::invalid("ScheduleState must be \"pause\", \"run\" or \"scheduled\""))?;
         let state = local.schedule(alloc, &request.task, Some(wanted)).await?;
         call.answer(&AllocPauseResponse { schedule_state: state.as_str().to_owned() })
+    })
+    .await
+}
+
+async fn hold(call: Call, id: String) -> Result<Response, Error> {
+    on_node_of(call, &id, async |local, mut call, alloc| {
+        let request: AllocHoldRequest = call.json().await?;
+        local.hold(alloc, Some(request.task.as_str()).filter(|task| !task.is_empty()), Some(&request)).await?;
+        call.answer(&ActionResponse::default())
+    })
+    .await
+}
+
+async fn release(call: Call, id: String) -> Result<Response, Error> {
+    on_node_of(call, &id, async |local, call, alloc| {
+        local.hold(alloc, Some(call.params.get("task")).filter(|task| !task.is_empty()), None).await?;
+        call.answer(&ActionResponse::default())
     })
     .await
 }

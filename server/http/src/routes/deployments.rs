@@ -117,7 +117,7 @@ pub(crate) fn rows(
 async fn read_deployment(call: Call, id: String) -> Result<Response, Error> {
     let id: DeploymentId = parse(&id)?;
     query::object(&call, &[Scope::Deployment(id)], |view| {
-        view.deployment(&id).map(|deployment| DeploymentShape::of(deployment)).ok_or_else(missing)
+        view.deployment(&id).map(|deployment| crate::rollouts::with_stages(view, deployment)).ok_or_else(missing)
     })
     .await
 }

@@ -10,7 +10,6 @@ use crate::Response;
 use crate::call::Call;
 use crate::control::{Consistency, ControlPlane, Scope, Table, View};
 use crate::error::{Error, Kind};
-use crate::limits;
 use crate::route::{Access, Route, number, text};
 use crate::routes::forward::{Answerer, to_keyring};
 use crate::routes::variables::opened_items;
@@ -35,7 +34,7 @@ async fn secrets(call: Call) -> Result<Response, Error> {
     };
     let control = call.agent.control()?;
     let known = call.params.number("version")?.unwrap_or(0);
-    let deadline = Instant::now() + limits::DEFAULT_WAIT;
+    let deadline = Instant::now() + call.read()?.wait;
     let mut view = control.view(Consistency::Linearizable).await?;
     loop {
         let node = permitted_node(&call, &view)?;

@@ -155,7 +155,7 @@ async fn latest_deployment(call: Call, id: String) -> Result<Response, Error> {
         let Some(job) = view.job(&key) else { return Ok(None) };
         let found = deployments::list_for_job(view, &key);
         let latest = found.iter().rev().find(|deployment| deployment.job.created == job.create_index);
-        Ok(latest.map(|deployment| Deployment::of(deployment)))
+        Ok(latest.map(|deployment| crate::rollouts::with_stages(view, deployment)))
     })
     .await
 }

@@ -9,12 +9,12 @@ use orch_api::job::{
 };
 use orch_api::{JobSubmission, JobSummary};
 use orch_model::admission::{self, FieldError, FieldPath, Report, Step};
-use orch_model::job::{JobStatus, JobType, Schedule};
+use orch_model::job::{JobStatus, JobType, Schedule, UpdateStrategy};
 use orch_model::{Job, JobKey, Namespace, StateIndex};
 use orch_state::{
     Command, GroupSummary, JobRow, RULES_WITH_CANARIES, RULES_WITH_CANARY_ANALYSIS, RULES_WITH_CLIENT_LIMITS,
-    RULES_WITH_DEVICES, RULES_WITH_DISPATCH, RULES_WITH_EXTENDED_CRON, RULES_WITH_JOB_CHECKS, RULES_WITH_KEYRING,
-    RULES_WITH_PARTITIONS, RULES_WITH_PERIODIC_JOBS, RULES_WITH_SYSTEM_JOBS, Submission, commands,
+    RULES_WITH_DEVICES, RULES_WITH_DISPATCH, RULES_WITH_EXTENDED_CRON, RULES_WITH_FLEETS, RULES_WITH_JOB_CHECKS,
+    RULES_WITH_KEYRING, RULES_WITH_PARTITIONS, RULES_WITH_PERIODIC_JOBS, RULES_WITH_SYSTEM_JOBS, Submission, commands,
 };
 
 use crate::Response;
@@ -299,6 +299,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
     let has_canaries =
         job.task_groups.iter().any(|group| group.update.as_ref().is_some_and(|update| update.canary() > 0));
     let has_analysis = job.task_groups.iter().any(|group| group.canary_analysis().is_some());
+    let is_staged = job.task_groups.iter().any(|group| group.update.as_ref().is_some_and(UpdateStrategy::is_staged));
     let has_run_limit = job.task_groups.iter().any(|group| group.max_run_duration.is_some());
     let has_offline_limit = job.task_groups.iter().any(|group| group.offline_limit().is_some());
     let has_schedule = job.task_groups.iter().flat_map(|group| &group.tasks).any(|task| task.schedule.is_some());
@@ -310,6 +311,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
         ("disconnect.stop_on_client_after", has_offline_limit && view.rules() < RULES_WITH_CLIENT_LIMITS),
         ("schedule", has_schedule && view.rules() < RULES_WITH_CLIENT_LIMITS),
         ("update.canary", has_canaries && view.rules() < RULES_WITH_CANARIES),
+        ("update", is_staged && view.rules() < RULES_WITH_FLEETS),
         ("update.analysis", has_analysis && view.rules() < RULES_WITH_CANARY_ANALYSIS),
         ("change_mode", job.pinned_variables().next().is_some() && view.rules() < RULES_WITH_KEYRING),
         ("device", requests_devices(job) && view.rules() < RULES_WITH_DEVICES),

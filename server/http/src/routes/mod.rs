@@ -15,6 +15,7 @@ mod allocations;
 mod audit_log;
 mod certificates;
 mod client;
+mod cut_off;
 mod deployments;
 mod description;
 mod dispatch;
@@ -22,9 +23,11 @@ mod drain_preview;
 mod evaluations;
 mod events;
 mod files;
+mod fleet;
 pub(crate) mod forward;
 mod fuzzy_search;
 mod identities;
+pub(crate) mod identity_claim;
 mod ingress;
 mod interactive;
 mod job;
@@ -85,7 +88,10 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Allocations", vec![allocations::routes(), client::routes(), files::routes(), interactive::routes()]),
         section("Evaluations", vec![evaluations::routes()]),
         section("Deployments", vec![deployments::routes()]),
-        section("Nodes", vec![nodes::routes(), drain_preview::routes(), simulation::routes(), pools::routes()]),
+        section(
+            "Nodes",
+            vec![nodes::routes(), fleet::routes(), drain_preview::routes(), simulation::routes(), pools::routes()],
+        ),
         section("Namespaces", vec![namespaces::routes(), quotas::routes()]),
         section(
             "Access control",
@@ -119,6 +125,23 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
     ]
 });
 
+/// The routes for users that a build without a server has. It forwards all other requests.
+pub(crate) static USERS_OF_CLIENT: LazyLock<Vec<Route>> = LazyLock::new(|| {
+    let routes = [
+        agent::routes(),
+        audit_log::routes(),
+        client::routes(),
+        files::routes(),
+        interactive::routes(),
+        metrics::routes(),
+        monitor::routes(),
+    ];
+    routes.into_iter().flatten().collect()
+});
+
+/// The routes that stand in for those of servers while a client has no server.
+pub(crate) static CUT_OFF: LazyLock<Vec<Route>> = LazyLock::new(cut_off::routes);
+
 /// Internal routes for clients, served only on connections between agents.
 pub(crate) static CLIENTS: LazyLock<Vec<Route>> = LazyLock::new(|| {
     [
@@ -139,6 +162,8 @@ pub(crate) static CLIENTS: LazyLock<Vec<Route>> = LazyLock::new(|| {
 pub(crate) static SERVERS: LazyLock<Vec<Route>> = LazyLock::new(|| {
     let routes = [
         volumes::routes_between_agents(),
+        fleet::routes_between_agents(),
+        identity_claim::routes_between_agents(),
         job_logs::routes_between_agents(),
         usage::routes_between_agents(),
         sizes::routes_between_agents(),

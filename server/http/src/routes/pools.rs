@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use orch_api::scaling::PoolScaling;
 use orch_api::{JobListStub, NodeListStub, NodePool};
-use orch_state::{Command, RULES_WITH_PARTITIONS, commands};
+use orch_state::{Command, RULES_WITH_FLEETS, RULES_WITH_PARTITIONS, commands};
 
 use super::{jobs, nodes};
 use crate::Response;
@@ -113,7 +113,7 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
         return Err(Error::invalid("node pool name does not match the one in the path"));
     }
     let pool = given.to_model().map_err(Error::invalid)?;
-    call.need_rules(RULES_WITH_PARTITIONS).await?;
+    call.need_rules(if pool.node_gc_threshold.is_some() { RULES_WITH_FLEETS } else { RULES_WITH_PARTITIONS }).await?;
     call.write_plain(Command::PutNodePool(commands::PutNodePool { pool })).await
 }
 

@@ -1,16 +1,16 @@
 //! The catalogue of services.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use orch_api::service::{CheckResult, NodeAddress, ServiceSummary};
+use orch_api::service::{NodeAddress, ServiceSummary};
 use orch_model::allocation::ServiceStatus;
 use orch_model::service::{NamespaceServices, ServiceRegistration, choose};
 use orch_model::{AllocId, Allocation, Namespace};
 use orch_state::by_namespace;
 
 use super::allocations::{self, MISSING};
+use super::jobs;
 use super::workload::permitted_node;
-use super::{client, jobs};
 use crate::Response;
 use crate::call::Call;
 use crate::control::{Consistency, Scope, Table, View};
@@ -53,14 +53,6 @@ pub(crate) fn routes() -> Vec<Route> {
             list_for_alloc,
         )
         .lists::<ServiceRegistration>(),
-        Route::get(
-            "/v1/allocation/{alloc_id}/checks",
-            allocations::READ,
-            "The same as /v1/client/allocation/{alloc_id}/checks",
-            client::checks,
-        )
-        .of_every_agent()
-        .answers::<BTreeMap<String, CheckResult>>(),
     ]
 }
 

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use hyper_util::rt::TokioIo;
+use orch_api::allocation::AllocHoldRequest;
 use orch_api::job_logs::NodeLogQuery;
 use orch_api::service::CheckResult;
 use orch_api::{AllocResourceUsage, Blob, FileInfo, HostStats, NodeMetadata, PartHealth, StreamFrame};
@@ -17,6 +18,7 @@ use orch_http::local::{
 };
 use orch_http::{Body, Error, Kind, LocalNode, Request, Response};
 use orch_model::allocation::{ScheduleOverride, SchedulePause};
+use orch_model::node::NodeDescription;
 use orch_model::{AllocId, Allocation, NodeId};
 use orch_node_api::job_logs::{LineFilter, LogLineStream};
 
@@ -139,6 +141,18 @@ impl LocalNode for FakeNode {
             ("app", Some(ScheduleOverride::Scheduled) | None) => Ok(SchedulePause::No),
             _ => Err(Error::not_found("unknown task")),
         }
+    }
+    async fn hold(&self, alloc: AllocId, _: Option<&str>, _: Option<&AllocHoldRequest>) -> Result<(), Error> {
+        self.check(alloc, "")
+    }
+    async fn is_cut_off(&self) -> bool {
+        false
+    }
+    fn own_view(&self) -> (Arc<NodeDescription>, Vec<Allocation>) {
+        (Arc::default(), Vec::new())
+    }
+    fn keeps_identity(&self, _: &str, _: bool) -> bool {
+        true
     }
     async fn exec(&self, alloc: AllocId, request: ExecRequest) -> Result<ExecSession, Error> {
         self.check(alloc, "")?;

@@ -403,7 +403,7 @@ impl Forwarding for Servers {
         if self.leads() { "1" } else { "2" }.into()
     }
     async fn server_http(&self, address: &str, request: Request) -> Result<Response, Error> {
-        ask(address.parse().unwrap(), request).await
+        ask(address.parse().map_err(|_| Error::internal("the server does not respond"))?, request).await
     }
     async fn node_http(&self, node: NodeId, request: Request) -> Result<Response, Error> {
         if self.state().node(&node).is_none() {
@@ -419,6 +419,10 @@ impl Forwarding for Servers {
 
 #[async_trait]
 impl Operations for Servers {
+    fn node_contacts(&self) -> Vec<orch_api::fleet::NodeContact> {
+        Vec::new()
+    }
+
     async fn system_gc(&self) -> Result<(), Error> {
         Ok(())
     }
