@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use orch_model::AllocId;
 
 use crate::capabilities::Capabilities;
+use crate::download::{DownloadGuard, FetchFrom};
 use crate::error::Error;
 use crate::exec::{ExecSession, ExecSpec};
 use crate::handle::{ExitStatus, TaskHandle, TaskStats};
@@ -40,6 +41,25 @@ pub trait Driver: Send + Sync + std::fmt::Debug {
     /// driver then cleans up.
     fn gives_up_starts(&self) -> bool {
         false
+    }
+
+    /// Whether [`Self::prefetch`] does anything.
+    fn downloads(&self) -> bool {
+        false
+    }
+
+    /// Gets what [`Self::start`] would download, such as an image. The first start of the task then uses it as it is.
+    /// Returns `None` if it is not where `from` allows to look.
+    ///
+    /// `spec` has no environment, network, mounts or devices yet. The call may be dropped at any time.
+    async fn prefetch(&self, spec: &TaskSpec, from: FetchFrom) -> Result<Option<DownloadGuard>, Error> {
+        let _unused = (spec, from);
+        Ok(None)
+    }
+
+    /// Says whether the node is without a server. Then no start should wait for the network, and no download be removed.
+    fn set_cut_off(&self, is_cut_off: bool) {
+        let _unused = is_cut_off;
     }
 
     /// Starts a task and returns when it is running.

@@ -11,6 +11,7 @@
 pub mod capabilities;
 pub mod config;
 pub mod conformance;
+mod download;
 pub mod driver;
 pub mod error;
 pub mod exec;
@@ -23,6 +24,7 @@ mod start_step;
 
 pub use capabilities::{Capabilities, FsIsolation};
 pub use config::ConfigReader;
+pub use download::{DownloadGuard, FetchFrom};
 pub use driver::{Driver, Fingerprint, Health};
 pub use error::Error;
 pub use exec::{ExecControl, ExecSession, ExecSpec, TerminalSize};

@@ -52,7 +52,9 @@ pub struct Config {
     ///
     /// Default none. Agents set `.netrc` in the home directory of their user.
     pub netrc: Option<PathBuf>,
-    /// Maximum number of attempts if a download fails with transient errors. Default 3.
+    /// Bytes per second of all downloads over HTTP and S3 together; 0, the default, is unlimited.
+    pub rate: u64,
+    /// Maximum number of attempts if a download fails with transient errors, and makes no progress. Default 3.
     pub attempts: u32,
     /// Delay before the first retry; doubles with each one, up to ten seconds. Default 500 ms.
     pub backoff: Duration,
@@ -77,6 +79,7 @@ impl Config {
             aws_profile: None,
             allow_file: false,
             netrc: None,
+            rate: 0,
             attempts: 3,
             backoff: Duration::from_millis(500),
         }
@@ -99,6 +102,7 @@ impl Config {
             http_timeout: self.http_read_timeout,
             git_timeout: self.git_timeout,
             s3_timeout: self.s3_timeout,
+            rate: self.rate,
             attempts: self.attempts,
             backoff: self.backoff,
         }
@@ -122,6 +126,8 @@ pub(crate) struct Limits {
     pub(crate) http_timeout: Duration,
     pub(crate) git_timeout: Duration,
     pub(crate) s3_timeout: Duration,
+    /// Bytes per second; 0 is unlimited.
+    pub(crate) rate: u64,
     pub(crate) attempts: u32,
     pub(crate) backoff: Duration,
 }

@@ -1,18 +1,15 @@
 //! The agent's half of a download: starts the child process, waits for it, and moves its output to the destination.
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, Permissions};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::chown;
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::{fs, io};
 
-use nix::errno::Errno;
-use nix::sys::signal::{Signal, killpg};
 use nix::unistd::{Pid, Uid};
 use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tracing::warn;
@@ -23,10 +20,11 @@ use crate::error::Error;
 use crate::failure::{Failure, FailureKind};
 use crate::netrc;
 use crate::placement::{Placement, PlacementError};
-use crate::protocol::{Confinement, ConfinementGap, FetchReport, FetchSpec, OUT};
+use crate::protocol::{Confinement, ConfinementGap, FetchOutput, FetchReport, FetchSpec, OUT};
 use crate::redact::redacted;
 use crate::request::{Mode, Request};
 use crate::source::{Location, Source};
+use crate::workspace::Workspace;
 
 /// UID and GID of the child if the agent runs as root: `nobody` and `nogroup` on all common distributions.
 const NOBODY: (u32, u32) = (65534, 65534);
@@ -44,26 +42,77 @@ struct Inner {
     config: Config,
     /// Confinement gaps that were logged already. They are the same for every child, so each is logged once.
     logged_gaps: Mutex<Vec<ConfinementGap>>,
+    /// Held by a download if the rate is limited. One at a time has the whole rate, and is complete sooner.
+    turn: tokio::sync::Mutex<()>,
+}
+
+/// An artifact that is downloaded, checked and unpacked, but not at its destination yet.
+#[derive(Debug)]
+pub struct Download {
+    fetcher: Fetcher,
+    request: Request,
+    work: Workspace,
+    output: FetchOutput,
+    is_archive: bool,
+}
+
+impl Download {
+    /// Moves the files to the destination. Existing ones are replaced one by one.
+    pub async fn place(self) -> Result<(), Error> {
+        match tokio::task::spawn_blocking(move || self.place_blocking()).await {
+            Ok(result) => result,
+            Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
+        }
+    }
+
+    fn place_blocking(&self) -> Result<(), Error> {
+        let Self { fetcher, request, work, output, is_archive } = self;
+        let placement = Placement {
+            from: &work.path.join(OUT),
+            output,
+            destination: &request.destination,
+            as_file: request.mode == Mode::File,
+            root: &request.root,
+            owner: request.owner.filter(|_| request.chown && Uid::effective().is_root()),
+            inspect: !fetcher.0.config.disable_artifact_inspection,
+            absolute_links: *is_archive,
+            max_bytes: fetcher.0.config.decompression_size_limit,
+        };
+        let source_text = redacted(request.source.trim());
+        placement.execute().map_err(|error| match error {
+            PlacementError::Content(failure) => to_error(failure, &source_text),
+            PlacementError::Destination(source) => {
+                Error::Place { source_text, destination: request.destination.clone(), source }
+            }
+        })
+    }
 }
 
 impl Fetcher {
     pub fn new(config: Config) -> Self {
-        Self(Arc::new(Inner { config, logged_gaps: Mutex::default() }))
+        Self(Arc::new(Inner { config, logged_gaps: Mutex::default(), turn: tokio::sync::Mutex::default() }))
     }
 
     /// Fetches one artifact. Nothing is written to the destination before the download is complete and checked.
     ///
     /// Existing files at the destination are replaced one by one, so a fetch can be repeated. Transient errors are
-    /// retried ([`Config::attempts`]). Dropping the future kills the child.
+    /// retried ([`Config::attempts`]). Dropping the future kills the child; the next fetch of the source goes on where
+    /// it stopped.
     ///
     /// # Errors
     /// [`Error::is_recoverable`] tells whether the same request may succeed later.
     pub async fn fetch(&self, request: Request) -> Result<(), Error> {
+        self.download(request).await?.place().await
+    }
+
+    /// The first half of [`Self::fetch`], which leaves the destination alone.
+    pub async fn download(&self, request: Request) -> Result<Download, Error> {
         let shown_source = redacted(request.source.trim());
         let mut spec = self.spec(&request, &shown_source)?;
+        let _turn = if self.0.config.rate > 0 { Some(self.0.turn.lock().await) } else { None };
         let scratch = &self.0.config.scratch;
-        let work = Workspace::new(scratch);
-        let mut work = work.map_err(|source| Error::Scratch { path: scratch.clone(), source })?;
+        let unusable = |source| Error::Scratch { path: scratch.clone(), source };
+        let mut work = Workspace::new(scratch, &resume_key(&spec)).map_err(unusable)?;
         spec.scratch = work.path.clone();
         if Uid::effective().is_root() {
             // Fails in a user namespace that does not map `nobody`. The child then runs as the agent's user.
@@ -74,45 +123,28 @@ impl Fetcher {
                 ))]),
             }
         }
-        let report = self.run(&mut work, &spec, &shown_source).await.and_then(|report| {
-            self.log_gaps(report.notes);
-            report.result.map_err(|failure| to_error(failure, &shown_source))
-        });
-        let output = match report {
-            Ok(output) => output,
-            Err(error) => {
-                // Removing a large download would block the runtime.
-                drop(tokio::task::spawn_blocking(move || drop(work)).await);
-                return Err(error);
+        let mut progress = work.progress();
+        let error = loop {
+            work.clear().map_err(unusable)?;
+            let report = self.run(&mut work, &spec, &shown_source).await.and_then(|report| {
+                self.log_gaps(report.notes);
+                report.result.map_err(|failure| to_error(failure, &shown_source))
+            });
+            let is_archive = spec.source.archive.is_some();
+            match report {
+                Ok(output) => return Ok(Download { fetcher: self.clone(), request, work, output, is_archive }),
+                Err(error) if !error.is_recoverable() => {
+                    work.abandon();
+                    break error;
+                }
+                // On a slow or broken link, neither attempts nor timeouts count while they bring the end nearer.
+                Err(_) if work.progress() > progress => progress = work.progress(),
+                Err(error) => break error,
             }
         };
-
-        let owner = request.owner.filter(|_| request.chown && Uid::effective().is_root());
-        let (inspect, max_bytes) = (!self.0.config.disable_artifact_inspection, self.0.config.decompression_size_limit);
-        let absolute_links = spec.source.archive.is_some();
-        let place = move || {
-            let placement = Placement {
-                from: &work.path.join(OUT),
-                output: &output,
-                destination: &request.destination,
-                as_file: request.mode == Mode::File,
-                root: &request.root,
-                owner,
-                inspect,
-                absolute_links,
-                max_bytes,
-            };
-            placement.execute().map_err(|error| match error {
-                PlacementError::Content(failure) => to_error(failure, &shown_source),
-                PlacementError::Destination(source) => {
-                    Error::Place { source_text: shown_source, destination: request.destination.clone(), source }
-                }
-            })
-        };
-        match tokio::task::spawn_blocking(place).await {
-            Ok(result) => result,
-            Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
-        }
+        // Removing a large download would block the runtime.
+        drop(tokio::task::spawn_blocking(move || drop(work)).await);
+        Err(error)
     }
 
     fn spec(&self, request: &Request, shown_source: &str) -> Result<FetchSpec, Error> {
@@ -230,6 +262,12 @@ impl Fetcher {
     }
 }
 
+/// Names what is downloaded, and with which rights: a job must not get bytes that were sent to another.
+fn resume_key(spec: &FetchSpec) -> String {
+    let named = serde_json::to_vec(&(&spec.source, &spec.headers, spec.insecure)).unwrap_or_default();
+    format!("{:.32x}", Sha256::digest(named))
+}
+
 /// Sends the request and reads the output until the child exits.
 ///
 /// Stdin stays open until then: the child takes its end as the death of the agent, and exits.
@@ -277,60 +315,5 @@ fn to_error(failure: Failure, shown_source: &str) -> Error {
         FailureKind::TooLarge => Error::TooLarge { source_text, reason },
         FailureKind::TooSlow { limit } => Error::TooSlow { source_text, limit },
         FailureKind::Local => Error::Child { source_text, reason },
-    }
-}
-
-/// The scratch directory and the process group of one child. Dropping it kills the group and removes the directory.
-#[derive(Debug)]
-struct Workspace {
-    path: PathBuf,
-    group: Option<Pid>,
-}
-
-impl Workspace {
-    fn new(scratch: &Path) -> io::Result<Self> {
-        static NUMBER: AtomicU64 = AtomicU64::new(0);
-        DirBuilder::new().recursive(true).mode(0o711).create(scratch)?;
-        fs::set_permissions(scratch, Permissions::from_mode(0o711))?;
-        remove_stale(scratch);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let path = scratch.join(format!("fetch-{}-{number}", std::process::id()));
-        DirBuilder::new().mode(0o700).create(&path)?;
-        Ok(Self { path, group: None })
-    }
-
-    /// Kills the child, if it still runs, and all processes that it started.
-    fn kill_group(&mut self) {
-        if let Some(group) = self.group.take() {
-            match killpg(group, Signal::SIGKILL) {
-                // Usually the group has already exited.
-                Ok(()) | Err(Errno::ESRCH) => {}
-                Err(error) => warn!(%error, "cannot kill artifact download"),
-            }
-        }
-    }
-}
-
-impl Drop for Workspace {
-    fn drop(&mut self) {
-        self.kill_group();
-        // A process that was just killed may still finish a write. The next agent removes the rest with `remove_stale`.
-        let removed = (0..3).any(|_| fs::remove_dir_all(&self.path).is_ok());
-        if !removed && self.path.exists() {
-            warn!(path = %self.path.display(), "cannot remove scratch directory of artifact download");
-        }
-    }
-}
-
-/// Removes the scratch directories of agents that no longer run.
-fn remove_stale(scratch: &Path) {
-    let Ok(entries) = fs::read_dir(scratch) else { return };
-    for entry in entries.flatten() {
-        let name = entry.file_name();
-        let pid = name.to_str().and_then(|name| name.strip_prefix("fetch-")?.split('-').next()?.parse::<u32>().ok());
-        let gone = pid.is_some_and(|pid| pid != std::process::id() && !Path::new(&format!("/proc/{pid}")).exists());
-        if gone && let Err(error) = fs::remove_dir_all(entry.path()) {
-            warn!(%error, path = %entry.path().display(), "cannot remove scratch directory of an earlier artifact download");
-        }
     }
 }

@@ -22,14 +22,16 @@ mod placement;
 mod protocol;
 mod redact;
 mod request;
+mod resume;
 mod source;
 mod unpack;
+mod workspace;
 
 pub use aws::AwsProfile;
 pub use child::child_main;
 pub use config::{Config, ExtraPath};
 pub use error::Error;
-pub use fetcher::Fetcher;
+pub use fetcher::{Download, Fetcher};
 pub use request::{Mode, Request, destination};
 
 /// First argument of the child process. A program that gets it must call [`child_main`].

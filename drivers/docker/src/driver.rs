@@ -14,8 +14,8 @@ use bollard::query_parameters::{
 };
 use futures::StreamExt;
 use orch_driver::{
-    Capabilities, Driver, Error, ExecSession, ExecSpec, ExitStatus, Fingerprint, FsIsolation, Health, TaskHandle,
-    TaskId, TaskSpec, TaskStats,
+    Capabilities, DownloadGuard, Driver, Error, ExecSession, ExecSpec, ExitStatus, FetchFrom, Fingerprint, FsIsolation,
+    Health, TaskHandle, TaskId, TaskSpec, TaskStats,
 };
 use orch_host::cgroup::Quota;
 use orch_host::signals;
@@ -313,6 +313,18 @@ impl Driver for DockerDriver {
 
     fn gives_up_starts(&self) -> bool {
         true
+    }
+
+    fn downloads(&self) -> bool {
+        true
+    }
+
+    async fn prefetch(&self, spec: &TaskSpec, from: FetchFrom) -> Result<Option<DownloadGuard>, Error> {
+        self.0.images.prefetch(spec, &TaskConfig::read(&spec.config)?, from).await
+    }
+
+    fn set_cut_off(&self, is_cut_off: bool) {
+        self.0.images.set_cut_off(is_cut_off);
     }
 
     async fn start(&self, spec: TaskSpec) -> Result<TaskHandle, Error> {

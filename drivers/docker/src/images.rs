@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use bollard::query_parameters::{ImportImageOptions, RemoveImageOptions};
 use futures::StreamExt;
-use orch_driver::{Error, TaskDirs, TaskId, TaskSpec};
+use orch_driver::{DownloadGuard, Error, FetchFrom, TaskDirs, TaskId, TaskSpec};
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::watch;
 use tokio_util::io::ReaderStream;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, info, warn};
@@ -33,6 +34,8 @@ struct ImageStore {
     uses: Mutex<BTreeMap<String, ImageUse>>,
     /// Images that were loaded from a task's archive. They can be loaded again, so they may be removed.
     loaded: Mutex<BTreeSet<String>>,
+    /// Whether the node has no server. Its registries are then taken to be out of reach, too.
+    is_cut_off: watch::Sender<bool>,
 }
 
 #[derive(Debug)]
@@ -63,7 +66,54 @@ impl Images {
             pulls: Pulls::default(),
             uses: Mutex::default(),
             loaded: Mutex::default(),
+            is_cut_off: watch::Sender::new(false),
         }))
+    }
+
+    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
+        self.0.is_cut_off.send_replace(is_cut_off);
+    }
+
+    /// Pulls the image of a task ahead of its start; `None` if it has to be pulled, and `from` forbids that.
+    pub(crate) async fn prefetch(
+        &self,
+        spec: &TaskSpec,
+        task: &TaskConfig,
+        from: FetchFrom,
+    ) -> Result<Option<DownloadGuard>, Error> {
+        // Its archive is among the artifacts.
+        if task.load.is_some() {
+            return Ok(Some(Box::new(())));
+        }
+        let reference = Reference::parse(&task.image);
+        if task.force_pull || reference.is_mutable() || self.find(&reference, &task.platform).await?.is_none() {
+            match from {
+                FetchFrom::Cache => return Ok(None),
+                FetchFrom::Network => self.pull(&reference, spec, task).await?,
+            }
+        }
+        let image = self.find(&reference, "").await?;
+        Ok(image.map(|image| Box::new(self.acquire(image, &prefetch_id(&spec.id))) as DownloadGuard))
+    }
+
+    /// Pulls an image, unless the one on this node will do.
+    async fn update(&self, reference: &Reference, spec: &TaskSpec, task: &TaskConfig) -> Result<(), Error> {
+        let Some(cached) = self.find(reference, &task.platform).await? else {
+            return self.pull(reference, spec, task).await;
+        };
+        let is_prefetched = spec.id.run == 0
+            && matches!(self.lock().get(&cached), Some(ImageUse::Tasks(tasks)) if tasks.contains(&prefetch_id(&spec.id)));
+        if !task.force_pull && !reference.is_mutable() || is_prefetched || *self.0.is_cut_off.borrow() {
+            return Ok(());
+        }
+        match self.pull(reference, spec, task).await {
+            // A task that has run here goes on without its registry. `force_pull` may be meant to check its credentials.
+            Err(error) if spec.id.run > 0 && !task.force_pull => {
+                spec.progress.report(format!("Using the image on this node: {error}"));
+                Ok(())
+            }
+            pulled => pulled,
+        }
     }
 
     /// Pulls or loads the image of a task if necessary.
@@ -76,8 +126,8 @@ impl Images {
         if let Some(archive) = &task.load {
             existing = self.find(&reference, "").await?;
             self.load(&spec.dirs, archive).await?;
-        } else if task.force_pull || reference.is_mutable() || self.find(&reference, &task.platform).await?.is_none() {
-            self.pull(&reference, spec, task).await?;
+        } else {
+            self.update(&reference, spec, task).await?;
         }
         let image = self.find(&reference, "").await?.ok_or_else(|| {
             let source = task.load.as_ref().map_or_else(String::new, |archive| format!(" in {archive}"));
@@ -176,6 +226,11 @@ impl Images {
     }
 }
 
+/// The user of an image that was pulled ahead of a task's start. No run has this number.
+fn prefetch_id(task: &TaskId) -> TaskId {
+    TaskId { run: u32::MAX, ..task.clone() }
+}
+
 /// Resolves the links in `path`. Fails if it leads out of `directory`.
 async fn within(directory: &Path, path: PathBuf) -> Result<PathBuf, String> {
     let real = |path: PathBuf| async move { tokio::fs::canonicalize(&path).await.map_err(|error| error.to_string()) };
@@ -211,8 +266,11 @@ impl ImageStore {
 
 /// Removes an unused image after the configured delay.
 async fn remove_later(images: std::sync::Weak<ImageStore>, image: String) {
-    let Some(delay) = images.upgrade().map(|images| images.config.gc.image_delay) else { return };
+    let settings = images.upgrade().map(|images| (images.config.gc.image_delay, images.is_cut_off.subscribe()));
+    let Some((delay, mut is_cut_off)) = settings else { return };
     tokio::time::sleep(delay).await;
+    // A node without a link may have to go back to this image, and could not pull it again.
+    drop(is_cut_off.wait_for(|is_cut_off| !is_cut_off).await);
     let Some(images) = images.upgrade() else { return };
     images.remove(&image).await;
     let mut uses = images.uses.lock();

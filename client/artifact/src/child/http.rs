@@ -1,75 +1,107 @@
 //! Downloads over HTTP.
 
-use std::fs::File;
-use std::io::Write;
 use std::time::Duration;
 
 use orch_failure::ErrorChain;
-use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, LOCATION};
+use reqwest::header::{
+    ACCEPT, AUTHORIZATION, CONTENT_RANGE, ETAG, HeaderMap, HeaderName, HeaderValue, IF_RANGE, LAST_MODIFIED, LOCATION,
+    RANGE,
+};
 use reqwest::redirect::Policy;
 use reqwest::{Client, NoProxy, Proxy, Response, StatusCode, Url};
 
-use super::{DOWNLOAD, content_encoding, download_too_large};
+use super::download_file::{self, DownloadFile};
+use super::{content_encoding, download_too_large};
 use crate::failure::{Failure, FailureKind};
 use crate::protocol::FetchSpec;
+use crate::resume::Checkpoint;
 use crate::source::Location;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_REDIRECTS: usize = 10;
 const MAX_TEXT_BYTES: u64 = 1024 * 1024;
 
-/// Downloads a file to [`DOWNLOAD`].
+/// Downloads a file, from its checkpoint on if the server still has the same one.
 pub(super) async fn download(spec: &FetchSpec, url: &str) -> Result<(), Failure> {
     let limit = spec.limits.download_bytes;
-    let response = get(spec, url).await?;
+    let checkpoint = download_file::checkpoint();
+    let mut response = get(spec, url, checkpoint.as_ref()).await?;
+    let mut kept = 0;
+    if let Some(checkpoint) = checkpoint.filter(|_| response.status() != StatusCode::OK) {
+        if continues(&response, &checkpoint) {
+            kept = checkpoint.length;
+        } else {
+            response = get(spec, url, None).await?;
+        }
+    }
     let gzip = content_encoding::is_gzip(response.headers());
-    let mut file = File::create(DOWNLOAD).map_err(Failure::local("cannot create a file"))?;
-    let mut write = |part: &[u8]| file.write_all(part).map_err(Failure::local("cannot write the download"));
-    read_body(response, spec, limit, download_too_large(limit), &mut write).await?;
+    // A server that compresses on the fly may give other bytes each time. A job's own `Range` would be overridden.
+    let may_resume = !gzip && !headers(spec)?.contains_key(RANGE);
+    let mut file = DownloadFile::open(spec, kept, validator(&response).filter(|_| may_resume))?;
+    let write = async |part: &[u8]| file.write(part).await;
+    let result = read_body(response, spec, kept, limit, download_too_large(limit), write).await;
+    file.finish(result)?;
     if gzip { content_encoding::decode_download(&spec.source.filename, limit) } else { Ok(()) }
+}
+
+/// A strong ETag, or else the date of the last change.
+fn validator(response: &Response) -> Option<String> {
+    let header = |name| response.headers().get(name)?.to_str().ok().filter(|text| text.len() <= 1024);
+    header(ETAG).filter(|tag| !tag.starts_with("W/")).or_else(|| header(LAST_MODIFIED)).map(str::to_owned)
+}
+
+/// Whether a response has the rest of the same file. Not every server obeys `If-Range`.
+fn continues(response: &Response, checkpoint: &Checkpoint) -> bool {
+    let range = response.headers().get(CONTENT_RANGE).and_then(|range| range.to_str().ok());
+    let range = range.and_then(|range| range.strip_prefix(&format!("bytes {}-", checkpoint.length))?.split_once('/'));
+    let is_whole_rest =
+        |(last, total): (&str, &str)| last.parse::<u64>().ok().map(|last| last + 1) == total.parse().ok();
+    response.status() == StatusCode::PARTIAL_CONTENT
+        && range.is_some_and(is_whole_rest)
+        && validator(response).as_ref() == Some(&checkpoint.validator)
 }
 
 /// Downloads a text of at most 1 MiB, such as a checksum file.
 pub(super) async fn download_text(spec: &FetchSpec, url: &str) -> Result<String, Failure> {
     let mut text = Vec::new();
-    let mut keep = |part: &[u8]| {
+    let keep = async |part: &[u8]| {
         text.extend_from_slice(part);
         Ok(())
     };
-    let response = get(spec, url).await?;
+    let response = get(spec, url, None).await?;
     let gzip = content_encoding::is_gzip(response.headers());
     let too_large = Failure::new(FailureKind::TooLarge, "it has more than 1 MiB");
-    read_body(response, spec, MAX_TEXT_BYTES, too_large, &mut keep).await?;
+    read_body(response, spec, 0, MAX_TEXT_BYTES, too_large, keep).await?;
     let text = if gzip { content_encoding::decode_text(&text, MAX_TEXT_BYTES)? } else { text };
     String::from_utf8(text).map_err(|_| Failure::content("it is not UTF-8 text"))
 }
 
-/// Passes the body to `write`. Fails with `too_large` if it is longer than `limit`; 0 is unlimited.
+/// Passes the body to `write`. Fails with `too_large` if it and the bytes `received` before exceed `limit`; 0 is unlimited.
 async fn read_body(
     mut response: Response,
     spec: &FetchSpec,
+    mut received: u64,
     limit: u64,
     too_large: Failure,
-    write: &mut dyn FnMut(&[u8]) -> Result<(), Failure>,
+    mut write: impl AsyncFnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    if limit > 0 && response.content_length().is_some_and(|length| length > limit) {
+    if limit > 0 && response.content_length().is_some_and(|length| length.saturating_add(received) > limit) {
         return Err(too_large);
     }
-    let mut received: u64 = 0;
     while let Some(part) = response.chunk().await.map_err(|error| request_failure(error, spec))? {
         received = received.saturating_add(part.len() as u64);
         if limit > 0 && received > limit {
             return Err(too_large);
         }
-        write(&part)?;
+        write(&part).await?;
     }
     Ok(())
 }
 
-/// Sends a request and follows redirects until a response has a 2xx status.
+/// Sends a request and follows redirects until a response has a 2xx status, or refuses to go on `from` a checkpoint.
 ///
 /// reqwest's own redirects would send custom headers to other hosts.
-async fn get(spec: &FetchSpec, url: &str) -> Result<Response, Failure> {
+async fn get(spec: &FetchSpec, url: &str, from: Option<&Checkpoint>) -> Result<Response, Failure> {
     let malformed = |reason: String| Failure::new(FailureKind::Malformed, reason);
     let client = client(spec)?;
     let headers = headers(spec)?;
@@ -88,9 +120,12 @@ async fn get(spec: &FetchSpec, url: &str) -> Result<Response, Failure> {
         } else if let Some(accept) = headers.get(ACCEPT) {
             request = request.header(ACCEPT, accept);
         }
+        if let Some(Checkpoint { validator, length }) = from {
+            request = request.header(RANGE, format!("bytes={length}-")).header(IF_RANGE, validator);
+        }
         let response = request.send().await.map_err(|error| request_failure(error, spec))?;
         let status = response.status();
-        if status.is_success() {
+        if status.is_success() || from.is_some() && status == StatusCode::RANGE_NOT_SATISFIABLE {
             return Ok(response);
         }
         let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());

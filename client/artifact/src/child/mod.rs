@@ -3,6 +3,7 @@
 mod checksum;
 mod confine;
 mod content_encoding;
+mod download_file;
 mod fetch;
 mod git;
 mod http;
@@ -18,12 +19,10 @@ use nix::unistd::getpgrp;
 
 use crate::failure::{Failure, FailureKind};
 use crate::protocol::{FetchReport, FetchSpec};
+use crate::resume::DOWNLOAD;
 
 /// Maximum length of a [`FetchSpec`] in JSON.
 const MAX_SPEC_BYTES: u64 = 16 * 1024 * 1024;
-
-/// Path of a downloaded file, below the scratch directory.
-const DOWNLOAD: &str = "download";
 
 /// Result of a download, before unpacking.
 enum Fetched {

@@ -2,7 +2,6 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,13 +11,16 @@ use object_store::path::Path as Key;
 use object_store::{ClientOptions, GetOptions, ObjectStore, RetryConfig};
 use orch_failure::ErrorChain;
 
+use super::download_file::{self, DownloadFile};
 use super::{DOWNLOAD, Fetched, download_too_large};
 use crate::dir::Dir;
 use crate::failure::{Failure, FailureKind};
 use crate::protocol::{FetchSpec, OUT};
 use crate::request::Mode;
+use crate::resume::Checkpoint;
 use crate::source::S3Location;
 use crate::unpack::{TreeWriter, UnpackBudget};
+use object_store::{GetRange, GetResult, ObjectStoreExt as _};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -32,7 +34,9 @@ pub(super) async fn fetch(spec: &FetchSpec, s3: &S3Location) -> Result<Fetched, 
     let may_be_directory = spec.mode != Mode::File && spec.source.archive.is_none() && s3.version.is_none();
     if may_be_object {
         let options = GetOptions { version: s3.version.clone(), ..GetOptions::default() };
-        if bucket.download(&key, options, &mut DownloadBudget::new(spec)).await? {
+        if bucket.resume(options.clone()).await?
+            || bucket.download(&key, options, &mut DownloadBudget::new(spec)).await?
+        {
             return Ok(Fetched::File);
         }
     }
@@ -49,6 +53,47 @@ struct Bucket<'a> {
 }
 
 impl Bucket<'_> {
+    /// Downloads the rest of the source's object. Returns false if there is no checkpoint, or the object has changed.
+    async fn resume(&self, options: GetOptions) -> Result<bool, Failure> {
+        let Some(Checkpoint { validator, length }) = download_file::checkpoint() else { return Ok(false) };
+        let options = GetOptions { if_match: Some(validator), range: Some(GetRange::Offset(length)), ..options };
+        let response = match self.store.get_opts(self.key, options).await {
+            Ok(response) => response,
+            // Without an answer, nothing speaks against the checkpoint.
+            Err(error) if self.store.head(self.key).await.is_err_and(|it| self.is_transient(&it)) => {
+                return Err(self.failure(&error));
+            }
+            Err(_) => return Ok(false),
+        };
+        let mut budget = DownloadBudget::new(self.spec);
+        budget.spend(length)?;
+        let file = DownloadFile::open(self.spec, length, response.meta.e_tag.clone())?;
+        self.receive(response, file, &mut budget).await.map(|()| true)
+    }
+
+    fn is_transient(&self, error: &object_store::Error) -> bool {
+        self.failure(error).kind == FailureKind::Transient
+    }
+
+    async fn receive(
+        &self,
+        response: GetResult,
+        mut file: DownloadFile,
+        budget: &mut DownloadBudget,
+    ) -> Result<(), Failure> {
+        let mut parts = response.into_stream();
+        let received = async {
+            while let Some(part) = parts.next().await {
+                let part = part.map_err(|error| self.failure(&error))?;
+                budget.spend(part.len() as u64)?;
+                file.write(&part).await?;
+            }
+            Ok(())
+        };
+        let result = received.await;
+        file.finish(result)
+    }
+
     /// Downloads an object to [`DOWNLOAD`]. Returns false if it does not exist.
     async fn download(&self, key: &Key, options: GetOptions, budget: &mut DownloadBudget) -> Result<bool, Failure> {
         let response = match self.store.get_opts(key, options).await {
@@ -56,14 +101,9 @@ impl Bucket<'_> {
             Err(object_store::Error::NotFound { .. }) => return Ok(false),
             Err(error) => return Err(self.failure(&error)),
         };
-        let mut file = File::create(DOWNLOAD).map_err(Failure::local("cannot create a file"))?;
-        let mut parts = response.into_stream();
-        while let Some(part) = parts.next().await {
-            let part = part.map_err(|error| self.failure(&error))?;
-            budget.spend(part.len() as u64)?;
-            file.write_all(&part).map_err(Failure::local("cannot write the download"))?;
-        }
-        Ok(true)
+        // The objects of a directory share the file, so only the source's own can be resumed.
+        let file = DownloadFile::open(self.spec, 0, response.meta.e_tag.clone().filter(|_| key == self.key))?;
+        self.receive(response, file, budget).await.map(|()| true)
     }
 
     /// Downloads all objects below the key to [`OUT`]. Returns false if there are none.

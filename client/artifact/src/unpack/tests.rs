@@ -10,6 +10,7 @@ use super::*;
 use crate::failure::FailureKind;
 
 const NO_LIMITS: Limits = Limits {
+    rate: 0,
     download_bytes: 0,
     unpacked_bytes: 0,
     unpacked_entries: 0,
