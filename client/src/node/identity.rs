@@ -30,6 +30,7 @@ pub(crate) struct Identity {
 ///
 /// If the directory cannot be created or written.
 pub fn node_id(state_dir: &Path) -> Result<NodeId, Error> {
+    super::copies::discard_if_local_copy(state_dir, Identity::load(state_dir)?.node_id)?;
     Ok(Identity::load(state_dir)?.node_id)
 }
 

@@ -2,6 +2,7 @@
 //! collection.
 
 pub(crate) mod consul;
+pub(crate) mod copies;
 pub(crate) mod cores;
 pub(crate) mod devices;
 pub(crate) mod fingerprint;

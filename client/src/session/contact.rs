@@ -18,6 +18,10 @@ impl SentAt {
     pub(crate) fn now() -> Self {
         Self { monotonic: Instant::now(), wall: wall_clock() }
     }
+
+    pub(crate) fn elapsed(self) -> Duration {
+        self.monotonic.elapsed()
+    }
 }
 
 /// The last answered heartbeat, shared by the session, its heartbeat thread and the agent's loop.
@@ -53,6 +57,11 @@ impl ServerContact {
     /// The time of the last contact, for the local state.
     pub(crate) fn last(&self) -> Timestamp {
         self.last.lock().wall
+    }
+
+    /// Time without an answer after which the client counts as cut off.
+    pub(crate) const fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// Whether the client has been cut off for `limit`.

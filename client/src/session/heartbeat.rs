@@ -5,6 +5,7 @@
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
@@ -17,6 +18,7 @@ use tokio::sync::{Notify, watch};
 use tracing::{debug, warn};
 
 use super::contact::{SentAt, ServerContact};
+use super::traffic::{SocketMeter, Traffic};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -45,14 +47,24 @@ pub(super) struct Heartbeat {
 struct HeartbeatStatus {
     /// Heartbeats sent since the last response; `None` if there was none yet.
     unanswered: Option<u32>,
-    /// When the session's task last called [`Heartbeat::unanswered`].
+    is_quick: bool,
+    /// When the session's task last called [`Heartbeat::state`].
     session_alive: Instant,
+}
+
+/// The state of heartbeats of which at least one was answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct SeparateBeats {
+    /// Heartbeats sent since the last response.
+    pub(super) unanswered: u32,
+    /// Whether the server is near, and the client knows another to go to.
+    pub(super) is_quick: bool,
 }
 
 impl Heartbeat {
     /// Starts sending heartbeats to the server; `None` if no thread can be created.
     pub(super) fn start(server: HeartbeatServer, every: Duration, contact: Arc<ServerContact>) -> Option<Self> {
-        let status = HeartbeatStatus { unanswered: None, session_alive: Instant::now() };
+        let status = HeartbeatStatus { unanswered: None, is_quick: false, session_alive: Instant::now() };
         let (status, hung) = (Arc::new(Mutex::new(status)), Arc::new(Notify::new()));
         let (stop, stopped) = channel();
         let (thread_status, thread_hung) = (Arc::clone(&status), Arc::clone(&hung));
@@ -67,12 +79,11 @@ impl Heartbeat {
         }
     }
 
-    /// Number of heartbeats since the last response; `None` if there was none yet. Each call shows that the session is
-    /// alive.
-    pub(super) fn unanswered(&self) -> Option<u32> {
+    /// `None` before the first response. Each call shows that the session is alive.
+    pub(super) fn state(&self) -> Option<SeparateBeats> {
         let mut status = self.status.lock();
         status.session_alive = Instant::now();
-        status.unanswered
+        Some(SeparateBeats { unanswered: status.unanswered?, is_quick: status.is_quick })
     }
 
     /// Returns when the server has left a heartbeat unanswered while another server responds.
@@ -90,6 +101,7 @@ pub(super) struct HeartbeatServer {
     pub(super) servers: watch::Receiver<Vec<String>>,
     /// The round trip below which the server counts as near.
     pub(super) near: Duration,
+    pub(super) traffic: Arc<Traffic>,
 }
 
 impl HeartbeatServer {
@@ -116,20 +128,23 @@ impl HeartbeatServer {
     }
 
     /// Sends one heartbeat and waits for the response. Returns the round trip.
-    fn beat(&self, connection: &mut Option<BlockingStream>, timeout: Duration) -> io::Result<Duration> {
-        let stream = match connection {
+    fn beat(&self, connection: &mut Option<(BlockingStream, SocketMeter)>, timeout: Duration) -> io::Result<Duration> {
+        let (stream, meter) = match connection {
             Some(stream) => stream,
             None => {
                 let mut stream = self.open(&self.address, CONNECT_TIMEOUT, timeout)?;
                 stream.write_all(&self.preamble.to_bytes())?;
-                connection.insert(stream)
+                let meter = SocketMeter::new(&self.traffic, stream.tcp().peer_addr());
+                connection.insert((stream, meter))
             }
         };
         stream.tcp().set_read_timeout(Some(timeout))?;
         let sent = Instant::now();
         stream.write_all(&[1])?;
         stream.flush()?;
-        stream.read_exact(&mut [0]).map(|()| sent.elapsed())
+        let answered = stream.read_exact(&mut [0]).map(|()| sent.elapsed());
+        meter.read(stream.tcp().as_fd());
+        answered
     }
 }
 
@@ -167,9 +182,11 @@ fn run(
             match server.beat(&mut connection, pace.patience) {
                 Ok(round_trip) => {
                     is_near |= round_trip < server.near;
-                    pace = Pace::new(every, is_near && !server.alternatives().is_empty());
+                    let is_quick = is_near && !server.alternatives().is_empty();
+                    pace = Pace::new(every, is_quick);
                     contact.answered(sent);
-                    status.lock().unanswered = Some(0);
+                    let mut status = status.lock();
+                    (status.unanswered, status.is_quick) = (Some(0), is_quick);
                 }
                 Err(error) => {
                     debug!(server = server.address, %error, "heartbeat failed");
@@ -218,7 +235,14 @@ mod tests {
         let contact = Arc::new(ServerContact::new(Timestamp(1), Duration::ZERO));
         let tls = Arc::new(AgentTls::open(None, orch_tls::Role::Client, "global", None).unwrap());
         let interval = Duration::from_millis(5);
-        let target = HeartbeatServer { address, preamble, tls, servers: watch::channel(Vec::new()).1, near: NEAR };
+        let target = HeartbeatServer {
+            address,
+            preamble,
+            tls,
+            servers: watch::channel(Vec::new()).1,
+            near: NEAR,
+            traffic: Arc::default(),
+        };
         let heartbeat = Heartbeat::start(target, interval, Arc::clone(&contact)).unwrap();
         let accept = || {
             let (mut stream, _) = server.accept().unwrap();
@@ -228,14 +252,14 @@ mod tests {
             stream.read_exact(&mut [0]).unwrap();
             stream
         };
-        assert_eq!(heartbeat.unanswered(), None);
+        assert_eq!(heartbeat.state(), None);
         drop(accept());
         let mut stream = accept();
         assert_eq!(contact.last(), Timestamp(1), "no heartbeat was answered");
         stream.write_all(&[1]).unwrap();
         // The next heartbeat is sent only after this response.
         stream.read_exact(&mut [0]).unwrap();
-        assert_eq!(heartbeat.unanswered(), Some(1));
+        assert_eq!(heartbeat.state().unwrap().unanswered, 1);
         assert!(contact.last() > Timestamp(1));
         drop(heartbeat);
         stream.write_all(&[1]).unwrap();
@@ -259,6 +283,7 @@ mod tests {
             preamble: Preamble { node_id: [1; 16], token: [2; 16] },
             tls: Arc::new(AgentTls::open(None, orch_tls::Role::Client, "global", None).unwrap()),
             near: Duration::MAX,
+            traffic: Arc::default(),
         };
         let contact = Arc::new(ServerContact::new(Timestamp(1), Duration::ZERO));
         let heartbeat = Heartbeat::start(target, Duration::from_secs(3), contact).unwrap();

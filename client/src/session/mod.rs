@@ -21,7 +21,7 @@ use orch_proto::v1::clients_client::ClientsClient;
 use orch_proto::v1::server_frame::Frame as ServerFrame;
 use rand::seq::SliceRandom;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -29,12 +29,14 @@ use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 use tracing::{debug, error, info, warn};
 
+mod beats;
 mod contact;
 mod frames;
 mod grpc_io;
 mod heartbeat;
 mod services;
 mod streams;
+mod traffic;
 mod transport;
 
 pub(crate) use self::contact::ServerContact;
@@ -42,16 +44,22 @@ pub(crate) use self::frames::{AllocDelta, ClientMessage, SessionEvent, UpdateBat
 pub(crate) use self::streams::{TunnelError, tunnel};
 pub(crate) use self::transport::Transport;
 
+use self::beats::{Beats, Due};
 use self::contact::SentAt;
 use self::heartbeat::{Heartbeat, HeartbeatServer};
 use self::services::Subscription;
 use self::transport::ConnectError;
 use crate::metrics;
+use crate::node::copies::Instance;
 
 const FIRST_RECONNECT_DELAY: Duration = Duration::from_millis(25);
 const LONGEST_RECONNECT_DELAY: Duration = Duration::from_secs(3);
+/// The longest delay with a `heartbeat_interval`. Attempts cost traffic, and a fleet must not return all at once.
+const FAR_RECONNECT_DELAY: Duration = Duration::from_secs(30);
 /// Timeout of each step of opening a session.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same with a `heartbeat_interval`.
+const FAR_OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout of queueing a frame while the connection is congested.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a frame from the server, in bytes.
@@ -60,11 +68,6 @@ const FRAME_BYTES: usize = 64 << 20;
 const FRAMES: usize = 16;
 /// Default heartbeat interval, if the server announces none.
 const BEAT_INTERVAL: Duration = Duration::from_secs(3);
-/// With heartbeats on their own connection, only every fourth interval has one on the session's connection.
-const BEATS_PER_PROBE: u32 = 4;
-/// Unanswered heartbeats after which the server counts as failed. If this many are unanswered on their own connection,
-/// one on the session's is enough.
-const MAX_UNANSWERED: u32 = 2;
 /// A session that lasted this long resets the backoff.
 const STEADY: Duration = Duration::from_secs(5);
 /// Time without a server after which the reason is logged.
@@ -105,6 +108,9 @@ pub(crate) struct AgentStatus {
 pub(crate) struct Session {
     pub(crate) node_id: NodeId,
     pub(crate) boot: u64,
+    pub(crate) instance: Instance,
+    /// The epoch of the last session; 0 before the first.
+    pub(crate) epoch: u64,
     pub(crate) transport: Transport,
     pub(crate) description: watch::Receiver<Arc<NodeDescription>>,
     pub(crate) status: watch::Receiver<AgentStatus>,
@@ -117,10 +123,16 @@ pub(crate) struct Session {
     pub(crate) messages: mpsc::Receiver<ClientMessage>,
     /// Reports for the leader.
     pub(crate) load: mpsc::Receiver<Load>,
+    /// The configured `heartbeat_interval`.
+    pub(crate) heartbeat_interval: Option<Duration>,
+    /// The shortest `stop_on_client_after` of the running allocations.
+    pub(crate) offline_limit: watch::Receiver<Option<Duration>>,
     /// Records answered heartbeats.
     pub(crate) contact: Arc<ServerContact>,
     /// Publishes the connection for other requests to the server.
     pub(crate) connected: watch::Sender<Option<Channel>>,
+    /// Publishes when the last session ended.
+    pub(crate) lost_at: Arc<parking_lot::Mutex<Instant>>,
     /// Gets the services that it follows.
     pub(crate) catalog: Arc<Catalog>,
     /// Publishes whether the servers ask for tokens.
@@ -166,7 +178,9 @@ impl ServerConnection {
 impl Session {
     /// Keeps a session open until `shutdown`, or until a server rejects the client permanently.
     pub(crate) async fn run(mut self, shutdown: CancellationToken) {
-        let mut backoff = Backoff::new(FIRST_RECONNECT_DELAY, LONGEST_RECONNECT_DELAY);
+        let longest = self.heartbeat_interval.unwrap_or_default() / 9;
+        let mut backoff =
+            Backoff::new(FIRST_RECONNECT_DELAY, longest.clamp(LONGEST_RECONNECT_DELAY, FAR_RECONNECT_DELAY));
         let (mut disconnected_since, mut last_server) = (Instant::now(), None);
         // The outage that was logged last.
         let mut told = None;
@@ -174,7 +188,7 @@ impl Session {
         loop {
             let begun = Instant::now();
             let end = self.run_session(&mut disconnected_since, &mut last_server, &shutdown).await;
-            if matches!(end, SessionEnd::Shutdown | SessionEnd::Rejected) {
+            if matches!(end, SessionEnd::Shutdown | SessionEnd::Rejected) || self.instance.is_copy.is_cancelled() {
                 return;
             }
             if begun.elapsed() > STEADY {
@@ -202,10 +216,16 @@ impl Session {
                 );
             }
             tokio::select! {
-                () = tokio::time::sleep(backoff.next_delay()) => {}
+                () = tokio::time::sleep(backoff.next_delay().min(self.needed_interval())) => {}
                 () = shutdown.cancelled() => return,
             }
         }
+    }
+
+    /// The configured interval, or a third of the time after which an allocation would stop.
+    fn needed_interval(&self) -> Duration {
+        let needed = self.offline_limit.borrow().map_or(Duration::MAX, |limit| (limit / 3).max(BEAT_INTERVAL));
+        self.heartbeat_interval.map_or(needed, |configured| configured.min(needed))
     }
 
     /// Connects to the first server that accepts the client, trying all in random order, and serves the session until
@@ -234,6 +254,7 @@ impl Session {
                     info!(server = address, "connected to server");
                     *last_server = Some(address.clone());
                     let end = self.serve(connection, &address, welcome, shutdown).await;
+                    *self.lost_at.lock() = Instant::now();
                     self.connected.send_replace(None);
                     // The agent's loop runs until the session has ended.
                     let _agent_stopped = self.events.send(SessionEvent::Closed).await;
@@ -267,12 +288,16 @@ impl Session {
             description: frames::encode(&**self.description.borrow_and_update()).unwrap_or_default(),
             boot: self.boot,
             seen_index: status.seen_index,
+            instance: self.instance.id.to_string(),
+            resumed_epoch: self.epoch,
+            has_moved: self.instance.has_moved,
         };
         let hello = v1::ClientFrame { frame: Some(ClientFrame::Hello(hello)) };
         let sent = SentAt::now();
         frames.send(hello).await.map_err(|error| failed(error.to_string()))?;
         let mut client = ClientsClient::new(channel.clone()).max_decoding_message_size(FRAME_BYTES);
-        let opened = timeout(OPEN_TIMEOUT, client.session(ReceiverStream::new(receiver))).await;
+        let open_timeout = if self.heartbeat_interval.is_some() { FAR_OPEN_TIMEOUT } else { OPEN_TIMEOUT };
+        let opened = timeout(open_timeout, client.session(ReceiverStream::new(receiver))).await;
         let opened = opened.map_err(|elapsed| failed(elapsed.to_string()))?;
         if let Err(status) = &opened
             && status.code() == Code::Unauthenticated
@@ -281,7 +306,7 @@ impl Session {
         }
         let incoming = opened.map_err(|status| failed(status.message().to_owned()))?.into_inner();
         let mut connection = ServerConnection { frames, incoming, channel };
-        let first = timeout(OPEN_TIMEOUT, connection.incoming.message()).await;
+        let first = timeout(open_timeout, connection.incoming.message()).await;
         let first = first.map_err(|elapsed| failed(elapsed.to_string()))?;
         match first.map_err(|status| failed(status.message().to_owned()))?.and_then(|frame| frame.frame) {
             Some(ServerFrame::Welcome(welcome)) => {
@@ -295,7 +320,12 @@ impl Session {
                     return Err(SessionEnd::Failed);
                 }
                 self.contact.answered(sent);
+                self.epoch = welcome.epoch;
                 Ok((connection, welcome))
+            }
+            Some(ServerFrame::Close(close)) if close.is_copy => {
+                self.instance.is_copy.cancel();
+                Err(SessionEnd::Rejected)
             }
             Some(ServerFrame::Close(close)) => Err(closed(&close)),
             Some(_) | None => Err(failed("the server did not send a welcome".to_owned())),
@@ -342,16 +372,14 @@ impl Session {
             0 => BEAT_INTERVAL,
             millis => Duration::from_millis(u64::from(millis)),
         };
-        let heartbeat = self.heartbeat(address, &welcome, every);
+        let is_long = welcome.long_interval && self.heartbeat_interval.is_some();
+        let heartbeat = if is_long { None } else { self.heartbeat(address, &welcome, every) };
         let mut events = VecDeque::from([
             SessionEvent::Opened { cluster_id: welcome.cluster_id },
             SessionEvent::Servers(welcome.servers),
         ]);
-        let mut beats = interval_at(Instant::now() + every, every);
-        beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // Unanswered heartbeats are counted instead of measuring time, which also passes while this process is
-        // suspended.
-        let (mut beat, mut unanswered) = (0_u32, 0);
+        let mut beats = if is_long { Beats::long(self.needed_interval()) } else { Beats::every(every) };
+        let mut offline_limit = self.offline_limit.clone();
         // The oldest unanswered heartbeat of this connection.
         let mut beat_sent: Option<SentAt> = None;
         let transport = self.transport.clone();
@@ -373,12 +401,17 @@ impl Session {
                     warn!(server = address, "server does not answer heartbeats, but another responds");
                     return SessionEnd::Redirected;
                 }
+                // It must not report the end of allocations that the other machine runs on.
+                () = self.instance.is_copy.cancelled() => return SessionEnd::Rejected,
                 () = shutdown.cancelled() => return self.close(connection).await,
                 frame = connection.incoming.message(), if events.is_empty() => {
-                    unanswered = 0;
+                    beats.heard();
                     match frame {
                         Ok(Some(v1::ServerFrame { frame: Some(ServerFrame::Beat(_)) })) => {
-                            beat_sent.take().into_iter().for_each(|sent| self.contact.answered(sent));
+                            if let Some(sent) = beat_sent.take() {
+                                self.contact.answered(sent);
+                                beats.answered(sent.elapsed());
+                            }
                         }
                         Ok(Some(v1::ServerFrame { frame: Some(frame) })) => {
                             match self.receive(frame, &connection.channel, &mut services) {
@@ -400,7 +433,7 @@ impl Session {
                     if let Some(event) = events.pop_front() {
                         permit.send(event);
                     }
-                    unanswered = 0;
+                    beats.heard();
                     None
                 }
                 Some(message) = self.messages.recv() => Some(message.into_frame()),
@@ -410,20 +443,23 @@ impl Session {
                     let description = frames::encode(&**self.description.borrow_and_update());
                     description.map(ClientFrame::Description)
                 }
-                _ = beats.tick() => {
-                    let separate = heartbeat.as_ref().and_then(Heartbeat::unanswered);
-                    let limit = if separate.is_some_and(|beats| beats >= MAX_UNANSWERED) { 1 } else { MAX_UNANSWERED };
-                    if unanswered >= limit {
+                Ok(()) = offline_limit.changed(), if is_long => {
+                    if beats.long_interval() != Some(self.needed_interval()) {
+                        beats = Beats::long(self.needed_interval());
+                    }
+                    None
+                }
+                () = beats.tick() => match beats.due(heartbeat.as_ref().and_then(Heartbeat::state)) {
+                    Due::Nothing => None,
+                    Due::Beat => {
+                        beat_sent.get_or_insert_with(SentAt::now);
+                        Some(self.beat(beats.long_interval()))
+                    }
+                    Due::GiveUp => {
                         warn!(server = address, "server does not answer heartbeats");
                         return SessionEnd::Redirected;
                     }
-                    beat = beat.wrapping_add(1);
-                    (separate != Some(0) || beat.is_multiple_of(BEATS_PER_PROBE)).then(|| {
-                        unanswered += 1;
-                        beat_sent.get_or_insert_with(SentAt::now);
-                        ClientFrame::Beat(v1::Beat { running: self.status.borrow().running })
-                    })
-                }
+                },
             };
             if let Some(frame) = frame
                 && !connection.send(frame).await
@@ -433,12 +469,23 @@ impl Session {
         }
     }
 
+    fn beat(&self, next: Option<Duration>) -> ClientFrame {
+        let (wire_bytes, metered) = self.transport.traffic.total();
+        ClientFrame::Beat(v1::Beat {
+            running: self.status.borrow().running,
+            next_ms: u32::try_from(next.unwrap_or_default().as_millis()).unwrap_or(u32::MAX),
+            wire_bytes,
+            metered_seconds: u32::try_from(metered.as_secs()).unwrap_or(u32::MAX),
+        })
+    }
+
     /// Starts heartbeats on their own connection, if the server supports them.
     fn heartbeat(&self, address: &str, welcome: &v1::Welcome, every: Duration) -> Option<Heartbeat> {
         let token = welcome.heartbeat_token.as_slice().try_into().ok()?;
         let preamble = Preamble { node_id: *self.node_id.as_uuid().as_bytes(), token };
         let (tls, servers) = (Arc::clone(self.transport.tls()), self.servers.clone());
-        let server = HeartbeatServer { address: address.to_owned(), preamble, tls, servers, near: heartbeat::NEAR };
+        let (address, traffic) = (address.to_owned(), Arc::clone(&self.transport.traffic));
+        let server = HeartbeatServer { address, preamble, tls, servers, near: heartbeat::NEAR, traffic };
         Heartbeat::start(server, every, Arc::clone(&self.contact))
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
+use hyper_util::rt::TokioIo;
 use orch_failure::ErrorChain;
 use orch_proto::v1;
 use orch_tls::{
@@ -15,13 +16,17 @@ use parking_lot::Mutex;
 use rand::RngExt as _;
 use tokio::sync::Notify;
 use tonic::transport::{Channel, Endpoint};
+use tower::ServiceExt as _;
 use tracing::{debug, info, warn};
 
+use super::traffic::{MeteredStream, Traffic};
 use crate::Error;
 use crate::config::Config;
 use crate::node::identity::Identity;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same with a `heartbeat_interval`: the handshake may have to share a slow link with a download.
+const FAR_CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Interval at which a client without a certificate asks for one.
 const ENROLMENT_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval of the checks whether the certificate must be renewed.
@@ -47,6 +52,8 @@ pub(crate) struct Transport {
     may_be_refused: Arc<AtomicBool>,
     /// Why the last connection failed.
     failure: Arc<Mutex<String>>,
+    pub(super) traffic: Arc<Traffic>,
+    connect_timeout: Duration,
 }
 
 /// Why there is no connection.
@@ -113,6 +120,8 @@ impl Transport {
             outdated: Arc::default(),
             may_be_refused: Arc::default(),
             failure: Arc::default(),
+            traffic: Arc::default(),
+            connect_timeout: if config.heartbeat_interval.is_some() { FAR_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT },
         })
     }
 
@@ -176,10 +185,13 @@ impl Transport {
                 Ok(()) => {}
             }
         }
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))?.connect_timeout(CONNECT_TIMEOUT);
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))?.connect_timeout(self.connect_timeout);
         // Frames that cross the reset of a tunnelled request count as errors, for the whole life of the connection.
         let endpoint = endpoint.http2_max_local_error_reset_streams(None);
-        Ok(endpoint.connect_with_connector(AgentConnector(Arc::clone(&self.tls))).await?)
+        let traffic = Arc::clone(&self.traffic);
+        let connector = AgentConnector(Arc::clone(&self.tls))
+            .map_response(move |stream: TokioIo<_>| TokioIo::new(MeteredStream::new(stream.into_inner(), &traffic)));
+        Ok(endpoint.connect_with_connector(connector).await?)
     }
 
     /// Asks a server for a certificate. Succeeds without one if the servers speak plain text only.

@@ -159,7 +159,8 @@ impl Server {
             }
             state.frames.clone()
         });
-        let close = Close { reason: "the test ends the session".into(), go_elsewhere: true, refused: false };
+        let close =
+            Close { reason: "the test ends the session".into(), go_elsewhere: true, refused: false, is_copy: false };
         frames.unwrap().send(Ok(ServerFrame { frame: Some(server_frame::Frame::Close(close)) })).await.unwrap();
     }
 

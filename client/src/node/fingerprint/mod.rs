@@ -93,6 +93,23 @@ pub(crate) fn describe(config: &Config, identity: &Identity) -> NodeDescription 
     node
 }
 
+/// Describes the network again when an address appears, if the agent started without one, as after a boot without a link.
+pub(crate) async fn await_address(config: &Config, description: watch::Sender<Arc<NodeDescription>>) {
+    const INTERVAL: Duration = Duration::from_secs(2);
+    if network::has_address(config) {
+        return;
+    }
+    while !network::has_address(config) {
+        tokio::time::sleep(INTERVAL).await;
+    }
+    description.send_modify(|node| {
+        let node = Arc::make_mut(node);
+        let others: Vec<_> = node.resources.networks.extract_if(.., |network| network.mode != "host").collect();
+        network::describe(config, node);
+        node.resources.networks.extend(others);
+    });
+}
+
 fn describe_agent(config: &Config, node: &mut NodeDescription) {
     let attributes = &mut node.attributes;
     attributes.insert("nomad.version".to_owned(), NOMAD_VERSION.to_owned());
@@ -107,6 +124,8 @@ fn describe_agent(config: &Config, node: &mut NodeDescription) {
     attributes.extend(config.ingress_default_rule.clone().map(|rule| (DEFAULT_RULE_ATTRIBUTE.to_owned(), rule)));
     let max_kill_timeout = orch_model::Nanos::from(config.max_kill_timeout);
     attributes.insert(orch_model::node::MAX_KILL_TIMEOUT_ATTRIBUTE.to_owned(), max_kill_timeout.to_string());
+    let interval = config.heartbeat_interval.map(|interval| orch_model::Nanos::from(interval).to_string());
+    attributes.extend(interval.map(|interval| (orch_model::node::HEARTBEAT_INTERVAL_ATTRIBUTE.to_owned(), interval)));
     attributes.insert("nomad.revision".to_owned(), "unknown".to_owned());
     attributes.insert("nomad.advertise.address".to_owned(), config.http_addr.clone());
     attributes.insert("unique.advertise.address".to_owned(), config.http_addr.clone());

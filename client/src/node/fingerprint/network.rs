@@ -17,6 +17,14 @@ pub(super) fn describe(config: &Config, node: &mut NodeDescription) {
     describe_addresses(config, &addresses(), node);
 }
 
+/// Whether allocations get another address than the loopback that stands in while there is no link.
+pub(super) fn has_address(config: &Config) -> bool {
+    let Some(device) = config.network_interface.clone().or_else(default_interface) else {
+        return config.network_address.is_some();
+    };
+    config.network_address.is_some() || addresses().iter().any(|(name, ip)| *name == device && !is_link_local(*ip))
+}
+
 /// Describes a machine that has `all` these addresses, each with its interface.
 fn describe_addresses(config: &Config, all: &[(String, IpAddr)], node: &mut NodeDescription) {
     let device = config.network_interface.clone().unwrap_or_else(|| choose_device(config.network_address, all));
