@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use crate::alloc::registry::Registry;
 use crate::alloc::usage::TaskMeter;
@@ -33,6 +33,7 @@ use crate::log_archive::LogArchive;
 use crate::metrics;
 use crate::networks::Networks;
 use crate::node::consul::ConsulWorkloads;
+use crate::node::copies::{self, Instance};
 use crate::node::cores::Cores;
 use crate::node::foreign_ports::ForeignPorts;
 use crate::node::host_stats::HostMeter;
@@ -42,6 +43,7 @@ use crate::node::vaults::VaultClusters;
 use crate::node::volumes::HostVolumes;
 use crate::node::{devices, fingerprint};
 use crate::probe::Probes;
+use crate::sealed::Sealer;
 use crate::services::{catalogue, consul};
 use crate::session::{AgentStatus, ServerContact, Session, Transport};
 use crate::state::LocalState;
@@ -67,7 +69,6 @@ impl Client {
         drivers: BTreeMap<String, Arc<dyn Driver>>,
     ) -> Result<(Handle, Service), Error> {
         metrics::describe(hooks::names());
-        let clock = Clock::start();
         create_dir(&config.state_dir, 0o700)?;
         // First, because a log shipper needs it as a host volume.
         create_dir(&config.alloc_dir, 0o711)?;
@@ -80,6 +81,8 @@ impl Client {
             config.join_token = introduction_file(&config.state_dir);
         }
         let (state, mut stored) = LocalState::open(&config)?;
+        let started = stored.tasks.values().map(|task| task.state.started_at);
+        let clock = Clock::start_after(started.fold(stored.meta.last_contact, Ord::max));
         let boot_id = orch_host::process::boot_id().unwrap_or_default().to_owned();
         let rebooted = !stored.meta.boot_id.is_empty() && stored.meta.boot_id != boot_id;
         stored.meta.boots += 1;
@@ -90,6 +93,7 @@ impl Client {
         let metadata = Metadata::new(config.meta.clone(), state.clone(), std::mem::take(&mut stored.node_metadata));
         let mut node = fingerprint::describe(&config, &identity);
         node.meta = metadata.read().meta;
+        node.attributes.extend(copies::origin(&config.state_dir).map(|id| ("orch.copy_of".to_owned(), id.to_string())));
         volumes.describe(&mut node);
         fingerprint::add_fast_drivers(&drivers, clock, &mut node).await;
         let devices = Devices::new(config.devices.clone());
@@ -110,6 +114,7 @@ impl Client {
         let (requests, requests_receiver) = mpsc::channel(QUEUE);
         let (load, load_receiver) = mpsc::channel(QUEUE);
         let contact = Arc::new(ServerContact::new(stored.meta.last_contact, config.contact_timeout));
+        let offline_limit = watch::Sender::new(None);
         let router = Arc::new(OnceLock::new());
         let leaving = Arc::<AtomicBool>::default();
         let task_metrics = watch::Sender::new(Arc::from(""));
@@ -135,6 +140,9 @@ impl Client {
             foreign_ports: ForeignPorts::default(),
             probes: Probes::default(),
             fetcher: orch_artifact::Fetcher::new(config.artifacts.clone()),
+            sealer: sealer(&config),
+            session_lost_at: Arc::new(parking_lot::Mutex::new(tokio::time::Instant::now())),
+            instance: Instance::new(&config.state_dir)?,
             connected: connected_receiver,
             requires_tokens: Arc::new(AtomicBool::new(stored.meta.requires_tokens)),
             task_router: Arc::default(),
@@ -145,6 +153,8 @@ impl Client {
         let session = Session {
             node_id: identity.node_id,
             boot: stored.meta.boots,
+            instance: context.instance.clone(),
+            epoch: 0,
             transport: Transport::open(&context.config, &identity)?,
             description: description_receiver,
             status: status_receiver,
@@ -153,8 +163,11 @@ impl Client {
             events,
             messages: messages_receiver,
             load: load_receiver,
+            heartbeat_interval: context.config.heartbeat_interval,
+            offline_limit: offline_limit.subscribe(),
             contact: Arc::clone(&contact),
             connected,
+            lost_at: Arc::clone(&context.session_lost_at),
             catalog: Arc::clone(&context.catalog),
             router: Arc::clone(&router),
             requires_tokens: Arc::clone(&context.requires_tokens),
@@ -169,6 +182,7 @@ impl Client {
             status,
             servers,
             contact,
+            offline_limit,
             leaving: Arc::clone(&leaving),
         };
         let event_loop = EventLoop::new(Arc::clone(&context), channels, registry.clone(), stored, rebooted);
@@ -223,12 +237,16 @@ impl Service {
         others.spawn(until(&stop_others, catalogue::keep_on_disk(Arc::clone(&context))));
         others.spawn(until(&stop_others, load::report_usage(Arc::clone(&context), registry.clone())));
         others.spawn(until(&stop_others, sampler::run(Arc::clone(&context), registry.clone())));
-        others.spawn(usage_history::keep_saved(Arc::clone(&context.usage_history), context.clock, stop_others.clone()));
+        let history = Arc::clone(&context.usage_history);
+        others.spawn(usage_history::keep_saved(history, context.clock, stop_others.clone()));
         others.spawn(until(&stop_others, retention::enforce(Arc::clone(&context))));
         others.spawn(until(&stop_others, context.foreign_ports.clone().publish(description.clone())));
         others.spawn(until(&stop_others, consul::keep(Arc::clone(&context), description.clone())));
         let (keeper, stop) = (Arc::clone(&context), stop_others.clone());
         others.spawn(async move { keeper.networks.keep(&keeper.drivers, stop).await });
+        others.spawn(until(&stop_others, tell_drivers_of_link(Arc::clone(&context))));
+        let (shared, publisher) = (Arc::clone(&context), description.clone());
+        others.spawn(until(&stop_others, async move { fingerprint::await_address(&shared.config, publisher).await }));
         let drivers = context.drivers.clone();
         others.spawn(fingerprint::watch_drivers(drivers, context.clock, description, stop_others.clone()));
         others.spawn(disk_watch::watch(Arc::clone(&context), registry, stop_others.clone()));
@@ -256,6 +274,26 @@ impl Service {
         }
         stop_sync.cancel();
         sync.join_all().await;
+    }
+}
+
+/// A key that cannot be read is no reason to leave a node without its agent.
+fn sealer(config: &Config) -> Option<Arc<Sealer>> {
+    let path = config.offline_secrets_key_file.as_ref()?;
+    let unusable = |error: &std::io::Error| {
+        error!(path = %path.display(), %error, "cannot use offline_secrets_key_file: tasks with secrets need a server to start");
+    };
+    Sealer::open(path).inspect_err(unusable).ok().map(Arc::new)
+}
+
+async fn tell_drivers_of_link(context: Arc<Context>) {
+    let mut connected = context.connected.clone();
+    loop {
+        let is_cut_off = connected.borrow_and_update().is_none();
+        context.drivers.values().for_each(|driver| driver.set_cut_off(is_cut_off));
+        if connected.changed().await.is_err() {
+            return;
+        }
     }
 }
 

@@ -20,6 +20,8 @@ pub use orch_network::{Ipv6Net, Subnet};
 
 pub use orch_relay::AddressPolicy;
 
+pub use crate::download_window::DownloadWindow;
+
 /// What the agent waits beyond the longest kill timeout, for shutdown delays and the replies of drivers.
 const STOP_MARGIN: Duration = Duration::from_secs(30);
 
@@ -93,7 +95,9 @@ pub struct Config {
     /// Time without an answered heartbeat after which the client counts as cut off from the servers; 10 seconds by
     /// default. No allocation is stopped before, however short its `stop_on_client_after` is.
     pub contact_timeout: Duration,
-    /// How long to wait for a server after a reboot before services are started as last known.
+    /// Time between heartbeats; `None` for the pace of the servers.
+    pub heartbeat_interval: Option<Duration>,
+    /// How long to wait for a server after a reboot before starting services that another node may have taken over.
     pub offline_restart_delay: Duration,
     /// Variables of the agent's environment that tasks never inherit.
     pub env_denylist: BTreeSet<String>,
@@ -111,6 +115,10 @@ pub struct Config {
     pub host_volumes_dir: PathBuf,
     /// Artifact downloads.
     pub artifacts: orch_artifact::Config,
+    /// The hours in which artifacts and images are downloaded; `None` for all.
+    pub download_window: Option<DownloadWindow>,
+    /// The key that seals secrets on disk for starts without a server; `None` keeps them in memory only.
+    pub offline_secrets_key_file: Option<PathBuf>,
     /// Template rendering.
     pub templates: TemplateConfig,
     /// The Vault clusters that tasks can use, by name.
@@ -383,6 +391,7 @@ impl Config {
             cgroup_parent: "orch.slice".to_owned(),
             max_kill_timeout: orch_model::node::DEFAULT_MAX_KILL_TIMEOUT.to_std(),
             contact_timeout: CONTACT_TIMEOUT.to_std(),
+            heartbeat_interval: None,
             offline_restart_delay: Duration::from_secs(30),
             env_denylist: Self::ENV_DENYLIST.iter().map(|name| (*name).to_owned()).collect(),
             host_env: BTreeMap::new(),
@@ -392,6 +401,8 @@ impl Config {
             host_volumes: BTreeMap::new(),
             host_volumes_dir,
             artifacts,
+            download_window: None,
+            offline_secrets_key_file: None,
             templates: TemplateConfig::default(),
             vaults: BTreeMap::new(),
             consul: None,

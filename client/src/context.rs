@@ -58,8 +58,14 @@ pub(crate) struct Context {
     pub(crate) probes: Probes,
     /// Downloads artifacts.
     pub(crate) fetcher: orch_artifact::Fetcher,
+    /// Set if the node keeps secrets for starts without a server.
+    pub(crate) sealer: Option<Arc<crate::sealed::Sealer>>,
     /// The session's connection to a server, while there is one.
     pub(crate) connected: watch::Receiver<Option<Channel>>,
+    /// When the last session ended, or else when the agent started.
+    pub(crate) session_lost_at: Arc<parking_lot::Mutex<tokio::time::Instant>>,
+    /// Identifies this process among agents that claim to be the same node.
+    pub(crate) instance: crate::node::copies::Instance,
     /// Whether the servers ask for tokens, as they said last.
     pub(crate) requires_tokens: Arc<AtomicBool>,
     /// The HTTP API for tasks, once it is set.

@@ -88,5 +88,15 @@ async fn send(
             status => Err(failed(format!("{status}: {}", String::from_utf8_lossy(&body).trim()))),
         }
     };
-    tokio::time::timeout(timeout, answer).await.map_err(|_| failed("the server did not answer"))?
+    tokio::select! {
+        answer = tokio::time::timeout(timeout, answer) => answer.map_err(|_| failed("the server did not answer"))?,
+        // A connection that has broken silently would keep a query waiting for its whole time.
+        _ = connected.changed() => Err(failed("the session was lost")),
+    }
+}
+
+/// How long a query of this node waits for a change. Each repetition costs traffic, so a node with a
+/// `heartbeat_interval` asks for a day. Servers that do not grant it answer after 5 minutes.
+pub(crate) fn wait(context: &Context, usual: Duration) -> Duration {
+    if context.config.heartbeat_interval.is_some() { Duration::from_secs(24 * 3600) } else { usual }
 }

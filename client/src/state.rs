@@ -30,8 +30,8 @@ use crate::error::Error;
 
 mod shared_jobs;
 
-/// Format version of the records. A newer one refuses to open. Version 2 added the records of [`shared_jobs`].
-const FORMAT: u32 = 2;
+/// Format version of the records. A newer one refuses to open. Version 2 added the records of `shared_jobs`.
+pub const FORMAT: u32 = 2;
 /// How long writes are collected before the journal is synced.
 const SYNC_DELAY: Duration = Duration::from_millis(200);
 const META_KEY: &[u8] = b"meta";
@@ -53,6 +53,8 @@ pub(crate) struct StoredMeta {
     pub(crate) boot_id: String,
     /// When a server last answered, by the machine's clock.
     pub(crate) last_contact: Timestamp,
+    /// The hardware with which the node last had a session.
+    pub(crate) hardware: String,
     /// Whether requests need a token, as the servers last said.
     pub(crate) requires_tokens: bool,
     /// RPC addresses of the servers, as last announced by one of them.
@@ -66,6 +68,16 @@ pub(crate) struct StoredAlloc<J = Arc<Job>> {
     /// Whether garbage collection has removed its directory and task records.
     #[serde(default)]
     pub(crate) collected: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stand_in: Option<StandIn>,
+}
+
+/// The role of an outdated allocation that runs on in place of its successor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StandIn {
+    pub(crate) successor: AllocId,
+    /// Whether the successor has failed. Otherwise it is downloading.
+    pub(crate) is_fallback: bool,
 }
 
 /// A task of an allocation.
@@ -198,7 +210,11 @@ impl LocalState {
                 }
                 self.put(
                     &alloc_key(id),
-                    &StoredAlloc { alloc: stored.alloc.clone().with_job(key), collected: stored.collected },
+                    &StoredAlloc {
+                        alloc: stored.alloc.clone().with_job(key),
+                        collected: stored.collected,
+                        stand_in: stored.stand_in,
+                    },
                 );
             }
             None => self.put(&alloc_key(id), stored),
@@ -426,9 +442,9 @@ fn read_record(
         RecordKey::NodeMetadata => stored.node_metadata = document::decode(value).map_err(undecodable)?,
         RecordKey::Alloc(id) => {
             let alloc = match document::decode::<StoredAlloc<String>>(value) {
-                Ok(StoredAlloc { alloc, collected }) => {
+                Ok(StoredAlloc { alloc, collected, stand_in }) => {
                     let job = jobs.load(id, &alloc.job, journal)?;
-                    StoredAlloc { alloc: alloc.with_job(job), collected }
+                    StoredAlloc { alloc: alloc.with_job(job), collected, stand_in }
                 }
                 Err(_) => document::decode(value).map_err(undecodable)?,
             };

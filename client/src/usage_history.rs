@@ -19,6 +19,9 @@ use crate::clock::Clock;
 
 /// A crash loses the samples of this time.
 const SAVE_INTERVAL: Duration = Duration::from_secs(600);
+/// The interval doubles up to this, so that an agent that runs for long spares its flash memory. A crash then loses a
+/// small part of a long history.
+const LONGEST_SAVE_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 
 /// Beyond this number, the jobs that have not run for the longest time are forgotten.
 const MAX_JOBS: usize = 2000;
@@ -142,9 +145,10 @@ fn owner(job: &Job) -> JobKey {
 
 /// Saves the history now and then, and at `shutdown`.
 pub(crate) async fn keep_saved(history: Arc<UsageHistory>, clock: Clock, shutdown: CancellationToken) {
-    let mut is_failing = false;
+    let (mut is_failing, mut interval) = (false, SAVE_INTERVAL);
     while !shutdown.is_cancelled() {
-        shutdown.run_until_cancelled(tokio::time::sleep(SAVE_INTERVAL)).await;
+        shutdown.run_until_cancelled(tokio::time::sleep(interval)).await;
+        interval = (interval * 2).min(LONGEST_SAVE_INTERVAL);
         if !history.is_unsaved.swap(false, Ordering::Relaxed) && !is_failing {
             continue;
         }

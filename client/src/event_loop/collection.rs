@@ -162,8 +162,12 @@ impl EventLoop {
         };
         let started = self.allocs.values().filter(|entry| entry.update.as_ref().is_some_and(has_started));
         let replaced: BTreeSet<AllocId> = started.filter_map(|entry| entry.alloc.previous).collect();
+        let on_trial = self.allocs.values().filter(|entry| entry.runner.is_some() && entry.is_on_trial());
+        let fallbacks: BTreeSet<AllocId> =
+            on_trial.filter_map(|entry| Some(self.last_healthy(&entry.alloc)?.id)).collect();
         let ended = self.allocs.iter().filter(|(id, entry)| {
-            let has_ended = entry.runner.is_none() && entry.status().is_terminal();
+            let is_needed = fallbacks.contains(id) || self.stand_ins.contains_key(id);
+            let has_ended = entry.runner.is_none() && entry.status().is_terminal() && !is_needed;
             has_ended && !entry.collected && !entry.removed && !self.outbox.contains(**id)
         });
         ended

@@ -18,6 +18,7 @@ use tracing::info;
 mod collection;
 mod departure;
 mod desired;
+mod handover;
 mod offline;
 mod outbox;
 mod removal;
@@ -38,7 +39,7 @@ use crate::alloc::runner::{KillReason, RunnerHandle};
 use crate::config::ShutdownDrain;
 use crate::context::Context;
 use crate::session::{AgentStatus, AllocDelta, ClientMessage, ServerContact, SessionEvent};
-use crate::state::{StoredAlloc, StoredMeta, StoredState};
+use crate::state::{StandIn, StoredAlloc, StoredMeta, StoredState};
 
 /// A request through the agent's handle.
 #[derive(Debug)]
@@ -70,6 +71,8 @@ pub(crate) struct LoopChannels {
     pub(crate) status: watch::Sender<AgentStatus>,
     pub(crate) servers: watch::Sender<Vec<String>>,
     pub(crate) contact: Arc<ServerContact>,
+    /// Takes the shortest `stop_on_client_after` of the running allocations.
+    pub(crate) offline_limit: watch::Sender<Option<std::time::Duration>>,
     /// Whether the node leaves the cluster when the agent stops.
     pub(crate) leaving: Arc<AtomicBool>,
 }
@@ -83,6 +86,8 @@ struct AllocEntry {
     runner: Option<RunnerHandle>,
     /// The runner's latest report.
     update: Option<AllocUpdate>,
+    /// The verdict of its health check for its deployment.
+    health: Option<bool>,
     /// Whether the servers have removed it. Its entry goes once nothing of it runs and its directory is removed.
     removed: bool,
     /// Time at which it was received, to measure its start. `None` once it runs.
@@ -94,7 +99,7 @@ struct AllocEntry {
 impl AllocEntry {
     fn new(alloc: Arc<Allocation>, collected: bool) -> Self {
         let (received_at, stopping_since) = (None, None);
-        Self { alloc, collected, runner: None, update: None, removed: false, received_at, stopping_since }
+        Self { alloc, collected, runner: None, update: None, health: None, removed: false, received_at, stopping_since }
     }
 
     fn status(&self) -> ClientStatus {
@@ -115,6 +120,10 @@ pub(crate) struct EventLoop {
     runners: Runners,
     /// Allocations that start once the one they replace has ended.
     waiting: BTreeSet<AllocId>,
+    /// Outdated allocations that run on: see [`handover`].
+    stand_ins: BTreeMap<AllocId, StandIn>,
+    /// Allocations that this node has gone back to. It does so again if the servers' next attempt fails, too.
+    fallbacks: BTreeSet<AllocId>,
     earlier_tasks: EarlierTasks,
     /// Whether the machine was rebooted since the agent last ran.
     rebooted: bool,
@@ -145,7 +154,7 @@ impl EventLoop {
         let mut agent = Self {
             desired: DesiredAllocs::new(known, meta.seen_index),
             collection: Collection::new(&context.config.gc),
-            offline: OfflineLimits::new(Arc::clone(&channels.contact)),
+            offline: OfflineLimits::new(Arc::clone(&channels.contact), channels.offline_limit.clone()),
             context,
             channels,
             registry,
@@ -154,6 +163,8 @@ impl EventLoop {
             allocs: BTreeMap::new(),
             runners: Runners::new(),
             waiting: BTreeSet::new(),
+            stand_ins: BTreeMap::new(),
+            fallbacks: BTreeSet::new(),
             earlier_tasks: EarlierTasks::new(tasks),
             rebooted,
             hold: RebootHold::default(),
@@ -164,9 +175,13 @@ impl EventLoop {
             stop_reply: None,
             departure: Departure::default(),
         };
-        for (id, StoredAlloc { alloc, collected }) in allocs {
+        for (id, StoredAlloc { alloc, collected, stand_in }) in allocs {
+            let health = agent.context.state.health(id).filter(|health| Some(health.deployment) == alloc.deployment_id);
+            let health = health.and_then(|health| health.healthy);
+            agent.fallbacks.extend(stand_in.filter(|stand_in| stand_in.is_fallback).map(|_| id));
+            agent.stand_ins.extend(stand_in.map(|stand_in| (id, stand_in)));
             let job = agent.desired.shared_job(&alloc.job);
-            agent.allocs.insert(id, AllocEntry::new(Arc::new(alloc.with_job(job)), collected));
+            agent.allocs.insert(id, AllocEntry { health, ..AllocEntry::new(Arc::new(alloc.with_job(job)), collected) });
             agent.publish(id);
         }
         agent
@@ -178,6 +193,7 @@ impl EventLoop {
     pub(crate) async fn run(mut self, shutdown: CancellationToken) -> mpsc::Receiver<SessionEvent> {
         self.restore().await;
         loop {
+            self.settle_stand_ins();
             self.send_updates();
             self.reply_if_stopped();
             self.reply_if_empty();
@@ -218,6 +234,10 @@ impl EventLoop {
     fn handle_event(&mut self, event: SessionEvent) {
         match event {
             SessionEvent::Opened { cluster_id } => {
+                if self.meta.hardware != self.context.instance.hardware {
+                    self.meta.hardware.clone_from(&self.context.instance.hardware);
+                    self.context.state.put_meta(&self.meta);
+                }
                 self.desired.opened();
                 if self.meta.cluster_id != cluster_id {
                     info!(cluster_id, "joined a cluster");
@@ -246,6 +266,12 @@ impl EventLoop {
             SessionEvent::Closed => {
                 self.desired.closed();
                 self.outbox.disconnected();
+                // The link may have been dead for some time.
+                let unreported =
+                    self.allocs.iter().filter(|(id, entry)| entry.has_failed() && self.outbox.contains(**id));
+                for id in unreported.map(|(id, _)| *id).collect::<Vec<_>>() {
+                    self.fall_back(id, true);
+                }
             }
         }
     }
@@ -253,11 +279,14 @@ impl EventLoop {
     fn apply_delta(&mut self, delta: AllocDelta) {
         let changes = self.desired.apply(delta);
         // Known allocations first: a new one may have to wait for a known one that is to stop.
-        let (known, new): (Vec<_>, Vec<_>) =
+        let (known, mut new): (Vec<_>, Vec<_>) =
             changes.changed.into_iter().partition(|alloc| self.allocs.contains_key(&alloc.id));
-        for alloc in known.into_iter().chain(new) {
-            self.apply_alloc(alloc);
-        }
+        new.sort_by_key(|alloc| alloc.create_index);
+        let stopped: Vec<_> = known.iter().filter(|alloc| alloc.is_terminal()).map(|alloc| alloc.id).collect();
+        known.into_iter().for_each(|alloc| self.apply_alloc(alloc));
+        new.iter().for_each(|alloc| self.assign_stand_in(alloc));
+        stopped.into_iter().for_each(|id| self.stop_unless_standing_in(id));
+        new.into_iter().for_each(|alloc| self.apply_alloc(alloc));
         for id in changes.removed {
             self.remove_alloc(id);
         }
@@ -265,7 +294,15 @@ impl EventLoop {
         self.after_sync();
     }
 
-    /// Applies the desired state of one allocation.
+    fn stop_unless_standing_in(&mut self, id: AllocId) {
+        let Some(entry) = self.allocs.get_mut(&id).filter(|_| !self.stand_ins.contains_key(&id)) else { return };
+        if let Some(runner) = &entry.runner {
+            entry.stopping_since.get_or_insert_with(Instant::now);
+            runner.stop(handover::stop_reason(&entry.alloc));
+        }
+    }
+
+    /// Applies the desired state of one allocation, except the stop of a running one.
     fn apply_alloc(&mut self, alloc: Arc<Allocation>) {
         let id = alloc.id;
         let stop = alloc.is_terminal();
@@ -273,12 +310,12 @@ impl EventLoop {
             Some(entry) => {
                 if entry.alloc.deployment_id != alloc.deployment_id {
                     self.outbox.drop_health(id);
+                    entry.health = None;
                 }
                 entry.alloc = Arc::clone(&alloc);
                 entry.removed = false;
                 if let Some(runner) = &entry.runner {
-                    entry.stopping_since = entry.stopping_since.or(stop.then(Instant::now));
-                    runner.update(alloc, stop.then_some(KillReason::Requested));
+                    runner.update(alloc);
                     // They may have waited only for this update.
                     self.start_replacements(id);
                 } else if stop && self.waiting.contains(&id) {
@@ -305,9 +342,8 @@ impl EventLoop {
         if !self.desired.is_in_sync() {
             return;
         }
-        for id in self.hold.release() {
-            self.start(id);
-        }
+        let held = self.hold.release();
+        self.start_restored(held);
         if !self.swept {
             self.swept = true;
             self.sweep();
@@ -371,7 +407,11 @@ impl EventLoop {
     fn save_alloc(&self, id: AllocId) {
         if let Some(entry) = self.allocs.get(&id) {
             let alloc = Allocation::clone(&entry.alloc);
-            self.context.state.put_alloc(&StoredAlloc { alloc, collected: entry.collected });
+            self.context.state.put_alloc(&StoredAlloc {
+                alloc,
+                collected: entry.collected,
+                stand_in: self.stand_ins.get(&id).copied(),
+            });
         }
     }
 

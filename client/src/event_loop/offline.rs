@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use orch_model::job::TaskGroup;
 use orch_model::{AllocId, Allocation, Nanos};
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::sync::watch;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 use tracing::warn;
 
 use super::{AllocEntry, EventLoop};
@@ -24,17 +25,19 @@ const CHECKS_PER_SAVE: u32 = 10;
 #[derive(Debug)]
 pub(super) struct OfflineLimits {
     contact: Arc<ServerContact>,
-    /// Their `stop_on_client_after`.
-    limits: BTreeMap<AllocId, Nanos>,
+    /// Their `stop_on_client_after`, and since when they are tracked.
+    limits: BTreeMap<AllocId, (Nanos, Instant)>,
+    /// The shortest limit, by which the session paces its heartbeats.
+    shortest: watch::Sender<Option<Duration>>,
     checks: Interval,
     checked: u32,
 }
 
 impl OfflineLimits {
-    pub(super) fn new(contact: Arc<ServerContact>) -> Self {
+    pub(super) fn new(contact: Arc<ServerContact>, shortest: watch::Sender<Option<Duration>>) -> Self {
         let mut checks = interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { contact, limits: BTreeMap::new(), checks, checked: 0 }
+        Self { contact, limits: BTreeMap::new(), shortest, checks, checked: 0 }
     }
 
     pub(super) fn contact(&self) -> &ServerContact {
@@ -43,10 +46,15 @@ impl OfflineLimits {
 
     /// Records the limit of an allocation, if it has one and runs.
     pub(super) fn track(&mut self, id: AllocId, entry: Option<&AllocEntry>) {
-        match entry.filter(|entry| entry.runner.is_some()).and_then(|entry| limit(&entry.alloc)) {
-            Some(limit) => drop(self.limits.insert(id, limit)),
+        let new = entry.filter(|entry| entry.runner.is_some()).and_then(|entry| limit(&entry.alloc));
+        if new == self.limits.get(&id).map(|(limit, _)| *limit) {
+            return;
+        }
+        match new {
+            Some(limit) => drop(self.limits.insert(id, (limit, Instant::now()))),
             None => drop(self.limits.remove(&id)),
         }
+        self.shortest.send_replace(self.limits.values().map(|(limit, _)| limit.to_std()).min());
     }
 
     /// The running allocations with a limit.
@@ -62,14 +70,12 @@ impl OfflineLimits {
         self.checks.tick().await;
     }
 
-    /// Whether the client has been cut off for too long to run this allocation.
-    pub(super) fn forbids(&self, alloc: &Allocation) -> bool {
-        limit(alloc).is_some_and(|limit| self.contact.is_lost_for(limit.to_std()))
-    }
-
     /// The allocations that must stop now.
     fn overdue(&self) -> Vec<AllocId> {
-        let is_over = |limit: &Nanos| self.contact.is_lost_for(limit.to_std());
+        // After a long heartbeat interval, the last contact is older than the limit of an allocation that has just come.
+        let is_over = |(limit, since): &(Nanos, Instant)| {
+            since.elapsed() >= self.contact.timeout() && self.contact.is_lost_for(limit.to_std())
+        };
         self.limits.iter().filter(|(_, limit)| is_over(limit)).map(|(id, _)| *id).collect()
     }
 }

@@ -20,6 +20,8 @@ impl EventLoop {
         self.outbox.remove(id);
         self.hold.allocs.remove(&id);
         self.waiting.remove(&id);
+        self.stand_ins.remove(&id);
+        self.fallbacks.remove(&id);
         let Some(entry) = self.allocs.get_mut(&id) else { return };
         entry.removed = true;
         match &entry.runner {

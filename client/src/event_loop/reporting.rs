@@ -61,11 +61,22 @@ impl EventLoop {
                 ClientStatus::Pending | ClientStatus::Lost | ClientStatus::Unknown => {}
             }
         }
+        // The first update after a restart of the agent repeats what has happened before.
+        let (had_failed, was_held) = (entry.update.is_none() || entry.has_failed(), entry.is_held());
+        entry.health = update.health.or(entry.health);
         entry.update = Some(update.clone());
+        let (fails, begins_hold) = (!had_failed && entry.has_failed(), !was_held && entry.is_held());
         if !entry.removed {
             self.outbox.put(update);
         }
         self.publish(id);
+        if fails {
+            self.fall_back(id, !self.desired.is_in_sync());
+        }
+        if begins_hold {
+            // A successor that waits must now tell the servers why.
+            self.start_replacements(id);
+        }
     }
 
     /// Reports allocations whose status the servers don't know, because the node was disconnected.
@@ -85,13 +96,13 @@ impl EventLoop {
         if !self.desired.is_in_sync() {
             return;
         }
-        let allocs = &self.allocs;
+        let (allocs, stand_ins) = (&self.allocs, &self.stand_ins);
         let may_send = |update: &AllocUpdate| {
             let is_given_up = allocs.get(&update.id).is_some_and(|entry| {
                 let alloc = &entry.alloc;
                 alloc.is_client_terminal() || alloc.is_terminal() && alloc.client_status == ClientStatus::Unknown
             });
-            !is_given_up || update.client_status.is_terminal()
+            !is_given_up || update.client_status.is_terminal() || stand_ins.contains_key(&update.id)
         };
         if let Some(batch) = self.outbox.next_batch(Instant::now(), may_send)
             && !self.send(ClientMessage::Updates(batch))

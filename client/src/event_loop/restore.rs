@@ -21,6 +21,10 @@ use crate::state::StoredTask;
 /// How long a driver may take to list its tasks.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long after a reboot even those allocations wait for a server that no other node may take over. With a link, it
+/// answers sooner, and tasks get current values instead of being restarted for them.
+const SHORT_HOLD: Duration = Duration::from_secs(1);
+
 /// Tasks of the agent's previous run: those in the local state, and those that drivers still have.
 ///
 /// Usually both have the same tasks. After a crash or a damaged local state, the drivers' lists fill the gaps.
@@ -69,6 +73,10 @@ impl EarlierTasks {
         }
     }
 
+    pub(super) fn put(&mut self, alloc: AllocId, task: &str, stored: StoredTask) {
+        self.stored.insert((alloc, task.to_owned()), stored);
+    }
+
     /// Whether any task of the allocation had started.
     pub(super) fn has_started(&self, alloc: AllocId) -> bool {
         let stored = self.stored.range((alloc, String::new())..).next();
@@ -108,15 +116,15 @@ impl EarlierTasks {
 #[derive(Debug, Default)]
 pub(super) struct RebootHold {
     pub(super) allocs: BTreeSet<AllocId>,
-    /// When services start without a server.
-    deadline: Option<Instant>,
+    /// When those start that do not need a server.
+    deadlines: BTreeSet<(Instant, AllocId)>,
 }
 
 impl RebootHold {
-    /// Waits for the deadline; forever if there is none.
+    /// Waits for the next deadline; forever if there is none.
     pub(super) async fn expired(&self) {
-        match self.deadline {
-            Some(deadline) => tokio::time::sleep_until(deadline).await,
+        match self.deadlines.first() {
+            Some((deadline, _)) => tokio::time::sleep_until(*deadline).await,
             None => std::future::pending().await,
         }
     }
@@ -140,10 +148,15 @@ impl EventLoop {
         }
         info!(allocations = ids.len(), rebooted = self.rebooted, "recovering allocations");
         if self.rebooted {
-            let deadline = Some(Instant::now() + self.context.config.offline_restart_delay);
-            self.hold = RebootHold { allocs: ids.into_iter().collect(), deadline };
+            let now = Instant::now();
+            let deadlines = ids.iter().filter_map(|id| Some((now + self.offline_delay(*id)?, *id))).collect();
+            self.hold = RebootHold { allocs: ids.into_iter().collect(), deadlines };
             return;
         }
+        self.start_restored(ids);
+    }
+
+    pub(super) fn start_restored(&mut self, ids: impl IntoIterator<Item = AllocId>) {
         // Stopping ones first: others may have to wait for them.
         let (stopping, others): (Vec<_>, Vec<_>) =
             ids.into_iter().partition(|id| self.allocs.get(id).is_some_and(|entry| entry.alloc.is_terminal()));
@@ -152,20 +165,35 @@ impl EventLoop {
         }
     }
 
-    /// Starts services as last known, because no server was reached in time after a reboot. Batch jobs stay on hold.
-    pub(super) fn release_services(&mut self) {
-        warn!("no server was reached after the reboot: starting services as last known");
-        for id in self.hold.release() {
-            let is_service = self.allocs.get(&id).is_some_and(|entry| match job_type(&entry.alloc) {
-                JobType::Service | JobType::System => !entry.alloc.is_terminal() && !self.offline.forbids(&entry.alloc),
-                JobType::Batch | JobType::Sysbatch => false,
-            });
-            if is_service {
-                self.start(id);
-            } else {
-                self.hold.allocs.insert(id);
-            }
+    /// The time after a reboot at which an allocation starts without a server; `None` if it waits for one.
+    fn offline_delay(&self, id: AllocId) -> Option<Duration> {
+        // On other hardware this may be a copy, beside which the original runs.
+        if !self.meta.hardware.is_empty() && self.meta.hardware != self.context.instance.hardware {
+            return None;
         }
+        let alloc = &self.allocs.get(&id)?.alloc;
+        if alloc.is_terminal() && !self.stand_ins.contains_key(&id) {
+            // Its runner only records its end.
+            return Some(SHORT_HOLD);
+        }
+        let group = alloc.task_group().filter(|group| group.offline_limit().is_none())?;
+        let delay = self.context.config.offline_restart_delay;
+        let is_irreplaceable = group.disconnect.as_ref().is_some_and(|disconnect| disconnect.replace == Some(false));
+        match job_type(alloc) {
+            JobType::System => Some(SHORT_HOLD.min(delay)),
+            JobType::Service | JobType::Batch | JobType::Sysbatch if is_irreplaceable => Some(SHORT_HOLD.min(delay)),
+            JobType::Service => Some(delay),
+            JobType::Batch | JobType::Sysbatch => None,
+        }
+    }
+
+    /// Starts allocations as last known, because no server was reached in their time after a reboot.
+    pub(super) fn release_services(&mut self) {
+        let now = Instant::now();
+        let due = self.hold.deadlines.extract_if(.., |(deadline, _)| *deadline <= now);
+        let due: Vec<_> = due.map(|(_, id)| id).filter(|id| self.hold.allocs.remove(id)).collect();
+        warn!(allocations = due.len(), "no server was reached after the reboot: starting allocations as last known");
+        self.start_restored(due);
     }
 
     /// Removes tasks, records and directories of unknown allocations, and leftovers of drivers.

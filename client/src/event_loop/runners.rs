@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::error;
 
 use super::{AllocEntry, EventLoop};
+use crate::alloc::hooks::has_downloads;
 use crate::alloc::runner::{AllocRunner, InitialTasks, KillReason, PreviousAlloc};
 
 /// Capacity of the queue of status updates. Runners wait while it is full.
@@ -31,30 +32,43 @@ impl Runners {
 }
 
 impl EventLoop {
-    /// Starts a runner for an allocation, unless it has to wait for the one it replaces.
+    /// Starts a runner for an allocation, unless it has to wait for the one it replaces. One that is staged gets its runner
+    /// at once, and begins with a later call.
     pub(super) fn start(&mut self, id: AllocId) {
         let Some(entry) = self.allocs.get(&id) else { return };
-        if entry.runner.is_some() || entry.collected || self.stopped {
+        if entry.runner.is_some() && !self.waiting.contains(&id) || entry.collected || self.stopped {
             return;
         }
         let (alloc, removed) = (Arc::clone(&entry.alloc), entry.removed);
         // After a restart of the agent, tasks that had started already don't wait again.
-        if !removed && self.waits_for_previous(&alloc) && !self.earlier_tasks.has_started(id) {
+        let may_wait = !removed && !self.earlier_tasks.has_started(id);
+        let waits = may_wait && self.waits_for_previous(&alloc);
+        let is_staged = may_wait && self.needs_staging(&alloc, waits);
+        let runner = entry.runner.clone();
+        if waits {
             self.waiting.insert(id);
+        } else {
+            self.waiting.remove(&id);
+        }
+        if runner.is_some() || waits && !is_staged {
+            runner.iter().filter(|_| !waits).for_each(|runner| runner.open_gate(self.previous_data(&alloc)));
             return;
         }
-        self.waiting.remove(&id);
         let tasks = self.earlier_tasks.take(&alloc);
         let is_new = tasks.iter().all(Option::is_none);
         if is_new && alloc.is_client_terminal() {
             return;
         }
-        let previous = if is_new { self.previous_data(&alloc) } else { None };
-        let initial = InitialTasks { tasks, rebooted: self.rebooted, previous };
+        let previous = if is_new && !is_staged { self.previous_data(&alloc) } else { None };
+        let initial = InitialTasks { tasks, rebooted: self.rebooted, previous, is_staged };
         let updates = self.runners.updates.0.clone();
         let (runner, handle) = AllocRunner::new(Arc::clone(&self.context), Arc::clone(&alloc), initial, updates);
-        if alloc.is_terminal() || removed {
+        if removed {
             handle.stop(KillReason::Requested);
+        } else if alloc.is_terminal() && !self.stand_ins.contains_key(&id) {
+            handle.stop(super::handover::stop_reason(&alloc));
+        } else if is_staged && !waits {
+            handle.open_gate(self.previous_data(&alloc));
         }
         let detach = self.runners.detach.clone();
         self.runners.tasks.spawn(async move {
@@ -66,6 +80,19 @@ impl EventLoop {
         }
         self.update_reserved_cores(id);
         self.publish(id);
+    }
+
+    /// Whether a new allocation may wait for long, so that it has to say so: for a predecessor that runs on, or for
+    /// downloads that the node limits.
+    fn needs_staging(&self, alloc: &Allocation, waits: bool) -> bool {
+        let config = &self.context.config;
+        let is_slow =
+            config.download_window.is_some() || config.artifacts.rate > 0 || config.heartbeat_interval.is_some();
+        let is_held = || alloc.previous.and_then(|id| self.allocs.get(&id)).is_some_and(AllocEntry::is_held);
+        !alloc.is_terminal()
+            && (self.stand_in_for(alloc.id).is_some()
+                || waits && is_held()
+                || is_slow && has_downloads(&self.context, alloc))
     }
 
     pub(super) fn runner_ended(&mut self, ended: Result<AllocId, JoinError>) {
@@ -89,7 +116,9 @@ impl EventLoop {
                 self.clean_up(id);
             }
         }
+        self.waiting.remove(&id);
         self.start_replacements(id);
+        self.set_stand_in(id, None);
     }
 
     /// Updates the reserved cores after the allocation `changed` started or ended.
@@ -113,14 +142,18 @@ impl EventLoop {
         };
         !alloc.is_terminal()
             && (previous.any(|previous| previous.runner.is_some() && is_stopping(previous))
+                || self.stand_in_for(alloc.id).is_some()
                 || !alloc.ports.is_empty() && self.allocs.values().any(holds_port))
     }
 
     /// Starts the allocations that waited for `previous`, unless they still have to.
     pub(super) fn start_replacements(&mut self, previous: AllocId) {
         let ended = self.allocs.get(&previous).map(|entry| &entry.alloc);
+        let successor = self.stand_ins.get(&previous).map(|stand_in| stand_in.successor);
         let follows = |alloc: &Allocation| {
-            alloc.predecessors().any(|id| id == previous) || ended.is_some_and(|ended| share_port(alloc, ended))
+            successor == Some(alloc.id)
+                || alloc.predecessors().any(|id| id == previous)
+                || ended.is_some_and(|ended| share_port(alloc, ended))
         };
         let replaces = |id: &&AllocId| self.allocs.get(id).is_some_and(|entry| follows(&entry.alloc));
         for id in self.waiting.iter().filter(replaces).copied().collect::<Vec<_>>() {

@@ -125,7 +125,7 @@ impl RequestError {
             ) => Kind::Invalid,
             Self::SecretFile(_) | Self::FileDenied(_) | Self::ExecDisabled => Kind::Forbidden,
             Self::AllocNotEnded
-            | Self::Task(TaskRequestError::NotRunning | TaskRequestError::AllocEnded)
+            | Self::Task(TaskRequestError::NotRunning | TaskRequestError::AllocEnded | TaskRequestError::Stopping)
             | Self::Driver(orch_driver::Error::UnknownTask(_))
             | Self::HostVolume(HostVolumeError::NameTaken(_)) => Kind::Conflict,
             Self::ExecUnsupported(_) | Self::Driver(orch_driver::Error::Unsupported { .. }) => Kind::NotImplemented,

@@ -4,25 +4,30 @@ use std::time::Duration;
 
 use orch_node_api::{Body, Request, Response};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 use tonic::transport::Channel;
 
 use super::Handle;
 use super::error::RequestError;
 use crate::session::{TunnelError, tunnel};
 
-/// How long a request waits for a session.
+/// How long after the loss of a session requests wait for the next.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a request waits after its session was lost: reads for a new session, writes for their response.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Handle {
+    /// The connection of the current session, or of one that opens soon after the last was lost.
+    pub(super) async fn session(&self) -> Option<Channel> {
+        let deadline = *self.context.session_lost_at.lock() + SESSION_TIMEOUT;
+        timeout_at(deadline, next_session(&mut self.context.connected.clone())).await.ok()?
+    }
+
     /// Forwards a request to the connected server. Reads are repeated on the next session if theirs is lost.
     pub(super) async fn forward(&self, mut request: Request) -> Result<Response, RequestError> {
         let mut connected = self.context.connected.clone();
-        let Ok(Some(mut channel)) = timeout(SESSION_TIMEOUT, next_session(&mut connected)).await else {
-            return Err(RequestError::NoSession);
-        };
+        self.session().await.ok_or(RequestError::NoSession)?;
+        let mut channel = connected.borrow_and_update().clone().ok_or(RequestError::NoSession)?;
         loop {
             let (is_read, copy) = (request.method().is_safe(), repeatable(&request));
             let mut response = std::pin::pin!(tunnel(channel.clone(), request, &self.context.streams));

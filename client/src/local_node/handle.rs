@@ -162,6 +162,12 @@ impl Handle {
         tokio::time::timeout(timeout, stopped).await.is_ok_and(|reply| reply.is_some())
     }
 
+    /// Returns when another machine is known to run with this node's identity. The agent must then stop its tasks,
+    /// call [`crate::discard_identity`], and start again.
+    pub async fn found_to_be_copy(&self) {
+        self.context.instance.is_copy.cancelled().await;
+    }
+
     pub(super) fn view(&self, id: AllocId) -> Result<AllocView, RequestError> {
         self.registry.get(id).ok_or(RequestError::UnknownAlloc(id))
     }

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::alloc::registry::AllocView;
+use crate::alloc::runner::HoldRequest;
 use async_trait::async_trait;
 use futures::TryStreamExt;
+use orch_api::allocation::AllocHoldRequest;
 use orch_api::job_logs::NodeLogQuery;
 use orch_api::service::CheckResult;
 use orch_api::usage::NodeUsageReport;
@@ -80,6 +83,15 @@ impl Handle {
         }
         let (task, signal) = (task.map(str::to_owned), signal.to_owned());
         Ok(view.request(|reply| AllocCommand::Signal { task, signal, reply }).await??)
+    }
+
+    async fn hold_tasks(
+        &self,
+        alloc: AllocId,
+        task: Option<String>,
+        hold: Option<HoldRequest>,
+    ) -> Result<(), RequestError> {
+        Ok(self.view(alloc)?.request(|reply| AllocCommand::Hold { task, hold, reply }).await??)
     }
 
     async fn task_schedule(
@@ -207,6 +219,25 @@ impl LocalNode for Handle {
         wanted: Option<ScheduleOverride>,
     ) -> Result<SchedulePause, Error> {
         Ok(self.task_schedule(alloc, task, wanted).await?)
+    }
+
+    async fn hold(&self, alloc: AllocId, task: Option<&str>, request: Option<&AllocHoldRequest>) -> Result<(), Error> {
+        let hold = request.map(HoldRequest::parse).transpose().map_err(Error::invalid)?;
+        Ok(self.hold_tasks(alloc, task.map(str::to_owned), hold).await?)
+    }
+
+    async fn is_cut_off(&self) -> bool {
+        self.session().await.is_none()
+    }
+
+    fn own_view(&self) -> (Arc<NodeDescription>, Vec<Allocation>) {
+        let current =
+            |view: AllocView| Allocation { client_status: view.status, tasks: view.tasks, ..(*view.alloc).clone() };
+        (self.description(), self.registry.all().into_iter().map(current).collect())
+    }
+
+    fn keeps_identity(&self, other_instance: &str, other_has_moved: bool) -> bool {
+        self.context.instance.keeps_identity(other_instance, other_has_moved)
     }
 
     async fn exec(&self, alloc: AllocId, request: ExecRequest) -> Result<ExecSession, Error> {

@@ -17,7 +17,7 @@ use crate::server_request;
 
 /// How long a starting agent waits for a server before it uses the services on its disk. They may be old, and a template that
 /// is rendered with them would restart its task twice.
-const OFFLINE_AFTER: Duration = Duration::from_secs(3);
+const OFFLINE_AFTER: Duration = Duration::from_secs(2);
 
 /// Shortest time between two writes of the services to disk.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -39,7 +39,11 @@ pub(crate) async fn keep_on_disk(context: Arc<Context>) {
         changes.mark_unchanged();
         let (catalog, file) = (Arc::clone(&context.catalog), file.clone());
         let saved = tokio::task::spawn_blocking(move || {
-            files::replace(&file, &serde_json::to_vec(&catalog.snapshot())?, Mode::Ordinary, Durability::Unsynced)
+            let content = serde_json::to_vec(&catalog.snapshot())?;
+            if std::fs::read(&file).is_ok_and(|saved| saved == content) {
+                return Ok(());
+            }
+            files::replace(&file, &content, Mode::Ordinary, Durability::Synced)
         });
         let error = saved.await.unwrap_or_else(|error| Err(error.into())).err();
         if let Some(error) = error.as_ref().filter(|_| !is_failing) {

@@ -9,28 +9,41 @@ use tracing::warn;
 use crate::context::Context;
 use crate::server_request::{self, RequestError};
 
-/// The servers answer within this time, even if nothing has changed.
-const TIMEOUT: Duration = Duration::from_secs(330);
+/// The servers answer after this time, even if nothing has changed.
+const WAIT: Duration = Duration::from_secs(300);
+/// Time for an answer, beyond the wait.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const MAX_BYTES: usize = 64 << 20;
 
 /// Asks the servers for changes until the future is dropped.
 pub(crate) async fn follow(context: &Context, secrets: &watch::Sender<IngressSecrets>) {
     let mut is_failing = false;
+    let file = context.config.state_dir.join("ingress.sealed");
+    if let Some(kept) = context.sealer.as_ref().and_then(|sealer| serde_json::from_slice(&sealer.read(&file)?).ok()) {
+        secrets.send_replace(kept);
+    }
     loop {
-        let query = format!("version={}", secrets.borrow().version);
-        let answer = server_request::get_own(context, "ingress", &query, MAX_BYTES, TIMEOUT).await;
+        let wait = server_request::wait(context, WAIT);
+        let query = format!("version={}&wait={}s", secrets.borrow().version, wait.as_secs());
+        let answer = server_request::get_own(context, "ingress", &query, MAX_BYTES, wait + ANSWER_TIMEOUT).await;
         let answer = answer.and_then(|body| {
-            serde_json::from_slice::<IngressSecrets>(&body).map_err(|error| RequestError::Failed(error.to_string()))
+            let parsed = serde_json::from_slice::<IngressSecrets>(&body);
+            parsed.map(|parsed| (parsed, body)).map_err(|error| RequestError::Failed(error.to_string()))
         });
         match answer {
-            Ok(changed) => {
+            Ok((changed, body)) => {
                 secrets.send_if_modified(|known| {
                     let is_changed = *known != changed;
                     *known = changed;
                     is_changed
                 });
                 is_failing = false;
+                let (Some(sealer), file) = (context.sealer.clone(), file.clone()) else { continue };
+                let kept = tokio::task::spawn_blocking(move || sealer.write(&file, &body)).await;
+                if let Err(error) = kept.unwrap_or_else(|error| Err(error.into())) {
+                    warn!(%error, "cannot keep the certificates for ingress for a start without a server");
+                }
             }
             Err(error) => {
                 // Older servers have no certificates.

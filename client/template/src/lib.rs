@@ -54,7 +54,7 @@ pub use data::{
     DataSource, Dependency, Local, Lookup, ServiceScope, Variable, VariablePath, VariableRevision, VaultRequest,
 };
 pub use error::Error;
-pub use manager::{Change, Config, Manager, Update};
+pub use manager::{Change, Config, Manager, RenderingStore, Update};
 pub use markers::ChangeMarkers;
 pub use render::{Rendered, render};
 pub use sandbox::Sandbox;

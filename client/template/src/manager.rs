@@ -37,6 +37,17 @@ pub struct Config {
     pub markers: Option<ChangeMarkers>,
     /// Interval for polling the files that templates read.
     pub poll: Duration,
+    /// Keeps what the templates have rendered.
+    pub renderings: Option<Arc<dyn RenderingStore>>,
+    /// Whether a template whose data is missing begins with its last rendering: the kept one, or else its file.
+    pub begins_with_last: bool,
+}
+
+/// Keeps the last rendering of each template, by its index. The calls may block.
+pub trait RenderingStore: std::fmt::Debug + Send + Sync {
+    fn put(&self, index: usize, content: &[u8]);
+
+    fn get(&self, index: usize) -> Option<Vec<u8>>;
 }
 
 impl Config {
@@ -49,6 +60,8 @@ impl Config {
             restored: false,
             markers: None,
             poll: Duration::from_secs(1),
+            renderings: None,
+            begins_with_last: false,
         }
     }
 }
@@ -247,7 +260,8 @@ impl Manager {
     async fn render(&mut self, index: usize, shutdown: &CancellationToken) -> Result<bool, Error> {
         let managed = &self.templates[index];
         let (template, parsed) = (managed.template.clone(), managed.parsed.clone());
-        let (data, config) = (self.data.clone(), self.config.clone());
+        let (data, mut config) = (self.data.clone(), self.config.clone());
+        config.begins_with_last &= !managed.written;
         let name = template.name().to_owned();
         // A blocking thread cannot be aborted. If this future is dropped, the token keeps the thread from writing the
         // file.
@@ -258,7 +272,8 @@ impl Manager {
         let markers = config.markers.clone().filter(|_| is_change);
         let mark = move || markers.iter().for_each(|markers| markers.set(index));
         let outcome =
-            spawn_blocking(move || RenderResult::of(&template, parsed, &*data, &config, &cancelled, &mark)).await;
+            spawn_blocking(move || RenderResult::of(index, &template, parsed, &*data, &config, &cancelled, &mark))
+                .await;
         let outcome = outcome.map_err(|_| LineError::without_line("rendering was aborted").in_template(&name))??;
         let RenderResult { parsed, lookups, missing, files, written } = outcome;
         let managed = &mut self.templates[index];
@@ -426,6 +441,7 @@ struct WrittenFile {
 
 impl RenderResult {
     fn of(
+        index: usize,
         template: &Template,
         parsed: Option<Arc<ParsedTemplate>>,
         data: &dyn DataSource,
@@ -440,15 +456,28 @@ impl RenderResult {
         };
         let attempt = render_parsed(template, &parsed, data, sandbox, *limits)?;
         let rendered = attempt.rendered;
-        let written = if rendered.missing.is_empty() && !cancelled.is_cancelled() {
-            let env = if template.env { env_file::parse(&rendered.content) } else { Ok(BTreeMap::new()) };
+        let is_complete = rendered.missing.is_empty();
+        let content = if is_complete { Some(rendered.content) } else { last_rendering(index, template, config) };
+        let written = if let Some(content) = content.filter(|_| !cancelled.is_cancelled()) {
+            let env = if template.env { env_file::parse(&content) } else { Ok(BTreeMap::new()) };
             let env = env.map_err(|error| error.in_template(template.name()))?;
-            Some(sandbox.write(template, &rendered.content, before_change).map(|changed| WrittenFile { changed, env }))
+            config.renderings.iter().filter(|_| is_complete).for_each(|store| store.put(index, &content));
+            Some(sandbox.write(template, &content, before_change).map(|changed| WrittenFile { changed, env }))
         } else {
             None
         };
         Ok(Self { parsed, lookups: attempt.lookups, missing: rendered.missing, files: attempt.files, written })
     }
+}
+
+fn last_rendering(index: usize, template: &Template, config: &Config) -> Option<Vec<u8>> {
+    if !config.begins_with_last {
+        return None;
+    }
+    let kept = || config.renderings.as_ref()?.get(index);
+    let file = || config.sandbox.read(&template.destination, config.limits.output).ok()?.map(|(content, _)| content);
+    // A running task has read its file. After a power cut, the file may be torn.
+    if config.restored { file().or_else(kept) } else { kept().or_else(file) }
 }
 
 /// Sleeps until a time, or forever without one.

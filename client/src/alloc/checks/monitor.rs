@@ -229,6 +229,8 @@ impl ServiceMonitor {
             services: self.services.iter().map(report).collect(),
             variables: self.variables.clone(),
             addresses: self.addresses.clone(),
+            outlives_update: false,
+            stands_in: false,
         }
     }
 

@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use async_trait::async_trait;
-use futures::StreamExt;
+use futures::{FutureExt as _, StreamExt};
 use orch_artifact::{Mode, Request};
 use orch_failure::ErrorChain;
 use orch_model::allocation::EventKind;
 use orch_model::job::TaskArtifact;
 
 use super::interpolate::Variables;
-use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
+use super::{Prefetched, PrepareError, PreparedTask, TaskHook, TaskSetup};
+use tracing::warn;
 
 /// Parallel downloads per task.
 const PARALLEL: usize = 3;
@@ -27,42 +28,76 @@ impl TaskHook for ArtifactsHook {
     }
 
     async fn prestart(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
-        let task = setup.task()?;
-        if task.artifacts.is_empty() {
-            return Ok(());
+        fetch(setup, prepared, None).await
+    }
+}
+
+/// Fetches the artifacts that the task lacks. With `aside`, they wait there instead of going to their destinations.
+pub(super) async fn fetch(
+    setup: &TaskSetup,
+    prepared: &PreparedTask,
+    aside: Option<&Prefetched>,
+) -> Result<(), PrepareError> {
+    let task = setup.task()?;
+    if task.artifacts.is_empty() {
+        return Ok(());
+    }
+    let (state, alloc) = (&setup.context.state, setup.alloc.id);
+    let mut fetched: BTreeSet<u32> = state.fetched(alloc, &task.name);
+    let numbered = (0_u32..).zip(&task.artifacts).filter(|(number, _)| !fetched.contains(number));
+    let owner = owner(prepared.user.clone()).await;
+    let requests = numbered
+        .map(|(number, artifact)| Ok((number, request(setup, &task.name, artifact, &prepared.variables, owner)?)))
+        .collect::<Result<Vec<_>, PrepareError>>()?;
+    if requests.is_empty() {
+        return Ok(());
+    }
+    setup.reporter.event(EventKind::DownloadingArtifacts);
+    let fetch = async |number: u32, request: Request| {
+        let prefetched = setup.prefetched.artifacts.lock().remove(&number);
+        let download = match prefetched {
+            Some(download) => download,
+            None => setup.in_download_window(|| setup.context.fetcher.download(request.clone())).await?,
+        };
+        match aside {
+            Some(aside) => drop(aside.artifacts.lock().insert(number, download)),
+            None => download.place().await?,
         }
-        let (state, alloc) = (&setup.context.state, setup.alloc.id);
-        let mut fetched: BTreeSet<u32> = state.fetched(alloc, &task.name);
-        let numbered = (0_u32..).zip(&task.artifacts).filter(|(number, _)| !fetched.contains(number));
-        let owner = owner(prepared.user.clone()).await;
-        let requests = numbered
-            .map(|(number, artifact)| Ok((number, request(setup, &task.name, artifact, &prepared.variables, owner)?)))
-            .collect::<Result<Vec<_>, PrepareError>>()?;
-        if requests.is_empty() {
-            return Ok(());
-        }
-        setup.reporter.event(EventKind::DownloadingArtifacts);
-        let fetcher = &setup.context.fetcher;
-        let fetches =
-            requests.into_iter().map(|(number, request)| async move { (number, fetcher.fetch(request).await) });
-        let mut outcomes = futures::stream::iter(fetches).buffer_unordered(PARALLEL);
-        let (mut failures, mut permanent) = (Vec::new(), false);
-        while let Some((number, outcome)) = outcomes.next().await {
-            match outcome {
-                Ok(()) => {
-                    fetched.insert(number);
-                    state.put_fetched(alloc, &task.name, &fetched);
-                }
-                Err(error) => {
-                    permanent |= !error.is_recoverable();
-                    failures.push(ErrorChain(&error).to_string());
-                }
+        Ok::<_, orch_artifact::Error>(())
+    };
+    let fetches = requests.into_iter().map(|(number, request)| fetch(number, request).map(move |it| (number, it)));
+    let mut outcomes = futures::stream::iter(fetches).buffer_unordered(PARALLEL);
+    let (mut failures, mut permanent) = (Vec::new(), false);
+    while let Some((number, outcome)) = outcomes.next().await {
+        match outcome {
+            Ok(()) if aside.is_some() => {}
+            Ok(()) => {
+                sync_for_power_cut(setup).await;
+                fetched.insert(number);
+                state.put_fetched(alloc, &task.name, &fetched);
+            }
+            Err(error) => {
+                permanent |= !error.is_recoverable();
+                failures.push(ErrorChain(&error).to_string());
             }
         }
-        if failures.is_empty() {
-            return Ok(());
-        }
-        Err(PrepareError::Artifacts { message: failures.join("; "), permanent })
+    }
+    if failures.is_empty() {
+        return Ok(());
+    }
+    Err(PrepareError::Artifacts { message: failures.join("; "), permanent })
+}
+
+/// Writes placed files to the disk before they are recorded as complete, if the task would start again after a power cut
+/// without asking anyone. Others are spared the wait, which is long on a busy disk.
+async fn sync_for_power_cut(setup: &TaskSetup) {
+    if !setup.alloc.keeps_node() {
+        return;
+    }
+    let root = setup.dir.root().to_owned();
+    let synced = tokio::task::spawn_blocking(move || Ok(rustix::fs::syncfs(std::fs::File::open(root)?)?)).await;
+    if let Err(error) = synced.unwrap_or_else(|error| Err(std::io::Error::from(error))) {
+        warn!(alloc_id = %setup.alloc.id, %error, "cannot sync artifacts to disk");
     }
 }
 

@@ -1,5 +1,7 @@
 //! Errors of task hooks.
 
+use orch_model::allocation::EventKind;
+
 /// Why a task could not be prepared. The variant decides the task's event, and whether the restart policy applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PrepareError {
@@ -21,16 +23,35 @@ pub(crate) enum PrepareError {
         /// Whether a retry is pointless, because the template is wrong.
         permanent: bool,
     },
+    /// The driver could not download what the task needs, such as its image.
+    Driver {
+        message: String,
+        /// Whether a retry is pointless, because the job is wrong.
+        permanent: bool,
+    },
 }
 
 impl PrepareError {
+    /// The task event that reports the error, and whether the restart policy applies.
+    pub(crate) fn into_event(self) -> (EventKind, bool) {
+        match self {
+            Self::Invalid(error) => (EventKind::FailedValidation(error.into()), false),
+            Self::Unplaceable(error) => (EventKind::SetupFailure(error.into()), false),
+            Self::Setup(error) => (EventKind::SetupFailure(error.into()), true),
+            Self::Artifacts { message, permanent } => (EventKind::FailedArtifactDownload(message.into()), !permanent),
+            Self::Template { message, permanent } => (EventKind::Template(message.into()), !permanent),
+            Self::Driver { message, permanent } => (EventKind::DriverFailure(message.into()), !permanent),
+        }
+    }
+
     pub(crate) fn into_message(self) -> String {
         match self {
             Self::Invalid(message)
             | Self::Unplaceable(message)
             | Self::Setup(message)
             | Self::Artifacts { message, .. }
-            | Self::Template { message, .. } => message,
+            | Self::Template { message, .. }
+            | Self::Driver { message, .. } => message,
         }
     }
 }

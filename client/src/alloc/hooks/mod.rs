@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use orch_driver::{Driver, FsIsolation, TaskDevice, TaskMount, TaskSpec, start_step};
 use orch_failure::ErrorChain;
 use orch_model::Allocation;
+use orch_model::allocation::EventKind;
 use orch_model::job::{Task, TaskGroup, check_task_name};
 use orch_thread_safe::ThreadSafe;
 use tokio::time::Instant;
@@ -22,6 +23,7 @@ mod identity;
 pub(crate) mod interpolate;
 pub(crate) mod network;
 mod payload;
+mod prefetch;
 mod private_file;
 mod report;
 mod secrets;
@@ -38,6 +40,7 @@ pub(crate) use self::effects::{Changed, Effects};
 pub(crate) use self::env::restore_group_meta;
 pub(crate) use self::error::PrepareError;
 pub(crate) use self::identity::TaskIdentity;
+pub(crate) use self::prefetch::{Prefetched, has_downloads, prefetch};
 pub(crate) use self::report::{TaskReport, TaskReporter};
 pub(crate) use self::vault::{TaskVault, revoke_token as revoke_vault_token};
 
@@ -82,6 +85,7 @@ pub(crate) struct TaskSetup {
     pub(crate) network_turn: Arc<tokio::sync::Mutex<()>>,
     /// Why the allocation cannot have its ports.
     pub(crate) port_conflict: Option<Arc<str>>,
+    pub(crate) prefetched: Arc<Prefetched>,
 }
 
 impl TaskSetup {
@@ -99,6 +103,17 @@ impl TaskSetup {
     /// is never dropped.
     fn for_background(&self) -> Self {
         Self { templates: None, identity: Arc::default(), vault: None, ..self.clone() }
+    }
+
+    /// Whether the node has no session with a server now.
+    fn is_cut_off(&self) -> bool {
+        self.context.connected.borrow().is_none()
+    }
+
+    /// Runs a download within the hours that the node allows for it.
+    async fn in_download_window<F: Future>(&self, download: impl FnMut() -> F) -> F::Output {
+        let announce = |message: String| self.reporter.event(EventKind::TaskSetup(message.into()));
+        crate::download_window::within(self.context.config.download_window, announce, download).await
     }
 
     /// The cores reserved for the task.

@@ -1,9 +1,10 @@
 //! Reports of hooks to the runner of their allocation.
 
 use orch_model::allocation::EventKind;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::effects::{Changed, Effects};
+use crate::alloc::runner::{HoldRequest, TaskRequestError};
 
 /// A report about a task, from a hook or from the template rendering that it started.
 #[derive(Debug)]
@@ -14,6 +15,8 @@ pub(crate) enum TaskReport {
     Changed(Changed, Effects),
     /// A template can no longer be rendered. The task fails with this event.
     TemplateFailed(EventKind),
+    /// The task holds off restarts and updates, or with `None` ends that.
+    Hold(Option<HoldRequest>, oneshot::Sender<Result<(), TaskRequestError>>),
 }
 
 /// Sends the reports of one task.

@@ -8,6 +8,7 @@ use orch_model::job::Secret;
 use orch_template::{Variable, VariablePath};
 
 use super::interpolate::Variables;
+use super::private_file::PrivateFile;
 use super::variables::{VariableQuery, VariableReader};
 use super::{PrepareError, TaskSetup, vault};
 use crate::server_request::RequestError;
@@ -15,8 +16,26 @@ use crate::server_request::RequestError;
 /// Pause before the servers are asked again after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// The values by `secret.NAME.KEY`. Waits for variables that do not exist yet.
+const KEPT: &str = "secrets.json";
+
+/// Seals the task's values for a start without a server, if the node keeps secrets.
+pub(super) async fn keep(setup: &TaskSetup) -> Result<(), PrepareError> {
+    let Some((values, file)) = setup.identity.secrets().zip(PrivateFile::sealed(setup, KEPT)?) else { return Ok(()) };
+    file.write(&*values).await.map_err(|error| PrepareError::Setup(format!("cannot keep the task's secrets: {error}")))
+}
+
+/// The values by `secret.NAME.KEY`. Waits for variables that do not exist yet. Without a server, the last values count.
 pub(super) async fn read(setup: &TaskSetup, variables: &Variables) -> Result<BTreeMap<String, String>, PrepareError> {
+    if setup.is_cut_off() {
+        if let Some(last) = setup.identity.secrets() {
+            return Ok(BTreeMap::clone(&last));
+        }
+        if let Some(file) = PrivateFile::sealed(setup, KEPT)?
+            && let Some(kept) = file.read().await
+        {
+            return Ok(kept);
+        }
+    }
     let mut values = vault::read_blocks(setup, variables).await?;
     if setup.task()?.secrets.iter().any(|secret| secret.provider == "nomad") {
         values.extend(read_variables(setup, variables).await?);

@@ -29,6 +29,7 @@ pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpe
         vault: _,
         network_turn: _,
         port_conflict: _,
+        prefetched: _,
     } = setup;
     let (task, group) = (setup.task()?, setup.group()?);
     let dns = group.networks.first().and_then(|network| network.dns.as_ref());
@@ -147,6 +148,33 @@ fn dns_config(dns: &DnsConfig, variables: &Variables) -> DnsConfig {
         searches: interpolate(&dns.searches),
         options: interpolate(&dns.options),
     }
+}
+
+/// As much of a task as its driver needs for [`Driver::prefetch`](orch_driver::Driver::prefetch).
+pub(super) fn for_download(
+    setup: &TaskSetup,
+    config: BTreeMap<String, serde_json::Value>,
+) -> Result<TaskSpec, PrepareError> {
+    let (task, job, reporter) = (setup.task()?, &setup.alloc.job, setup.reporter.clone());
+    Ok(TaskSpec {
+        id: TaskId { alloc_id: setup.alloc.id, task: task.name.clone(), run: setup.run },
+        namespace: job.namespace.to_string(),
+        job_id: job.id.to_string(),
+        job_name: job.name.clone(),
+        group: setup.group()?.name.clone(),
+        config,
+        user: None,
+        limits: limits(setup, task)?,
+        dirs: setup.dir.task(&task.name),
+        logs: log_spec(&setup.dir, task.log_config.as_ref()),
+        mounts: Vec::new(),
+        devices: Vec::new(),
+        ports: Vec::new(),
+        network: None,
+        dns: None,
+        env: BTreeMap::new(),
+        progress: Progress::new(move |text| reporter.event(EventKind::Driver(text.into()))),
+    })
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use orch_failure::ErrorChain;
 use orch_model::allocation::EventKind;
 use orch_model::job::ChangeScript;
-use orch_template::{Change, ChangeMarkers, Config, DataSource, Manager, Sandbox, Template, Update};
+use orch_template::{Change, ChangeMarkers, Config, DataSource, Manager, RenderingStore, Sandbox, Template, Update};
 use parking_lot::Mutex;
 use rand::RngExt;
 use tokio::sync::{mpsc, watch};
@@ -49,6 +49,9 @@ pub(super) struct TemplatePlan {
     pub(super) settings: TemplateConfig,
     /// Whether the task is running already, so that differences from the existing files count as changes.
     pub(super) running: bool,
+    pub(super) renderings: Option<Arc<dyn RenderingStore>>,
+    /// See [`Config::begins_with_last`].
+    pub(super) begins_with_last: bool,
     pub(super) reporter: TaskReporter,
 }
 
@@ -131,9 +134,26 @@ impl TemplateWatch {
 }
 
 async fn render(plan: TemplatePlan, state: watch::Sender<RenderState>) {
-    let TemplatePlan { templates, on_change, values, sandbox, markers, settings, running, reporter } = plan;
-    let config =
-        Config { wait: settings.wait, restored: running, markers: Some(markers.clone()), ..Config::new(sandbox) };
+    let TemplatePlan {
+        templates,
+        on_change,
+        values,
+        sandbox,
+        markers,
+        settings,
+        running,
+        renderings,
+        begins_with_last,
+        reporter,
+    } = plan;
+    let config = Config {
+        wait: settings.wait,
+        restored: running,
+        markers: Some(markers.clone()),
+        renderings,
+        begins_with_last,
+        ..Config::new(sandbox)
+    };
     let values = Arc::new(values);
     let (manager, updates) = Manager::new(templates, Arc::clone(&values) as Arc<dyn DataSource>, config);
     let handler = UpdateHandler { on_change, running, reporter, state, markers, pending: None };

@@ -7,6 +7,7 @@ use orch_model::job::{ChangeMode, RestartPolicy, Task, Template};
 use orch_template::{ChangeMarkers, Sandbox, Source, Wait};
 
 use super::interpolate::Variables;
+use super::private_file::SealedRenderings;
 use super::task_values::TaskValues;
 use super::template_watch::{ChangeAction, ChangeRule, TemplatePlan};
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
@@ -69,6 +70,8 @@ fn plan(setup: &TaskSetup, prepared: &PreparedTask, running: bool) -> Result<Tem
         markers: markers(setup)?,
         settings: config.clone(),
         running,
+        renderings: SealedRenderings::of(setup)?,
+        begins_with_last: setup.is_cut_off() && (running || setup.run > 0),
         reporter: setup.reporter.clone(),
     })
 }

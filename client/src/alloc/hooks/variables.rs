@@ -72,14 +72,15 @@ impl VariableReader {
     pub(super) async fn read(&self, wanted: &VariableQuery, index: u64) -> Result<(KnownVariables, u64), RequestError> {
         let joined =
             |paths: &BTreeSet<VariablePath>| paths.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+        let wait = server_request::wait(&self.context, WAIT);
         let query = form_urlencoded::Serializer::new(String::new())
             .append_pair("task", &self.task)
             .append_pair("paths", &joined(&wanted.paths))
             .append_pair("prefixes", &joined(&wanted.prefixes))
             .append_pair("index", &index.to_string())
-            .append_pair("wait", &format!("{}s", WAIT.as_secs()))
+            .append_pair("wait", &format!("{}s", wait.as_secs()))
             .finish();
-        let timeout = WAIT + WAIT / 16 + ANSWER_TIMEOUT;
+        let timeout = wait + wait / 16 + ANSWER_TIMEOUT;
         let answer = server_request::get(&self.context, self.alloc, "variables", &query, MAX_ANSWER_BYTES, timeout);
         let (headers, body) = answer.await?;
         let newest = headers.get("x-nomad-index").and_then(|index| index.to_str().ok()?.parse().ok());

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use orch_failure::ErrorChain;
-use orch_model::allocation::{ScheduleOverride, SchedulePause};
+use orch_model::allocation::{ScheduleOverride, SchedulePause, TaskHold};
 use tokio::sync::oneshot;
 
 use super::machine::task::TaskMachine;
 use super::machine::{AllocInput, KillReason, TaskInput};
-use super::{AllocCommand, AllocRunner, ExecTarget, IoResult, RunningTask, TaskRequestError, hooks};
+use super::{AllocCommand, AllocRunner, ExecTarget, HoldRequest, IoResult, RunningTask, TaskRequestError, hooks};
 use crate::alloc::hooks::TaskReport;
 
 impl AllocRunner {
@@ -27,6 +27,10 @@ impl AllocRunner {
             AllocCommand::OverrideSchedule { task, wanted, reply } => {
                 let _requester_gone = reply.send(self.override_schedule(&task, wanted));
             }
+            AllocCommand::Hold { task, hold, reply } => {
+                let held = self.running_indexes(task.as_deref()).and_then(|indexes| self.hold(&indexes, hold));
+                let _requester_gone = reply.send(held);
+            }
             AllocCommand::CheckResults { reply } => {
                 let _requester_gone = reply.send(self.services.results());
             }
@@ -34,11 +38,7 @@ impl AllocRunner {
                 let _requester_gone = reply.send(self.running_tasks());
             }
             AllocCommand::ExecTarget { task, reply } => self.exec_target(&task, reply),
-            AllocCommand::AllTasks(input) => {
-                for index in 0..self.machine.tasks().len() {
-                    self.step(AllocInput::Task(index, input.clone()));
-                }
-            }
+            AllocCommand::AllTasks(input) => self.step_tasks(&input),
         }
     }
 
@@ -46,11 +46,26 @@ impl AllocRunner {
         match report {
             TaskReport::Event(event) => self.step(AllocInput::Task(index, TaskInput::Note(event))),
             TaskReport::Changed(what, effects) => self.apply_effects(index, what, effects),
+            TaskReport::Hold(hold, reply) => {
+                let _requester_gone = reply.send(self.hold(&[index], hold));
+            }
             TaskReport::TemplateFailed(event) => {
                 let reason = KillReason::Failed(Box::new(event));
                 self.step(AllocInput::Task(index, TaskInput::Kill(reason)));
             }
         }
+    }
+
+    fn hold(&mut self, indexes: &[usize], hold: Option<HoldRequest>) -> Result<(), TaskRequestError> {
+        let is_ending = |index: &usize| self.machine.tasks().get(*index).is_none_or(|it| !it.machine.may_hold());
+        if hold.is_some() && (self.machine.is_stopping() || indexes.iter().any(is_ending)) {
+            return Err(TaskRequestError::Stopping);
+        }
+        let now = self.context.clock.now();
+        let hold =
+            hold.map(|HoldRequest { reason, duration }| Box::new(TaskHold { reason, until: now.plus(duration) }));
+        indexes.iter().for_each(|index| self.step(AllocInput::Task(*index, TaskInput::Hold(hold.clone()))));
+        Ok(())
     }
 
     fn restart(&mut self, task: Option<&str>, dead: bool) -> Result<(), TaskRequestError> {

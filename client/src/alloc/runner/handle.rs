@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use orch_api::allocation::AllocHoldRequest;
 use orch_api::service::CheckResult;
 use orch_driver::{Driver, TaskId};
-use orch_model::Allocation;
-use orch_model::allocation::{ScheduleOverride, SchedulePause};
+use orch_model::allocation::{ScheduleOverride, SchedulePause, TaskHold};
+use orch_model::{Allocation, Nanos};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::PreviousAlloc;
 use super::machine::{KillReason, TaskInput};
 
 /// How long a runner may take to reply to a command.
@@ -20,6 +23,41 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct DesiredAlloc {
     pub(super) alloc: Arc<Allocation>,
     pub(super) stop: Option<KillReason>,
+    pub(super) start: StartGate,
+}
+
+impl DesiredAlloc {
+    /// Records a request to stop. The first one counts, but any other overrides an update, which a hold can put off.
+    fn request_stop(&mut self, reason: KillReason) -> bool {
+        let is_new = self.stop.as_ref().is_none_or(|known| *known == KillReason::Replaced && *known != reason);
+        if is_new {
+            self.stop = Some(reason);
+        }
+        is_new
+    }
+}
+
+/// Whether an allocation that is being staged may begin once its downloads are complete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum StartGate {
+    Closed,
+    /// With the allocation whose data it takes over.
+    Open(Option<PreviousAlloc>),
+}
+
+/// A validated request to hold off restarts and updates.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct HoldRequest {
+    pub(super) reason: String,
+    pub(super) duration: Nanos,
+}
+
+impl HoldRequest {
+    /// The error says what is wrong with the request.
+    pub(crate) fn parse(request: &AllocHoldRequest) -> Result<Self, String> {
+        let duration = request.duration.parse().unwrap_or_default();
+        TaskHold::check(&request.reason, duration).map(|()| Self { reason: request.reason.clone(), duration })
+    }
 }
 
 /// A command for a running allocation.
@@ -36,6 +74,8 @@ pub(crate) enum AllocCommand {
         wanted: ScheduleOverride,
         reply: oneshot::Sender<Result<SchedulePause, TaskRequestError>>,
     },
+    /// Sets or ends the hold of the named task, or of all running ones.
+    Hold { task: Option<String>, hold: Option<HoldRequest>, reply: oneshot::Sender<Result<(), TaskRequestError>> },
     /// The latest results of the health checks.
     CheckResults { reply: oneshot::Sender<Vec<CheckResult>> },
     /// Lists the running tasks.
@@ -69,6 +109,8 @@ pub(crate) enum TaskRequestError {
     NotRunning,
     #[error("task {0:?} has no schedule, so it cannot be paused")]
     NoSchedule(String),
+    #[error("it is too late for a hold: the allocation is stopping")]
+    Stopping,
     #[error("Allocation is not running")]
     AllocEnded,
     #[error("{0}")]
@@ -82,24 +124,33 @@ pub(crate) enum TaskRequestError {
 pub(crate) struct RunnerHandle {
     pub(super) desired: Arc<watch::Sender<DesiredAlloc>>,
     pub(super) commands: mpsc::Sender<Box<AllocCommand>>,
+    pub(super) is_downloading: Arc<AtomicBool>,
 }
 
 impl RunnerHandle {
-    /// Replaces the desired allocation. `stop` stops it; an earlier request to stop stays in force.
-    pub(crate) fn update(&self, alloc: Arc<Allocation>, stop: Option<KillReason>) {
-        self.desired.send_modify(|desired| {
-            desired.alloc = alloc;
-            desired.stop = stop.or(desired.stop.take());
-        });
+    /// Replaces the desired allocation. A request to stop stays in force.
+    pub(crate) fn update(&self, alloc: Arc<Allocation>) {
+        self.desired.send_modify(|desired| desired.alloc = alloc);
+    }
+
+    /// Whether it is being staged, and its downloads are incomplete or have failed. An update follows each change.
+    pub(crate) fn is_downloading(&self) -> bool {
+        self.is_downloading.load(Ordering::Acquire)
+    }
+
+    /// Whether it was told to stop.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.desired.borrow().stop.is_some()
+    }
+
+    /// Lets an allocation that is being staged begin, with the data of `previous`.
+    pub(crate) fn open_gate(&self, previous: Option<PreviousAlloc>) {
+        self.desired.send_modify(|desired| desired.start = StartGate::Open(previous));
     }
 
     /// Stops the allocation. Returns `false` if it was told to stop before.
     pub(crate) fn stop(&self, reason: KillReason) -> bool {
-        self.desired.send_if_modified(|desired| {
-            let is_first = desired.stop.is_none();
-            desired.stop.get_or_insert(reason);
-            is_first
-        })
+        self.desired.send_if_modified(|desired| desired.request_stop(reason))
     }
 
     /// Sends a command and waits for the reply.

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -22,22 +23,24 @@ mod handle;
 pub(crate) mod machine;
 mod migration;
 mod services;
+mod staging;
 mod steps;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::handle::{AllocCommand, ExecTarget, RunnerHandle, RunningTask, TaskRequestError};
+pub(crate) use self::handle::{AllocCommand, ExecTarget, HoldRequest, RunnerHandle, RunningTask, TaskRequestError};
 pub(crate) use self::machine::health::ChecksState;
 pub(crate) use self::machine::{KillReason, TaskInput};
 pub(crate) use self::migration::PreviousAlloc;
 pub(crate) use self::steps::destroy;
 
-use self::handle::DesiredAlloc;
+use self::handle::{DesiredAlloc, StartGate};
 use self::machine::health::{HealthWatch, TaskHealth};
 use self::machine::restart::RestartTracker;
 use self::machine::task::TaskMachine;
 use self::machine::{AllocInput, AllocMachine, GroupTask, StopTiming, TaskAction, lifecycle};
 use self::services::Services;
+use self::staging::Staged;
 use crate::alloc::dir::AllocDir;
 use crate::alloc::hooks::template_watch::TemplateWatch;
 use crate::alloc::hooks::{self, TaskReport, TaskReporter};
@@ -63,6 +66,8 @@ pub(crate) struct InitialTasks {
     pub(crate) rebooted: bool,
     /// The allocation whose data is taken over first.
     pub(crate) previous: Option<PreviousAlloc>,
+    /// Whether it first downloads what its tasks need, and waits for [`RunnerHandle::open_gate`].
+    pub(crate) is_staged: bool,
 }
 
 /// Runs one allocation until all of its tasks have ended, or the agent stops.
@@ -86,6 +91,8 @@ pub(crate) struct AllocRunner {
     network_turn: Arc<tokio::sync::Mutex<()>>,
     /// Whether none of its tasks has ever been started.
     is_new: bool,
+    is_staged: bool,
+    is_downloading: Arc<AtomicBool>,
     port_conflict: Option<Arc<str>>,
     previous: Option<PreviousAlloc>,
     updates: mpsc::Sender<AllocUpdate>,
@@ -108,6 +115,7 @@ struct TaskQueue {
     identity: Arc<TaskIdentity>,
     /// The task's access to Vault, if it asks for that.
     vault: Option<Arc<TaskVault>>,
+    prefetched: Arc<hooks::Prefetched>,
 }
 
 /// Result of asynchronous work for a task.
@@ -159,7 +167,9 @@ impl AllocRunner {
         });
         let mut machine = AllocMachine::new(alloc.id, members.collect(), shutdown_delay(&alloc));
         machine.set_max_run(max_run(&alloc));
-        let (desired_sender, desired) = watch::channel(DesiredAlloc { alloc: Arc::clone(&alloc), stop: None });
+        let desired = DesiredAlloc { alloc: Arc::clone(&alloc), stop: None, start: StartGate::Closed };
+        let (desired_sender, desired) = watch::channel(desired);
+        let is_downloading = Arc::new(AtomicBool::new(initial.is_staged));
         let (command_sender, commands) = mpsc::channel(QUEUE);
         let (report_sender, hook_reports) = mpsc::channel(QUEUE);
         let runner = Self {
@@ -173,6 +183,8 @@ impl AllocRunner {
             report_sender,
             network_turn: Arc::default(),
             is_new,
+            is_staged: initial.is_staged,
+            is_downloading: Arc::clone(&is_downloading),
             port_conflict: None,
             previous: initial.previous,
             updates,
@@ -183,16 +195,25 @@ impl AllocRunner {
             alloc,
             machine,
         };
-        (runner, RunnerHandle { desired: Arc::new(desired_sender), commands: command_sender })
+        (runner, RunnerHandle { desired: Arc::new(desired_sender), commands: command_sender, is_downloading })
     }
 
     /// Runs until all tasks have ended for good. On `detach` it returns early, leaving them to the agent's next start.
     #[tracing::instrument(name = "alloc.run", skip_all, fields(alloc_id = %self.alloc.id))]
     pub(crate) async fn run(mut self, detach: CancellationToken) {
         self.destroy_ended_runs();
+        let staged = if self.is_staged { Box::pin(self.stage(&detach)).await } else { Staged::Done };
+        let failure = match staged {
+            Staged::Done => None,
+            Staged::Failed(event) => Some(event),
+            Staged::Detached => return,
+        };
         self.plan_services();
         self.start_health_check();
         self.apply_desired();
+        if let Some(event) = failure {
+            self.step(AllocInput::Stop(KillReason::Failed(Box::new(event))));
+        }
         if !self.migrate_data(&detach).await {
             return;
         }
@@ -246,7 +267,7 @@ impl AllocRunner {
     }
 
     fn apply_desired(&mut self) {
-        let DesiredAlloc { alloc, stop } = self.desired.borrow_and_update().clone();
+        let DesiredAlloc { alloc, stop, start: _ } = self.desired.borrow_and_update().clone();
         if !Arc::ptr_eq(&alloc, &self.alloc) {
             self.alloc = alloc;
             for (index, member) in self.machine.tasks_mut().iter_mut().enumerate() {
@@ -262,7 +283,7 @@ impl AllocRunner {
         }
         if let Some(reason) = stop {
             // Stopping on request says nothing about the allocation's health.
-            self.health = None;
+            self.health.take_if(|_| !matches!(reason, KillReason::Failed(_)));
             self.step(AllocInput::Stop(reason));
         }
     }
@@ -432,7 +453,13 @@ impl AllocRunner {
 
     /// Sends the allocation's state to the agent if it changed.
     async fn report(&mut self) {
-        let update = AllocUpdate { services: self.services.report(self.context.clock.now()), ..self.machine.update() };
+        let mut services = self.services.report(self.context.clock.now());
+        let flags = (self.may_outlive_update(), self.alloc.desired.is_stop() && !self.machine.is_stopping());
+        if let Some(report) = services.as_mut().filter(|report| (report.outlives_update, report.stands_in) != flags) {
+            let report = Arc::make_mut(report);
+            (report.outlives_update, report.stands_in) = flags;
+        }
+        let update = AllocUpdate { services, ..self.machine.update() };
         let health = self.health.as_ref().and_then(HealthWatch::unreported);
         if self.reported.as_ref() == Some(&update) && health.is_none() {
             return;
@@ -451,6 +478,11 @@ impl AllocRunner {
             self.reported = Some(update);
             self.health.iter_mut().for_each(HealthWatch::mark_reported);
         }
+    }
+
+    /// Whether it may run on after an update has stopped it: while it holds that off, or its successor downloads.
+    fn may_outlive_update(&self) -> bool {
+        !self.machine.is_stopping() && (self.machine.is_held() || hooks::has_downloads(&self.context, &self.alloc))
     }
 
     /// Releases drivers' resources of tasks that ended just before the agent did.

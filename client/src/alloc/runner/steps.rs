@@ -126,6 +126,7 @@ impl AllocRunner {
             vault: self.queues.get(index).and_then(|queue| queue.vault.clone()),
             network_turn: Arc::clone(&self.network_turn),
             port_conflict: self.port_conflict.clone(),
+            prefetched: self.queues.get(index).map(|queue| Arc::clone(&queue.prefetched)).unwrap_or_default(),
         }
     }
 

@@ -104,6 +104,9 @@ impl Machine {
             requires_tokens: Arc::default(),
             task_router: Arc::default(),
             streams: TaskTracker::new(),
+            sealer: None,
+            session_lost_at: Arc::new(parking_lot::Mutex::new(tokio::time::Instant::now())),
+            instance: crate::node::copies::Instance::default(),
             state,
             drivers: ["mock_driver", "exec"].map(|name| (name.to_owned(), Arc::clone(&driver))).into(),
             description,
@@ -112,7 +115,7 @@ impl Machine {
         let names = alloc.task_group().unwrap().tasks.iter().map(|task| task.name.clone());
         let tasks = names.map(|name| stored.tasks.remove(&(alloc.id, name))).collect();
         let (sender_of_updates, updates) = mpsc::channel(64);
-        let initial = InitialTasks { tasks, rebooted: false, previous: None };
+        let initial = InitialTasks { tasks, rebooted: false, previous: None, is_staged: false };
         let (runner, handle) = AllocRunner::new(context, Arc::new(alloc.clone()), initial, sender_of_updates);
         (runner, handle, updates, sender)
     }
@@ -223,7 +226,7 @@ async fn servers_can_cancel_a_shutdown_delay_in_progress() {
     running.stop();
     tokio::time::advance(Duration::from_secs(60)).await;
     alloc.transition.no_shutdown_delay = true;
-    running.handle.update(Arc::new(alloc.clone()), None);
+    running.handle.update(Arc::new(alloc.clone()));
     let end = running.until_status(ClientStatus::Complete).await;
     assert_eq!(secs(end.tasks[0].finished_at, asked), 60);
     time_of(&end, |kind| *kind == EventKind::SkippingShutdownDelay { delay: Nanos::from_secs(50) });
@@ -316,7 +319,7 @@ async fn another_deployment_starts_a_new_health_check() {
     tokio::time::advance(Duration::from_secs(100)).await;
     let joined = running.now();
     alloc.deployment_id = Some(deployment(2));
-    running.handle.update(Arc::new(alloc.clone()), None);
+    running.handle.update(Arc::new(alloc.clone()));
     assert!(running.until_checked().await.1);
     assert_eq!(secs(running.now(), joined), 10);
 }

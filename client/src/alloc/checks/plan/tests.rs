@@ -145,7 +145,7 @@ fn each_service_has_the_variables_of_its_task_and_keeps_them_while_they_are_unkn
         ..Default::default()
     };
     let services = planned.services.iter().map(report).collect();
-    let reported = AllocServices { services, variables: planned.variables.clone(), addresses: Vec::new() };
+    let reported = AllocServices { services, variables: planned.variables.clone(), ..AllocServices::default() };
     let unknown = |_| ServiceVariables { is_incomplete: true, ..ServiceVariables::default() };
     assert_eq!(plan_twins(&service, &unknown, Some(&reported)), planned);
 }

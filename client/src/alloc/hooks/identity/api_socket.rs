@@ -26,7 +26,9 @@ use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
+use super::hold;
 use super::tokens::Token;
+use crate::alloc::hooks::TaskReporter;
 use crate::context::Context;
 
 /// The name of the socket.
@@ -49,11 +51,12 @@ impl ApiSocket {
         secrets: &Path,
         context: Arc<Context>,
         tokens: Arc<Mutex<Vec<Token>>>,
+        reporter: TaskReporter,
     ) -> io::Result<Self> {
         let secrets = secrets.to_owned();
         let listener = start_step(move || bind(&secrets)).await.map_err(io::Error::other)??;
         let listener = UnixListener::from_std(listener)?;
-        let door = Arc::new(Door { context, tokens });
+        let door = Arc::new(Door { context, tokens, reporter });
         Ok(Self { _task: AbortOnDropHandle::new(tokio::spawn(serve(listener, door))) })
     }
 }
@@ -129,10 +132,14 @@ async fn answer(stream: UnixStream, door: Arc<Door>) {
 struct Door {
     context: Arc<Context>,
     tokens: Arc<Mutex<Vec<Token>>>,
+    reporter: TaskReporter,
 }
 
 impl Door {
     async fn answer(&self, request: http::Request<Incoming>) -> Response {
+        if request.uri().path() == hold::PATH {
+            return hold::answer(request.map(Body::new), &self.reporter).await;
+        }
         if let Some((status, reason)) = self.refusal(token_of(request.headers())) {
             return (status, reason).into_response();
         }

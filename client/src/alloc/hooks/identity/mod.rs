@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
 mod api_socket;
+mod hold;
 mod tokens;
 
 use self::api_socket::ApiSocket;
@@ -85,7 +86,9 @@ impl TaskIdentity {
             return Ok(());
         }
         let secrets = setup.dir.task(&setup.task()?.name).secrets;
-        match ApiSocket::open(&secrets, Arc::clone(&setup.context), Arc::clone(&self.tokens)).await {
+        match ApiSocket::open(&secrets, Arc::clone(&setup.context), Arc::clone(&self.tokens), setup.reporter.clone())
+            .await
+        {
             Ok(socket) => *self.socket.lock() = Some(socket),
             Err(error) => {
                 warn!(alloc_id = %setup.alloc.id, %error, "a task cannot reach the API: its socket is missing")
@@ -180,6 +183,8 @@ impl TaskHook for IdentityHook {
 
     async fn prestart(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
         setup.identity.listen(setup).await?;
+        // They were read before the task had a directory.
+        super::secrets::keep(setup).await?;
         if !has_tokens(setup.task()?) {
             return Ok(());
         }
@@ -208,15 +213,16 @@ pub(super) async fn resume_socket(setup: &TaskSetup) -> Result<(), PrepareError>
     setup.identity.listen(setup).await
 }
 
-/// The tokens of a task that starts: those of its last run as long as they are valid, so that it also starts while no server
-/// is reachable.
+/// The tokens of a task that starts: those of its last run as long as they are valid, or no server is reachable.
 async fn tokens_to_start(setup: &TaskSetup) -> Result<Vec<Token>, PrepareError> {
     let store = TokenStore::from_setup(setup)?;
     let names: Vec<_> = wanted(setup.task()?).map(|identity| identity.name.clone()).collect();
     let now = setup.context.clock.now();
     let kept = store.read().await;
     let are_valid = names.iter().all(|name| kept.iter().any(|token| token.name == *name && token.is_valid(now)));
-    if are_valid && kept.iter().all(|token| token.renewal().is_none_or(|due| now < due)) {
+    // Work on the node must not wait for a token that only a server could check. It is renewed with the next session.
+    let must_do = setup.is_cut_off() && names.iter().all(|name| kept.iter().any(|token| token.name == *name));
+    if must_do || are_valid && kept.iter().all(|token| token.renewal().is_none_or(|due| now < due)) {
         return Ok(kept);
     }
     let mut has_failed = false;

@@ -186,7 +186,14 @@ impl TaskHook for VaultHook {
 
     async fn prestart(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
         let Some(vault) = &setup.vault else { return Ok(()) };
-        let token = login::token_to_start(setup, vault).await?;
+        if setup.is_cut_off() {
+            vault.state.load(setup).await?;
+        }
+        // A login needs a server, and Vault is usually behind the same link. The renewal replaces a token that has expired.
+        let token = match vault.state.token().filter(|_| setup.is_cut_off()) {
+            Some(last) => last,
+            None => login::token_to_start(setup, vault).await?,
+        };
         // Secrets of the task's environment needed the token before there was a directory for it.
         vault.state.save(setup).await;
         write_file(setup, &token).await?;

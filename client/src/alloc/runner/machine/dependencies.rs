@@ -42,7 +42,7 @@ impl AllocMachine {
 
     /// When the first dependency times out.
     pub(super) fn gate_deadline(&self) -> Option<Timestamp> {
-        let deadlines = self.tasks.iter().filter(|member| self.is_held(member)).flat_map(|member| {
+        let deadlines = self.tasks.iter().filter(|member| self.awaits_dependencies(member)).flat_map(|member| {
             self.unmet(member).filter_map(|dependency| match member.gate {
                 TaskGate::Waiting(since) => dependency.timeout.map(|timeout| since.plus(timeout)),
                 TaskGate::Closed | TaskGate::Open => None,
@@ -54,7 +54,9 @@ impl AllocMachine {
     /// Starts tasks whose dependencies are met, and fails tasks whose dependency has failed or timed out.
     pub(super) fn advance_gates(&mut self, now: Timestamp, actions: &mut Vec<(usize, TaskAction)>) {
         for index in 0..self.tasks.len() {
-            let Some(member) = self.tasks.get(index).filter(|member| self.is_held(member)) else { continue };
+            let Some(member) = self.tasks.get(index).filter(|member| self.awaits_dependencies(member)) else {
+                continue;
+            };
             let Some((gate, input)) = self.next_gate(member, now) else { continue };
             self.tasks.get_mut(index).into_iter().for_each(|member| member.gate = gate);
             self.step_task(now, index, input, actions);
@@ -62,7 +64,7 @@ impl AllocMachine {
     }
 
     /// Whether only its dependencies keep a task from starting.
-    fn is_held(&self, member: &GroupTask) -> bool {
+    fn awaits_dependencies(&self, member: &GroupTask) -> bool {
         member.gate != TaskGate::Open
             && self.stage_permits(member)
             && !member.machine.is_dead()

@@ -2,7 +2,7 @@
 
 use orch_driver::{ExitStatus, TaskHandle};
 use orch_model::Nanos;
-use orch_model::allocation::{EventKind, ScheduleOverride};
+use orch_model::allocation::{EventKind, ScheduleOverride, TaskHold};
 
 use crate::alloc::hooks::PrepareError;
 
@@ -54,6 +54,10 @@ pub(crate) enum TaskInput {
     Signaling { signal: String, reason: String },
     /// Add an event to the task's state.
     Note(EventKind),
+    /// The allocation begins or ends its wait for downloads and for its predecessor.
+    Staging(bool),
+    /// Hold off restarts and updates, or with `None` end that.
+    Hold(Option<Box<TaskHold>>),
 }
 
 /// Why a task is killed.
@@ -61,6 +65,8 @@ pub(crate) enum TaskInput {
 pub(crate) enum KillReason {
     /// The servers want the allocation to stop.
     Requested,
+    /// A new version of the job replaces the allocation. A hold puts this off.
+    Replaced,
     /// Another task of the group failed.
     SiblingFailed { task: String },
     /// The group's leader task ended.

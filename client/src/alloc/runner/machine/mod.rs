@@ -52,6 +52,8 @@ pub(crate) struct AllocMachine {
     /// Whether [`AllocInput::Start`] was received.
     started: bool,
     stopping: Option<KillReason>,
+    /// Whether an update waits for the end of all holds.
+    is_replaced: bool,
     delay: Option<GroupDelay>,
     /// Whether poststop tasks are skipped.
     skips_poststop: bool,
@@ -108,6 +110,7 @@ impl AllocMachine {
             stage: LifecycleStage::Init,
             started: false,
             stopping: None,
+            is_replaced: false,
             delay: None,
             skips_poststop: false,
             max_run: None,
@@ -142,6 +145,11 @@ impl AllocMachine {
     /// Whether the allocation is stopping, for any reason.
     pub(crate) fn is_stopping(&self) -> bool {
         self.stage == LifecycleStage::Poststop || self.kill_reason().is_some()
+    }
+
+    /// Whether a task holds off restarts and updates.
+    pub(crate) fn is_held(&self) -> bool {
+        self.tasks.iter().any(|member| member.machine.state().hold.is_some())
     }
 
     /// When the machine needs an [`AllocInput::Timer`].
@@ -201,12 +209,16 @@ impl AllocMachine {
             }
             AllocInput::RestartAll { reason } => self.restart_all(now, &reason, &mut actions),
             AllocInput::Unready(tasks) => self.unready = Some(tasks),
+            AllocInput::Stop(KillReason::Replaced) if self.is_held() => self.is_replaced = true,
             AllocInput::Stop(reason) => {
                 // There is nothing to clean up if no task ever started.
                 let never_started = !self.started && !self.tasks.iter().any(GroupTask::has_started);
                 self.skips_poststop |= never_started || reason == KillReason::Shutdown;
                 self.stopping.get_or_insert(reason);
             }
+        }
+        if self.is_replaced && !self.is_held() {
+            self.stopping.get_or_insert(KillReason::Replaced);
         }
         self.advance(now, &mut actions);
         self.keep_first_starts();

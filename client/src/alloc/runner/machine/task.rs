@@ -16,9 +16,9 @@ use orch_model::{Nanos, Timestamp};
 
 use super::events::{KillReason, StopTiming, TaskAction, TaskInput};
 use super::restart::{RestartDecision, RestartTracker, RunOutcome};
-use crate::alloc::hooks::PrepareError;
 use crate::state::StoredTask;
 
+mod hold;
 mod phase;
 mod schedule;
 
@@ -82,6 +82,8 @@ pub(crate) struct TaskMachine {
     /// See [`StoredTask::stopped_offline`].
     stopped_offline: bool,
     schedule: schedule::TaskSchedule,
+    /// The reason of a restart that waits for the end of the task's hold.
+    held_reload: Option<String>,
 }
 
 impl TaskMachine {
@@ -112,6 +114,7 @@ impl TaskMachine {
             rebooted,
             stopped_offline,
             schedule: schedule::TaskSchedule::default(),
+            held_reload: None,
         }
     }
 
@@ -155,7 +158,7 @@ impl TaskMachine {
 
     /// When the machine needs a [`TaskInput::Timer`].
     pub(crate) fn deadline(&self) -> Option<Timestamp> {
-        self.phase_deadline().into_iter().chain(self.schedule_deadline()).min()
+        self.phase_deadline().into_iter().chain(self.schedule_deadline()).chain(self.hold_deadline()).min()
     }
 
     fn phase_deadline(&self) -> Option<Timestamp> {
@@ -174,6 +177,9 @@ impl TaskMachine {
     pub(crate) fn step(&mut self, now: Timestamp, input: TaskInput) -> Vec<TaskAction> {
         let mut actions = Vec::new();
         self.follow_schedule(now, &mut actions);
+        if self.hold_deadline().is_some_and(|until| until <= now) {
+            self.set_hold(now, None, &mut actions);
+        }
         match input {
             TaskInput::Restore => self.recover(&mut actions),
             TaskInput::PermitStart => self.permit_start(now, &mut actions),
@@ -184,15 +190,7 @@ impl TaskMachine {
             }
             TaskInput::Prepared if self.phase == TaskPhase::Preparing => self.prepared(now, &mut actions),
             TaskInput::PrepareFailed(error) if self.phase == TaskPhase::Preparing => {
-                let (event, recoverable) = match error {
-                    PrepareError::Invalid(message) => (EventKind::FailedValidation(message.into()), false),
-                    PrepareError::Unplaceable(message) => (EventKind::SetupFailure(message.into()), false),
-                    PrepareError::Setup(message) => (EventKind::SetupFailure(message.into()), true),
-                    PrepareError::Artifacts { message, permanent } => {
-                        (EventKind::FailedArtifactDownload(message.into()), !permanent)
-                    }
-                    PrepareError::Template { message, permanent } => (EventKind::Template(message.into()), !permanent),
-                };
+                let (event, recoverable) = error.into_event();
                 self.note(now, event);
                 self.ended(now, RunOutcome::StartError { recoverable }, &mut actions);
             }
@@ -217,6 +215,7 @@ impl TaskMachine {
             TaskInput::Kill(reason) => self.kill(now, reason, &mut actions),
             TaskInput::Restart { reason } => self.restart(now, &reason, &mut actions),
             TaskInput::RestartUnhealthy { reason } => self.restart_unhealthy(now, &reason, &mut actions),
+            TaskInput::Reload { reason } if self.state.hold.is_some() => self.held_reload = Some(reason),
             TaskInput::Reload { reason } => self.reload(now, &reason, &mut actions),
             TaskInput::RestartAll { reason } => self.restart_all(now, &reason, &mut actions),
             TaskInput::OverrideSchedule(wanted) => self.override_schedule(now, wanted, &mut actions),
@@ -225,6 +224,8 @@ impl TaskMachine {
                 actions.push(TaskAction::Save);
             }
             TaskInput::Note(kind) => self.note(now, kind),
+            TaskInput::Staging(is_staging) => self.state.staging = is_staging,
+            TaskInput::Hold(hold) => self.set_hold(now, hold, &mut actions),
             // Late results of actions that no longer matter.
             TaskInput::Prepared
             | TaskInput::DependencyFailed(_)
@@ -329,12 +330,16 @@ impl TaskMachine {
             return self.die_killed(now, actions);
         }
         if self.rebooted {
-            self.note(now, EventKind::FailedRestoring("The machine was rebooted".into()));
-            actions.push(TaskAction::Destroy { run: self.run });
-            return self.schedule_restart(now, Nanos::ZERO, "", actions);
+            return self.restart_after_reboot(now, actions);
         }
         self.note(now, EventKind::FailedRestoring(message.into()));
         self.ended(now, RunOutcome::Exit { success: false }, actions);
+    }
+
+    fn restart_after_reboot(&mut self, now: Timestamp, actions: &mut Vec<TaskAction>) {
+        self.note(now, EventKind::FailedRestoring("The machine was rebooted".into()));
+        actions.push(TaskAction::Destroy { run: self.run });
+        self.schedule_restart(now, Nanos::ZERO, "", actions);
     }
 
     fn exited(&mut self, now: Timestamp, status: ExitStatus, actions: &mut Vec<TaskAction>) {
@@ -343,6 +348,11 @@ impl TaskMachine {
             return;
         }
         let success = status.success();
+        // A driver may still know a task that has ended with the machine.
+        if self.rebooted && !success && !stopping && self.after_exit == AfterExit::ByPolicy {
+            self.handle = None;
+            return self.restart_after_reboot(now, actions);
+        }
         let ExitStatus { code, signal, oom_killed, message } = status;
         let end = Termination { exit_code: code, signal, oom_killed, message: message.into() };
         self.note(now, EventKind::Terminated(Box::new(end)));
@@ -377,6 +387,7 @@ impl TaskMachine {
     }
 
     fn schedule_restart(&mut self, now: Timestamp, delay: Nanos, reason: &str, actions: &mut Vec<TaskAction>) {
+        self.drop_hold();
         self.note(now, EventKind::Restarting { reason: reason.into(), delay });
         self.state.state = TaskRunState::Pending;
         self.state.restarts += 1;
@@ -398,6 +409,7 @@ impl TaskMachine {
 
     fn die(&mut self, now: Timestamp, actions: &mut Vec<TaskAction>) {
         self.handle = None;
+        self.drop_hold();
         self.phase = TaskPhase::Dead;
         self.state.state = TaskRunState::Dead;
         self.state.finished_at = now;
@@ -412,7 +424,11 @@ impl TaskMachine {
         let at_once = reason == KillReason::Shutdown;
         self.stopped_offline |= reason == KillReason::Disconnected;
         match reason {
-            KillReason::Requested | KillReason::Overdue | KillReason::Disconnected | KillReason::Shutdown => {}
+            KillReason::Requested
+            | KillReason::Replaced
+            | KillReason::Overdue
+            | KillReason::Disconnected
+            | KillReason::Shutdown => {}
             KillReason::SiblingFailed { task } => self.note(now, EventKind::SiblingFailed { task: task.into() }),
             KillReason::LeaderDead => self.note(now, EventKind::LeaderDead),
             KillReason::MainDead => self.note(now, EventKind::MainDead),

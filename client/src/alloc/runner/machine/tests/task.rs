@@ -169,6 +169,15 @@ fn a_lost_task_restarts_by_policy_or_always_after_a_reboot() {
 }
 
 #[test]
+fn a_task_that_its_driver_reports_as_killed_by_the_reboot_restarts_at_once() {
+    let mut task = restored(0, true);
+    task.step(START, TaskInput::Recovered);
+    let status = orch_driver::ExitStatus { code: Some(255), ..Default::default() };
+    task.step(START, TaskInput::Exited { run: 0, status });
+    assert_eq!(task.step(START, TaskInput::PermitStart), [TaskAction::Prepare { run: 1 }]);
+}
+
+#[test]
 fn recovery_is_retried_if_the_driver_fails() {
     let mut task = restored(1, false);
     task.step(START, TaskInput::RecoverFailed { gone: false, message: "busy".into() });

@@ -1,0 +1,145 @@
+//! Outdated allocations that run on in place of their successor on this node.
+//!
+//! Such a stand-in runs while its successor downloads, and after the successor has failed. If a new version fails
+//! while no server can be told, the last healthy one is started again as a stand-in.
+
+use std::sync::Arc;
+
+use orch_model::allocation::{ClientStatus, EventKind, StopReason};
+use orch_model::{AllocId, Allocation};
+use tracing::warn;
+
+use super::{AllocEntry, EventLoop};
+use crate::alloc::hooks::has_downloads;
+use crate::alloc::runner::KillReason;
+use crate::state::{StandIn, StoredTask};
+
+impl AllocEntry {
+    /// Whether a task holds off updates, as far as its runner has reported.
+    pub(super) fn is_held(&self) -> bool {
+        self.update.as_ref().is_some_and(|update| update.tasks.iter().any(|task| task.hold.is_some()))
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.status() == ClientStatus::Failed || self.health == Some(false)
+    }
+
+    /// Whether it has yet to show in its deployment that it works.
+    pub(super) fn is_on_trial(&self) -> bool {
+        self.alloc.deployment_id.is_some() && self.health != Some(true) && !self.alloc.is_healthy()
+    }
+}
+
+/// Why an allocation stops that the servers no longer want.
+pub(super) fn stop_reason(alloc: &Allocation) -> KillReason {
+    if alloc.stop_reason == Some(StopReason::Updated) { KillReason::Replaced } else { KillReason::Requested }
+}
+
+impl EventLoop {
+    /// Lets the predecessor of a new allocation, or the stand-in of that, stand in for it.
+    pub(super) fn assign_stand_in(&mut self, new: &Allocation) {
+        let Some(previous) = new.previous else { return };
+        let inherited = self.stand_ins.iter().find(|(id, it)| **id == previous || it.successor == previous);
+        let may_run_on = |entry: &AllocEntry| {
+            entry.runner.as_ref().is_some_and(|runner| !runner.is_stopping())
+                && entry.alloc.stop_reason == Some(StopReason::Updated)
+                && (entry.is_held() || has_downloads(&self.context, new))
+        };
+        let id = inherited
+            .map(|(id, _)| *id)
+            .or_else(|| self.allocs.get(&previous).is_some_and(may_run_on).then_some(previous));
+        if let Some(id) = id {
+            self.set_stand_in(id, Some(StandIn { successor: new.id, is_fallback: false }));
+        }
+    }
+
+    pub(super) fn set_stand_in(&mut self, id: AllocId, stand_in: Option<StandIn>) {
+        let before = match stand_in {
+            Some(stand_in) => self.stand_ins.insert(id, stand_in),
+            None => self.stand_ins.remove(&id),
+        };
+        if before != stand_in {
+            self.save_alloc(id);
+        }
+    }
+
+    /// The running allocation that stands in for `successor`.
+    pub(super) fn stand_in_for(&self, successor: AllocId) -> Option<&AllocEntry> {
+        let (id, _) = self.stand_ins.iter().find(|(_, stand_in)| stand_in.successor == successor)?;
+        self.allocs.get(id).filter(|entry| entry.runner.is_some())
+    }
+
+    /// Starts and stops stand-ins according to their successors.
+    pub(super) fn settle_stand_ins(&mut self) {
+        for (id, StandIn { successor, is_fallback }) in self.stand_ins.clone() {
+            let Some(entry) = self.allocs.get(&id).filter(|_| !self.hold.allocs.contains(&id)) else { continue };
+            let is_drained = entry.alloc.stop_reason == Some(StopReason::NodeTainted);
+            let next = self.allocs.get(&successor).filter(|next| !next.removed && !next.alloc.desired.is_stop());
+            let next = next.filter(|_| !is_drained);
+            match (&entry.runner, next) {
+                (None, Some(next)) if is_fallback => {
+                    let note = format!("The node goes back to version {}", entry.alloc.job.version);
+                    match &next.runner {
+                        Some(runner) => {
+                            runner.stop(KillReason::Failed(Box::new(EventKind::TaskSetup(note.into()))));
+                        }
+                        None => self.start(id),
+                    }
+                }
+                (None, _) => self.set_stand_in(id, None),
+                (Some(runner), None) => drop(runner.stop(KillReason::Requested)),
+                (Some(_), Some(next)) if next.has_failed() => {
+                    self.set_stand_in(id, Some(StandIn { successor, is_fallback: true }));
+                }
+                (Some(runner), Some(next)) => {
+                    let is_downloading = next.runner.as_ref().is_some_and(|runner| runner.is_downloading());
+                    if !is_fallback && !is_downloading && !entry.is_held() && !self.hold.allocs.contains(&successor) {
+                        runner.stop(KillReason::Replaced);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Goes back to the last healthy version, if `failed` was on trial and this node still has that version.
+    /// With a server, only if it has done so before: else the servers decide.
+    pub(super) fn fall_back(&mut self, failed: AllocId, is_cut_off: bool) {
+        let Some(entry) = self.allocs.get(&failed).filter(|entry| entry.is_on_trial()) else { return };
+        let is_covered = self.stand_ins.values().any(|stand_in| stand_in.successor == failed);
+        let Some(healthy) = self.last_healthy(&entry.alloc).filter(|_| !is_covered && may_fall_back(&entry.alloc))
+        else {
+            return;
+        };
+        if !is_cut_off && !self.fallbacks.contains(&healthy.id) {
+            return;
+        }
+        self.fallbacks.insert(healthy.id);
+        warn!(alloc_id = %failed, version = healthy.job.version, "new version failed: rolling back on this node");
+        for task in healthy.task_group().into_iter().flat_map(|group| &group.tasks) {
+            // As a later run, it begins with the files and the image that it has.
+            let fresh = StoredTask { run: 1, ..StoredTask::default() };
+            self.context.state.put_task(healthy.id, &task.name, &fresh);
+            self.earlier_tasks.put(healthy.id, &task.name, fresh);
+        }
+        self.set_stand_in(healthy.id, Some(StandIn { successor: failed, is_fallback: true }));
+    }
+
+    /// The nearest predecessor on this node that has proven itself, if its directory is still there.
+    pub(super) fn last_healthy(&self, alloc: &Allocation) -> Option<Arc<Allocation>> {
+        let previous = |alloc: &Allocation| self.allocs.get(&alloc.previous?);
+        let mut chain = std::iter::successors(previous(alloc), |entry| previous(&entry.alloc));
+        let found = chain.find(|entry| !entry.is_on_trial() && !entry.has_failed())?;
+        let is_usable = !found.collected && !found.removed && found.runner.is_none();
+        (is_usable && found.alloc.job.version != alloc.job.version).then(|| Arc::clone(&found.alloc))
+    }
+}
+
+/// A sticky disk has moved to the new version, which may have changed its data.
+fn may_fall_back(failed: &Allocation) -> bool {
+    let may_run_again = |group: &orch_model::job::TaskGroup| {
+        group.offline_limit().is_none()
+            && !group.ends_on_success()
+            && !group.ephemeral_disk.as_ref().is_some_and(|disk| disk.sticky || disk.migrate)
+    };
+    !failed.desired.is_stop() && failed.task_group().is_some_and(may_run_again)
+}
