@@ -173,6 +173,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-driver-mock", &["orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
     ("orch-driver-exec", &["orch-failure", "orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
     ("orch-driver-docker", &["orch-failure", "orch-driver", "orch-model", "orch-host"]),
+    ("orch-driver-upgrade", &["orch-driver", "orch-model", "orch-host"]),
     ("orch-driver-wasm", &["orch-driver", "orch-http-server", "orch-model", "orch-host", "orch-supervisor"]),
     (
         "orch-config",
@@ -264,6 +265,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "drivers/exec",
     "base/host",
     "drivers/mock",
+    "drivers/upgrade",
     "drivers/raw_exec",
     "drivers/supervisor",
     "drivers/wasm",
@@ -379,9 +381,10 @@ fn features_of(selection: &[&str]) -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 fn every_command_compiles_dependencies_with_the_same_features() {
     for package in metadata().packages.iter().filter(|package| package.name.starts_with("orch")) {
-        assert!(package.features.is_empty(), "{} has features, so it would be compiled for each set", package.name);
+        let (name, features) = (package.name.as_str(), &package.features);
+        let is_edition = name == "orch" && features.values().flatten().all(|enabled| features.contains_key(enabled));
+        assert!(features.is_empty() || is_edition, "{name} has features, so it would be compiled for each set");
         let selects_features = package.dependencies.iter().any(|dependency| dependency.name == "orch-features");
-        let name = package.name.as_str();
         assert!(selects_features || name.ends_with("-features"), "{name} lacks the dev-dependency orch-features");
     }
     // Any selection of crates has at least the first set, and at most the second.
@@ -518,7 +521,7 @@ fn module_uses(folder: &str, sources: &[(String, String)]) -> BTreeMap<String, B
     for export in exports.split("pub use ").skip(1).filter_map(|rest| rest.split(';').next()) {
         if let Some((module, names)) = export.split_once("::") {
             let names = names.split(|char: char| !char.is_alphanumeric() && char != '_');
-            origins.extend(names.map(|name| (name.to_owned(), module.to_owned())));
+            origins.extend(names.filter(|name| !name.is_empty()).map(|name| (name.to_owned(), module.to_owned())));
         }
     }
     let mut uses: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();

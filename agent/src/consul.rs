@@ -1,6 +1,7 @@
 //! Registers the agent itself in Consul, and finds servers there.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use orch_client::config::ConsulAgent;
@@ -60,14 +61,19 @@ impl ConsulLink {
         ConsulAgent { client: self.client.clone(), service_auth_method, task_auth_method }
     }
 
-    pub(super) fn add_server(&mut self, server: &Server, http: &AgentPort<'_>, rpc: &AgentPort<'_>) {
+    pub(super) fn add_server(
+        &mut self,
+        server: &Server,
+        control: Arc<dyn orch_http::ControlPlane>,
+        http: &AgentPort<'_>,
+        rpc: &AgentPort<'_>,
+    ) {
         let ConsulConfig { server_service_name: name, server_http_check_name, server_rpc_check_name, .. } =
             &self.config;
         let rpc = self.service(name, "rpc", server_rpc_check_name, rpc);
         let rpc = Registration { meta: [(REGION.to_owned(), self.region.clone())].into(), ..rpc };
         self.advertise(vec![self.service(name, "http", server_http_check_name, http), rpc]);
         if self.config.server_auto_join {
-            let control = server.handle();
             self.discover(server.discovered_servers(), move || {
                 let control = control.clone();
                 async move { control.leader().await.is_none() }

@@ -11,16 +11,21 @@ use orch_driver_docker::{DockerDriver, NodeIdentity};
 use orch_driver_exec::Exec;
 use orch_driver_mock::MockDriver;
 use orch_driver_raw_exec::RawExec;
-use orch_driver_wasm::{WasmDriver, WasmPaths};
-use orch_host::limits::OriginalLimits;
+use orch_driver_wasm::WasmPaths;
+
+use orch_driver_upgrade::{Slots, UpgradeDriver};
 use orch_supervisor::{Handle, Lifetime, Options};
 use serde_json::Value;
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::process::Process;
 
 /// The names of all drivers, as in job files.
-pub const NAMES: &[&str] = &["docker", "exec", "mock_driver", "raw_exec", "wasm"];
+pub const NAMES: &[&str] = &["agent_upgrade", "docker", "exec", "mock_driver", "raw_exec", "wasm"];
 /// The keys that each driver accepts in the `config` block of a task.
 pub const OPTIONS: &[(&str, &[&str])] = &[
+    ("agent_upgrade", orch_driver_upgrade::OPTIONS),
     ("docker", orch_driver_docker::OPTIONS),
     ("exec", orch_driver_exec::OPTIONS),
     ("mock_driver", orch_driver_mock::OPTIONS),
@@ -35,6 +40,8 @@ const TASK_GRACE: Duration = Duration::from_secs(5);
 pub(super) struct Drivers {
     pub(super) drivers: BTreeMap<String, Arc<dyn Driver>>,
     pub(super) supervisor: Option<RunningSupervisor>,
+    /// Cancelled when a new binary of the agent awaits its trial.
+    pub(super) upgrade_is_due: CancellationToken,
 }
 
 /// The connection to the supervisor. Its process starts with the first task.
@@ -46,7 +53,7 @@ pub(super) struct RunningSupervisor {
 
 impl Drivers {
     /// Creates the drivers that the configuration enables; none without a client.
-    pub(super) async fn start(config: &orch_config::Agent, limits: OriginalLimits) -> anyhow::Result<Self> {
+    pub(super) async fn start(config: &orch_config::Agent, process: &Process) -> anyhow::Result<Self> {
         let Some(client) = &config.client else { return Ok(Self::default()) };
         let exe = std::env::current_exe().context("cannot find the path of the orch binary")?;
         let node_id = orch_client::node_id(&client.state_dir)?.to_string();
@@ -63,7 +70,11 @@ impl Drivers {
                 NodeIdentity { node_id: node_id.clone(), node_name: client.name.clone() },
             ));
         }
-        drivers.add_supervised(config, client, exe, node_id, limits).await?;
+        if let Some(upgrade) = upgrade_config(config)? {
+            let (slots, binary) = (Slots::new(&config.data_dir), process.launch.binary.clone());
+            drivers.add(UpgradeDriver::new(upgrade, slots, binary, drivers.upgrade_is_due.clone()));
+        }
+        drivers.add_supervised(config, client, exe, node_id, process).await?;
         Ok(drivers)
     }
 
@@ -74,7 +85,7 @@ impl Drivers {
         client: &orch_client::Config,
         exe: PathBuf,
         node_id: String,
-        limits: OriginalLimits,
+        process: &Process,
     ) -> anyhow::Result<()> {
         let raw_exec =
             orch_driver_raw_exec::Config::read(&settings(config, "raw_exec")).context(invalid("raw_exec"))?;
@@ -98,7 +109,7 @@ impl Drivers {
             node_mark: node_id,
             cgroup_parent: client.cgroup_parent.clone(),
             lifetime,
-            limits,
+            limits: process.limits.clone(),
         };
         let connected = Handle::connect(options).await;
         let (handle, service) = connected.context("cannot connect to the supervisor of tasks")?;
@@ -108,8 +119,9 @@ impl Drivers {
         if let Some(exec) = exec {
             self.add(Exec::new(exec, handle.clone()));
         }
-        if let Some(wasm) = wasm {
-            self.add(WasmDriver::new(wasm, handle.clone(), WasmPaths { exe, dir: config.data_dir.join("wasm") }));
+        if let Some((wasm, part)) = wasm.zip(process.edition.wasm) {
+            let driver = (part.driver)(wasm, handle.clone(), WasmPaths { exe, dir: config.data_dir.join("wasm") });
+            self.drivers.insert(driver.name().to_owned(), driver);
         }
         let mut running = JoinSet::new();
         running.spawn(service.run());
@@ -120,6 +132,17 @@ impl Drivers {
     fn add(&mut self, driver: impl Driver + 'static) {
         self.drivers.insert(driver.name().to_owned(), Arc::new(driver));
     }
+}
+
+/// The settings of upgrades of the agent, if the configuration allows them.
+pub(crate) fn upgrade_config(config: &orch_config::Agent) -> anyhow::Result<Option<orch_driver_upgrade::Config>> {
+    const NAME: &str = orch_driver_upgrade::NAME;
+    let upgrade = orch_driver_upgrade::Config::read(&settings(config, NAME)).context(invalid(NAME))?;
+    // A server cannot go back: it stores what the cluster's newest rules allow.
+    if upgrade.is_some() && config.server.is_some() {
+        anyhow::bail!("plugin \"{NAME}\" is only for agents without a server: upgrade servers one by one");
+    }
+    Ok(upgrade.filter(|_| config.client.is_some() && is_allowed(config, NAME)))
 }
 
 /// Whether the configuration lets jobs use a driver.
@@ -172,6 +195,7 @@ mod tests {
         // The error for a key without a similar one lists all valid keys.
         let unknown = BTreeMap::from([("?".repeat(80), Value::Null)]);
         for (driver, result) in [
+            ("agent_upgrade", orch_driver_upgrade::Config::read(&unknown).map(drop)),
             ("docker", orch_driver_docker::Config::read(&unknown).map(drop)),
             ("exec", orch_driver_exec::Config::read(&unknown, &BTreeMap::new()).map(drop)),
             ("raw_exec", orch_driver_raw_exec::Config::read(&unknown).map(drop)),

@@ -6,6 +6,8 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use orch_supervisor::{AgentCommand, SupervisorArgs, run_as_init, run_supervisor, speak_with_init};
 
+use crate::Edition;
+
 const AGENT: &str = "agent";
 /// First argument of the process that supervises the tasks of an agent.
 pub(crate) const SUPERVISOR: &str = "supervisor";
@@ -21,11 +23,11 @@ const SUPERVISED: &str = "supervised";
 /// # Errors
 ///
 /// If the supervisor or process 1 of a container fails.
-pub fn run_helper(args: &mut Vec<OsString>) -> anyhow::Result<Option<ExitCode>> {
+pub fn run_helper(args: &mut Vec<OsString>, edition: Edition) -> anyhow::Result<Option<ExitCode>> {
     Ok(Some(match args.first().and_then(|first| first.to_str()) {
         Some(SUPERVISOR) => run_supervisor(SupervisorArgs::parse(args.drain(1..))?)?,
         Some(orch_supervisor::enter::MODE) => orch_supervisor::enter::main(),
-        Some(orch_driver_wasm::CHILD) => orch_driver_wasm::child_main(),
+        Some(orch_driver_wasm::CHILD) => (edition.wasm.context("this binary was built without Wasm")?.task_main)(),
         Some(orch_artifact::CHILD) => orch_artifact::child_main(),
         Some(orch_ingress::CHILD) => orch_ingress::child_main(),
         Some(orch_relay::CHILD) => orch_relay::child_main(),
@@ -39,6 +41,12 @@ pub fn run_helper(args: &mut Vec<OsString>) -> anyhow::Result<Option<ExitCode>> 
         }
         _ => return Ok(None),
     }))
+}
+
+/// The arguments with which this agent starts again. The socket to process 1 is not passed on.
+pub(crate) fn own_arguments() -> Vec<OsString> {
+    let is_supervised = std::env::args_os().nth(1).is_some_and(|first| first == SUPERVISED);
+    std::env::args_os().skip(if is_supervised { 3 } else { 1 }).collect()
 }
 
 /// Runs the agent as a child of this process, which is process 1 of a container.

@@ -11,7 +11,7 @@ use orch_audit::AuditLog;
 use orch_client::Client;
 use orch_config::{AuditConfig, VaultConfig};
 use orch_failure::ErrorChain;
-use orch_host::limits::OriginalLimits;
+
 use orch_http::{Admission, AgentInfo, AgentLog, AllowedHosts, AuditTrail, LocalNode};
 use orch_jobspec::{ParseOptions, Source, Variables};
 use orch_model::NodeId;
@@ -29,7 +29,8 @@ use super::openness::warn_if_open;
 use super::ports;
 use super::rpc_certificate::RpcCertificate;
 use super::{consul_api, proxies};
-use crate::VERSION;
+use crate::process::{Process, Restart};
+use crate::{ServerPart, VERSION};
 
 /// Time that the tasks of a development agent have to stop.
 const TASK_STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -58,13 +59,14 @@ struct RunningClient {
     shutdown: CancellationToken,
     service: JoinSet<()>,
     supervisor: Option<RunningSupervisor>,
+    upgrade_is_due: CancellationToken,
 }
 
 impl AgentParts {
     /// Starts all parts. The API is available when this returns.
     pub(super) async fn start(
         config: &orch_config::Agent,
-        limits: OriginalLimits,
+        process: &Process,
         log: Arc<dyn AgentLog>,
     ) -> anyhow::Result<Self> {
         create_data_dir(config)?;
@@ -82,8 +84,14 @@ impl AgentParts {
         let advertised = advertised(&config.http.advertise, &http_addrs);
         let metrics = install_metrics(config)?;
         let (server, drivers) = tokio::try_join!(
-            start_server(config, &advertised, operator_certificate.clone(), api_certificate.clone()),
-            Box::pin(Drivers::start(config, limits))
+            start_server(
+                config,
+                process.edition.server,
+                &advertised,
+                operator_certificate.clone(),
+                api_certificate.clone()
+            ),
+            Box::pin(Drivers::start(config, process))
         )?;
         let rpc = server.as_ref().map(Server::rpc_addr);
         let mut consul = ConsulLink::open(config);
@@ -97,8 +105,9 @@ impl AgentParts {
             }
             None => None,
         };
+        let control = server.as_ref().zip(process.edition.server).map(|(server, part)| (part.control)(server));
         let agent = orch_http::Agent {
-            control: server.as_ref().map(Server::handle),
+            control: control.clone(),
             local: client.as_ref().map(|client| Arc::new(client.handle.clone()) as Arc<dyn LocalNode>),
             info: agent_info(config),
             metrics: Some(metrics.clone()),
@@ -118,7 +127,10 @@ impl AgentParts {
             upkeep.spawn(consul_api::serve(config.consul_addresses.clone(), client.handle.clone()));
         }
         upkeep.spawn(warn_if_open(config.open_ports.clone(), agent.control.clone(), agent.local.clone()));
-        let routers = orch_http::routers(agent);
+        let routers = match process.edition.server {
+            Some(part) => (part.routers)(agent),
+            None => orch_http::client_routers(agent),
+        };
         if let Some(server) = &server {
             server.set_routers(routers.clone());
         }
@@ -142,9 +154,10 @@ impl AgentParts {
         }
         if let (Some(consul), Some(&bound)) = (&mut consul, http_addrs.first()) {
             let http = AgentPort { advertised: &advertised, bound };
-            if let (Some(server), Some(settings)) = (&server, &config.server) {
+            if let (Some(server), Some(control), Some(settings)) = (&server, control, &config.server) {
                 consul.add_server(
                     server,
+                    control,
                     &http,
                     &AgentPort { advertised: &settings.rpc_advertise, bound: server.rpc_addr() },
                 );
@@ -202,8 +215,22 @@ impl AgentParts {
         }
     }
 
-    /// Stops all parts. Tasks keep running, except those of a development agent without a data directory.
-    pub(super) async fn stop(self, config: &orch_config::Agent, mode: StopMode) {
+    /// Returns when the client needs a restart of the agent.
+    pub(super) async fn needs_restart(&self) -> Restart {
+        let Some(client) = &self.client else { return std::future::pending().await };
+        tokio::select! {
+            () = client.handle.found_to_be_copy() => Restart::NewIdentity,
+            () = client.upgrade_is_due.cancelled() => Restart::Upgrade,
+        }
+    }
+
+    /// Whether the client has a session with a server.
+    pub(super) fn is_connected(&self) -> bool {
+        self.client.as_ref().is_some_and(|client| client.handle.is_connected())
+    }
+
+    /// Stops all parts. Tasks keep running, except those of a copy, and of a development agent without a data directory.
+    pub(super) async fn stop(self, config: &orch_config::Agent, mode: StopMode, restart: Option<Restart>) {
         let Self { server, client, http, http_addrs: _, https: _, rpc_certificate: _, consul, upkeep } = self;
         match (&client, mode) {
             // This may take long, so the API is still available.
@@ -217,7 +244,7 @@ impl AgentParts {
         // Before the supervisor stops, or its proxies would be started again.
         drop(upkeep);
         if let Some(client) = client {
-            stop_client(client, config.scratch_dir.is_some()).await;
+            stop_client(client, config.scratch_dir.is_some() || restart == Some(Restart::NewIdentity)).await;
         }
         if let Some(server) = server {
             server.stop(mode).await;
@@ -266,6 +293,7 @@ async fn run_metrics_upkeep(metrics: PrometheusHandle) {
 
 async fn start_server(
     config: &orch_config::Agent,
+    part: Option<ServerPart>,
     http_advertise: &str,
     operator_certificate: Option<Arc<OperatorCertificate>>,
     api_certificate: Option<Arc<ApiCertificate>>,
@@ -278,7 +306,8 @@ async fn start_server(
         ..server.clone()
     };
     let rpc = server.rpc_bind;
-    let started = Box::pin(Server::start(server)).await;
+    let part = part.context("this binary is only a client: a server needs the full one")?;
+    let started = (part.start)(server).await;
     let server = started.map_err(|error| {
         let in_use = matches!(&error, orch_server::server::StartError::Bind { source, .. }
             if source.kind() == std::io::ErrorKind::AddrInUse);
@@ -303,17 +332,17 @@ async fn start_client(
         // The server in the same process is the nearest.
         config.servers.insert(0, ports::local_address(rpc).to_string());
     }
-    let Drivers { drivers, supervisor } = drivers;
+    let Drivers { drivers, supervisor, upgrade_is_due } = drivers;
     let (handle, service) = Client::start(config, drivers).await.context("cannot start the client")?;
     let shutdown = CancellationToken::new();
     let mut running = JoinSet::new();
     running.spawn(service.run(shutdown.clone()));
-    Ok(RunningClient { handle, shutdown, service: running, supervisor })
+    Ok(RunningClient { handle, shutdown, service: running, supervisor, upgrade_is_due })
 }
 
 /// Stops the client, and with `with_tasks` also all tasks and their supervisor.
 async fn stop_client(client: RunningClient, with_tasks: bool) {
-    let RunningClient { handle, shutdown, mut service, supervisor } = client;
+    let RunningClient { handle, shutdown, mut service, supervisor, upgrade_is_due: _ } = client;
     if with_tasks && !handle.stop_all_tasks(TASK_STOP_TIMEOUT).await {
         warn!("tasks did not stop in time; killing them");
     }

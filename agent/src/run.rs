@@ -10,10 +10,14 @@ use orch_server::StopMode;
 use sd_notify::NotifyState;
 use tracing::{debug, error, info, warn};
 
+use crate::launch::Launch;
 use crate::logging::Logging;
 use crate::parts::AgentParts;
+use crate::process::{Process, Restart};
 use crate::signals::{Signal, Signals};
-use crate::{banner, host, memory};
+use crate::systemd::notify;
+use crate::{Edition, banner, drivers, host, memory, watchdog};
+use orch_host::limits::OriginalLimits;
 
 /// File descriptors that the agent asks for: it needs some for each connection and each task.
 const OPEN_FILES: u64 = 65_536;
@@ -35,7 +39,7 @@ pub enum Outcome {
 /// # Errors
 ///
 /// If the configuration is invalid, or a part cannot start.
-pub fn run(sources: &Sources, ui: UiFiles) -> anyhow::Result<Outcome> {
+pub fn run(sources: &Sources, ui: UiFiles, edition: Edition) -> anyhow::Result<Outcome> {
     let host = host::facts();
     let mut config = orch_config::load(sources, &host)
         .map_err(|error| anyhow::anyhow!("The configuration is invalid:\n\n{error}"))?;
@@ -45,9 +49,13 @@ pub fn run(sources: &Sources, ui: UiFiles) -> anyhow::Result<Outcome> {
     orch_host::memory::release_free_heap();
     // Tasks of other users must be able to read their files. Secret files are created with a mode of their own.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-    let limits = orch_host::limits::OriginalLimits::capture();
-    let raised = orch_host::limits::raise_open_files(OPEN_FILES);
     let logging = Logging::start(&config.logging)?;
+    let Some(launch) = Launch::choose(&config.data_dir, drivers::upgrade_config(&config)?)? else {
+        return Ok(Outcome::Stopped);
+    };
+    let process = Process { edition, launch, limits: OriginalLimits::capture() };
+    let raised = orch_host::limits::raise_open_files(OPEN_FILES);
+    let mut restart = None;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("orch")
@@ -57,7 +65,7 @@ pub fn run(sources: &Sources, ui: UiFiles) -> anyhow::Result<Outcome> {
     let result = runtime.block_on(async {
         let mut signals = Signals::install().context("cannot handle signals")?;
         banner::loaded(&config);
-        let parts = AgentParts::start(&config, limits, Arc::new(logging.clone())).await?;
+        let parts = AgentParts::start(&config, &process, Arc::new(logging.clone())).await?;
         banner::started(&config, &parts);
         for detail in &config.warnings {
             warn!(detail, "configuration warning");
@@ -73,11 +81,21 @@ pub fn run(sources: &Sources, ui: UiFiles) -> anyhow::Result<Outcome> {
         notify(&[NotifyState::Ready]);
         let (outcome, mode) = tokio::select! {
             stop = wait_for_stop(sources, &config, &logging, &parts, &mut signals) => stop,
+            reason = parts.needs_restart() => {
+                restart = Some(reason);
+                (Outcome::Stopped, StopMode::Stay)
+            }
+            _ended = watchdog::report(|| parts.is_connected()), if process.launch.binary.is_on_trial => {
+                (Outcome::Stopped, StopMode::Stay)
+            }
             never = memory::release_unused() => match never {},
         };
-        notify(&[NotifyState::Stopping, stop_timeout(&config, mode)]);
+        // To the service manager, an agent that restarts itself runs on.
+        if restart.is_none() {
+            notify(&[NotifyState::Stopping, stop_timeout(&config, mode)]);
+        }
         tokio::select! {
-            () = parts.stop(&config, mode) => Ok(outcome),
+            () = parts.stop(&config, mode, restart) => Ok(outcome),
             _ = signals.next_stop() => {
                 warn!("second signal received; exiting immediately");
                 Ok(Outcome::Aborted)
@@ -89,7 +107,16 @@ pub fn run(sources: &Sources, ui: UiFiles) -> anyhow::Result<Outcome> {
     if let Some(directory) = scratch_dir {
         remove_scratch_dir(&directory);
     }
-    result
+    let (Some(restart), Ok(Outcome::Stopped)) = (restart, &result) else { return result };
+    if let (Restart::NewIdentity, Some(client)) = (restart, &config.client) {
+        orch_client::discard_identity(&client.state_dir)?;
+    }
+    // The watchdog starts the agent again.
+    if process.launch.binary.is_on_trial {
+        return result;
+    }
+    process.limits.restore(|resource| warn!(resource, "cannot restore a limit of the process"));
+    Err(process.launch.restart())
 }
 
 /// Waits for SIGINT, SIGTERM or a failure of the server's storage, and reloads the configuration on SIGHUP.
@@ -203,13 +230,6 @@ fn changed_keys(path: &str, old: &serde_json::Value, new: &serde_json::Value) ->
             changed_keys(&path, before.get(key).unwrap_or(&null), after.get(key).unwrap_or(&null))
         })
         .collect()
-}
-
-/// Reports the state of the agent to systemd, if that started it.
-fn notify(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
-        warn!(%error, "cannot notify the service manager");
-    }
 }
 
 fn remove_scratch_dir(directory: &Path) {

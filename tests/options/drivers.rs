@@ -12,7 +12,9 @@ type Options = BTreeMap<String, Value>;
 pub(crate) type Parser = fn(&Options) -> Result<(), Error>;
 
 /// The parsers of a task's `config`, by driver.
-pub(crate) const TASKS: [(&str, Parser); 5] = [
+pub(crate) const TASKS: [(&str, Parser); 6] = [
+    // Its parser checks the signature. It has no nested blocks.
+    ("agent_upgrade", |options| ConfigReader::new(options, orch_driver_upgrade::OPTIONS).finish(())),
     ("docker", |options| {
         let config = orch_driver_docker::Config { endpoint: "unix:///nowhere".into(), ..Default::default() };
         DockerDriver::new(config, NodeIdentity { node_id: String::new(), node_name: String::new() }).validate(options)
@@ -25,7 +27,8 @@ pub(crate) const TASKS: [(&str, Parser); 5] = [
 ];
 
 /// The parsers of a plugin's `config`. The only option of `mock_driver` is read by the agent.
-pub(crate) const PLUGINS: [(&str, Parser); 5] = [
+pub(crate) const PLUGINS: [(&str, Parser); 6] = [
+    ("plugin.agent_upgrade", |options| orch_driver_upgrade::Config::read(options).map(drop)),
     ("plugin.docker", |options| orch_driver_docker::Config::read(options).map(drop)),
     ("plugin.exec", |options| orch_driver_exec::Config::read(options, &BTreeMap::new()).map(drop)),
     ("plugin.nvidia-gpu", |options| orch_devices::NvidiaConfig::read(options).map(drop)),
@@ -79,6 +82,6 @@ fn no_driver_is_missing() {
     let entries = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../drivers")).unwrap().map(Result::unwrap);
     for name in entries.filter(|entry| entry.path().join("src/driver.rs").exists()).map(|entry| entry.file_name()) {
         let name = name.to_str().unwrap();
-        assert!(TASKS.iter().any(|(driver, _)| driver.starts_with(name)), "add {name} to TASKS and PLUGINS");
+        assert!(TASKS.iter().any(|(driver, _)| driver.contains(name)), "add {name} to TASKS and PLUGINS");
     }
 }

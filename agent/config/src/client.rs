@@ -12,11 +12,11 @@ use orch_model::{MebiBytes, Mhz};
 use crate::addresses::{Addresses, DEFAULT_RPC_PORT, format_host_port, with_port};
 use crate::artifacts_and_templates;
 use crate::common::CommonSettings;
-use crate::devices;
 use crate::host::Host;
 use crate::merged::{MergedSettings, Setting};
 use crate::server::join_token;
 use crate::value::SettingValue;
+use crate::{devices, edge};
 
 pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) -> Config {
     let CommonSettings { name, region, datacenter, data_dir, addresses, host, dev } = common;
@@ -85,6 +85,7 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
     config.host_env = host.env.clone();
     options(merged, &mut config);
     artifacts_and_templates::build(merged, &mut config);
+    edge::build(merged, &mut config);
     config
 }
 

@@ -180,7 +180,8 @@ fn cluster_name(block: &Block<'_>, body: &mut BodyReader<'_>) -> String {
 }
 
 /// Drivers that have a configuration, and the plugin for GPUs.
-const CONFIGURABLE_PLUGINS: [&str; 6] = ["docker", "exec", "mock_driver", "nvidia-gpu", "raw_exec", "wasm"];
+const CONFIGURABLE_PLUGINS: [&str; 7] =
+    ["agent_upgrade", "docker", "exec", "mock_driver", "nvidia-gpu", "raw_exec", "wasm"];
 
 /// The last component of `path`, if it is a direct child of `parent`.
 fn child_of(parent: &str, path: &'static str) -> Option<&'static str> {

@@ -23,6 +23,7 @@ mod client;
 mod common;
 mod consul;
 mod devices;
+mod edge;
 mod file;
 mod host;
 mod http;

@@ -34,7 +34,7 @@ pub use args::{ArgsError, SupervisorArgs};
 pub use client::{Handle, Options, Service, speak_with_init};
 pub use error::{Error, StartError};
 pub use process::{AgentCommand, RunError, run_as_init, run_supervisor};
-pub use protocol::Stage;
+pub use protocol::{Stage, VERSION as PROTOCOL_VERSION};
 pub use sandbox::{Layers, MountFlags, Namespaces, Privileges, Sandbox, Step};
 pub use spec::{
     CgroupSpec, Lifetime, LogSpec, NetworkSpec, ProcessExit, SpawnSpec, Started, TaskContext, TaskEntry, TaskKey,

@@ -156,7 +156,20 @@ pub(super) const SECTIONS: &[Section] = &[
             supported(
                 "offline_restart_delay",
                 Kind::Duration,
-                "Time without a server after a reboot until services start anyway; default `30s`",
+                "Time without a server after a reboot until services start that another node may have taken over; \
+                 default `30s`",
+            ),
+            supported(
+                "heartbeat_interval",
+                Kind::Duration,
+                "Time between heartbeats on a [metered link](edge.md#data-use), from `3s` to `1h`; by default the servers \
+                 set it",
+            ),
+            supported(
+                "offline_secrets_key_file",
+                Kind::Text,
+                "File with 32 or more random bytes. With it, [secrets are kept sealed on disk](edge.md#secrets) for starts \
+                 without a server; default none",
             ),
             supported(
                 "enforce_disk_limit",
@@ -184,6 +197,22 @@ pub(super) const SECTIONS: &[Section] = &[
             ),
             supported("force", Kind::Bool, "Stop all allocations at once; default `false`"),
             supported("ignore_system_jobs", Kind::Bool, "Leave allocations of system jobs running; default `false`"),
+        ],
+    ),
+    keys(
+        "client.downloads",
+        &[
+            supported(
+                "rate",
+                Kind::Bytes,
+                "Bytes per second for all [downloads](edge.md#downloads) of artifacts over HTTP and S3, such as `50KB`; \
+                 default no limit",
+            ),
+            supported(
+                "window",
+                Kind::Text,
+                "Local time in which artifacts and images are downloaded, such as `22:00-06:00`; default always",
+            ),
         ],
     ),
     keys(

@@ -1,0 +1,49 @@
+//! The parts that a binary may be built without.
+//!
+//! Only these constants name their code, so the linker drops what the binary's edition leaves out.
+
+use std::pin::Pin;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use orch_driver::Driver;
+use orch_driver_wasm::{WasmDriver, WasmPaths};
+use orch_http::{ControlPlane, Routers};
+use orch_server::Server;
+use orch_server::server::StartError;
+
+type ServerStart = Pin<Box<dyn Future<Output = Result<Server, StartError>>>>;
+
+/// The optional parts that a binary has.
+#[derive(Debug, Clone, Copy)]
+pub struct Edition {
+    pub server: Option<ServerPart>,
+    pub wasm: Option<WasmPart>,
+}
+
+/// The server, with its routes of the API.
+#[derive(Debug, Clone, Copy)]
+pub struct ServerPart {
+    pub(crate) start: fn(orch_server::Config) -> ServerStart,
+    pub(crate) control: fn(&Server) -> Arc<dyn ControlPlane>,
+    pub(crate) routers: fn(orch_http::Agent) -> Routers,
+}
+
+impl ServerPart {
+    pub const LINKED: Self =
+        Self { start: |config| Box::pin(Server::start(config)), control: Server::handle, routers: orch_http::routers };
+}
+
+/// The driver `wasm`, with its compiler.
+#[derive(Debug, Clone, Copy)]
+pub struct WasmPart {
+    pub(crate) driver: fn(orch_driver_wasm::Config, orch_supervisor::Handle, WasmPaths) -> Arc<dyn Driver>,
+    pub(crate) task_main: fn() -> ExitCode,
+}
+
+impl WasmPart {
+    pub const LINKED: Self = Self {
+        driver: |config, supervisor, paths| Arc::new(WasmDriver::new(config, supervisor, paths)),
+        task_main: orch_driver_wasm::child_main,
+    };
+}

@@ -1,0 +1,136 @@
+//! The trial of a new agent binary: the previous binary watches it as its parent process.
+//!
+//! The new agent's standard input is a socket. It writes a byte there twice a second, and stops when the socket is
+//! closed. Binaries of different versions speak this with each other, so it never changes.
+
+use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixStream as BlockingStream;
+use std::process::{Child, Command, ExitStatus};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use orch_driver_upgrade::TrialFailure;
+use rustix::process::{Pid, kill_process};
+use sd_notify::NotifyState;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixStream;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::signals::{Signal, Signals};
+use crate::systemd::notify;
+
+const CONNECTED: u8 = b'c';
+const DISCONNECTED: u8 = b'd';
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+/// Silence after which an agent that had started counts as hung. Servers give up its node soon after.
+const SILENCE: Duration = Duration::from_secs(5);
+/// Time with a server after which a binary is confirmed.
+const PROOF_TIME: Duration = Duration::from_secs(10);
+/// Time for the new agent to stop before it is killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How a trial has ended. The new agent has exited in each case.
+#[derive(Debug)]
+pub(crate) enum TrialEnd {
+    Decided(Result<(), TrialFailure>),
+    /// By a signal to the agent. The trial begins again at its next start.
+    Stopped,
+}
+
+/// Runs the new agent until it is confirmed or has failed. It has `timeout` to reach a server.
+pub(crate) fn watch(command: &mut Command, timeout: Duration) -> anyhow::Result<TrialEnd> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.context("cannot start the async runtime")?.block_on(async {
+        let mut signals = Signals::install().context("cannot handle signals")?;
+        let (ours, theirs) = BlockingStream::pair().context("cannot create a socket")?;
+        let mut reports = asynchronous(ours).context("cannot create a socket")?;
+        // The service manager listens only to this process.
+        let mut child = match command.stdin(OwnedFd::from(theirs)).env_remove("NOTIFY_SOCKET").spawn() {
+            Ok(child) => child,
+            Err(error) => return Ok(TrialEnd::Decided(Err(TrialFailure::Crashed(format!("it cannot run: {error}"))))),
+        };
+        notify(&[NotifyState::Ready]);
+        let pid = Pid::from_child(&child);
+        let end = tokio::select! {
+            // First, because Ctrl-C and service managers may signal both processes.
+            biased;
+            () = forward_signals(&mut signals, pid) => {
+                drop(exited(&mut child).await);
+                return Ok(TrialEnd::Stopped);
+            }
+            status = exited(&mut child) => Err(TrialFailure::Crashed(format!("it ended with {}", status?))),
+            result = judge(&mut reports, timeout) => result,
+        };
+        drop(reports);
+        let patience = if end == Err(TrialFailure::Hung) { Duration::ZERO } else { STOP_TIMEOUT };
+        if tokio::time::timeout(patience, exited(&mut child)).await.is_err() {
+            child.kill().and_then(|()| child.wait()).context("cannot kill the new agent")?;
+        }
+        Ok(TrialEnd::Decided(end))
+    })
+}
+
+async fn judge(reports: &mut UnixStream, timeout: Duration) -> Result<(), TrialFailure> {
+    let begun = Instant::now();
+    let (mut deadline, mut connected_since) = (begun + timeout, None);
+    loop {
+        let report = tokio::select! {
+            // After the end of the stream the process exits, or hangs.
+            Ok(report) = reports.read_u8() => report,
+            () = sleep_until(deadline) => return Err(TrialFailure::Hung),
+        };
+        let now = Instant::now();
+        deadline = now + SILENCE;
+        if report != CONNECTED {
+            connected_since = None;
+            if now >= begun + timeout {
+                return Err(TrialFailure::NoServer);
+            }
+        } else if now >= *connected_since.get_or_insert(now) + PROOF_TIME {
+            return Ok(());
+        }
+    }
+}
+
+/// Returns when it has forwarded one that stops the agent.
+async fn forward_signals(signals: &mut Signals, agent: Pid) {
+    loop {
+        let signal = signals.next().await;
+        let raw = match signal {
+            Signal::Interrupt => rustix::process::Signal::INT,
+            Signal::Terminate => rustix::process::Signal::TERM,
+            Signal::Hangup => rustix::process::Signal::HUP,
+        };
+        let _has_exited = kill_process(agent, raw);
+        if signal != Signal::Hangup {
+            return;
+        }
+    }
+}
+
+async fn exited(child: &mut Child) -> io::Result<ExitStatus> {
+    loop {
+        match child.try_wait()? {
+            Some(status) => return Ok(status),
+            None => sleep(EXIT_POLL_INTERVAL).await,
+        }
+    }
+}
+
+/// The new agent's side: reports until the watchdog ends the trial.
+pub(crate) async fn report(is_connected: impl Fn() -> bool) -> io::Result<()> {
+    let mut watchdog = asynchronous(io::stdin().as_fd().try_clone_to_owned()?.into())?;
+    loop {
+        watchdog.write_u8(if is_connected() { CONNECTED } else { DISCONNECTED }).await?;
+        if tokio::time::timeout(REPORT_INTERVAL, watchdog.read_u8()).await.is_ok() {
+            return Ok(());
+        }
+    }
+}
+
+fn asynchronous(stream: BlockingStream) -> io::Result<UnixStream> {
+    stream.set_nonblocking(true)?;
+    UnixStream::from_std(stream)
+}
