@@ -23,13 +23,21 @@ mod commands;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use orch_agent::{Edition, ServerPart, WasmPart};
+
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The optional parts of this build.
+const EDITION: Edition = Edition {
+    server: if cfg!(feature = "server") { Some(ServerPart::LINKED) } else { None },
+    wasm: if cfg!(feature = "wasm") { Some(WasmPart::LINKED) } else { None },
+};
 
 fn main() -> ExitCode {
     let mut args: Vec<OsString> = std::env::args_os().skip(1).collect();
     // First of all, while the process has a single thread.
-    match orch_agent::run_helper(&mut args) {
+    match orch_agent::run_helper(&mut args, EDITION) {
         Ok(None) => {}
         Ok(Some(code)) => return code,
         Err(error) => {

@@ -67,7 +67,7 @@ pub(crate) struct AgentArgs {
 /// Runs an agent until a signal stops it. Returns the exit code.
 pub(super) fn run(args: &AgentArgs, region: Option<&str>) -> u8 {
     let ui = orch_agent::UiFiles { hash: orch_ui::HASH, files: orch_ui::FILES };
-    match orch_agent::run(&args.sources(region), ui) {
+    match orch_agent::run(&args.sources(region), ui, crate::EDITION) {
         Ok(Outcome::Stopped) => SUCCESS,
         Ok(Outcome::Aborted) => FAILURE,
         Err(error) => {

@@ -2,6 +2,7 @@
 
 use orch_api::Deployment;
 use orch_api::deployment::DeploymentState;
+use orch_api::fleet::StageProgress;
 
 use crate::output::{Pairs, Style, Table, Verbose, time};
 
@@ -58,7 +59,27 @@ fn with_groups(pairs: &Pairs, deployment: &Deployment, style: Style) -> String {
     if !deployment.task_groups.is_empty() {
         text.push_str(&format!("\n{}\n{}", style.bold("Deployed"), group_table(deployment).render(style)));
     }
+    // Without stages and absent nodes, the counts above say it all.
+    let adds_detail = |stages: &[StageProgress]| stages.len() > 1 || stages.iter().any(|stage| stage.away > 0);
+    if deployment.task_groups.values().any(|group| adds_detail(&group.stages)) {
+        let mut table = Table::new(["Task Group"].into_iter().chain(STAGE_HEADING));
+        for (name, group) in &deployment.task_groups {
+            stage_rows(&group.stages).for_each(|row| table.row([name.clone()].into_iter().chain(row)));
+        }
+        text.push_str(&format!("\n{}\n{}", style.bold("Nodes"), table.render(style)));
+    }
     text
+}
+
+pub(crate) const STAGE_HEADING: [&str; 6] = ["Stage", "Done", "Failed", "Away", "Updating", "Waiting"];
+
+/// The cells of each stage, in the order of [`STAGE_HEADING`].
+pub(crate) fn stage_rows(stages: &[StageProgress]) -> impl Iterator<Item = Vec<String>> {
+    let last = if stages.len() > 1 { "(others)" } else { "(all)" };
+    stages.iter().map(move |StageProgress { name, done, failed, away, updating, waiting }| {
+        let name = if name.is_empty() { last } else { name };
+        [name.to_owned()].into_iter().chain([done, failed, away, updating, waiting].map(u64::to_string)).collect()
+    })
 }
 
 /// The progress of each group. Columns that no group uses are left out.

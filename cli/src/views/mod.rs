@@ -3,6 +3,7 @@
 pub(crate) mod allocations;
 pub(crate) mod autoscaling;
 pub(crate) mod deployments;
+pub(crate) mod fleet;
 pub(crate) mod jobs;
 pub(crate) mod nodes;
 pub(crate) mod placement;

@@ -4,6 +4,7 @@ mod checks;
 pub(crate) mod exec;
 pub(crate) mod follow;
 pub(crate) mod fs;
+mod hold;
 pub(crate) mod logs;
 mod pause;
 mod port_forward;
@@ -36,6 +37,8 @@ pub(crate) enum AllocCommand {
     Stop(stop::AllocStopArgs),
     /// Restart tasks of an allocation on the same node
     Restart(restart::AllocRestartArgs),
+    /// Hold off restarts and updates of tasks for a while
+    Hold(hold::AllocHoldArgs),
     /// Pause or run a task regardless of its schedule
     Pause(pause::AllocPauseArgs),
     /// Send a signal to tasks of an allocation
@@ -55,6 +58,7 @@ pub(crate) async fn run(context: &Context, command: AllocCommand) -> CommandResu
         AllocCommand::Fs(args) => fs::run(context, args).await,
         AllocCommand::Stop(args) => stop::run(context, args).await,
         AllocCommand::Restart(args) => restart::run(context, args).await,
+        AllocCommand::Hold(args) => hold::run(context, args).await,
         AllocCommand::Pause(args) => pause::run(context, args).await,
         AllocCommand::Signal(args) => signal::run(context, args).await,
         AllocCommand::Exec(args) => exec::run(context, args).await,

@@ -319,6 +319,9 @@ fn events(state: &TaskState, style: Style) -> String {
         .add("Total Restarts", state.restarts)
         .add("Last Restart", at(state.last_restart))
         .add_some("Schedule", &state.paused);
+    if let Some(hold) = &state.hold {
+        pairs.add("Hold", format!("{} (until {})", hold.reason, time(hold.until)));
+    }
     let mut table = Table::new(["Time", "Type", "Description"]);
     for event in state.events.iter().rev() {
         table.row([&time_nanos(event.time), &event.r#type, one_line(&event.display_message).as_str()]);

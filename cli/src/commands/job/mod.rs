@@ -127,7 +127,7 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> CommandResult
 
 /// Monitors the evaluation `eval` and its deployment; with `detach`, only prints the ID. Does nothing if `eval` is
 /// empty.
-async fn follow(context: &Context, eval: &str, detach: bool, verbose: Verbose) -> CommandResult {
+pub(super) async fn follow(context: &Context, eval: &str, detach: bool, verbose: Verbose) -> CommandResult {
     if eval.is_empty() {
         return Ok(SUCCESS);
     }

@@ -172,11 +172,27 @@ fn sections(context: &Context, args: &JobStatusArgs, details: &JobDetails) -> St
         allocations::table(details.allocs.clone(), verbose).render(style)
     };
     text.push_str(&section("Allocations", &body));
+    let holds = holds(details, verbose);
+    if !holds.is_empty() {
+        text.push_str(&section("Holds", &holds.render(style)));
+    }
     let actions = actions(&details.job);
     if !actions.is_empty() {
         text.push_str(&section("Actions", &actions.render(style)));
     }
     text
+}
+
+/// The tasks that hold off restarts and updates.
+fn holds(details: &JobDetails, verbose: Verbose) -> Table {
+    let mut table = Table::new(["Alloc ID", "Node", "Task", "Until", "Reason"]);
+    for alloc in details.allocs.iter().filter(|alloc| !alloc.client_status.is_terminal()) {
+        for (task, hold) in alloc.task_states.iter().filter_map(|(name, state)| Some((name, state.hold.as_ref()?))) {
+            let until = crate::output::time(hold.until);
+            table.row([&verbose.id(&alloc.id), &alloc.node_name, task, &until, &hold.reason]);
+        }
+    }
+    table
 }
 
 /// The actions of the job, which `orch job action` runs.

@@ -1,5 +1,6 @@
 //! `orch node …`.
 
+mod approve;
 mod drain;
 mod eligibility;
 mod intro;
@@ -9,6 +10,7 @@ mod pool;
 mod purge;
 mod revoke;
 pub(crate) mod status;
+mod upgrade;
 
 use clap::Subcommand;
 
@@ -33,6 +35,12 @@ pub(crate) enum NodeCommand {
     Purge(purge::NodePurgeArgs),
     /// Create a token with which agents join the cluster
     JoinToken(join_token::NodeJoinTokenArgs),
+    /// Admit one client that has no valid join token
+    Approve(approve::NodeApproveArgs),
+    /// Roll out a new orch binary to clients
+    Upgrade(upgrade::NodeUpgradeArgs),
+    /// Create the key that signs upgrades, and print its public part
+    UpgradeKey(upgrade::NodeUpgradeKeyArgs),
     /// Create tokens with which clients join, as in Nomad
     Intro {
         #[command(subcommand)]
@@ -55,6 +63,9 @@ pub(crate) async fn run(context: &Context, command: NodeCommand) -> CommandResul
         NodeCommand::Meta { command } => meta::run(context, command).await,
         NodeCommand::Purge(args) => purge::run(context, args).await,
         NodeCommand::JoinToken(args) => join_token::run(context, args).await,
+        NodeCommand::Approve(args) => approve::run(context, args).await,
+        NodeCommand::Upgrade(args) => upgrade::run(context, args).await,
+        NodeCommand::UpgradeKey(args) => upgrade::create_key(&args),
         NodeCommand::Intro { command } => intro::run(context, command).await,
         NodeCommand::Revoke(args) => revoke::run(context, args).await,
         NodeCommand::Pool { command } => pool::run(context, command).await,

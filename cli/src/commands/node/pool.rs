@@ -25,6 +25,9 @@ node_pool "example" {
     environment = "production"
   }
 
+  # Keeps nodes that are down for a year, instead of the servers' `node_gc_threshold`.
+  # node_gc_threshold = "8760h"
+
   # Overrides the settings of the scheduler for this pool.
   scheduler_config {
     scheduler_algorithm             = "spread"
@@ -165,6 +168,7 @@ fn decode(body: &mut BodyReader<'_>) -> anyhow::Result<NodePool> {
         description: inside.opt_string("description").unwrap_or_default(),
         meta: inside.opt_string_map_or_block("meta").unwrap_or_default(),
         scheduler_configuration,
+        node_gc_threshold: inside.opt_duration_ns("node_gc_threshold").map(orch_model::Nanos),
         ..NodePool::default()
     };
     inside.finish();
@@ -186,6 +190,9 @@ fn detail(pool: &NodePool) -> String {
     pairs.add_some("Scheduler Algorithm", &settings.scheduler_algorithm);
     if let Some(is_enabled) = settings.memory_oversubscription_enabled {
         pairs.add("Memory Oversubscription", is_enabled);
+    }
+    if let Some(threshold) = pool.node_gc_threshold {
+        pairs.add("Node GC Threshold", threshold);
     }
     for (key, value) in &pool.meta {
         pairs.add(format!("Meta {key}"), value);

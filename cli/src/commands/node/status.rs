@@ -14,7 +14,7 @@ use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Pairs, Style, Table, Verbose, duration, mebibytes, or_none, size, time, to_json};
 use crate::resolve;
 use crate::terminal;
-use crate::views::nodes;
+use crate::views::{fleet, nodes};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct NodeStatusArgs {
@@ -41,6 +41,15 @@ pub(crate) struct NodeStatusArgs {
     /// List only nodes that match this filter expression
     #[arg(long, value_name = "expression", default_value = "", hide_default_value = true)]
     filter: String,
+    /// Count the nodes by pool, version and last contact, with their traffic and rollouts
+    #[arg(long, conflicts_with_all = ["node", "own", "filter", "quiet"])]
+    summary: bool,
+    /// With -summary: also count by this key of node metadata
+    #[arg(long, value_name = "key", requires = "summary")]
+    label: Option<String>,
+    /// With -summary: count only this node pool
+    #[arg(long, value_name = "name", requires = "summary")]
+    pool: Option<String>,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -62,6 +71,9 @@ impl NodeStatusArgs {
             allocs: false,
             stats: false,
             filter: String::new(),
+            summary: false,
+            label: None,
+            pool: None,
             json: false,
             ui,
             verbose,
@@ -73,6 +85,7 @@ pub(crate) async fn run(context: &Context, args: NodeStatusArgs) -> CommandResul
     let id = match &args.node {
         Some(given) => resolve::node(context, given).await?.id,
         None if args.own => resolve::own_node(context).await?,
+        None if args.summary => return summary(context, &args).await,
         None => return list(context, &args).await,
     };
     args.ui.open(context, Page::Node(&id));
@@ -93,6 +106,15 @@ pub(crate) async fn run(context: &Context, args: NodeStatusArgs) -> CommandResul
     }
     let (allocs, _) = context.client.node_allocations(&id, &QueryOptions::default()).await?;
     terminal::out(details(&node, usage.as_ref(), &allocs, args.verbose, context.style));
+    Ok(SUCCESS)
+}
+
+async fn summary(context: &Context, args: &NodeStatusArgs) -> CommandResult {
+    args.ui.open(context, Page::Fleet);
+    let params = [("label", &args.label), ("pool", &args.pool)];
+    let params = params.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.clone()?))).collect();
+    let fleet = context.client.fleet(&QueryOptions { params, ..QueryOptions::default() }).await?;
+    terminal::out(if args.json { to_json(&fleet)? } else { fleet::render(&fleet, args.verbose, context.style) });
     Ok(SUCCESS)
 }
 

@@ -42,6 +42,8 @@ pub(crate) enum SnapshotCommand {
 }
 
 pub(super) async fn run(context: &Context, command: SnapshotCommand) -> CommandResult {
+    // Reading a backup takes the code of all tables.
+    anyhow::ensure!(cfg!(feature = "server"), "this binary is only a client: backups need the full one");
     match command {
         SnapshotCommand::Save { stale, file } => {
             let backup = context.client.save_snapshot(stale).await?;

@@ -1,0 +1,160 @@
+//! `orch node upgrade` and `orch node upgrade-key`.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{Read as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail};
+use orch_api::NodeListStub;
+use orch_api::client::QueryOptions;
+use orch_api::job::JobRegisterRequest;
+use orch_driver_upgrade::{Release, SigningKey, digest_of};
+use orch_jobspec::{ParseOptions, Source, Variables};
+use orch_model::Job;
+
+use crate::commands::job::follow;
+use crate::context::Context;
+use crate::exit::{CommandResult, SUCCESS};
+use crate::output::Verbose;
+use crate::{retry, terminal};
+
+/// The system job that brings a binary to the nodes.
+const JOB: &str = include_str!("upgrade.hcl");
+
+/// Far more than a key in PEM has.
+const KEY_BYTES: u64 = 16 << 10;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct NodeUpgradeArgs {
+    /// The new binary, which is signed here
+    binary: PathBuf,
+    /// Its version, such as 0.3.0
+    #[arg(long, value_name = "version")]
+    version: String,
+    /// Where the nodes download the same file: any source of an artifact
+    #[arg(long, value_name = "url")]
+    url: String,
+    /// File with the private key, from `orch node upgrade-key`
+    #[arg(long, value_name = "file")]
+    key: PathBuf,
+    /// Upgrade only this node pool
+    #[arg(long, value_name = "name", default_value = "all")]
+    pool: String,
+    /// Number or share of nodes that upgrade at a time
+    #[arg(long, value_name = "count", default_value = "10%")]
+    max_parallel: String,
+    /// Share of nodes that may fail before the rollout stops
+    #[arg(long, value_name = "share", default_value = "0%")]
+    max_failures: String,
+    /// Key of node metadata that divides the nodes into stages
+    #[arg(long, value_name = "key", requires = "stages")]
+    stage_label: Option<String>,
+    /// Values of that key in the order of the stages, separated by commas; all other nodes follow
+    #[arg(long, value_name = "values", value_delimiter = ',', requires = "stage_label")]
+    stages: Vec<String>,
+    /// Let nodes that have a newer version install this one
+    #[arg(long)]
+    allow_downgrade: bool,
+    /// Do not wait for the rollout; print the evaluation ID and exit
+    #[arg(long)]
+    detach: bool,
+    #[command(flatten)]
+    verbose: Verbose,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct NodeUpgradeKeyArgs {
+    /// File for the private key; if it exists, only its public part is printed
+    file: PathBuf,
+}
+
+pub(crate) async fn run(context: &Context, args: NodeUpgradeArgs) -> CommandResult {
+    let job = job(&args)?;
+    let id = job.id.clone();
+    let request = JobRegisterRequest { job: Some(Arc::new(job)), ..JobRegisterRequest::default() };
+    let registered = retry::idempotent_write(async || context.client.register_job(&request).await).await;
+    let response = registered.context("cannot start the rollout")?;
+    terminal::line(format!("Upgrading to {}: `orch job status {id}` shows the progress", args.version));
+    warn_of_nodes_without_key(context, &args.pool).await;
+    follow(context, &response.eval_id, args.detach, args.verbose).await
+}
+
+/// The rollout does not count them. A token that may not list nodes gets no warning.
+async fn warn_of_nodes_without_key(context: &Context, pool: &str) {
+    let Ok((nodes, _)) = context.client.nodes(&QueryOptions::default()).await else { return };
+    let is_left_out = |node: &&NodeListStub| {
+        (pool == "all" || node.node_pool == pool) && !node.drivers.contains_key(orch_driver_upgrade::NAME)
+    };
+    let left_out: Vec<_> = nodes.iter().filter(is_left_out).collect();
+    if let Some(first) = left_out.first() {
+        let (number, name) = (left_out.len(), &first.name);
+        terminal::err(format!("Nodes that accept no upgrades, for lack of `public_keys`: {number}, such as {name:?}"));
+    }
+}
+
+pub(crate) fn create_key(NodeUpgradeKeyArgs { file }: &NodeUpgradeKeyArgs) -> CommandResult {
+    if !file.exists() {
+        let pem = SigningKey::generate_pem()?;
+        let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file);
+        let written = created.and_then(|mut created| created.write_all(pem.as_bytes()));
+        written.with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    terminal::line(read_key(file)?.public_key());
+    Ok(SUCCESS)
+}
+
+fn read_key(path: &Path) -> anyhow::Result<SigningKey> {
+    let mut pem = String::new();
+    let read = File::open(path).and_then(|file| file.take(KEY_BYTES).read_to_string(&mut pem));
+    read.with_context(|| format!("cannot read {}", path.display()))?;
+    SigningKey::from_pem(&pem).with_context(|| path.display().to_string())
+}
+
+fn job(args: &NodeUpgradeArgs) -> anyhow::Result<Job> {
+    let unreadable = || format!("cannot read {}", args.binary.display());
+    let sha256 = digest_of(&args.binary).with_context(unreadable)?;
+    let release = Release::new(&args.version, &sha256, args.allow_downgrade)?;
+    let arch = architecture(&args.binary).with_context(unreadable)?;
+    let values = serde_json::json!({
+        "pool": args.pool,
+        "arch": arch,
+        "url": args.url,
+        "release": args.version,
+        "sha256": sha256,
+        "signature": read_key(&args.key)?.sign(&release),
+        "allow_downgrade": args.allow_downgrade,
+        "disk_mb": (fs::metadata(&args.binary).with_context(unreadable)?.len() >> 20) + 10,
+        "max_parallel": args.max_parallel,
+        "max_failures": args.max_failures,
+        "stage_label": args.stage_label,
+        "stages": args.stages,
+    });
+    let variables = Variables { files: vec![Source::new("options.json", values.to_string())], ..Variables::default() };
+    match orch_jobspec::parse(Source::new("upgrade.hcl", JOB), &ParseOptions { variables, ..ParseOptions::default() }) {
+        Ok(parsed) => {
+            let id = format!("orch-upgrade-{}-{arch}", args.pool);
+            Ok(Job { id: id.as_str().into(), name: id, ..parsed.job })
+        }
+        Err(diagnostics) => bail!("an option is invalid:\n\n{diagnostics}"),
+    }
+}
+
+/// The value of `cpu.arch` on machines that can run the file; `any` for a script.
+fn architecture(path: &Path) -> anyhow::Result<&'static str> {
+    let mut header = Vec::new();
+    File::open(path)?.take(20).read_to_end(&mut header)?;
+    Ok(match header.as_slice() {
+        [b'#', b'!', ..] => "any",
+        [0x7f, b'E', b'L', b'F', .., machine, 0] if header.len() == 20 => match machine {
+            0x03 => "386",
+            0x28 => "arm",
+            0x3e => "amd64",
+            0xb7 => "arm64",
+            0xf3 => "riscv64",
+            other => bail!("it is a program for the unknown processor {other:#x}"),
+        },
+        _ => bail!("it is no Linux program: unpack the binary from its archive or package"),
+    })
+}
