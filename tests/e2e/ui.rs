@@ -78,6 +78,18 @@ fn pages_outlast_the_loss_of_a_node_of_the_leader_and_of_their_agent() {
     browse("outage", &cluster, follower, &pids.map(|(name, agent)| (name, agent.pid().to_string())));
 }
 
+#[test]
+fn the_fleet_stages_of_a_rollout_and_holds() {
+    let cluster = Cluster::builder().servers(1).clients(2).server_hcl("heartbeat_grace = \"1s\"").start();
+    browse("fleet", &cluster, &cluster.servers[0], &[("NODE", cluster.clients[1].pid().to_string())]);
+}
+
+#[test]
+fn a_client_without_a_server_shows_its_own_allocations() {
+    let cluster = Cluster::builder().servers(1).clients(1).start();
+    browse("cut_off", &cluster, &cluster.clients[0], &[("SERVER", cluster.servers[0].pid().to_string())]);
+}
+
 const SETTINGS: &str = r##"
 ui {
   read_only = true

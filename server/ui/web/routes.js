@@ -1,4 +1,7 @@
 // Which page an address opens. Nomad's addresses lead to the page that answers the same question.
+import { isCutOff } from "./core/read.js";
+import { html } from "./lib/core.js";
+import { lazy } from "./pages/job/lazy.js";
 import Jobs from "./pages/jobs.js";
 import Overview from "./pages/overview/page.js";
 
@@ -7,10 +10,15 @@ import Overview from "./pages/overview/page.js";
  * @typedef {{default: (params: any) => import("preact").ComponentChildren}} PageModule
  */
 
+const OwnAllocations = lazy(() => import("./pages/cut_off.js"));
+
+/** @type {(page: PageModule["default"]) => PageModule} A client without a server lists its own allocations in place of `page`. */
+const orOwnAllocations = (page) => ({ default: () => html`<${isCutOff.value ? OwnAllocations : page} />` });
+
 /** @type {[patterns: string, load: () => Promise<PageModule>][]} The first match counts. The pages where visits begin come with the frame. */
 const ROUTES = [
-  ["/ topology", async () => ({ default: Overview })],
-  ["jobs", async () => ({ default: Jobs })],
+  ["/ topology", async () => orOwnAllocations(Overview)],
+  ["jobs", async () => orOwnAllocations(Jobs)],
   ["jobs/run/*rest", () => import("./pages/job/run.js")],
   ["jobs/:job/*tab", () => import("./pages/job/page.js")],
   ["logs/:job", () => import("./pages/logs/page.js")],
@@ -18,6 +26,7 @@ const ROUTES = [
   ["exec/:job exec/:job/:group exec/:job/:group/:task", () => import("./pages/exec.js")],
   ["clients", () => import("./pages/node/list.js")],
   ["clients/:id/*tab", () => import("./pages/node/page.js")],
+  ["fleet", () => import("./pages/fleet.js")],
   ["servers servers/:name/*tab", () => import("./pages/servers.js")],
   ["evaluations", () => import("./pages/evaluations.js")],
   ["services/*rest", () => import("./pages/services/page.js")],

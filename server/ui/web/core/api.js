@@ -15,6 +15,9 @@ export class ApiError extends Error {
   }
 }
 
+/** @param {{message: string} | undefined} error Whether a client agent has failed a request because it has no server. */
+export const needsServer = (error) => !!error?.message.startsWith("this client has no connection to a server");
+
 /**
  * A template tag for paths below `/v1` that encodes each value: path`/job/${id}`.
  * @param {TemplateStringsArray} texts

@@ -1,11 +1,12 @@
 // What surrounds every page: navigation, namespace, who is signed in, and the state of the connection.
 import { effect, html, useEffect, useState } from "../lib/core.js";
 import { address, asset, chooseNamespace, externalLink, link, namespace, preference, settings } from "./address.js";
+import { needsServer } from "./api.js";
 import { Dialogs } from "./dialog.js";
 import { duration } from "./format.js";
 import { DESTINATIONS, isPaletteOpen, showKeys } from "./keys.js";
 import { Icon, Notice, State, now } from "./parts.js";
-import { hasLeader, useRead } from "./read.js";
+import { hasLeader, isCutOff, useRead } from "./read.js";
 import { isTokenKnown, lostAt, token } from "./session.js";
 
 /** @import {Read} from "./read.js" */
@@ -43,14 +44,22 @@ function NamespaceChoice() {
 function Account() {
   /** @type {Read<{AccessorID: string, Name: string}>} */
   const { data, error } = useRead(afterToken("/acl/token/self"));
-  if (data?.AccessorID === "acls-disabled" || error?.status === 400 || !(data || error)) return null;
+  if (data?.AccessorID === "acls-disabled" || error?.status === 400 || !(data || error) || (!data && needsServer(error))) return null;
   const name = token.value && data ? data.Name || "Your token" : "Sign in";
   return html`<a class="button account" href=${link(["settings", "tokens"])}><${Icon} name="access" /><span>${name}</span></a>`;
 }
 
 function Outage() {
   // Nothing announces that the leader is gone: without one, there are no events.
-  useRead(afterToken("/namespace/default"), { every: 5000 });
+  const { error } = useRead(afterToken("/namespace/default"), { every: 5000 });
+  // A refusal has no headers that tell of a server, but only a server refuses this route.
+  useEffect(() => void (error?.status === 403 && (isCutOff.value = false)), [error]);
+  if (isCutOff.value && error?.status !== 0) {
+    const own = html`<a class="button" href=${link([])}>Allocations on this node</a>`;
+    return html`<${Notice} tone="warn" title="This node has no connection to a server" actions=${own}>
+      <p>You see only what runs here, with its logs and files. The other pages return when the node reaches a server.</p>
+    <//>`;
+  }
   if (lostAt.value) {
     const age = duration(Math.max(now.value - lostAt.value, 0));
     return html`<${Notice} tone="warn" title="No connection to the agent"><p>What you see is ${age} old. The page keeps trying.</p><//>`;

@@ -13,6 +13,7 @@ export const DESTINATIONS = [
   { title: "Variables", path: "variables", key: "v", icon: "variables" },
   { title: "Volumes", path: "storage", key: "r", icon: "storage", also: ["csi"] },
   { title: "Nodes", path: "clients", key: "c", icon: "nodes" },
+  { title: "Fleet", path: "fleet", key: "f", icon: "fleet" },
   { title: "Servers", path: "servers", key: "s", icon: "servers" },
   { title: "Evaluations", path: "evaluations", key: "e", icon: "evaluations" },
   { title: "Access", path: "administration", key: "a", icon: "access" },

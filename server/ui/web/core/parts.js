@@ -1,6 +1,7 @@
 // The pieces that pages are made of.
 import { html, signal, useEffect, useId, useState } from "../lib/core.js";
 import { address, asset, link, settings } from "./address.js";
+import { needsServer } from "./api.js";
 import { duration, millis, short } from "./format.js";
 import { isTokenKnown, token } from "./session.js";
 
@@ -21,6 +22,7 @@ const ICONS = {
   jobs: "M8 1.5 14 5v6l-6 3.5L2 11V5zM2 5l6 3.5L14 5M8 8.5v6",
   services: "M8 1.5a6.5 6.5 0 1 0 0 13 6.5 6.5 0 0 0 0-13M1.5 8h13M8 1.5c-3.5 3.5-3.5 9.5 0 13 3.5-3.5 3.5-9.5 0-13",
   nodes: "M4 4h8v8H4zM6.5 1.5V4M9.5 1.5V4M6.5 12v2.5M9.5 12v2.5M1.5 6.5H4M1.5 9.5H4M12 6.5h2.5M12 9.5h2.5",
+  fleet: "M6 1.5h4v4H6zM1.5 10.5h4v4h-4zM10.5 10.5h4v4h-4zM8 5.5V8M3.5 10.5V8h9v2.5",
   servers: "M2 2.5h12V7H2zM2 9h12v4.5H2zM4.5 4.75h.1M4.5 11.25h.1",
   evaluations: "M4 2v8a2 2 0 0 0 2 2h7M4 4a2 2 0 0 0 2 2h7M11 4l2 2-2 2M11 10l2 2-2 2",
   variables: "M3.5 7h9v7h-9zM5.5 7V4.5a2.5 2.5 0 0 1 5 0V7",
@@ -168,6 +170,7 @@ export const Empty = ({ title, children }) => html`<div class="empty card"><stro
 /** @param {{error: unknown, what?: string}} props `what` is the thing that could not be read. */
 export function Failure({ error, what }) {
   const { status, message } = /** @type {{status?: number, message: string}} */ (error);
+  if (needsServer({ message })) return html`<${Empty} title="Only a server knows ${what ?? "this"}" />`;
   if (message === "No path to node") return html`<div role="alert"><${Notice} tone="warn" title="The node does not answer" /></div>`;
   if (status === 404 && what) return html`<${Empty} title="Cannot find ${what}"><p>It may have been removed. The agent says: ${message}</p><//>`;
   if (status !== 403 || !/^(Permission denied|ACL token)/.test(message)) return html`<div role="alert"><${Notice} tone="bad" title=${message} /></div>`;

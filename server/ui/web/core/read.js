@@ -1,6 +1,6 @@
 // Data that stays current: read once, and again after each change that concerns it.
 import { signal, useLayoutEffect, useState } from "../lib/core.js";
-import { ApiError, apiUrl, request } from "./api.js";
+import { ApiError, apiUrl, needsServer, request } from "./api.js";
 import { listeners, token } from "./session.js";
 
 /** @import {Params} from "./address.js" */
@@ -25,6 +25,8 @@ import { listeners, token } from "./session.js";
 
 /** Whether the agent knew a leader when it last answered. */
 export const hasLeader = signal(true);
+/** Whether the agent is a client that has no server, and answers only about its own node. */
+export const isCutOff = signal(false);
 
 const CACHED_ANSWERS = 40;
 /** @type {Map<string, {data: unknown, headers: Headers}>} Shown at once when a page is opened again. */
@@ -109,9 +111,10 @@ async function read(route, params, ended) {
     const response = await request(route, { params: { stale: true, ...params }, signal: ended });
     const [text, { headers }] = [(await response.text()) || "null", response];
     const leader = headers.get("X-Nomad-KnownLeader");
-    if (leader) hasLeader.value = leader === "true";
+    if (leader) [hasLeader.value, isCutOff.value] = [leader === "true", headers.has("X-Orch-Cut-Off")];
     return { data: JSON.parse(text), headers, content: [headers.get("X-Nomad-NextToken"), headers.get("X-Orch-Total"), text].join() };
   } catch (error) {
+    if (error instanceof ApiError && needsServer(error)) isCutOff.value = true;
     return { error: error instanceof ApiError ? error : new ApiError(0, "The answer of the agent broke off") };
   }
 }

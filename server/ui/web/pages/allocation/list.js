@@ -3,10 +3,11 @@ import { allocationLink, jobLink, logsLink, nodeLink, param } from "../../core/a
 import { short } from "../../core/format.js";
 import { List, Table, wordsIn } from "../../core/list.js";
 import { Id, State, Time } from "../../core/parts.js";
+import { isCutOff } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { USAGE_SORTS, usageColumns, useUsage } from "../usage.js";
 import { restart, ShellLink, stop } from "./actions.js";
-import { hasEnded, jobOf, newsOf, stateOf } from "./state.js";
+import { hasEnded, holdsOf, jobOf, newsOf, stateOf } from "./state.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Column} from "../../core/list.js" */
@@ -27,11 +28,15 @@ const job = (alloc) => html`<div class="long-name"><a href=${jobLink(jobOf(alloc
 /** @param {AllocationStub} alloc */
 const state = (alloc) => html`<${State} of=${stateOf(alloc)} />
   ${alloc.DeploymentStatus?.Canary && html`${" "}<span class="tag">canary</span>`}
+  ${holdsOf(alloc).length > 0 && html`${" "}<span class="tag" title=${holdsOf(alloc).map((it) => it.Reason).join("; ")}>hold</span>`}
   ${alloc.DeploymentStatus?.Healthy === false && alloc.ClientStatus === "running" && html`${" "}<span class="tag">unhealthy</span>`}`;
+
+/** @param {AllocationStub} alloc The log of a whole job needs a server. */
+const logOf = (alloc) => (isCutOff.value ? allocationLink(alloc.ID, "logs") : logsLink(jobOf(alloc), { alloc: short(alloc.ID) }));
 
 /** @param {AllocationStub} alloc */
 const links = (alloc) => html`<${ShellLink} small alloc=${alloc} />
-  <a class="button small" data-key="l" href=${logsLink(jobOf(alloc), { alloc: short(alloc.ID) })} aria-label="Log of ${short(alloc.ID)}">Log</a>`;
+  <a class="button small" data-key="l" href=${logOf(alloc)} aria-label="Log of ${short(alloc.ID)}">Log</a>`;
 
 /** @param {AllocationStub} alloc */
 const restarts = (alloc) => tasksOf(alloc).reduce((sum, task) => sum + task.Restarts, 0) || html`<span class="muted">0</span>`;
@@ -57,6 +62,7 @@ function AllocationTable({ columns, rows, isWhole, ...table }) {
  * @param {string} props.route One that answers with stubs, and knows `filter` and `per_page`.
  * @param {import("../../core/address.js").Params} [props.params]
  * @param {string[]} props.watch
+ * @param {number} [props.every]
  * @param {boolean} [props.showJob]
  * @param {boolean} [props.showNode]
  * @param {Children} [props.tools] Controls beside the filter line.

@@ -10,7 +10,7 @@ import { LiveChart } from "../charts.js";
 import { ShellLink } from "./actions.js";
 import { Events } from "./events.js";
 import { Checks, Ports } from "./network.js";
-import { groupOf, jobOf, memoryOf, reservedFor, runningTasks, taskStateOf } from "./state.js";
+import { groupOf, holdsOf, jobOf, memoryOf, reservedFor, runningTasks, taskStateOf } from "./state.js";
 
 /** @import {Column} from "../../core/list.js" */
 /** @import {Read} from "../../core/read.js" */
@@ -36,6 +36,13 @@ function Cause({ alloc }) {
     ${others.map((reason) => html`<p>${sentence(reason)}</p>`)}
   <//>`;
 }
+
+/** @param {{alloc: Allocation, tasks: string[]}} props */
+const Holds = ({ alloc, tasks }) => holdsOf(alloc).filter((it) => tasks.includes(it.task)).map(({ task, Reason, Until }) =>
+  html`<${Notice} key=${task} tone="busy" title="Task ${task} holds off restarts and updates">
+    <p>${Reason}</p>
+    <p class="muted">Latest end: ${new Date(Until).toLocaleString()} (<${Time} at=${Until} />)</p>
+  <//>`);
 
 /** @param {Task} task Its image, module or command. */
 function programOf({ Config }) {
@@ -116,6 +123,7 @@ export function Overview({ alloc, task }) {
   const usage = stats.error ? undefined : task ? stats.data?.Tasks?.[task] : stats.data;
   const reserved = reservedFor(alloc, running);
   return html`<${Cause} alloc=${alloc} />
+    <${Holds} alloc=${alloc} tasks=${names} />
     <${Details} alloc=${alloc} task=${task && tasks[0]} />
     ${stats.error && html`<${Notice} tone="warn" title="CPU and memory are not known"><p>${stats.error.message}</p><//>`}
     ${running.length > 0 && (stats.data || !stats.error) && html`<div class="columns usage">

@@ -3,11 +3,12 @@ import { allocationLink, jobLink, link, logsLink, setParams } from "../../core/a
 import { path } from "../../core/api.js";
 import { short } from "../../core/format.js";
 import { Action, Empty, loaded, Page } from "../../core/parts.js";
-import { useRead } from "../../core/read.js";
+import { isCutOff, useRead } from "../../core/read.js";
 import { html, useEffect } from "../../lib/core.js";
 import { LogView } from "../logs/view.js";
 import { replace, restart, ShellLink, signal, stop } from "./actions.js";
 import { Files } from "./files.js";
+import { LocalLog } from "./local_log.js";
 import { Overview } from "./overview.js";
 import { groupOf, isActive, isUnreplaced, jobOf, runningTasks, stateOf, taskStateOf } from "./state.js";
 
@@ -60,6 +61,7 @@ function AllocationTabs({ alloc, parts }) {
   if (task) crumbs.push([short(alloc.ID), allocationLink(alloc.ID)]);
   const content = () => {
     if (!tab) return html`<${Overview} alloc=${alloc} task=${task} />`;
+    if (tab === "logs" && isCutOff.value) return html`<${LocalLog} id=${alloc.ID} tasks=${task ? [task] : tasks} />`;
     if (tab === "logs") return html`<${LogView} job=${jobOf(alloc)} alloc=${alloc.ID} task=${task} tasks=${tasks} />`;
     if (tab === "fs") return html`<${Files} alloc=${alloc} task=${task} parts=${file} linkTo=${here} />`;
     return html`<${Empty} title="This allocation has no ${task ? "page" : "task"} ${tab}"><p>Its tasks: ${tasks.join(", ")}.</p><//>`;

@@ -21,6 +21,11 @@ export const isUnreplaced = (alloc) => alloc.ClientStatus === "failed" && alloc.
 export const runningTasks = (alloc) =>
   hasEnded(alloc) ? [] : Object.entries(alloc.TaskStates ?? {}).flatMap(([name, task]) => (task.State === "running" ? [name] : []));
 
+/** @param {AllocationBase} alloc The holds of its tasks. A node that is away cannot report that one has expired. */
+export const holdsOf = (alloc) =>
+  Object.entries(hasEnded(alloc) ? {} : (alloc.TaskStates ?? {}))
+    .flatMap(([task, { Hold }]) => (Hold && Date.parse(Hold.Until) > Date.now() ? [{ task, ...Hold }] : []));
+
 /** @param {AllocationBase} alloc */
 export function stateOf(alloc) {
   if (alloc.DesiredStatus === "run" || ["failed", "lost"].includes(alloc.ClientStatus)) return alloc.ClientStatus;

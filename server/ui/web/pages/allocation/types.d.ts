@@ -17,6 +17,8 @@ export interface TaskState {
   StartedAt: string | null;
   FinishedAt: string | null;
   Events: TaskEvent[] | null;
+  /** Present while the task holds off restarts and updates. */
+  Hold?: { Reason: string; Until: string };
 }
 
 /** What a row of a list and a full allocation have in common. A full allocation leaves out empty fields. */

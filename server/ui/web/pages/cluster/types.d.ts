@@ -28,6 +28,20 @@ export interface HostStats {
 export interface NodeMetadata { Meta: Texts | null; Dynamic: Record<string, string | null> | null }
 export interface DrainMove { Namespace: string; JobID: string; Group: string; Count: number; Outcome: string; Nodes: string[] | null; Text: string }
 
+/** `BytesPerDay` is 0 while it is not known. */
+export interface Traffic { Bytes: number; BytesPerDay: number }
+export interface NodeCounts extends Traffic { Name: string; Ready: number; Away: number }
+export interface NodeTraffic extends NodeKey, Traffic {}
+export interface GroupProgress {
+  Namespace: string; JobID: string; JobVersion: number; TaskGroup: string; DeploymentStatus: string; StageLabel: string;
+  Stages: import("../stages.js").Stage[] | null; Versions: { Version: number; Instances: number }[] | null;
+}
+export interface Fleet {
+  Total: NodeCounts; Pools: NodeCounts[] | null; AgentVersions: NodeCounts[] | null; LastContact: NodeCounts[] | null;
+  Label: string; Labels: NodeCounts[] | null; LabelKeys: string[] | null;
+  TopTraffic: NodeTraffic[] | null; Rollouts: GroupProgress[] | null; SilentServers: string[] | null;
+}
+
 export interface Member { Name: string; Addr: string; Port: number; Status: string; Tags: Texts | null }
 export interface ServerHealth {
   ID: string; Name: string; Version: string; Leader: boolean; Voter: boolean; Healthy: boolean; LastContact: string; LastIndex: number;

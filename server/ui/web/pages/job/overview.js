@@ -6,6 +6,7 @@ import { Table } from "../../core/list.js";
 import { Action, Bar, Command, Empty, Facts, Notice, Section, State, Time, toneOf } from "../../core/parts.js";
 import { html, useEffect } from "../../lib/core.js";
 import { JobList } from "../jobs.js";
+import { Stages } from "../stages.js";
 import { dispatch, fail, pause, promote, scale, tryAgain } from "./actions.js";
 import { Analyses, RevertedAnalyses } from "./analysis.js";
 import { byName, groupLink, isTemplate, needsRetry, useJob } from "./api.js";
@@ -113,8 +114,9 @@ const ROLLOUT = [
 
 /** @param {{job: Job, why?: Why}} props The latest deployment, while it is active or has left the job failed. */
 function Rollouts({ job, why }) {
+  // Stages are counted from allocations, and change without an event of the deployment.
   /** @type {import("../../core/read.js").Read<Deployment | null>} */
-  const { data: it } = useJob(job, "/deployment", "Deployment");
+  const { data: it } = useJob(job, "/deployment", "Deployment Allocation");
   if (!it || it.JobVersion !== job.Version || !/running|paused|failed/.test(it.Status)) return null;
   const aside = html`<${State} of=${it.Status} tone=${it.Status === "running" ? "busy" : undefined} />
     ${it.Status === "failed"
@@ -124,6 +126,8 @@ function Rollouts({ job, why }) {
           <${Action} kind="danger" onClick=${() => fail(it)}>Fail<//>`}`;
   return html`<${Section} title="Deployment of version ${it.JobVersion}" aside=${aside}>
     <${Table} label="Progress by group" columns=${ROLLOUT} rows=${Object.entries(it.TaskGroups)} rowKey=${(/** @type {[string]} */ [name]) => name} />
+    ${Object.entries(it.TaskGroups).map(([name, { Stages: stages }]) =>
+      !!stages?.length && html`<h3>Stages of ${name}</h3><${Stages} label="Stages of ${name}" stages=${stages} />`)}
     ${why?.FailingDeployment && html`<p class="muted">${why.FailingDeployment.Text}.</p>`}
   <//>
   <${Analyses} deployment=${it} />`;

@@ -111,6 +111,7 @@ export interface Rollout {
   HealthyAllocs: number;
   UnhealthyAllocs: number;
   WaitsForDependencies?: boolean;
+  Stages?: import("../stages.js").Stage[];
   Analysis?: { Steps: number[]; Step: number; StepStarted: string | null; Failure: string };
 }
 

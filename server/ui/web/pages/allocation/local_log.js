@@ -1,0 +1,39 @@
+// The end of a task's output, read from its node alone. The merged log needs a server.
+import { param } from "../../core/address.js";
+import { path, request } from "../../core/api.js";
+import { bytes } from "../../core/format.js";
+import { Empty, loaded } from "../../core/parts.js";
+import { html, useEffect, useLayoutEffect, useRef } from "../../lib/core.js";
+import { useAnswer } from "../cluster/parts.js";
+import { Choice } from "../logs/search.js";
+import { plainText } from "../logs/text.js";
+
+const TAIL_BYTES = 64 * 1024;
+const TAIL_EVERY_MS = 2000;
+
+/** @param {{text: string}} props Follows the end, unless the user has scrolled away from it. */
+function Tail({ text }) {
+  const box = useRef(/** @type {HTMLElement | null} */ (null));
+  const wasAtEnd = !box.current || box.current.scrollTop + box.current.clientHeight >= box.current.scrollHeight - 2;
+  useLayoutEffect(() => void (wasAtEnd && box.current?.scrollTo(0, box.current.scrollHeight)), [text]);
+  return html`<pre class="card file-text" ref=${box} tabindex="0" role="group" aria-label="Output">${text.split("\n").map(plainText).join("\n")}</pre>`;
+}
+
+/** @param {{id: string, tasks: string[]}} props */
+export function LocalLog({ id, tasks }) {
+  const [task, type] = [tasks.find((name) => name === param("task")) ?? tasks[0], param("type") || "stdout"];
+  const params = { task, type, plain: true, origin: "end", offset: TAIL_BYTES };
+  const load = async () => ({ text: await (await request(path`/client/fs/logs/${id}`, { params })).text() });
+  const read = useAnswer(load, `${id} ${task} ${type}`);
+  // Each answer starts the timer of the next read, so reads do not pile up on a slow line.
+  useEffect(() => {
+    const timer = (read.data || (read.error && read.error.status !== 403)) && setTimeout(read.reload, TAIL_EVERY_MS);
+    return () => clearTimeout(timer || undefined);
+  }, [read.data, read.error]);
+  return html`<div class="row">
+      ${tasks.length > 1 && html`<${Choice} name="task" label="Task" options=${tasks.map((name, index) => [index ? name : "", name])} />`}
+      <${Choice} name="type" label="Stream" options=${[["", "stdout"], ["stderr", "stderr"]]} />
+      <span class="muted">Without a server, this is the last ${bytes(TAIL_BYTES)} of one stream.</span>
+    </div>
+    ${loaded(read, "the log", ({ text }) => (text ? html`<${Tail} key="${task} ${type}" text=${text} />` : html`<${Empty} title="No output yet" />`))}`;
+}

@@ -1,0 +1,21 @@
+// The first page on a client agent that has no server: the allocations of its own node.
+import { namespace } from "../core/address.js";
+import { needsServer } from "../core/api.js";
+import { Empty, Page } from "../core/parts.js";
+import { useRead } from "../core/read.js";
+import { html } from "../lib/core.js";
+import { AllocationList } from "./allocation/list.js";
+
+/** Events come from servers, so the list is polled. */
+const ALLOCATIONS_EVERY_MS = 5000;
+
+export default function OwnAllocations() {
+  // The node answers this route itself, unless it has to ask a server about the token.
+  const { error } = useRead("/allocations", { params: { namespace: namespace(), per_page: 1, task_states: false } });
+  const empty = html`<${Empty} title="No allocations on this node${namespace() === "*" ? "" : ` in the namespace ${namespace()}`}" />`;
+  return html`<${Page} title="Allocations on this node">
+    ${needsServer(error)
+      ? html`<${Empty} title="The node cannot check your access"><p>This cluster has access control, and only a server knows what you may read.</p><//>`
+      : html`<${AllocationList} showJob route="/allocations" params=${{ namespace: namespace() }} watch=${[]} every=${ALLOCATIONS_EVERY_MS} empty=${empty} />`}
+  <//>`;
+}
