@@ -12,7 +12,7 @@ PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 # The profile of the test runner, as .config/nextest.toml describes it.
 PROFILE ?= $(if $(CI),ci,default)
 
-.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-ui ui-long chaos churn density demo demo-stop clean
+.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-ui ui-long chaos churn density edge demo demo-stop clean
 
 help:
 	@echo 'make demo       build, start a development agent with some examples, and print the address of its web UI'
@@ -26,7 +26,7 @@ help:
 	@echo 'make compare    puts the same cases to orch, Traefik, Nomad and Vault; `make test` uses their recorded answers'
 	@echo 'make fuzz       damaged input for each parser; FOR=10m for each, TARGET=templates for one'
 	@echo 'make check      format, dependencies, lints, types of the web UI, doctests, documentation: what CI runs before the tests'
-	@echo 'make dist       a tarball and a Debian package, for glibc 2.28 and later'
+	@echo 'make dist       a tarball and a Debian package, for glibc 2.28 and later; tarballs of the client alone'
 	@echo 'make test-dist  installs, upgrades and removes those packages in a container with systemd'
 	@echo 'make weight     CPU time of a cold build and size of the code, by crate; PROFILE=release for that profile'
 	@echo 'make bench      the benchmarks, with a release build'
@@ -35,6 +35,8 @@ help:
 	@echo 'make chaos      200 faults in a row on a cluster of real agents; FAULTS=50 for fewer'
 	@echo 'make churn      one of them: a fleet of simulated nodes whose jobs change and fail'
 	@echo 'make density    one of them: up to 1,000 tasks on one node'
+	@echo 'make edge       one of them: 10,000 nodes, a slow link, reboots, idle traffic; PARTS=fleet for one; takes an hour'
+	@echo 'make test-reboot  cuts the power of a node in an emulated machine, whose clock is then in 1970'
 
 # npm fetches the libraries of the web UI. Python and Redis are what tests and examples run as tasks;
 # setup-tests adds the test runner and the programs that only tests need.
@@ -81,6 +83,10 @@ test-guest: setup-tests
 	    | sed -nE '/(base\/host|drivers\/(supervisor|raw_exec|exec))\/tests\/it\/main.rs/s/.*"executable":"([^"]*)".*/\1/p') \
 	    && tests/guest/run $$built
 
+test-reboot: setup
+	cargo build --locked
+	tests/guest/reboot $(DEBUG_BIN)
+
 # ORCH_OLD=path names the binary of one release. Without it, all releases are built.
 test-upgrade: setup
 	cargo build --locked
@@ -92,7 +98,8 @@ test-limits: setup
 	ORCH_BIN=$(RELEASE_BIN) cargo test --locked -p orch-tests --test limits -- --nocapture
 
 dist:
-	binary=$$(packaging/build) && packaging/package "$$binary" $(PACKAGES)
+	client=$$(packaging/build client) && wasm=$$(packaging/build client-wasm) && binary=$$(packaging/build) \
+	    && packaging/package "$$binary" $(PACKAGES) --edition client "$$client" --edition client-wasm "$$wasm"
 
 # Tests the packages that `make dist` or packaging/package has left there.
 test-dist:
@@ -119,6 +126,12 @@ ui-long:
 chaos churn density: setup
 	cargo build --release --locked -p orch
 	ORCH_BIN=$(RELEASE_BIN) cargo bench --locked -p orch-tests --bench $@
+
+# Memory is measured with the client of `make dist`.
+edge: setup
+	cargo build --release --locked -p orch
+	client=$$(packaging/build client) && ulimit -n 20000 \
+	    && ORCH_BIN=$(RELEASE_BIN) ORCH_CLIENT_BIN=$$client cargo bench --locked -p orch-tests --bench edge -- $(PARTS)
 
 demo: setup
 	cargo build --locked

@@ -7,6 +7,8 @@
 //! - `fail N`: N running allocations fail, spread evenly over the nodes.
 //! - `lose N`: N more nodes disconnect. Their allocations go on, as during a network partition.
 //! - `return`: all disconnected nodes reconnect.
+//! - `swap N`: the N nodes that are disconnected longest reconnect, and the next N of the first 60 % disconnect.
+//! - `break N`: the connections of the next N nodes break, and they connect again at once.
 //!
 //! Exits at the end of standard input. `ulimit -n` must allow two connections per node.
 
@@ -17,6 +19,7 @@ mod state;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
@@ -37,11 +40,13 @@ struct Options {
     cpu: u32,
     /// MiB per node.
     memory: u64,
+    /// The `heartbeat_interval` of all nodes.
+    interval: Option<Duration>,
 }
 
 impl Options {
     fn parse(args: impl Iterator<Item = String>) -> Result<Self> {
-        let mut options = Self { servers: Vec::new(), nodes: 10, cpu: 100_000, memory: 1_000_000 };
+        let mut options = Self { servers: Vec::new(), nodes: 10, cpu: 100_000, memory: 1_000_000, interval: None };
         for arg in args {
             let (name, value) = arg.split_once('=').with_context(|| format!("{arg} is not -name=value"))?;
             match name {
@@ -49,7 +54,8 @@ impl Options {
                 "-nodes" => options.nodes = value.parse().context("-nodes")?,
                 "-cpu" => options.cpu = value.parse().context("-cpu")?,
                 "-memory" => options.memory = value.parse().context("-memory")?,
-                _ => bail!("unknown option {name}; there are -servers, -nodes, -cpu and -memory"),
+                "-interval" => options.interval = Some(Duration::from_secs(value.parse().context("-interval")?)),
+                _ => bail!("unknown option {name}; there are -servers, -nodes, -cpu, -memory and -interval"),
             }
         }
         if options.servers.is_empty() {
@@ -61,8 +67,10 @@ impl Options {
 
 struct Fleet {
     nodes: Vec<NodeHandle>,
-    /// Positions of the nodes that are disconnected by command, ascending.
+    /// Positions of the nodes that are disconnected by command, in that order.
     disconnected: Vec<usize>,
+    /// Number of connections that were broken.
+    broken: usize,
 }
 
 /// Controls and observes the task of one node.
@@ -74,7 +82,7 @@ struct NodeHandle {
 #[tokio::main]
 async fn main() -> Result<()> {
     let options = Options::parse(std::env::args().skip(1))?;
-    let mut fleet = Fleet { nodes: Vec::new(), disconnected: Vec::new() };
+    let mut fleet = Fleet { nodes: Vec::new(), disconnected: Vec::new(), broken: 0 };
     let mut tasks = JoinSet::new();
     for number in 0..options.nodes {
         let state = Arc::<NodeState>::default();
@@ -84,7 +92,7 @@ async fn main() -> Result<()> {
         let mut servers = options.servers.clone();
         servers.rotate_left(number % options.servers.len());
         let node = Node::new(id, number, servers, options.cpu, options.memory, Arc::clone(&state))?;
-        tasks.spawn(node.run(receiver));
+        tasks.spawn(node.with_interval(options.interval).run(receiver));
         fleet.nodes.push(NodeHandle { commands, state });
     }
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
@@ -117,7 +125,9 @@ impl Fleet {
                     self.send(position, NodeCommand::Reconnect).await?;
                 }
             }
-            _ => bail!("unknown command {command}; there are count, fail, lose and return"),
+            "swap" => self.swap(number).await?,
+            "break" => self.break_links(number).await?,
+            _ => bail!("unknown command {command}; there are count, fail, lose, return, swap and break"),
         }
         Ok(self.counts())
     }
@@ -125,6 +135,31 @@ impl Fleet {
     async fn send(&self, position: usize, command: NodeCommand) -> Result<()> {
         let node = self.nodes.get(position).with_context(|| format!("there is no node {position}"))?;
         node.commands.send(command).await.context("the node's task has ended")
+    }
+
+    async fn swap(&mut self, count: usize) -> Result<()> {
+        for _ in 0..count {
+            let last = self.disconnected.last().context("no node is disconnected")?;
+            let leaving = (last + 1) % (self.nodes.len() * 3 / 5).max(1);
+            self.disconnected.push(leaving);
+            self.send(leaving, NodeCommand::Disconnect).await?;
+            let returning = self.disconnected.remove(0);
+            self.send(returning, NodeCommand::Reconnect).await?;
+        }
+        Ok(())
+    }
+
+    async fn break_links(&mut self, count: usize) -> Result<()> {
+        for _ in 0..count {
+            self.broken += 1;
+            // From the last, which `swap` leaves alone.
+            let position = self.nodes.len() - 1 - self.broken % self.nodes.len();
+            if !self.disconnected.contains(&position) {
+                self.send(position, NodeCommand::Disconnect).await?;
+                self.send(position, NodeCommand::Reconnect).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn fail_allocs(&self, count: usize) -> Result<()> {

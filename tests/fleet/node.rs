@@ -9,8 +9,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use orch_model::allocation::AllocUpdate;
 use orch_model::ids::Secret;
-use orch_model::node::{DriverInfo, NodeAddress, NodeDescription, NodeNetwork, NodeResources};
-use orch_model::{AllocId, Allocation, JobVersionKey, MebiBytes, Mhz, StateIndex, document};
+use orch_model::node::{
+    DriverInfo, HEARTBEAT_INTERVAL_ATTRIBUTE, NodeAddress, NodeDescription, NodeNetwork, NodeResources,
+};
+use orch_model::{AllocId, Allocation, JobVersionKey, MebiBytes, Mhz, Nanos, StateIndex, document};
 use orch_proto::heartbeat::{self, Preamble};
 use orch_proto::v1::client_frame::Frame as ClientMessage;
 use orch_proto::v1::clients_client::ClientsClient;
@@ -123,6 +125,13 @@ impl Node {
         Ok(Self { id, description, servers, cluster_id: String::new(), state, tls })
     }
 
+    /// The same node with a `heartbeat_interval`.
+    pub(crate) fn with_interval(mut self, interval: Option<Duration>) -> Self {
+        let attribute = |interval| (HEARTBEAT_INTERVAL_ATTRIBUTE.to_owned(), Nanos::from(interval).to_string());
+        self.description.attributes.extend(interval.map(attribute));
+        self
+    }
+
     /// Keeps a session open and executes commands. Returns when the sender of commands is dropped while the node is
     /// disconnected.
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<NodeCommand>) {
@@ -176,12 +185,15 @@ impl Node {
             node_id: self.id.as_bytes().to_vec(),
             description: document::encode(&self.description)?,
             boot: 1,
-            seen_index: 0,
+            ..Hello::default()
         };
         send(&outgoing, ClientMessage::Hello(hello)).await?;
         let mut client = ClientsClient::new(channel).max_decoding_message_size(MAX_FRAME_BYTES);
         let mut incoming = client.session(ReceiverStream::new(receiver)).await?.into_inner();
-        let mut heartbeats = interval_at(Instant::now() + HEARTBEAT_INTERVAL, HEARTBEAT_INTERVAL);
+        let long_interval = self.description.heartbeat_interval();
+        let next_ms = u32::try_from(long_interval.unwrap_or_default().as_millis())?;
+        let interval = long_interval.unwrap_or(HEARTBEAT_INTERVAL);
+        let mut heartbeats = interval_at(Instant::now() + interval, interval);
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut session = Session {
             server: server.clone(),
@@ -201,7 +213,7 @@ impl Node {
                 },
                 _ = heartbeats.tick(), if !session.has_heartbeat_connection.load(Ordering::Relaxed) => {
                     let running = u32::try_from(self.state.running()).unwrap_or(u32::MAX);
-                    send(&session.outgoing, ClientMessage::Beat(Beat { running })).await?;
+                    send(&session.outgoing, ClientMessage::Beat(Beat { running, next_ms, ..Beat::default() })).await?;
                     Vec::new()
                 }
                 command = commands.recv() => match command {
@@ -222,7 +234,9 @@ impl Node {
             ServerMessage::Welcome(welcome) => {
                 self.cluster_id = welcome.cluster_id;
                 self.state.set_connected(true);
-                if let Ok(token) = welcome.heartbeat_token.as_slice().try_into() {
+                if let Ok(token) = welcome.heartbeat_token.as_slice().try_into()
+                    && !welcome.long_interval
+                {
                     let preamble = Preamble { node_id: *self.id.as_bytes(), token };
                     session.start_heartbeats(preamble, Duration::from_millis(welcome.beat_interval_ms.into()));
                 }

@@ -30,10 +30,16 @@ impl Fleet {
     /// Starts `nodes` simulated nodes and waits until all are connected to the servers of `cluster`. `binary` is
     /// `orch-fleet`.
     pub fn start(binary: &Path, cluster: &Cluster, nodes: usize) -> Result<Self> {
+        Self::start_with(binary, cluster, nodes, &[])
+    }
+
+    /// The same with further options of `orch-fleet`.
+    pub fn start_with(binary: &Path, cluster: &Cluster, nodes: usize, options: &[&str]) -> Result<Self> {
         let servers: Vec<String> = cluster.servers.iter().map(|server| format!("{}:{RPC_PORT}", server.ip)).collect();
         let mut child = Command::new(binary)
             .arg(format!("-servers={}", servers.join(",")))
             .arg(format!("-nodes={nodes}"))
+            .args(options)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -41,7 +47,7 @@ impl Fleet {
         let commands = child.stdin.take().context("the fleet has no input")?;
         let responses = BufReader::new(child.stdout.take().context("the fleet has no output")?);
         let mut fleet = Self { child, commands, responses };
-        try_wait_for(Duration::from_secs(60), || {
+        try_wait_for(Duration::from_secs(60 + nodes as u64 / 20), || {
             let connected = fleet.command("count")?["connected"].as_u64().unwrap_or(0);
             ensure!(usize::try_from(connected)? == nodes, "{connected} of {nodes} nodes are connected");
             Ok(())
