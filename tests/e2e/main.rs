@@ -22,6 +22,7 @@ mod dependencies;
 mod dev;
 mod devices;
 mod dispatch;
+mod edge;
 mod every_node;
 mod examples;
 mod http_clients;

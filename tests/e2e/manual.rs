@@ -43,6 +43,12 @@ fn the_page_on_volumes_keeps_its_data() {
 }
 
 #[test]
+fn the_page_on_edge_fleets_rolls_out_and_holds() {
+    enter_empty_network();
+    follow("docs/edge.md", None);
+}
+
+#[test]
 fn the_examples_run_as_their_readme_says() {
     let engine = Engine::start();
     engine.enter_network();

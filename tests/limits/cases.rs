@@ -76,6 +76,13 @@ fn job_log(target: &Target, query: &str) -> Result<Outcome> {
     })
 }
 
+fn staged(target: &Target, label: &str, stages: Vec<String>) -> Result<Outcome> {
+    let mut job = job();
+    job["Type"] = "system".into();
+    job["TaskGroups"][0]["Update"] = json!({ "StageLabel": label, "Stages": stages });
+    target.register(&job)
+}
+
 /// Lets the rows stand below their input, as in the document.
 macro_rules! table {
     ($($input:literal { $($limit:literal: $value:literal => $cases:expr,)* })*) => {
@@ -218,6 +225,11 @@ pub(crate) const TABLE: &[Row] = table! {
             exact("dependencies", 100, "the limit is 100", |it, n| {
                 it.put("/v1/jobs", &json!({ "Job": job_with("DependsOn", vec![json!({ "Job": "other" }); n]) }))
             }),
+        ],
+        "`stages` of an `update` block; length of each, and of `stage_label`": "20; 63 bytes" => [
+            exact("stages", 20, "more than 20", |it, n| staged(it, "ring", (0..n).map(|n| n.to_string()).collect())),
+            exact("name of a stage", 63, "63 bytes", |it, n| staged(it, "ring", vec![letters(n)])),
+            exact("label of stages", 63, "63 bytes", |it, n| staged(it, &letters(n), vec![letters(1)])),
         ],
         "Sum of all counts": "50,000 (`server.job_max_count`)" => [
             exact("count", 50_000, "50000", |it, n| it.register(&job_with("TaskGroups/0/Count", n))),

@@ -46,6 +46,8 @@ pub struct Agent {
     pub ip: Ipv4Addr,
     /// Has the configuration, log and data.
     pub dir: PathBuf,
+    /// The program that the next start runs.
+    pub binary: PathBuf,
     role: Role,
     child: Option<Child>,
     memory_limit: Option<u64>,
@@ -63,7 +65,7 @@ impl Agent {
             fs::write(dir.join("agent.hcl"), configuration(name, ip, &dir, &role, cgroup_parent, extra))
         });
         written.unwrap_or_else(|error| panic!("writing the configuration into {}: {error}", dir.display()));
-        Self { name: name.to_owned(), ip, dir, role, child: None, memory_limit: None }
+        Self { name: name.to_owned(), ip, dir, binary: binary(), role, child: None, memory_limit: None }
     }
 
     /// Limits the writable memory that the agent may map, whether it uses it or not. Takes effect at the next start.
@@ -105,10 +107,10 @@ impl Agent {
 
     /// The command that [`Self::spawn`] starts.
     pub fn command(&self) -> Command {
-        let mut command = Command::new(binary());
+        let mut command = Command::new(&self.binary);
         if let Some(bytes) = self.memory_limit {
             command = Command::new("prlimit");
-            command.args([&format!("--data={bytes}"), "--core=0"]).arg(binary());
+            command.args([&format!("--data={bytes}"), "--core=0"]).arg(&self.binary);
         }
         command.arg("agent");
         if matches!(self.role, Role::Dev) {

@@ -14,8 +14,11 @@ pub mod agent;
 
 pub mod address;
 pub mod lan;
+pub mod link;
+pub mod outpost;
 
 pub mod api;
+pub mod file_server;
 pub mod http;
 
 pub mod cli;

@@ -1,0 +1,68 @@
+//! A client far from its server: all that it sends and downloads goes over a [`Link`].
+
+use std::fs;
+use std::net::{Ipv4Addr, TcpListener};
+use std::time::Duration;
+
+use anyhow::Result;
+use nix::sched::{CloneFlags, unshare};
+
+use crate::agent::RPC_PORT;
+use crate::file_server::FileServer;
+use crate::link::Link;
+use crate::{Agent, Cluster, Role, address, lan, processes};
+
+/// A server, and a client behind a link.
+#[derive(Debug)]
+pub struct Outpost {
+    pub client: Agent,
+    pub cluster: Cluster,
+    pub link: Link,
+}
+
+impl Outpost {
+    /// `extra` is HCL for the `client` block.
+    pub fn start(extra: &str) -> Result<Self> {
+        let (mut cluster, link) = (Cluster::empty(), Link::default());
+        let (ip, gateway) = (address::claim(), address::claim());
+        link.carry((gateway, RPC_PORT).into(), (ip, RPC_PORT).into())?;
+        let mut server = cluster.agent("s1", ip, Role::Server { expect: 1, join: vec![ip] }, "");
+        // Clients connect to the addresses that servers announce.
+        server.configure(&format!("advertise {{\n  rpc = \"{gateway}\"\n}}\n"));
+        server.start();
+        cluster.servers.push(server);
+        let mut client = cluster.agent("outpost", address::claim(), Role::Client { servers: vec![gateway] }, extra);
+        client.start();
+        cluster.api().wait_nodes(1, Duration::from_secs(60));
+        Ok(Self { client, cluster, link })
+    }
+
+    /// Serves a file behind the link. Returns its URL.
+    pub fn serve(&self, content: &[u8]) -> Result<(String, FileServer)> {
+        let files = FileServer::start(content)?;
+        let gateway = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+        self.link.carry(gateway, files.address)?;
+        Ok((format!("http://{gateway}/file"), files))
+    }
+
+    /// Ends all processes of the client at once, and removes what a machine does not keep without power.
+    pub fn cut_power(&mut self) -> Result<()> {
+        self.client.kill();
+        processes::wipe(&self.client.dir, self.cluster.cgroup_parent())
+    }
+
+    /// Starts the agent with another boot ID. Needs root.
+    pub fn boot(&mut self) -> Result<()> {
+        let boot_id = self.cluster.dir().join("boot_id");
+        fs::write(&boot_id, fs::read("/proc/sys/kernel/random/uuid")?)?;
+        let boot = || -> Result<()> {
+            unshare(CloneFlags::CLONE_NEWNS)?;
+            let file = boot_id.display();
+            lan::shell(&format!("mount --make-rslave /; mount --bind '{file}' /proc/sys/kernel/random/boot_id"))?;
+            self.client.start();
+            Ok(())
+        };
+        // In a thread of its own, which alone gets the new mount namespace.
+        std::thread::scope(|scope| scope.spawn(boot).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+}
