@@ -444,7 +444,7 @@ impl<'a> DecisionBuilder<'a> {
             return Vec::new();
         }
         self.state
-            .evals_of_job(&key)
+            .live_evals_of_job(&key)
             .filter(|other| {
                 other.status == EvalStatus::Blocked
                     && other.id != self.eval.id

@@ -59,6 +59,8 @@ pub struct State {
     pub(crate) recommendations: OrdMap<JobKey, Arc<Vec<RecommendationRow>>>,
     pub(crate) evals: OrdMap<EvalId, Arc<Evaluation>>,
     pub(crate) evals_by_job: OrdMap<JobKey, OrdSet<EvalId>>,
+    /// Evaluations that have not ended.
+    pub(crate) live_evals: OrdSet<(JobKey, EvalId)>,
     pub(crate) evals_by_creation: ByCreation<EvalId>,
     pub(crate) allocs: OrdMap<AllocId, Arc<Allocation>>,
     pub(crate) allocs_by_job: OrdMap<JobKey, OrdMap<AllocId, Arc<Allocation>>>,

@@ -50,7 +50,7 @@ pub(crate) fn explain_job(
     };
     let groups: Vec<_> = job.task_groups.iter().map(explain).collect();
     let first = groups.iter().filter(|group| !group.report.reasons.is_empty()).min_by_key(|group| group.weight);
-    let is_evaluating = state.evals_of_job(&job.key()).any(|eval| is_due(eval, now));
+    let is_evaluating = state.live_evals_of_job(&job.key()).any(|eval| is_due(eval, now));
     let first = first.filter(|group| !is_evaluating || group.weight < Weight::Waiting);
     let summary = match first {
         Some(group) => summary(group, job),

@@ -48,7 +48,7 @@ async fn job(call: Call, id: String) -> Result<Response, Error> {
 /// The health and the reasons of each of `rows`.
 pub(super) async fn explain_jobs(call: &Call, view: &View, rows: &[&JobRow]) -> Result<Vec<JobReasons>, Error> {
     // Allocations have no node only while an evaluation is blocked.
-    let is_blocked = |key: &JobKey| view.evals_of_job(key).any(|eval| eval.status == EvalStatus::Blocked);
+    let is_blocked = |key: &JobKey| view.live_evals_of_job(key).any(|eval| eval.status == EvalStatus::Blocked);
     let blocked: Vec<_> =
         rows.iter().filter(|row| row.live_evals > 0).map(|row| row.job.key()).filter(is_blocked).collect();
     let mut unplaced = BTreeMap::new();

@@ -146,7 +146,7 @@ impl<'s> Targets<'s> {
         }
         // Such a job has no count, so only the scheduler knows whether nodes still lack an instance.
         let is_growing = runs_on_every_node(job)
-            && self.state.evals_of_job(&key).any(|eval| match eval.status {
+            && self.state.live_evals_of_job(&key).any(|eval| match eval.status {
                 EvalStatus::Pending => eval.wait_until.is_none(),
                 EvalStatus::Blocked => job.is_batch(),
                 EvalStatus::Complete | EvalStatus::Failed | EvalStatus::Canceled => false,

@@ -45,7 +45,7 @@ impl Reap {
             }
         }
         for key in &self.jobs {
-            let idle = tx.state.evals_of_job(key).all(|eval| eval.status.is_terminal())
+            let idle = tx.state.live_evals_of_job(key).next().is_none()
                 && tx.state.allocs_of_job(key).all(|alloc| alloc.is_terminal())
                 && tx.state.active_deployment(key).is_none()
                 && tx.state.job_row(key).is_none_or(|row| !row.progress.is_waiting())

@@ -312,6 +312,7 @@ pub(crate) fn check_indexes(state: &State, breaches: &mut Vec<String>) {
         ("allocations by job", by_job, state.allocs.len()),
         ("allocations by node", by_node, state.allocs.len()),
         ("evaluations by job", evals, state.evals.len()),
+        ("live evaluations", state.live_evals.len(), state.evals().filter(|eval| !eval.status.is_terminal()).count()),
         ("deployments by job", deployments, state.deployments.len()),
     ] {
         if found != wanted {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use orch_model::evaluation::EvalStatus;
 use orch_model::seed::Seed;
 use orch_model::{EvalId, Evaluation, JobKey, NodeId, StateIndex};
+use uuid::Uuid;
 
 use super::SnapshotLoader;
 use crate::digest::DigestTag;
@@ -29,6 +30,12 @@ impl State {
     /// Evaluations of a job by ID.
     pub fn evals_of_job(&self, key: &JobKey) -> impl Iterator<Item = &Arc<Evaluation>> {
         self.evals_by_job.get(key).into_iter().flatten().filter_map(|id| self.evals.get(id))
+    }
+
+    /// Pending and blocked evaluations of a job by ID. A job on a large fleet has thousands of ended ones.
+    pub fn live_evals_of_job(&self, key: &JobKey) -> impl Iterator<Item = &Arc<Evaluation>> {
+        let [first, last] = [Uuid::nil(), Uuid::max()].map(|id| (key.clone(), EvalId::from_uuid(id)));
+        self.live_evals.range(first..=last).filter_map(|(_, id)| self.evals.get(id))
     }
 
     /// Evaluations with IDs from `first` to `last`, both included.
@@ -83,6 +90,11 @@ impl Tx<'_> {
         self.digest.id(DigestTag::Eval, eval.id.as_uuid(), &[eval.status as u64, eval.create_index.0]);
         let eval = Arc::new(eval);
         self.state.evals.insert(eval.id, Arc::clone(&eval));
+        if is_live && !was_live {
+            self.state.live_evals.insert((key.clone(), eval.id));
+        } else if was_live && !is_live {
+            self.state.live_evals.remove(&(key.clone(), eval.id));
+        }
         if old.is_none() {
             self.state.evals_by_job.entry(key.clone()).or_default().insert(eval.id);
             self.state.evals_by_creation.insert((eval.create_index, eval.id));
@@ -98,6 +110,7 @@ impl Tx<'_> {
         self.digest.id(DigestTag::Gone, id.as_uuid(), &[]);
         self.state.evals_by_creation.remove(&(eval.create_index, *id));
         let key = eval.job_key();
+        self.state.live_evals.remove(&(key.clone(), *id));
         if let Some(ids) = self.state.evals_by_job.get_mut(&key) {
             ids.remove(id);
             if ids.is_empty() {
@@ -173,6 +186,9 @@ pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), S
 }
 
 pub(crate) fn load(loader: &mut SnapshotLoader, eval: Evaluation) {
+    if !eval.status.is_terminal() {
+        loader.state.live_evals.insert((eval.job_key(), eval.id));
+    }
     loader.state.evals_by_job.entry(eval.job_key()).or_default().insert(eval.id);
     loader.state.evals_by_creation.insert((eval.create_index, eval.id));
     loader.state.evals.insert(eval.id, Arc::new(eval));

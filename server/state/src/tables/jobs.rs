@@ -337,7 +337,7 @@ fn is_standing(job: &Job) -> bool {
 pub(crate) fn evaluate_system_jobs(tx: &mut Tx<'_>, node: &Node) {
     let is_open = |key: &JobKey| {
         let pending = |eval: &&Arc<Evaluation>| eval.status == EvalStatus::Pending && eval.wait_until.is_none();
-        tx.state.evals_of_job(key).filter(pending).count() < 2
+        tx.state.live_evals_of_job(key).filter(pending).count() < 2
     };
     let in_pool = |job: &Job| matches!(job.node_pool.as_str(), "" | "all") || job.node_pool == node.described.node_pool;
     let is_interrupted =

@@ -75,7 +75,7 @@ impl SnapshotLoader {
                 let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
                 let mut row = (**row).clone();
                 row.live_allocs = count(state.allocs_of_job(key).filter(|alloc| !alloc.is_terminal()).count());
-                row.live_evals = count(state.evals_of_job(key).filter(|eval| !eval.status.is_terminal()).count());
+                row.live_evals = count(state.live_evals_of_job(key).count());
                 let active = state.deployments_of_job(key).find(|deployment| deployment.is_active());
                 row.active_deployment = active.map(|deployment| deployment.id);
                 (key.clone(), Arc::new(row))
