@@ -45,12 +45,23 @@ pub struct Collector {
     all: bool,
     /// Rows per step.
     rows: usize,
+    /// Filled on demand, and kept for the whole pass: the allocations of one job can be more than a step visits.
+    references: BTreeMap<JobKey, References>,
+}
+
+/// The objects that the allocations of a job keep from being collected.
+#[derive(Debug)]
+struct References {
+    /// The index of the state in which they were found. They say nothing about objects that have changed since.
+    index: StateIndex,
+    evals: BTreeSet<EvalId>,
+    deployments: BTreeSet<DeploymentId>,
 }
 
 impl Collector {
     /// Starts a pass. With `all`, it collects ended objects of any age.
     pub const fn begin(all: bool) -> Self {
-        Self { cursor: Some(GcCursor::Allocs(None)), all, rows: ROWS }
+        Self { cursor: Some(GcCursor::Allocs(None)), all, rows: ROWS, references: BTreeMap::new() }
     }
 
     /// Whether all rows were visited.
@@ -61,7 +72,7 @@ impl Collector {
     /// Visits the next rows, and returns the ids of objects that are collectable at `now`.
     pub fn step(&mut self, state: &State, config: &GcConfig, now: Timestamp) -> Reap {
         // The clock of the state stands still while nothing is written.
-        let mut step = GcStep::new(state, config, now.max(state.now()), self.all, self.rows);
+        let mut step = GcStep::new(state, config, now.max(state.now()), self.all, self.rows, &mut self.references);
         while let Some(cursor) = self.cursor.take() {
             self.cursor = step.visit(cursor);
             if step.is_full() {
@@ -74,15 +85,7 @@ impl Collector {
 
 /// Collectable objects of the whole state, limited to one log entry. With `all`, of any age.
 pub fn collect(state: &State, config: &GcConfig, all: bool) -> Reap {
-    let mut step = GcStep::new(state, config, state.now(), all, usize::MAX);
-    let mut cursor = Some(GcCursor::Allocs(None));
-    while let Some(next) = cursor {
-        cursor = step.visit(next);
-        if step.is_full() {
-            break;
-        }
-    }
-    step.reap
+    Collector { rows: usize::MAX, ..Collector::begin(all) }.step(state, config, state.now())
 }
 
 pub fn is_empty(reap: &Reap) -> bool {
@@ -103,12 +106,18 @@ struct GcStep<'a> {
     rows: usize,
     visited: usize,
     reap: Reap,
-    /// Evaluations with existing allocations, by job. Filled on demand.
-    with_allocs: BTreeMap<JobKey, BTreeSet<EvalId>>,
+    references: &'a mut BTreeMap<JobKey, References>,
 }
 
 impl<'a> GcStep<'a> {
-    const fn new(state: &'a State, config: &'a GcConfig, now: Timestamp, all: bool, rows: usize) -> Self {
+    const fn new(
+        state: &'a State,
+        config: &'a GcConfig,
+        now: Timestamp,
+        all: bool,
+        rows: usize,
+        references: &'a mut BTreeMap<JobKey, References>,
+    ) -> Self {
         let reap = Reap {
             evals: Vec::new(),
             allocs: Vec::new(),
@@ -116,7 +125,7 @@ impl<'a> GcStep<'a> {
             nodes: Vec::new(),
             deployments: Vec::new(),
         };
-        Self { state, config, now, all, rows, visited: 0, reap, with_allocs: BTreeMap::new() }
+        Self { state, config, now, all, rows, visited: 0, reap, references }
     }
 
     fn is_full(&self) -> bool {
@@ -300,24 +309,39 @@ impl<'a> GcStep<'a> {
         }
     }
 
-    /// Whether an allocation that `eval` placed still exists.
+    /// Whether an allocation that `eval` placed may still exist.
     fn has_allocs(&mut self, eval: &Evaluation) -> bool {
-        let key = eval.job_key();
-        if !self.with_allocs.contains_key(&key) {
-            let evals: BTreeSet<_> = self.state.allocs_of_job(&key).map(|alloc| alloc.placing_eval()).collect();
-            self.visited += self.state.allocs_of_job(&key).count();
-            self.with_allocs.insert(key.clone(), evals);
+        let references = self.references_of(&eval.job_key());
+        eval.modify_index > references.index || references.evals.contains(&eval.id)
+    }
+
+    fn references_of(&mut self, key: &JobKey) -> &References {
+        if !self.references.contains_key(key) {
+            let mut found =
+                References { index: self.state.last_index(), evals: BTreeSet::new(), deployments: BTreeSet::new() };
+            for alloc in self.state.allocs_of_job(key) {
+                self.visited += 1;
+                found.evals.insert(alloc.placing_eval());
+                found
+                    .deployments
+                    .extend(alloc.deployment_id.filter(|_| !alloc.is_terminal() || self.is_awaited(alloc)));
+            }
+            self.references.insert(key.clone(), found);
         }
-        self.with_allocs.get(&key).is_some_and(|evals| evals.contains(&eval.id))
+        &self.references[key]
     }
 
     fn is_deployment_collectable(&mut self, deployment: &Deployment) -> bool {
         if deployment.is_active() || !self.is_old(deployment.modify_time, self.config.deployments) {
             return false;
         }
+        let references = self.references_of(deployment.job_key());
+        if deployment.modify_index > references.index || references.deployments.contains(&deployment.id) {
+            return false;
+        }
+        // The command visits them, too, and must not hold up the log.
         self.visited += self.state.allocs_of_job(deployment.job_key()).count();
         self.state.may_forget_deployment(deployment)
-            && !self.state.allocs_of_deployment(&deployment.id).any(|alloc| self.is_awaited(alloc))
     }
 
     fn is_job_collectable(&mut self, row: &JobRow, key: &JobKey) -> bool {

@@ -1,5 +1,6 @@
 use super::*;
 use orch_model::allocation::{AllocUpdate, StopReason, TaskState};
+use orch_model::evaluation::{EvalOutcome, Trigger};
 use orch_model::ids::PlanId;
 use orch_model::node::Eligibility;
 use orch_model::node_pool::NodePool;
@@ -153,6 +154,38 @@ fn world_with_lost_alloc(kind: &str) -> World {
     let lost = Stop { alloc_id, reason: StopReason::Lost, client_status: Some(ClientStatus::Lost) };
     commit(&mut world, Vec::new(), vec![lost]);
     world
+}
+
+/// Adds an ended evaluation that has placed an allocation of the job `db`.
+fn add_placing_eval(world: &mut World, number: u128) -> EvalId {
+    let (id, key) = (EvalId::from_uuid(Uuid::from_u128(number)), JobKey::new(&"default".into(), &"db".into()));
+    let mut outcome = EvalOutcome::default();
+    outcome.placed.entry("db".into()).or_default();
+    let eval = Evaluation::new(id, &key, 50, JobType::Service, Trigger::NodeUpdate);
+    let eval = Evaluation { status: EvalStatus::Complete, outcome: Some(outcome.into()), ..eval };
+    world.apply(Command::PutEvals(PutEvals { evals: vec![eval] }));
+    id
+}
+
+#[test]
+fn a_pass_visits_the_allocations_of_a_job_once_for_all_its_evaluations() {
+    let mut world = world_with_lost_alloc("service");
+    let ended: Vec<_> = (1..=40).map(|number| add_placing_eval(&mut world, number)).collect();
+    // The allocation refers to this one.
+    add_placing_eval(&mut world, 1000);
+    let (reap, steps) = world.pass(2, &GcConfig::default(), true);
+    assert_eq!(reap.evals, ended);
+    assert!(steps < 30, "{steps}");
+}
+
+#[test]
+fn an_evaluation_that_places_during_a_pass_is_left_to_the_next() {
+    let mut world = world_with_lost_alloc("service");
+    let first = add_placing_eval(&mut world, 1);
+    let mut collector = Collector { rows: 2, ..Collector::begin(true) };
+    assert_eq!(collector.step(&world.state, &GcConfig::default(), world.state.now()).evals, [first]);
+    add_placing_eval(&mut world, 2);
+    assert_eq!(collector.step(&world.state, &GcConfig::default(), world.state.now()).evals, []);
 }
 
 #[test]
