@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use orch_model::evaluation::{EvalStatus, Evaluation, Trigger};
 use orch_model::job::JobType;
@@ -199,7 +199,8 @@ impl Leader {
         let worker = self.workers.remove(&token)?;
         let id = worker.lease.eval.id;
         if !failed {
-            self.broker.done(&id, token);
+            // Every other evaluation is costly enough for a system job to rest.
+            self.broker.done(&id, token, Duration::from_millis(token % 2 * 10), now.instant);
             return None;
         }
         match self.broker.failed(&id, token, now.instant) {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use orch_model::evaluation::{EvalStatus, Trigger};
+use orch_model::job::JobType;
 use orch_model::seed::Seed;
 use orch_model::{EvalId, Evaluation, JobKey, StateIndex, Timestamp};
 
@@ -16,6 +17,14 @@ pub const LEASE: Duration = Duration::from_secs(60);
 
 /// An evaluation fails after this many attempts.
 pub const ATTEMPTS: u32 = 3;
+
+/// A system job rests this many times as long as its last evaluation has computed, before nodes can cause another.
+/// Each one visits all nodes, and in a large fleet several come and go each second.
+const REST_FACTOR: u32 = 30;
+
+/// Small clusters, whose rest would be shorter than this, have none.
+const MIN_REST: Duration = Duration::from_millis(100);
+const MAX_REST: Duration = Duration::from_secs(2);
 
 /// Order of ready evaluations: by priority, then new evaluations before blocked ones, then by age. A new leader tries all
 /// blocked evaluations again, and there may be thousands.
@@ -31,6 +40,8 @@ pub struct Broker {
     times: BTreeMap<JobKey, BTreeMap<EvalId, Timestamp>>,
     /// Failed evaluations, by the time of their next attempt.
     delayed: BTreeMap<(Instant, EvalId), Arc<Evaluation>>,
+    /// System jobs that rest: until when, and after which evaluation.
+    resting: BTreeMap<JobKey, (Instant, EvalId)>,
     attempts: BTreeMap<EvalId, u32>,
     superseded: Vec<Arc<Evaluation>>,
 }
@@ -45,7 +56,7 @@ struct Leased {
 /// Evaluations of one job that are due. An older pending one is superseded by a newer one.
 #[derive(Debug, Default)]
 struct JobQueue {
-    /// The one that is ready, leased or delayed.
+    /// The one that is ready, leased or delayed, or after which the job rests.
     active: Option<EvalId>,
     /// The one that waits for `active`.
     pending: Option<Arc<Evaluation>>,
@@ -98,15 +109,24 @@ impl Broker {
             // Later evaluations of a stopped job have nothing to do.
             self.supersede_waiting(&eval.job_key());
         }
-        let queue = self.jobs.entry(eval.job_key()).or_default();
+        let (job, may_wait) = (eval.job_key(), may_wait(&eval));
+        self.enqueue(eval, &job);
+        if !may_wait && let Some((_, last)) = self.resting.remove(&job) {
+            self.release(&job, last);
+        }
+    }
+
+    fn enqueue(&mut self, eval: Arc<Evaluation>, job: &JobKey) {
+        let has_run = self.leased.contains_key(&eval.id) || self.resting.contains_key(job);
+        let queue = self.jobs.entry(job.clone()).or_default();
         match queue.active {
             None => {
                 queue.active = Some(eval.id);
                 self.ready.insert(rank(&eval), eval);
             }
-            // It has changed while leased, so it must run again, unless another evaluation of the job is pending
+            // It has changed since its lease, so it must run again, unless another evaluation of the job is pending
             // anyway.
-            Some(active) if active == eval.id && self.leased.contains_key(&active) => match &queue.pending {
+            Some(active) if active == eval.id && has_run => match &queue.pending {
                 // The other one cancels blocked evaluations itself.
                 Some(other) if other.id != eval.id => {
                     self.superseded.extend((eval.status == EvalStatus::Pending).then_some(eval));
@@ -180,11 +200,16 @@ impl Broker {
         self.leased.get(id).is_some_and(|leased| leased.token == token)
     }
 
-    /// Ends a lease after success.
-    pub fn done(&mut self, id: &EvalId, token: u64) {
-        if let Some(leased) = self.take(id, token) {
-            self.attempts.remove(id);
-            self.release(&leased.eval.job_key(), *id);
+    /// Ends a lease after success. `cost` is the time that the scheduler has computed.
+    pub fn done(&mut self, id: &EvalId, token: u64, cost: Duration, now: Instant) {
+        let Some(leased) = self.take(id, token) else { return };
+        self.attempts.remove(id);
+        let (job, rest) = (leased.eval.job_key(), cost.saturating_mul(REST_FACTOR).min(MAX_REST));
+        let next = || self.jobs.get(&job)?.pending.as_deref();
+        if leased.eval.kind == JobType::System && rest >= MIN_REST && next().is_none_or(may_wait) {
+            self.resting.insert(job, (now + rest, *id));
+        } else {
+            self.release(&job, *id);
         }
     }
 
@@ -241,6 +266,10 @@ impl Broker {
             let eval = entry.remove();
             self.ready.insert(rank(&eval), eval);
         }
+        let rested: Vec<_> = self.resting.extract_if(.., |_, (until, _)| *until <= now).collect();
+        for (job, (_, last)) in rested {
+            self.release(&job, last);
+        }
         let expired: Vec<EvalId> =
             self.leased.iter().filter(|(_, leased)| leased.deadline <= now).map(|(id, _)| *id).collect();
         let mut given_up = Vec::new();
@@ -259,7 +288,8 @@ impl Broker {
         let waits = self.waiting.first_key_value().map(|((due, _), _)| due.since(time).to_std());
         let delayed = self.delayed.first_key_value().map(|((at, _), _)| at.saturating_duration_since(now));
         let expires = self.leased.values().map(|leased| leased.deadline.saturating_duration_since(now)).min();
-        waits.into_iter().chain(delayed).chain(expires).min()
+        let rests = self.resting.values().map(|(until, _)| until.saturating_duration_since(now));
+        waits.into_iter().chain(delayed).chain(expires).chain(rests).min()
     }
 
     /// Evaluations that were superseded since the last call, marked as canceled.
@@ -285,6 +315,11 @@ impl Broker {
     }
 }
 
+/// Whether an evaluation follows from changes on nodes, and so waits while its job rests.
+fn may_wait(eval: &Evaluation) -> bool {
+    [Trigger::NodeUpdate, Trigger::Reconnect, Trigger::QueuedAllocs].contains(&eval.trigger)
+}
+
 fn rank(eval: &Evaluation) -> Rank {
     (Reverse(eval.priority), eval.status == EvalStatus::Blocked, eval.create_index, eval.id)
 }
@@ -292,7 +327,6 @@ fn rank(eval: &Evaluation) -> Rank {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use orch_model::job::JobType;
     use uuid::Uuid;
 
     fn eval(number: u128, job: &str, priority: u16, created: u64) -> Arc<Evaluation> {
@@ -329,9 +363,9 @@ mod tests {
         }
         let first = [broker.lease(1, now).unwrap(), broker.lease(2, now).unwrap()];
         assert!(first.iter().all(|lease| lease.eval.priority == 90) && broker.lease(3, now).is_none());
-        broker.done(&first[0].eval.id, 1);
+        broker.done(&first[0].eval.id, 1, Duration::ZERO, now);
         assert!(broker.lease(3, now).is_none());
-        broker.done(&first[1].eval.id, 2);
+        broker.done(&first[1].eval.id, 2, Duration::ZERO, now);
         assert_eq!(broker.lease(3, now).unwrap().eval.job_id.as_str(), "backup");
     }
 
@@ -344,7 +378,7 @@ mod tests {
         broker.offer(eval(2, "a", 50, 2), NOW);
         broker.offer(eval(3, "a", 50, 3), NOW);
         assert!(broker.lease(2, now).is_none());
-        broker.done(&first.eval.id, 1);
+        broker.done(&first.eval.id, 1, Duration::ZERO, now);
         assert_eq!(broker.lease(3, now).unwrap().eval.id, eval(3, "a", 50, 3).id);
         let canceled = broker.take_superseded();
         assert_eq!(canceled.len(), 1);
@@ -359,7 +393,7 @@ mod tests {
         let first = broker.lease(1, now).unwrap();
         broker.offer(eval(2, "a", 50, 2), NOW);
         broker.offer(Arc::clone(&first.eval), NOW);
-        broker.done(&first.eval.id, 1);
+        broker.done(&first.eval.id, 1, Duration::ZERO, now);
         assert_eq!(broker.lease(2, now).unwrap().eval.id, eval(2, "a", 50, 2).id);
     }
 
@@ -404,9 +438,9 @@ mod tests {
         broker.tick(now + LEASE, NOW);
         broker.tick(now + LEASE + Duration::from_secs(2), NOW);
         let again = broker.lease(2, now + LEASE + Duration::from_secs(2)).unwrap();
-        broker.done(&lease.eval.id, 1);
+        broker.done(&lease.eval.id, 1, Duration::ZERO, now);
         assert!(broker.holds(&again.eval.id, 2));
-        broker.done(&again.eval.id, 2);
+        broker.done(&again.eval.id, 2, Duration::ZERO, now);
         assert_eq!(broker.counts(), (0, 0, 0, 0));
     }
 
@@ -472,5 +506,54 @@ mod tests {
         broker.offer(Arc::new(stop), NOW);
         assert_eq!(broker.take_superseded().len(), 2);
         assert_eq!(broker.counts(), (1, 0, 0, 1));
+    }
+
+    fn of_system_job(number: u8, trigger: Trigger) -> Arc<Evaluation> {
+        Arc::new(Evaluation {
+            kind: JobType::System,
+            trigger,
+            ..(*eval(number.into(), "a", 50, number.into())).clone()
+        })
+    }
+
+    /// A broker whose system job has had one evaluation that computed for `cost`.
+    fn evaluated_for(cost: Duration, now: Instant) -> Broker {
+        let mut broker = Broker::default();
+        broker.offer(of_system_job(1, Trigger::QueuedAllocs), NOW);
+        let lease = broker.lease(1, now).unwrap();
+        broker.done(&lease.eval.id, 1, cost, now);
+        broker
+    }
+
+    #[test]
+    fn changes_of_nodes_share_one_evaluation_after_a_costly_one() {
+        let (now, cost) = (Instant::now(), Duration::from_millis(20));
+        let mut broker = evaluated_for(cost, now);
+        (2..=4).for_each(|number| broker.offer(of_system_job(number, Trigger::NodeUpdate), NOW));
+        broker.tick(now, NOW);
+        assert!(!broker.has_ready());
+        assert_eq!(broker.due_in(now, NOW), Some(cost * REST_FACTOR));
+        broker.tick(now + cost * REST_FACTOR, NOW);
+        assert_eq!(broker.lease(2, now).unwrap().eval.create_index, StateIndex(4));
+        assert_eq!(broker.take_superseded().len(), 2);
+    }
+
+    #[test]
+    fn a_blocked_evaluation_runs_again_after_its_own_rest() {
+        let now = Instant::now();
+        let mut broker = evaluated_for(LEASE, now);
+        broker.offer(of_system_job(1, Trigger::QueuedAllocs), NOW);
+        assert!(!broker.has_ready());
+        broker.tick(now + MAX_REST, NOW);
+        assert!(broker.has_ready());
+    }
+
+    #[test]
+    fn neither_a_new_version_nor_a_small_cluster_waits_for_a_rest() {
+        for (millis, trigger) in [(20, Trigger::JobRegister), (1, Trigger::NodeUpdate)] {
+            let mut broker = evaluated_for(Duration::from_millis(millis), Instant::now());
+            broker.offer(of_system_job(2, trigger), NOW);
+            assert!(broker.has_ready(), "{trigger:?}");
+        }
     }
 }

@@ -84,7 +84,8 @@ struct WorkerContext {
 struct Finished {
     id: EvalId,
     token: u64,
-    result: Result<(), ConsensusError>,
+    /// After success, the time that the scheduler has computed.
+    result: Result<Duration, ConsensusError>,
 }
 
 /// Creates the scheduling loop from the current state, and the plan applier that must run beside it.
@@ -218,7 +219,7 @@ impl Scheduling {
             }
         };
         match finished.result {
-            Ok(()) => self.broker.done(&finished.id, finished.token),
+            Ok(cost) => self.broker.done(&finished.id, finished.token, cost, Instant::now()),
             Err(error) => {
                 debug!(eval_id = %finished.id, %error, "cannot process an evaluation");
                 if let FailedAttempt::GivenUp(eval) = self.broker.failed(&finished.id, finished.token, Instant::now()) {
@@ -286,18 +287,22 @@ impl WorkerContext {
     }
 
     /// Schedules and commits until a plan is committed completely. After too many refusals, the evaluation is blocked.
-    async fn attempt(&self, lease: &Lease) -> Result<(), ConsensusError> {
+    ///
+    /// Returns the time that the scheduler has computed.
+    async fn attempt(&self, lease: &Lease) -> Result<Duration, ConsensusError> {
         let limit = if lease.eval.kind == JobType::Batch { 2 } else { 5 };
         let mut fruitless = 0;
         let mut round = 0;
+        let mut cost = Duration::ZERO;
         while fruitless < limit {
             round += 1;
-            let Some(decision) = self.decide(lease, lease.seed(round)).await? else { return Ok(()) };
+            let Some((decision, took)) = self.decide(lease, lease.seed(round)).await? else { return Ok(cost) };
+            cost += took;
             let placements = decision.plan.placements.len();
             let (result, _) = self.plans.submit(decision.plan).await?;
             self.overlay.lock().remove(orch_scheduler::Lease(lease.token));
             match result {
-                PlanResult::Committed { refused, .. } if refused.is_empty() => return Ok(()),
+                PlanResult::Committed { refused, .. } if refused.is_empty() => return Ok(cost),
                 PlanResult::Committed { refused, .. } if refused.len() < placements => fruitless = 0,
                 PlanResult::Committed { .. } | PlanResult::Stale { .. } => fruitless += 1,
             }
@@ -305,11 +310,11 @@ impl WorkerContext {
         let snapshot = self.store.snapshot();
         let evals = give_up(&lease.eval, snapshot.last_index(), lease.seed(round + 1));
         let command = Command::PutEvals(PutEvals { evals: evals.to_vec() });
-        self.consensus.propose(command).await.map(|_| ())
+        self.consensus.propose(command).await.map(|_| cost)
     }
 
-    /// Runs the scheduler on the current state. Returns `None` if the evaluation has ended meanwhile.
-    async fn decide(&self, lease: &Lease, seed: Seed) -> Result<Option<Decision>, ConsensusError> {
+    /// Runs the scheduler on the current state, and times it. Returns `None` if the evaluation has ended meanwhile.
+    async fn decide(&self, lease: &Lease, seed: Seed) -> Result<Option<(Decision, Duration)>, ConsensusError> {
         let stopped = |error: &dyn std::fmt::Display| ConsensusError::Stopped(error.to_string());
         let began = Instant::now();
         let permit = self.processors.acquire().await.map_err(|error| stopped(&error))?;
@@ -327,14 +332,14 @@ impl WorkerContext {
             let began = Instant::now();
             let request = Request { state: &state, overlay: &overlay, eval: &eval, now, seed, memo: &mut memo };
             let decision = schedule(request);
-            metrics::scheduled(eval.kind.as_str(), began.elapsed());
-            (decision, memo)
+            (decision, memo, began.elapsed())
         });
-        let (decision, memo) = task.await.map_err(|error| stopped(&error))?;
+        let (decision, memo, took) = task.await.map_err(|error| stopped(&error))?;
+        metrics::scheduled(lease.eval.kind.as_str(), took);
         self.memos.lock().push(memo);
         self.overlay.lock().add(orch_scheduler::Lease(lease.token), &decision.plan);
         drop(permit);
-        Ok(Some(decision))
+        Ok(Some((decision, took)))
     }
 }
 
