@@ -109,6 +109,7 @@ pub fn run(sources: &Sources, ui: UiFiles, edition: Edition) -> anyhow::Result<O
     }
     let (Some(restart), Ok(Outcome::Stopped)) = (restart, &result) else { return result };
     if let (Restart::NewIdentity, Some(client)) = (restart, &config.client) {
+        orch_client::set_data_aside(&client.alloc_dir)?;
         orch_client::discard_identity(&client.state_dir)?;
     }
     // The watchdog starts the agent again.

@@ -36,6 +36,7 @@ mod usage_history;
 #[cfg(test)]
 mod testing;
 
+pub use alloc::dir::set_aside::set_data_aside;
 pub use client::{Client, Service};
 pub use config::Config;
 pub use error::Error;

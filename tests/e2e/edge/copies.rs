@@ -52,6 +52,8 @@ fn the_original_gets_its_identity_back_from_a_copy_that_came_first() {
     let (mut cluster, node, alloc) = imaged();
     let (api, mut copy) = (cluster.api(), copy_of(&cluster, &cluster.clients[0]));
     fs::write(copy.data_dir().join("client/hardware-id"), "of the original").unwrap();
+    let sales = format!("{alloc}/alloc/data/sales");
+    fs::write(copy.data_dir().join("alloc").join(&sales), "12").unwrap();
     copy.start();
     wait_for("the copy passes for the node", SOON, || {
         ensure!(api.nodes()?[0].name == copy.name);
@@ -59,6 +61,7 @@ fn the_original_gets_its_identity_back_from_a_copy_that_came_first() {
     });
     cluster.clients[0].start();
     assert_told_apart(&api, &copy, &node, &alloc);
+    assert_eq!(fs::read_to_string(copy.data_dir().join("alloc/former-identity").join(sales)).unwrap(), "12");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Allocation directories: layout, permissions and mounts.
 
+pub(crate) mod set_aside;
 pub(crate) mod snapshot;
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
