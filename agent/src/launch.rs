@@ -4,11 +4,13 @@
 //! one. If a trial is due, that binary becomes the watchdog of the new one, and afterwards begins the way again.
 //! So the process keeps the ID that the service manager knows.
 
+use std::convert::Infallible;
 use std::env;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use orch_driver_upgrade::{Build, RunningBinary, SlotRecord, Slots, TrialFailure};
@@ -25,10 +27,16 @@ const INSTALLED_VARIABLE: &str = "ORCH_UPGRADE_INSTALLED";
 /// Set during a trial, to the formats that the binary before it reads.
 const TRIAL_VARIABLE: &str = "ORCH_UPGRADE_TRIAL";
 
+/// A confirmed binary is withdrawn when so many starts in a row have ended early. systemd gives up after five.
+const MAX_EARLY_ENDS: u32 = 3;
+/// An end after this time is not early.
+const SETTLE_TIME: Duration = Duration::from_secs(600);
+
 /// How this process came to run the agent.
 #[derive(Debug)]
 pub(crate) struct Launch {
     installed: PathBuf,
+    slots: Slots,
     pub(crate) binary: RunningBinary,
 }
 
@@ -44,22 +52,31 @@ impl Launch {
         let is_installed = launcher.is_none();
         let installed = launcher.map_or_else(env::current_exe, |path| Ok(path.into()));
         let installed = installed.context("cannot find the path of the orch binary")?;
-        let binary = RunningBinary { version: VERSION.to_owned(), installed: VERSION.to_owned(), is_on_trial: false };
-        let mut launch = Self { installed, binary };
+        let binary = RunningBinary {
+            version: VERSION.to_owned(),
+            installed: VERSION.to_owned(),
+            sha256: None,
+            is_on_trial: false,
+        };
+        let mut launch = Self { installed, slots: slots.clone(), binary };
         let Some(settings) = upgrades else { return Ok(Some(launch)) };
         let mut record = slots.load();
         if is_installed {
-            launch.execute_active(&slots, &mut record)?;
+            launch.execute_active(&mut record)?;
         } else {
             launch.binary.installed.clone_from(&record.installed);
             launch.binary.is_on_trial = is_on_trial()?;
             let own = if launch.binary.is_on_trial { &record.trial } else { &record.active };
             own.iter().for_each(|build| launch.binary.version.clone_from(&build.version));
+            launch.binary.sha256 =
+                own.as_ref().filter(|_| !launch.binary.is_on_trial).map(|build| build.sha256.clone());
         }
         let Some(trial) = record.trial.clone().filter(|_| !launch.binary.is_on_trial) else { return Ok(Some(launch)) };
 
+        // An end during the trial says nothing about this binary.
+        launch.settle();
         info!(version = trial.version, "starting a new agent binary on trial");
-        let result = match launch.command(&slots, &trial) {
+        let result = match launch.command(&trial) {
             Ok(mut command) => match watchdog::watch(command.env(TRIAL_VARIABLE, formats()), settings.trial_timeout)? {
                 TrialEnd::Stopped => return Ok(None),
                 TrialEnd::Decided(result) => result,
@@ -85,23 +102,50 @@ impl Launch {
         anyhow::Error::from(error).context(format!("cannot restart the agent as {}", self.installed.display()))
     }
 
-    /// Executes the confirmed binary. Returns if there is none that can run.
-    fn execute_active(&self, slots: &Slots, record: &mut SlotRecord) -> anyhow::Result<()> {
-        if record.installed != VERSION && (record.active.is_some() || record.trial.is_some()) {
-            info!(version = VERSION, "another version was installed: it replaces the upgraded binary");
-            (record.active, record.trial) = (None, None);
-        } else if let Some(active) = record.active.take() {
-            let error = self.command(slots, &active).map_or_else(|error| error, |mut command| command.exec());
-            error!(version = active.version, %error, "cannot run the upgraded binary: running the installed one");
-        } else {
-            return Ok(());
-        }
-        slots.save(record).context("cannot record that the installed binary runs")
+    /// Records that this start has not ended in a crash.
+    pub(crate) fn settle(&self) {
+        self.slots.settle_starts();
     }
 
-    fn command(&self, slots: &Slots, build: &Build) -> std::io::Result<Command> {
-        let mut command = agent_command(&slots.verified(build)?);
-        command.env(SLOTS_VARIABLE, slots.dir()).env(INSTALLED_VARIABLE, &self.installed);
+    /// Settles this start once the agent has run long enough.
+    pub(crate) async fn settle_later(&self) -> Infallible {
+        tokio::time::sleep(SETTLE_TIME).await;
+        self.settle();
+        std::future::pending().await
+    }
+
+    /// Executes the confirmed binary, or else the one before it. Returns if there is none that can run.
+    fn execute_active(&self, record: &mut SlotRecord) -> anyhow::Result<()> {
+        if record.installed != VERSION && (record.active.is_some() || record.trial.is_some()) {
+            info!(version = VERSION, "another version was installed: it replaces the upgraded binary");
+            (record.active, record.former, record.trial) = (None, None, None);
+            return self.slots.save(record).context("cannot record that the installed binary runs");
+        }
+        let mut newest_setback = None;
+        while let Some(active) = &record.active {
+            let early_ends = self.slots.count_start(orch_host::process::boot_id().unwrap_or_default());
+            let reason = if early_ends >= MAX_EARLY_ENDS {
+                format!("it ended {early_ends} times soon after its start")
+            } else {
+                format!(
+                    "it cannot run: {}",
+                    self.command(active).map_or_else(|error| error, |mut command| command.exec())
+                )
+            };
+            error!(version = active.version, reason, "withdrawing the upgraded binary: running the one before it");
+            record.withdraw(reason);
+            // If both slots are lost, the allocation of the newer binary is the one that still runs.
+            newest_setback = newest_setback.or(record.setback.take());
+            record.setback.clone_from(&newest_setback);
+            self.slots.save(record).context("cannot record that the upgraded binary is withdrawn")?;
+            self.settle();
+        }
+        Ok(())
+    }
+
+    fn command(&self, build: &Build) -> std::io::Result<Command> {
+        let mut command = agent_command(&self.slots.verified(build)?);
+        command.env(SLOTS_VARIABLE, self.slots.dir()).env(INSTALLED_VARIABLE, &self.installed);
         Ok(command)
     }
 }

@@ -89,7 +89,11 @@ pub fn run(sources: &Sources, ui: UiFiles, edition: Edition) -> anyhow::Result<O
                 (Outcome::Stopped, StopMode::Stay)
             }
             never = memory::release_unused() => match never {},
+            never = process.launch.settle_later() => match never {},
         };
+        if matches!(outcome, Outcome::Stopped) {
+            process.launch.settle();
+        }
         // To the service manager, an agent that restarts itself runs on.
         if restart.is_none() {
             notify(&[NotifyState::Stopping, stop_timeout(&config, mode)]);

@@ -73,24 +73,51 @@ pub(crate) fn watch(command: &mut Command, timeout: Duration) -> anyhow::Result<
 }
 
 async fn judge(reports: &mut UnixStream, timeout: Duration) -> Result<(), TrialFailure> {
-    let begun = Instant::now();
-    let (mut deadline, mut connected_since) = (begun + timeout, None);
+    let mut proof = Proof::begin(Instant::now(), timeout);
+    let mut deadline = Instant::now() + timeout;
     loop {
         let report = tokio::select! {
             // After the end of the stream the process exits, or hangs.
             Ok(report) = reports.read_u8() => report,
             () = sleep_until(deadline) => return Err(TrialFailure::Hung),
         };
-        let now = Instant::now();
-        deadline = now + SILENCE;
-        if report != CONNECTED {
-            connected_since = None;
-            if now >= begun + timeout {
-                return Err(TrialFailure::NoServer);
-            }
-        } else if now >= *connected_since.get_or_insert(now) + PROOF_TIME {
-            return Ok(());
+        deadline = Instant::now() + SILENCE;
+        if let Some(verdict) = proof.step(Instant::now(), report) {
+            return verdict;
         }
+    }
+}
+
+/// Adds up the time that the new agent has had a server. A link that breaks meanwhile only delays the verdict.
+struct Proof {
+    timeout: Duration,
+    /// When the trial fails without a further connection, and why.
+    gives_up: (Instant, TrialFailure),
+    /// The time of the last report, if the agent had a server then.
+    connected_at: Option<Instant>,
+    connected_for: Duration,
+}
+
+impl Proof {
+    fn begin(now: Instant, timeout: Duration) -> Self {
+        Self {
+            timeout,
+            gives_up: (now + timeout, TrialFailure::NoServer),
+            connected_at: None,
+            connected_for: Duration::ZERO,
+        }
+    }
+
+    fn step(&mut self, now: Instant, report: u8) -> Option<Result<(), TrialFailure>> {
+        if report != CONNECTED {
+            self.connected_at = None;
+            let (deadline, failure) = &self.gives_up;
+            return (now >= *deadline).then(|| Err(failure.clone()));
+        }
+        // A connection that lasts for one report only is no progress, or the trial might never end.
+        self.connected_for += now - self.connected_at.replace(now)?;
+        self.gives_up = (now + self.timeout, TrialFailure::LostServer);
+        (self.connected_for >= PROOF_TIME).then_some(Ok(()))
     }
 }
 
@@ -133,4 +160,28 @@ pub(crate) async fn report(is_connected: impl Fn() -> bool) -> io::Result<()> {
 fn asynchronous(stream: BlockingStream) -> io::Result<UnixStream> {
     stream.set_nonblocking(true)?;
     UnixStream::from_std(stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The verdict after one report a second, with a timeout of 5 s.
+    fn verdict(reports: &str) -> Option<Result<(), TrialFailure>> {
+        let begun = Instant::now();
+        let mut proof = Proof::begin(begun, Duration::from_secs(5));
+        (1..).zip(reports.bytes()).find_map(|(second, report)| proof.step(begun + Duration::from_secs(second), report))
+    }
+
+    #[test]
+    fn short_outages_only_delay_the_confirmation() {
+        assert_eq!(verdict("ddccccccddddccccc"), None);
+        assert_eq!(verdict("ddccccccddddcccccc"), Some(Ok(())));
+    }
+
+    #[test]
+    fn a_lost_server_is_told_from_one_that_was_never_reached() {
+        assert_eq!(verdict("dcdcd"), Some(Err(TrialFailure::NoServer)));
+        assert_eq!(verdict("dccddddd"), Some(Err(TrialFailure::LostServer)));
+    }
 }

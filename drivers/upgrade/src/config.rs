@@ -43,13 +43,27 @@ impl Config {
 }
 
 /// The keys of a task's `config`.
-pub const OPTIONS: &[&str] = &["version", "sha256", "signature", "allow_downgrade"];
+pub const OPTIONS: &[&str] = &["version", "sha256", "signature", "allow_downgrade", "min_uptime"];
 
-/// Reads a task's `config`. Returns the release if one of the keys has signed it.
-pub(crate) fn signed_release(config: &BTreeMap<String, Value>, keys: &[PublicKey]) -> Result<Release, Error> {
+const MAX_MIN_UPTIME: Duration = Duration::from_secs(24 * 3600);
+
+/// A task's `config`.
+#[derive(Debug)]
+pub(crate) struct Upgrade {
+    pub(crate) release: Release,
+    /// How long the confirmed binary must run in one process before the task starts.
+    pub(crate) min_uptime: Duration,
+}
+
+/// Reads a task's `config`. Fails unless one of the keys has signed the release.
+pub(crate) fn signed_upgrade(config: &BTreeMap<String, Value>, keys: &[PublicKey]) -> Result<Upgrade, Error> {
     let mut reader = ConfigReader::new(config, OPTIONS);
     let [version, sha256, signature] = ["version", "sha256", "signature"].map(|key| reader.required_text(key));
     let allows_downgrade = reader.boolean("allow_downgrade");
+    let min_uptime = reader.duration("min_uptime").unwrap_or_default();
+    if min_uptime > MAX_MIN_UPTIME {
+        reader.refuse("min_uptime", "must be at most 24h");
+    }
     reader.finish(())?;
     let release = Release::new(&version, &sha256, allows_downgrade).map_err(Error::permanent)?;
     if !keys.iter().any(|key| key.has_signed(&release, &signature)) {
@@ -57,5 +71,5 @@ pub(crate) fn signed_release(config: &BTreeMap<String, Value>, keys: &[PublicKey
             "the signature of {version} is from none of this node's public_keys"
         )));
     }
-    Ok(release)
+    Ok(Upgrade { release, min_uptime })
 }

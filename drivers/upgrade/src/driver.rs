@@ -15,15 +15,13 @@ use semver::Version;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{Config, signed_release};
+use crate::config::{Config, Upgrade, signed_upgrade};
 use crate::release::Release;
 use crate::slots::{Setback, SlotRecord, Slots, TrialFailure};
 
 /// The driver's name in job files.
 pub const NAME: &str = "agent_upgrade";
 
-/// Failed trials after which a binary is given up. One may be the fault of a busy machine, or of a link that broke.
-const MAX_FAULTS: u32 = 2;
 /// Time with a server before a trial, in which the node reports the last one, and learns if its job was stopped.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// Length of [`SlotRecord::finished`].
@@ -36,6 +34,8 @@ pub struct RunningBinary {
     pub version: String,
     /// The version of the installed binary, which has started it.
     pub installed: String,
+    /// Its digest, if it is a confirmed one.
+    pub sha256: Option<String>,
     /// Whether it is yet to be confirmed.
     pub is_on_trial: bool,
 }
@@ -72,7 +72,7 @@ impl UpgradeDriver {
     }
 
     /// Returns when the release is confirmed. Before that, it ends the agent, whose successor calls it again.
-    async fn install(&self, release: Release, spec: &TaskSpec) -> Result<(), Error> {
+    async fn install(&self, Upgrade { release, min_uptime }: Upgrade, spec: &TaskSpec) -> Result<(), Error> {
         let (alloc, download) = (spec.id.alloc_id, spec.dirs.local.join("orch"));
         if self.slots.load().finished.contains(&alloc) {
             return Ok(());
@@ -83,7 +83,15 @@ impl UpgradeDriver {
         }
         let _turn = self.turn.lock().await;
         let mut record = SlotRecord { installed: self.binary.installed.clone(), ..self.slots.load() };
-        if record.active.as_ref().is_some_and(|active| active.sha256 == release.sha256) {
+        if let Some(active) = record.active.as_mut().filter(|active| active.sha256 == release.sha256) {
+            // Not `min_healthy_time`, which goes on counting while the agent crashes.
+            spec.progress.report(format!(
+                "Version {} is confirmed, and must run for {}",
+                release.version,
+                Nanos::from(min_uptime)
+            ));
+            tokio::time::sleep(min_uptime.saturating_sub(self.created_at.elapsed())).await;
+            active.alloc = alloc;
             record.finished.insert(0, alloc);
             record.finished.truncate(REMEMBERED_ALLOCS);
             self.save(record).await?;
@@ -96,7 +104,7 @@ impl UpgradeDriver {
         if let Some(setback) = record.setback.as_mut().filter(|setback| setback.alloc == alloc) {
             self.judge(setback);
             let message = format!("Version {} was rolled back: {}", release.version, setback.failure);
-            let is_given_up = setback.faults >= MAX_FAULTS;
+            let is_given_up = setback.is_final();
             self.save(record.clone()).await?;
             if is_given_up {
                 return Err(Error::permanent(message));
@@ -128,7 +136,10 @@ impl UpgradeDriver {
     /// Counts a failed trial, unless this binary has not reached a server in the same time either.
     fn judge(&self, setback: &mut Setback) {
         let in_time = |at: &Instant| at.duration_since(self.created_at) <= self.config.trial_timeout;
-        let is_fault = setback.failure != TrialFailure::NoServer || self.first_connected_at.get().is_some_and(in_time);
+        let is_fault = match setback.failure {
+            TrialFailure::Crashed(_) | TrialFailure::Hung => true,
+            TrialFailure::NoServer | TrialFailure::LostServer => self.first_connected_at.get().is_some_and(in_time),
+        };
         if std::mem::take(&mut setback.is_new) && is_fault {
             setback.faults += 1;
         }
@@ -143,6 +154,7 @@ impl UpgradeDriver {
     ) -> Result<(), Error> {
         let slots = self.slots.clone();
         let fill = move || {
+            record.former = None;
             record.trial = Some(slots.fill(&record, &download, &release, alloc)?);
             Ok(record)
         };
@@ -185,11 +197,12 @@ impl Driver for UpgradeDriver {
     async fn fingerprint(&self) -> Fingerprint {
         let mut fingerprint = Fingerprint::healthy(NAME, "Healthy");
         fingerprint.attributes.insert(format!("driver.{NAME}.version"), self.binary.version.clone());
+        fingerprint.attributes.extend(self.binary.sha256.clone().map(|it| (format!("driver.{NAME}.sha256"), it)));
         fingerprint
     }
 
     fn validate(&self, config: &BTreeMap<String, serde_json::Value>) -> Result<(), Error> {
-        signed_release(config, &self.config.public_keys).map(drop)
+        signed_upgrade(config, &self.config.public_keys).map(drop)
     }
 
     fn gives_up_starts(&self) -> bool {
@@ -204,7 +217,7 @@ impl Driver for UpgradeDriver {
     }
 
     async fn start(&self, spec: TaskSpec) -> Result<TaskHandle, Error> {
-        self.install(signed_release(&spec.config, &self.config.public_keys)?, &spec).await?;
+        self.install(signed_upgrade(&spec.config, &self.config.public_keys)?, &spec).await?;
         let started_at = Timestamp(Nanos::from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()).0);
         let handle = TaskHandle { id: spec.id, driver: NAME.to_owned(), started_at, state: vec![], warnings: vec![] };
         self.recover(&handle).await.map(|()| handle)
@@ -216,7 +229,13 @@ impl Driver for UpgradeDriver {
     }
 
     async fn wait(&self, task: &TaskId) -> Result<ExitStatus, Error> {
-        self.stopped(task)?.cancelled().await;
+        let stopped = self.stopped(task)?;
+        let is_withdrawn = |setback: &Setback| setback.alloc == task.alloc_id && setback.is_final();
+        if let Some(Setback { failure, .. }) = self.slots.load().setback.filter(is_withdrawn) {
+            let message = format!("The binary was withdrawn: {failure}");
+            return Ok(ExitStatus { code: Some(1), message, ..ExitStatus::default() });
+        }
+        stopped.cancelled().await;
         Ok(ExitStatus { code: Some(0), ..ExitStatus::default() })
     }
 

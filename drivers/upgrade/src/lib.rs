@@ -10,6 +10,7 @@ mod config;
 mod driver;
 mod release;
 mod slots;
+mod starts;
 
 pub use config::{Config, OPTIONS};
 pub use driver::{NAME, RunningBinary, UpgradeDriver};

@@ -30,9 +30,11 @@ pub struct SlotRecord {
     pub installed: String,
     /// The confirmed binary, which runs in place of the installed one.
     pub active: Option<Build>,
+    /// The confirmed binary before it, until a trial needs its slot.
+    pub former: Option<Build>,
     /// The binary that is on trial.
     pub trial: Option<Build>,
-    /// The last trial that failed.
+    /// The last trial that failed, or the last binary that was withdrawn.
     pub setback: Option<Setback>,
     /// The last allocations whose binary was confirmed. They do not bring it back over a later one.
     pub finished: Vec<AllocId>,
@@ -44,8 +46,8 @@ pub struct Build {
     slot: Slot,
     /// The version that was signed.
     pub version: String,
-    pub(crate) sha256: String,
-    /// The allocation that has brought it.
+    pub sha256: String,
+    /// The last allocation that has brought it.
     pub(crate) alloc: AllocId,
 }
 
@@ -79,6 +81,18 @@ pub enum TrialFailure {
     Hung,
     #[error("it reached no server")]
     NoServer,
+    #[error("it lost its connection to the server")]
+    LostServer,
+}
+
+impl Setback {
+    /// Whether the binary gets no further trial. One fault may be that of a busy machine, and a bad link breaks often.
+    pub(crate) const fn is_final(&self) -> bool {
+        match self.failure {
+            TrialFailure::Crashed(_) | TrialFailure::Hung | TrialFailure::NoServer => self.faults >= 2,
+            TrialFailure::LostServer => self.faults >= 6,
+        }
+    }
 }
 
 impl SlotRecord {
@@ -87,9 +101,16 @@ impl SlotRecord {
         let Some(build) = self.trial.take() else { return };
         let faults = self.setback.take().filter(|last| last.alloc == build.alloc).map_or(0, |last| last.faults);
         match result {
-            Ok(()) => self.active = Some(build),
+            Ok(()) => self.former = self.active.replace(build),
             Err(failure) => self.setback = Some(Setback { alloc: build.alloc, failure, is_new: true, faults }),
         }
+    }
+
+    /// Gives up the confirmed binary for the one before it. Its allocation fails with `reason`.
+    pub fn withdraw(&mut self, reason: String) {
+        let Some(Build { alloc, .. }) = std::mem::replace(&mut self.active, self.former.take()) else { return };
+        self.finished.retain(|finished| *finished != alloc);
+        self.setback = Some(Setback { alloc, failure: TrialFailure::Crashed(reason), is_new: false, faults: u32::MAX });
     }
 }
 
@@ -195,5 +216,19 @@ mod tests {
         let build = filled(&slots, &SlotRecord::default(), "whole");
         fs::write(slots.verified(&build).unwrap(), "torn").unwrap();
         assert!(slots.verified(&build).is_err());
+    }
+
+    #[test]
+    fn a_withdrawn_binary_gives_way_to_the_former_one_and_that_to_the_installed_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let (slots, mut record) = (Slots::new(dir.path()), SlotRecord::default());
+        for content in ["1", "2"] {
+            record.trial = Some(filled(&slots, &record, content));
+            record.conclude(Ok(()));
+        }
+        record.withdraw("it crashed".into());
+        assert_eq!(fs::read_to_string(slots.verified(record.active.as_ref().unwrap()).unwrap()).unwrap(), "1");
+        record.withdraw("it crashed".into());
+        assert!(record.active.is_none() && record.setback.unwrap().is_final());
     }
 }

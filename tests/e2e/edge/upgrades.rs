@@ -34,14 +34,16 @@ impl Device {
         Self { pids: pids(&alloc), cluster, key, alloc }
     }
 
-    /// `version` may be followed by further options.
-    fn upgrade(&self, version: &str, script: &str, key: &std::path::Path) {
+    /// `version` may be followed by further options. Returns the command.
+    fn upgrade(&self, version: &str, script: &str, key: &std::path::Path) -> Vec<String> {
         let build = format!("#!/bin/sh\n{}\n", script.replace("ORCH", &binary().display().to_string()));
         let (path, files) = (self.cluster.dir().join("build"), FileServer::start(build.as_bytes()).unwrap());
         fs::write(&path, build).unwrap();
         let (url, key) = (format!("-url=http://{}/orch", files.address), format!("-key={}", key.display()));
-        let command = ["node", "upgrade", "-detach", &url, &key, "-version"].into_iter().chain(version.split(' '));
-        self.cluster.cli().ok(command.chain(path.to_str()));
+        let command = ["node", "upgrade", "-detach", &url, &key, "-version"].into_iter();
+        let command: Vec<_> = command.chain(version.split(' ')).chain(path.to_str()).map(str::to_owned).collect();
+        self.cluster.cli().ok(&command);
+        command
     }
 
     /// Waits until the agent of this version answers through the server, and checks that the service is untouched.
@@ -84,7 +86,7 @@ fn builds_that_fail_are_rolled_back_and_tasks_are_untouched() {
 fn a_good_build_is_confirmed_although_the_agent_was_killed_during_its_trial() {
     let mut device = Device::start();
     let api = device.cluster.api();
-    device.upgrade("0.0.1 -allow-downgrade", "exec ORCH \"$@\"", &device.key);
+    device.upgrade("0.0.1 -allow-downgrade -min-healthy-time=1s", "exec ORCH \"$@\"", &device.key);
     wait_event(&api, JOB, "is on trial");
     let watchdog = device.cluster.clients[0].pid();
     let agents = orch_tests::processes::of_directory(&device.cluster.clients[0].dir);
@@ -104,4 +106,39 @@ fn a_good_build_is_confirmed_although_the_agent_was_killed_during_its_trial() {
     fs::write(device.cluster.clients[0].data_dir().join("upgrade/a/orch"), "torn").unwrap();
     device.cluster.clients[0].start();
     device.assert_runs(env!("CARGO_PKG_VERSION"));
+    wait_event(&api, JOB, "withdrawn: it cannot run");
+}
+
+#[test]
+fn a_confirmed_build_that_keeps_crashing_is_withdrawn_and_the_same_command_tries_it_again() {
+    let mut device = Device::start();
+    let (api, cli) = (device.cluster.api(), device.cluster.cli());
+    let command = device.upgrade("90.0.0 -min-healthy-time=1h", "exec ORCH \"$@\"", &device.key);
+    wait_event(&api, JOB, "is confirmed");
+    cli.ok(&command);
+    assert_eq!(api.get(&format!("/v1/job/{JOB}")).unwrap()["Version"], 0);
+    // Unlike the kills, this does not count.
+    assert!(device.cluster.clients[0].terminate().success());
+    device.cluster.clients[0].start();
+    for _ in 0..3 {
+        device.assert_runs("90.0.0");
+        device.cluster.clients[0].kill();
+        device.cluster.clients[0].start();
+    }
+    device.assert_runs(env!("CARGO_PKG_VERSION"));
+    wait_event(&api, JOB, "rolled back: it ended 3 times soon after its start");
+    wait_deployment(&api, JOB, 0, "failed");
+
+    cli.ok(&command);
+    wait_deployment(&api, JOB, 1, "running");
+    device.assert_runs("90.0.0");
+}
+
+#[test]
+fn an_upgrade_of_all_pools_stops_that_of_one() {
+    let device = Device::start();
+    device.upgrade("90.0.0 -pool=default", "exit 1", &device.key);
+    device.upgrade("91.0.0", "exit 1", &device.key);
+    let is_stopped = |id: &str| device.cluster.api().get(&format!("/v1/job/{id}")).unwrap()["Stop"] == true;
+    assert_eq!(["orch-upgrade-default-any", JOB].map(is_stopped), [true, false]);
 }

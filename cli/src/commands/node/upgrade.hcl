@@ -12,6 +12,7 @@ variable "max_parallel" {}
 variable "max_failures" {}
 variable "stage_label" {}
 variable "stages" {}
+variable "min_healthy_time" {}
 
 job "orch-upgrade" {
   type      = "system"
@@ -23,6 +24,13 @@ job "orch-upgrade" {
     attribute = "${attr.cpu.arch}"
     operator  = var.arch == "any" ? "!=" : "="
     value     = var.arch
+  }
+
+  # A node that has the binary does not download it again, after a drain or for another attempt.
+  constraint {
+    attribute = "${attr.driver.agent_upgrade.sha256}"
+    operator  = "!="
+    value     = var.sha256
   }
 
   update {
@@ -68,6 +76,7 @@ job "orch-upgrade" {
         sha256          = var.sha256
         signature       = var.signature
         allow_downgrade = var.allow_downgrade
+        min_uptime      = var.min_healthy_time
       }
 
       logs {

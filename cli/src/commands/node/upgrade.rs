@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
-use orch_api::NodeListStub;
-use orch_api::client::QueryOptions;
+use orch_api::client::{DeregisterOptions, QueryOptions};
 use orch_api::job::JobRegisterRequest;
+use orch_api::{JobListStub, NodeListStub};
 use orch_driver_upgrade::{Release, SigningKey, digest_of};
 use orch_jobspec::{ParseOptions, Source, Variables};
 use orch_model::Job;
+use orch_model::allocation::ClientStatus;
 
 use crate::commands::job::follow;
 use crate::context::Context;
@@ -22,6 +23,11 @@ use crate::{retry, terminal};
 
 /// The system job that brings a binary to the nodes.
 const JOB: &str = include_str!("upgrade.hcl");
+
+const JOB_PREFIX: &str = "orch-upgrade-";
+
+/// A key of the job's `meta`. A change replaces the allocations, and so gives the nodes another trial.
+const ATTEMPT: &str = "attempt";
 
 /// Far more than a key in PEM has.
 const KEY_BYTES: u64 = 16 << 10;
@@ -48,6 +54,9 @@ pub(crate) struct NodeUpgradeArgs {
     /// Share of nodes that may fail before the rollout stops
     #[arg(long, value_name = "share", default_value = "0%")]
     max_failures: String,
+    /// Time for which a confirmed binary must run before the next nodes follow
+    #[arg(long, value_name = "duration", default_value = "1m")]
+    min_healthy_time: String,
     /// Key of node metadata that divides the nodes into stages
     #[arg(long, value_name = "key", requires = "stages")]
     stage_label: Option<String>,
@@ -71,14 +80,52 @@ pub(crate) struct NodeUpgradeKeyArgs {
 }
 
 pub(crate) async fn run(context: &Context, args: NodeUpgradeArgs) -> CommandResult {
-    let job = job(&args)?;
+    let mut job = job(&args)?;
     let id = job.id.clone();
+    let attempt = attempt(context, id.as_str()).await.context("cannot read the last rollout")?;
+    job.meta.insert(ATTEMPT.into(), attempt.to_string());
     let request = JobRegisterRequest { job: Some(Arc::new(job)), ..JobRegisterRequest::default() };
     let registered = retry::idempotent_write(async || context.client.register_job(&request).await).await;
     let response = registered.context("cannot start the rollout")?;
     terminal::line(format!("Upgrading to {}: `orch job status {id}` shows the progress", args.version));
+    settle_overlaps(context, id.as_str(), &args.pool).await.context("cannot stop earlier rollouts")?;
     warn_of_nodes_without_key(context, &args.pool).await;
     follow(context, &response.eval_id, args.detach, args.verbose).await
+}
+
+/// The number of the job's last attempt, or the next one if that has failed on a node.
+async fn attempt(context: &Context, id: &str) -> anyhow::Result<u64> {
+    let options = QueryOptions::default();
+    let (last, _) = match context.client.job(id, &options).await {
+        Err(error) if error.is_not_found() => return Ok(1),
+        found => found?,
+    };
+    let (allocs, _) = context.client.job_allocations(id, false, &options).await?;
+    let has_failed = allocs.iter().filter(|alloc| alloc.job_version == last.version).any(|alloc| {
+        // The task of a withdrawn binary waits for its restart before it fails.
+        let has_restarted = alloc.task_states.values().any(|task| task.restarts > 0);
+        alloc.client_status == ClientStatus::Failed || alloc.client_status == ClientStatus::Pending && has_restarted
+    });
+    let number = last.meta.get(ATTEMPT).and_then(|number| number.parse().ok()).unwrap_or(1_u64);
+    Ok(number.saturating_add(has_failed.into()))
+}
+
+/// Stops the rollouts of single pools that job `id` covers, or they would bring their binaries back.
+async fn settle_overlaps(context: &Context, id: &str, pool: &str) -> anyhow::Result<()> {
+    let (jobs, _) = context.client.jobs(&QueryOptions { prefix: JOB_PREFIX.into(), ..QueryOptions::default() }).await?;
+    let arch = id.rsplit('-').next().unwrap_or_default();
+    let is_other =
+        |job: &&JobListStub| !job.stop && job.id != id && job.id == format!("{JOB_PREFIX}{}-{arch}", job.node_pool);
+    for JobListStub { id: other, node_pool, .. } in jobs.iter().filter(is_other) {
+        if pool == "all" {
+            retry::idempotent_write(async || context.client.deregister_job(other, DeregisterOptions::default()).await)
+                .await?;
+            terminal::line(format!("Stopped the earlier rollout {other}"));
+        } else if node_pool == "all" {
+            terminal::err(format!("An earlier rollout covers these nodes, too: `orch job stop {other}` ends it"));
+        }
+    }
+    Ok(())
 }
 
 /// The rollout does not count them. A token that may not list nodes gets no warning.
@@ -130,11 +177,12 @@ fn job(args: &NodeUpgradeArgs) -> anyhow::Result<Job> {
         "max_failures": args.max_failures,
         "stage_label": args.stage_label,
         "stages": args.stages,
+    "min_healthy_time": args.min_healthy_time,
     });
     let variables = Variables { files: vec![Source::new("options.json", values.to_string())], ..Variables::default() };
     match orch_jobspec::parse(Source::new("upgrade.hcl", JOB), &ParseOptions { variables, ..ParseOptions::default() }) {
         Ok(parsed) => {
-            let id = format!("orch-upgrade-{}-{arch}", args.pool);
+            let id = format!("{JOB_PREFIX}{}-{arch}", args.pool);
             Ok(Job { id: id.as_str().into(), name: id, ..parsed.job })
         }
         Err(diagnostics) => bail!("an option is invalid:\n\n{diagnostics}"),

@@ -28,6 +28,8 @@ pub fn policy_of<'a>(job: &Job, group: &'a TaskGroup) -> Option<&'a ReschedulePo
         ..ReschedulePolicy::default()
     });
     match job.kind() {
+        // Each replacement would download a binary that has failed, and restart the agent with it.
+        Some(JobType::System) if group.tasks.iter().any(|task| task.driver == "agent_upgrade") => None,
         Some(JobType::System) => Some(&OF_SYSTEM_JOBS),
         Some(JobType::Service | JobType::Batch | JobType::Sysbatch) | None => group.reschedule_policy.as_ref(),
     }
