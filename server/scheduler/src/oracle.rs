@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_model::allocation::{AllocDevice, AllocPort, ClientStatus};
+use orch_model::allocation::{AllocDevice, AllocPort, ClientStatus, StopReason};
 use orch_model::job::{PortAsk, TaskGroup};
 use orch_model::node::{DeviceModel, NodeAddress};
 use orch_model::plan::{Placement, Plan};
@@ -162,8 +162,11 @@ impl<'a> Cluster<'a> {
             .filter(|node| node.is_ready() && query.rules.accepts(node))
             .filter_map(|node| Some((self.score(query, node)?, self.seed.rank(node.id.as_uuid()), node.id)))
             .collect();
-        let sticks =
-            |id: &NodeId| query.rules.is_sticky && query.previous.is_some_and(|previous| previous.node_id == *id);
+        let is_updated = |old: &Allocation| {
+            query.plan.stops.iter().any(|stop| stop.alloc_id == old.id && stop.reason == StopReason::Updated)
+        };
+        let staying = query.previous.filter(|old| query.rules.is_sticky || old.keeps_node() && is_updated(old));
+        let sticks = |id: &NodeId| staying.is_some_and(|old| old.node_id == *id);
         let stuck = scored.iter().find(|(.., node)| sticks(node));
         let (total, _, node) = stuck.or_else(|| scored.iter().max())?;
         Some((total.to_f64(), *node))

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orch_model::allocation::{AllocPort, ScoreEntry};
+use orch_model::allocation::{AllocPort, ScoreEntry, StopReason};
 use orch_model::operator::Algorithm;
 use orch_model::plan::{Placement, Stop};
 use orch_model::seed::Seed;
@@ -347,9 +347,11 @@ impl<'a> Placer<'a> {
             context.remove_alloc(node_ref, ranking);
         }
         context.spreads.refresh();
+        // Only on its own node can the old version run during the downloads, or again after a failure.
+        let is_update = request.stop_previous == Some(StopReason::Updated);
         let mut sticky = request
             .previous
-            .filter(|_| context.rules.is_sticky)
+            .filter(|old| context.rules.is_sticky || is_update && old.keeps_node())
             .and_then(|old| self.candidate_on(ranking, &old.node_id));
         loop {
             let preferred = sticky.take().and_then(|number| self.choose_adjusted(context, ranking, &adjusted, number));

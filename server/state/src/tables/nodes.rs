@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use orch_model::allocation::ClientStatus;
 use orch_model::ids::RaftId;
 use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Nanos, Node, NodeId, Timestamp};
@@ -10,7 +11,7 @@ use super::SnapshotLoader;
 use super::allocs::has_run;
 use crate::digest::DigestTag;
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
-use crate::rules::{RULES_WITH_CLIENT_LIMITS, RULES_WITH_UNIQUE_META};
+use crate::rules::{RULES_WITH_CLIENT_LIMITS, RULES_WITH_FLEETS, RULES_WITH_UNIQUE_META};
 use crate::scope::{Scope, Table};
 use crate::state::State;
 use crate::tables::jobs::evaluate_system_jobs;
@@ -74,7 +75,10 @@ impl State {
 
 /// Whether the `disconnect` block of its group keeps an allocation from being lost when its node has been away so long.
 pub(crate) fn is_alloc_awaited(alloc: &Allocation, away: Nanos, rules: u16) -> bool {
-    let may_return = has_run(alloc, rules) && alloc.is_awaited_for(away);
+    // A successor may have been placed after the link broke. Its instance runs on in the old version.
+    let is_undelivered = alloc.client_status == ClientStatus::Pending && alloc.previous.is_some() && alloc.keeps_node();
+    let has_instance = has_run(alloc, rules) || is_undelivered && rules >= RULES_WITH_FLEETS;
+    let may_return = has_instance && alloc.is_awaited_for(away);
     // One that has not reported its start may run as well.
     may_return || rules >= RULES_WITH_CLIENT_LIMITS && alloc.may_run_offline(away)
 }
