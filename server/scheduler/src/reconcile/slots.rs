@@ -35,7 +35,7 @@ pub(super) enum SlotHolder<'a> {
     Live(GroupAlloc<'a>),
     /// It must move to another node.
     Migrating(GroupAlloc<'a>),
-    /// Its node is disconnected, and it is not replaced meanwhile.
+    /// Its node is disconnected, and it is not replaced meanwhile. Or it has failed, and waits for its own node.
     Disconnected(&'a Arc<Allocation>),
     /// It failed and has not been replaced yet.
     Failed(GroupAlloc<'a>),

@@ -13,7 +13,7 @@ use super::group::GroupReconciler;
 use super::slots::{Slot, SlotHolder};
 use super::strategy::Strategy;
 use super::versions::RequiredUpdate;
-use super::{GroupDecisions, PlacementRequest, stop};
+use super::{GroupDecisions, PlacedVersion, PlacementRequest, stop};
 
 /// Fitness of the nodes for one group, by the rows of the usage view.
 #[derive(Clone, Copy)]
@@ -132,6 +132,15 @@ impl Strategy for PerNode<'_> {
 
     fn stop_surplus(&self, group: &GroupReconciler<'_, '_>, slots: &mut [Slot<'_>], stops: &mut Vec<Stop>) {
         for slot in slots {
+            if let Some(SlotHolder::Failed(member)) = slot.holder
+                && self.fitness(slot.instance) == Fitness::KeepOnly
+                && !group.is_batch
+                && (member.alloc.previous.is_some() || member.alloc.is_tolerated_failure())
+            {
+                // It waits for its node. A stop would end the older version that may stand in for it, and the failed
+                // version would be placed anew.
+                slot.holder = Some(SlotHolder::Disconnected(member.alloc));
+            }
             if let Some(reason) = self.objection(slot, group) {
                 stops.extend(slot.vacate().map(|alloc| stop(group.input, alloc, reason)));
             }
@@ -140,6 +149,7 @@ impl Strategy for PerNode<'_> {
 
     fn fill<'a>(&self, group: &GroupReconciler<'_, 'a>, slots: &[Slot<'a>], decisions: &mut GroupDecisions<'a>) {
         decisions.has_no_node = !self.nodes.fitness.contains(&Fitness::Eligible) && slots.is_empty();
+        let proven = proven_version(group, slots);
         let mut known = slots.iter().peekable();
         for (fitness, instance) in self.nodes.fitness.iter().zip(0_u32..) {
             if *fitness != Fitness::Eligible {
@@ -148,8 +158,27 @@ impl Strategy for PerNode<'_> {
             while known.next_if(|slot| slot.instance < instance).is_some() {}
             let slot = known.peek().copied().filter(|slot| slot.instance == instance);
             if slot.is_none_or(|slot| slot.holder.is_none()) {
-                decisions.placements.extend(group.fill(instance, slot));
+                let previous = slot.and_then(|slot| slot.replaces);
+                let had_current = previous.is_some_and(|previous| previous.job.version == group.job.version);
+                decisions.placements.extend(match proven.filter(|_| !had_current) {
+                    Some(like) => {
+                        Some(PlacementRequest { version: PlacedVersion::Like(like), previous, ..self.fresh(instance) })
+                    }
+                    None => group.fill(instance, slot),
+                });
             }
         }
     }
+}
+
+/// An allocation of the version that nodes without an instance get while a staged rollout is paused or has failed.
+fn proven_version<'a>(group: &GroupReconciler<'_, 'a>, slots: &[Slot<'a>]) -> Option<&'a Arc<Allocation>> {
+    let is_staged = group.group.update.as_ref().is_some_and(UpdateStrategy::is_staged);
+    if !is_staged || !group.pace.is_held() || group.canaries.is_some() {
+        return None;
+    }
+    let allocs = slots.iter().filter_map(|slot| slot.holder.map(|holder| holder.alloc()).or(slot.replaces));
+    allocs
+        .filter(|alloc| alloc.job.version != group.job.version && alloc.is_healthy())
+        .max_by_key(|alloc| alloc.job.version)
 }
