@@ -225,6 +225,7 @@ impl<'a> GcStep<'a> {
             && self.state.may_forget_alloc(alloc)
             && !self.is_awaited(alloc)
             && !self.may_stand_in(alloc)
+            && !self.has_stand_in(alloc)
             && !self.explains_failed_deployment(alloc)
     }
 
@@ -258,7 +259,8 @@ impl<'a> GcStep<'a> {
     fn is_awaited(&self, alloc: &Allocation) -> bool {
         let node = self.state.node(&alloc.node_id).filter(|_| alloc.client_status == ClientStatus::Lost);
         // Without its record, a node that returns would stop the allocation before its successor has been downloaded.
-        let is_kept = |node: &Node| self.is_node_awaited(node) || alloc.keeps_node() && !self.is_node_old(node);
+        let stays = |node: &Node| node.status == NodeStatus::Disconnected || !self.is_node_old(node);
+        let is_kept = |node: &Node| self.is_node_awaited(node) || alloc.keeps_node() && stays(node);
         node.is_some_and(|node| self.state.may_reclaim(alloc, node) && is_kept(node))
     }
 
@@ -268,6 +270,15 @@ impl<'a> GcStep<'a> {
         next.is_some_and(|next| {
             next.deployment_id.is_some() && !next.is_healthy() && (!next.desired.is_stop() || self.is_awaited(next))
         })
+    }
+
+    /// Whether an older allocation may run in place of a failed one. Its node would stop it when that is removed.
+    fn has_stand_in(&self, alloc: &Allocation) -> bool {
+        let is_away = |other: &Allocation| other.job_key() == alloc.job_key() && self.is_awaited(other);
+        alloc.client_status == ClientStatus::Failed
+            && !alloc.desired.is_stop()
+            && (self.state.stand_in_for(alloc).is_some()
+                || alloc.keeps_node() && self.state.allocs_of_node(&alloc.node_id).any(|other| is_away(other)))
     }
 
     /// How long the pool of a node keeps it while it is down, if the pool says.

@@ -1,4 +1,5 @@
-//! A terminal allocation never runs again: it would run beside its replacement. Only a lost one that has none may.
+//! A terminal allocation never runs again: it would run beside its replacement. Only a lost one that has none may, and
+//! one that an update has stopped: its client ends it before the successor starts.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,8 @@ impl TerminalAllocs {
                 );
                 self.statuses.insert(alloc.id, alloc.client_status);
             } else if let Some(before) = self.statuses.remove(&alloc.id) {
-                let is_reclaimed = before == ClientStatus::Lost && alloc.next.is_none();
+                let is_reclaimed = before == ClientStatus::Lost
+                    && (alloc.next.is_none() || alloc.may_stand_in() && alloc.keeps_node());
                 assert!(is_reclaimed, "{before} allocation {} became {}", alloc.id, alloc.client_status);
                 self.had_running_task.remove(&alloc.id);
             }

@@ -1,5 +1,7 @@
 //! Lost allocations that go on when their node returns, because no replacement was placed meanwhile.
 
+use std::cmp::Reverse;
+
 use orch_model::allocation::{ClientStatus, DesiredStatus, StopReason};
 use orch_model::job::{JobType, TaskGroup};
 use orch_model::node::{DrainStatus, Eligibility};
@@ -10,7 +12,7 @@ use crate::state::State;
 use crate::tx::Tx;
 
 /// Takes back the stop of such allocations; `away` is the node before its return. They are `unknown` until its client
-/// reports them.
+/// reports them. One that an update has stopped stays stopped, but may stand in for its successor again.
 ///
 /// This happens in the entry that makes the node ready, so that neither a placement nor the client sees them lost.
 pub(super) fn reclaim_lost(tx: &mut Tx<'_>, away: &Node) {
@@ -18,7 +20,19 @@ pub(super) fn reclaim_lost(tx: &mut Tx<'_>, away: &Node) {
         return;
     }
     let lost = tx.state.allocs_of_node(&away.id).filter(|alloc| tx.state.may_reclaim(alloc, away));
-    for alloc in lost.cloned().collect::<Vec<_>>() {
+    let mut lost: Vec<_> = lost.cloned().collect();
+    // Successors first, because they hold the resources of their stand-ins.
+    lost.sort_by_key(|alloc| Reverse(alloc.create_index));
+    for alloc in lost {
+        if alloc.stop_reason == Some(StopReason::Updated) {
+            let handed_over = tx.state.has_holding_successor(&alloc);
+            tx.put_alloc_and_notify(Allocation {
+                client_status: ClientStatus::Unknown,
+                handed_over,
+                ..(*alloc).clone()
+            });
+            continue;
+        }
         let (desired, client_status) = (DesiredStatus::Run, ClientStatus::Unknown);
         tx.put_alloc_and_notify(Allocation { desired, client_status, stop_reason: None, ..(*alloc).clone() });
     }
@@ -27,14 +41,18 @@ pub(super) fn reclaim_lost(tx: &mut Tx<'_>, away: &Node) {
 impl State {
     /// Whether a lost allocation goes on if `away`, its node, returns now.
     pub fn may_reclaim(&self, alloc: &Allocation, away: &Node) -> bool {
-        may_go_on(alloc, away) && is_wanted(self, alloc)
+        let job = || self.job(&alloc.job_key());
+        if !may_go_on(alloc, away) || job().is_none_or(|job| job.stop || job.create_index != alloc.job.create_index) {
+            return false;
+        }
+        let may_stand_in = alloc.stop_reason == Some(StopReason::Updated) && alloc.keeps_node();
+        may_stand_in || alloc.stop_reason == Some(StopReason::Lost) && is_wanted(self, alloc)
     }
 }
 
 /// Whether the allocation had started or belongs to its node, and its client has neither heard of the stop nor stopped it by itself.
 fn may_go_on(alloc: &Allocation, away: &Node) -> bool {
     alloc.client_status == ClientStatus::Lost
-        && alloc.stop_reason == Some(StopReason::Lost)
         && alloc.alloc_modify_index > away.last_missed_heartbeat
         // One that has not started keeps its predecessor running until its downloads are complete.
         && (alloc.keeps_node() || alloc.tasks.iter().any(|task| !task.started_at.is_none()))
@@ -48,11 +66,10 @@ fn was_drained(away: &Node) -> bool {
     away.eligibility == Eligibility::Ineligible && completed.any(|drain| drain.updated_at >= away.status_updated_at)
 }
 
-/// Whether its job still runs, nothing has taken its place, and its volumes are not being deleted.
+/// Whether nothing has taken its place, and its volumes are not being deleted.
 fn is_wanted(state: &State, alloc: &Allocation) -> bool {
     let key = alloc.job_key();
-    let is_current = state.job(&key).is_some_and(|job| !job.stop && job.create_index == alloc.job.create_index);
-    if alloc.next.is_some() || alloc.handed_over || !is_current {
+    if alloc.next.is_some() || alloc.handed_over {
         return false;
     }
     // A successor is linked to its predecessor, except after a change of the job that made the instance vacant.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_model::allocation::{AllocUpdate, ClientStatus, StopReason};
+use orch_model::allocation::{AllocUpdate, ClientStatus, StopReason, TaskState};
 use orch_model::evaluation::Trigger;
 use orch_model::job::JobType;
 use orch_model::{Allocation, JobKey, NodeId};
@@ -59,10 +59,7 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
     }
     let mut alloc = (*old).clone();
     if falls_back {
-        let is_successor = |other: &&Arc<Allocation>| {
-            (other.index, other.group_name()) == (old.index, old.group_name()) && other.job_key() == old.job_key()
-        };
-        alloc.handed_over = tx.state.allocs_of_node(node).filter(is_successor).any(|other| other.holds_resources());
+        alloc.handed_over = tx.state.has_holding_successor(&old);
     }
     alloc.tasks = update.tasks.clone();
     alloc.client_status = update.client_status;
@@ -84,12 +81,16 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
 }
 
 /// Whether a node has gone back to an allocation that an update had ended. A late report of its first life has no start
-/// after that end.
+/// or event after that end. It is still pending if it needs the servers for its secrets.
 fn is_fallback(old: &Allocation, update: &AllocUpdate) -> bool {
-    let ended_at = old.tasks.iter().map(|task| task.finished_at).max();
+    let latest = |tasks: &[TaskState]| {
+        let events = tasks.iter().filter_map(|task| task.events.last()).map(|event| event.time);
+        events.chain(tasks.iter().map(|task| task.started_at.max(task.finished_at))).max()
+    };
     old.stop_reason == Some(StopReason::Updated)
-        && (old.client_status, update.client_status) == (ClientStatus::Complete, ClientStatus::Running)
-        && update.tasks.iter().map(|task| task.started_at).max() > ended_at
+        && old.client_status == ClientStatus::Complete
+        && matches!(update.client_status, ClientStatus::Pending | ClientStatus::Running)
+        && latest(&update.tasks) > latest(&old.tasks)
 }
 
 /// The health of an allocation whose client has `reported` this one.

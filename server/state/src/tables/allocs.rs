@@ -36,6 +36,15 @@ impl State {
         })
     }
 
+    /// Whether another allocation holds the resources of the same instance on the node of `ended`.
+    pub(crate) fn has_holding_successor(&self, ended: &Allocation) -> bool {
+        self.allocs_of_node(&ended.node_id).any(|other| {
+            other.holds_resources()
+                && (other.index, other.group_name()) == (ended.index, ended.group_name())
+                && other.job_key() == ended.job_key()
+        })
+    }
+
     pub fn alloc(&self, id: &AllocId) -> Option<&Arc<Allocation>> {
         self.allocs.get(id)
     }
