@@ -63,19 +63,26 @@ impl EventLoop {
         }
     }
 
-    /// The running allocation that stands in for `successor`.
+    /// The allocation that stands in for `successor`, or is about to.
     pub(super) fn stand_in_for(&self, successor: AllocId) -> Option<&AllocEntry> {
         let (id, _) = self.stand_ins.iter().find(|(_, stand_in)| stand_in.successor == successor)?;
-        self.allocs.get(id).filter(|entry| entry.runner.is_some())
+        self.allocs.get(id).filter(|entry| entry.runner.is_some() || self.is_due_again(entry))
+    }
+
+    /// Whether the node has gone back to an allocation that has yet to start.
+    fn is_due_again(&self, entry: &AllocEntry) -> bool {
+        let id = entry.alloc.id;
+        self.fallbacks.contains(&id) && self.earlier_tasks.has_started(id) && !entry.collected
     }
 
     /// Starts and stops stand-ins according to their successors.
     pub(super) fn settle_stand_ins(&mut self) {
         for (id, StandIn { successor, is_fallback }) in self.stand_ins.clone() {
             let Some(entry) = self.allocs.get(&id).filter(|_| !self.hold.allocs.contains(&id)) else { continue };
-            let is_drained = entry.alloc.stop_reason == Some(StopReason::NodeTainted);
+            let must_stop =
+                matches!(entry.alloc.stop_reason, Some(StopReason::NodeTainted | StopReason::StoppedByUser));
             let next = self.allocs.get(&successor).filter(|next| !next.removed && !next.alloc.desired.is_stop());
-            let next = next.filter(|_| !is_drained);
+            let next = next.filter(|_| !must_stop);
             match (&entry.runner, next) {
                 (None, Some(next)) if is_fallback => {
                     let note = format!("The node goes back to version {}", entry.alloc.job.version);
@@ -86,7 +93,19 @@ impl EventLoop {
                         None => self.start(id),
                     }
                 }
-                (None, _) => self.set_stand_in(id, None),
+                // The servers have replaced the failed version sooner than it has stopped.
+                (None, Some(next)) if self.is_due_again(entry) => {
+                    let failed = next.alloc.previous.and_then(|failed| self.allocs.get(&failed));
+                    if failed.is_none_or(|failed| failed.runner.is_none()) {
+                        self.start(id);
+                    }
+                }
+                (None, _) => {
+                    self.set_stand_in(id, None);
+                    if self.waiting.contains(&successor) {
+                        self.start(successor);
+                    }
+                }
                 (Some(runner), None) => drop(runner.stop(KillReason::Requested)),
                 (Some(_), Some(next)) if next.has_failed() => {
                     self.set_stand_in(id, Some(StandIn { successor, is_fallback: true }));
@@ -102,7 +121,7 @@ impl EventLoop {
     }
 
     /// Goes back to the last healthy version, if `failed` was on trial and this node still has that version.
-    /// With a server, only if it has done so before: else the servers decide.
+    /// With a server, only if it has done so before, or a revert might wait for its downloads: else the servers decide.
     pub(super) fn fall_back(&mut self, failed: AllocId, is_cut_off: bool) {
         let Some(entry) = self.allocs.get(&failed).filter(|entry| entry.is_on_trial()) else { return };
         let is_covered = self.stand_ins.values().any(|stand_in| stand_in.successor == failed);
@@ -110,7 +129,7 @@ impl EventLoop {
         else {
             return;
         };
-        if !is_cut_off && !self.fallbacks.contains(&healthy.id) {
+        if !is_cut_off && !self.fallbacks.contains(&healthy.id) && !self.has_slow_downloads(&healthy) {
             return;
         }
         self.fallbacks.insert(healthy.id);

@@ -85,14 +85,16 @@ impl EventLoop {
     /// Whether a new allocation may wait for long, so that it has to say so: for a predecessor that runs on, or for
     /// downloads that the node limits.
     fn needs_staging(&self, alloc: &Allocation, waits: bool) -> bool {
+        let is_held = || alloc.previous.and_then(|id| self.allocs.get(&id)).is_some_and(AllocEntry::is_held);
+        !alloc.is_terminal()
+            && (self.stand_in_for(alloc.id).is_some() || waits && is_held() || self.has_slow_downloads(alloc))
+    }
+
+    pub(super) fn has_slow_downloads(&self, alloc: &Allocation) -> bool {
         let config = &self.context.config;
         let is_slow =
             config.download_window.is_some() || config.artifacts.rate > 0 || config.heartbeat_interval.is_some();
-        let is_held = || alloc.previous.and_then(|id| self.allocs.get(&id)).is_some_and(AllocEntry::is_held);
-        !alloc.is_terminal()
-            && (self.stand_in_for(alloc.id).is_some()
-                || waits && is_held()
-                || is_slow && has_downloads(&self.context, alloc))
+        is_slow && has_downloads(&self.context, alloc)
     }
 
     pub(super) fn runner_ended(&mut self, ended: Result<AllocId, JoinError>) {

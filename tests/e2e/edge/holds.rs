@@ -74,3 +74,19 @@ fn a_hold_ends_by_itself_at_its_latest_end() {
     wait_deployment(&api, "till", 1, "successful");
     assert_eq!(pids(&old), [0; 0]);
 }
+
+#[test]
+fn alloc_stop_ends_a_held_task_for_which_an_update_waits() {
+    let cluster = Cluster::builder().servers(1).clients(1).start();
+    let (api, cli) = (cluster.api(), cluster.cli());
+    let version = |number| job("till", "service", number, "exec sleep 3600", UPDATE, "");
+    cluster.run_job(&version(0));
+    let old = api.wait_running("till", 1, SOON).remove(0).id;
+    cli.ok(["alloc", "hold", "-reason=sale", "-for=1h", &old]);
+    super::wait_event(&api, "till", "Holding off");
+    cluster.run_job(&version(1));
+    wait_deployment(&api, "till", 1, "running");
+    cli.ok(["alloc", "stop", "-detach", &old]);
+    wait_deployment(&api, "till", 1, "successful");
+    assert_eq!((pids(&old).len(), api.allocs("till").unwrap().len()), (0, 2));
+}

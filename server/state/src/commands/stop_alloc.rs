@@ -6,6 +6,7 @@ use orch_model::{AllocId, EvalId};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
+use crate::rules::RULES_WITH_FLEETS;
 use crate::tx::Tx;
 
 /// Stop an allocation. The new evaluation replaces it if the job still needs it.
@@ -27,7 +28,7 @@ impl StopAlloc {
             return Reply::not_found("alloc not found");
         };
         let mut alloc = (*old).clone();
-        if !alloc.desired.is_stop() {
+        if !alloc.desired.is_stop() || alloc.may_stand_in() && tx.rules >= RULES_WITH_FLEETS {
             alloc.desired = DesiredStatus::Stop;
             alloc.stop_reason = Some(StopReason::StoppedByUser);
             alloc.transition.no_shutdown_delay = self.no_shutdown_delay;
