@@ -69,6 +69,10 @@ impl Entry {
         has_loss
     }
 
+    pub(crate) fn lists(&self, id: &str) -> bool {
+        self.instances.iter().flat_map(|known| known.iter()).any(|instance| instance.id == id)
+    }
+
     /// Sets the status of an instance on this node; `None` if it has ended. Returns whether that was a change.
     pub(crate) fn set_own(&mut self, id: &str, status: Option<ServiceStatus>) -> bool {
         let Some(instances) = &mut self.instances else { return false };
@@ -90,6 +94,6 @@ impl Entry {
 }
 
 /// The order must not depend on which instances have changed, or templates would.
-fn sort(instances: &mut [ServiceRegistration]) {
+pub(crate) fn sort(instances: &mut [ServiceRegistration]) {
     instances.sort_by(|one, other| (&one.namespace, &one.id).cmp(&(&other.namespace, &other.id)));
 }

@@ -9,6 +9,7 @@
 mod changes;
 mod entry;
 mod namespaces;
+mod unlisted;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 pub use self::changes::{ChangedServices, FollowedServices, ServiceChange};
 use self::entry::Entry;
 pub use self::namespaces::{in_namespace, in_nearest_namespace};
+use self::unlisted::UnlistedInstances;
 
 /// How long a service is followed after it was looked up.
 const FOLLOWED: Duration = Duration::from_secs(600);
@@ -59,6 +61,7 @@ struct Known {
     metered: Option<Arc<[MeteredService]>>,
     /// The status of this node's instances, by ID. It is newer than that from the servers.
     own: BTreeMap<String, ServiceStatus>,
+    unlisted: UnlistedInstances,
 }
 
 /// Keeps a service followed.
@@ -82,7 +85,8 @@ impl Catalog {
         let (name, mut known) = (lower_case(name), self.known.lock());
         if let Some(entry) = known.names.get_mut(&*name) {
             entry.looked_up = Instant::now();
-            return entry.instances.clone();
+            let listed = entry.instances.clone()?;
+            return Some(known.unlisted.add_to_instances(&name, listed));
         }
         if known.names.len() < MAX_NAMES && name.len() <= MAX_NAME_BYTES {
             known.names.insert(name.into_owned(), Entry::new());
@@ -113,7 +117,8 @@ impl Catalog {
         if !std::mem::replace(&mut known.follows_list, true) {
             self.wants_more.notify_one();
         }
-        known.list.clone()
+        let is_answered = |name: &str| known.names.get(name).is_some_and(|entry| entry.instances.is_some());
+        Some(known.unlisted.add_to_list(known.list.clone()?, &is_answered))
     }
 
     /// The services whose traffic proxies report; `None` until the servers have answered for the first time.
@@ -167,12 +172,13 @@ impl Catalog {
         // Each new session begins with the list.
         let list = list.filter(|list| known.list.as_deref() != Some(list));
         let is_changed = list.is_some() || !services.is_empty();
-        let Known { names, own, .. } = &mut *known;
+        let Known { names, own, unlisted, .. } = &mut *known;
         let mut has_loss = false;
         for (name, change) in services {
             // It may be forgotten by now.
             if let Some(entry) = names.get_mut(&name) {
                 has_loss |= entry.apply(change, own);
+                unlisted.remove(&name, &|id| entry.lists(id));
             }
         }
         if let Some(list) = list {
@@ -199,6 +205,22 @@ impl Catalog {
             if !status.is_some_and(|status| status.is_ready()) {
                 self.losses.send_replace(());
             }
+        }
+    }
+
+    /// Adds or updates an instance of this node that cannot be reported to the servers now.
+    pub fn put_unlisted(&self, instance: ServiceRegistration) {
+        let (name, mut known) = (instance.service_name.to_ascii_lowercase(), self.known.lock());
+        if !known.names.get(&name).is_some_and(|entry| entry.lists(&instance.id)) {
+            known.unlisted.put(&name, instance);
+            self.changes.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// Leaves it to the servers whether an instance is listed.
+    pub fn remove_unlisted(&self, service: &str, id: &str) {
+        if self.known.lock().unlisted.remove(&lower_case(service), &|other| other == id) {
+            self.changes.send_modify(|count| *count += 1);
         }
     }
 
@@ -354,5 +376,24 @@ mod tests {
         restarted.restore(catalog.snapshot());
         assert_eq!(restarted.look_up("db").unwrap().len(), 1);
         assert_eq!(restarted.followed().names, [("db".to_owned(), 0), ("web".to_owned(), 9)].into());
+    }
+
+    #[test]
+    fn an_unlisted_instance_is_added_to_the_answer_of_the_servers_until_they_list_it() {
+        let catalog = Catalog::default();
+        let put =
+            || catalog.put_unlisted(ServiceRegistration { service_name: "DB".into(), ..instances("b").remove(0) });
+        put();
+        catalog.apply(ChangedServices { list: Some(Vec::new()), ..ChangedServices::default() });
+        assert_eq!((ids(&catalog), catalog.list().unwrap().len()), (None, 0));
+        catalog.apply(answer("db", 7));
+        assert_eq!(ids(&catalog).unwrap(), "ab");
+        assert_eq!(catalog.list().unwrap()[0].services[0].service_name, "DB");
+        catalog.remove_unlisted("DB", "b");
+        assert_eq!(ids(&catalog).unwrap(), "a");
+        put();
+        catalog.apply(difference("b", "b"));
+        catalog.apply(difference("b", ""));
+        assert_eq!(ids(&catalog).unwrap(), "a");
     }
 }

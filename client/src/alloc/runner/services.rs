@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use orch_api::service::CheckResult;
 use orch_model::allocation::{AllocServices, EventKind, ServiceStatus};
+use orch_model::service::ServiceRegistration;
 use orch_model::{Nanos, Timestamp};
 use tracing::warn;
 
@@ -141,16 +142,32 @@ impl AllocRunner {
     pub(super) fn share_services(&mut self) {
         let reported = self.services.reporter.reported().filter(|_| !self.machine.is_done());
         let catalog = &self.context.catalog;
+        let serves_offline = self.context.connected.borrow().is_none() && !self.machine.is_stopping();
         let mut gone = std::mem::take(&mut self.services.shared);
         for instance in self.alloc.instances_in(reported) {
             let (name, id) = (instance.name(), instance.id());
             // A critical instance would still be used as the last resort.
             let status = if instance.report.is_restarting { ServiceStatus::Starting } else { instance.report.status };
             catalog.set_own(&name, &id, Some(status));
+            if serves_offline {
+                let node = Arc::clone(&self.context.description.borrow());
+                let (node_name, datacenter) = (node.name.clone(), node.datacenter.clone());
+                catalog.put_unlisted(ServiceRegistration {
+                    status,
+                    node_name,
+                    datacenter,
+                    ..ServiceRegistration::of(&instance)
+                });
+            } else {
+                catalog.remove_unlisted(&name, &id);
+            }
             gone.retain(|(_, other)| *other != id);
             self.services.shared.push((name, id));
         }
-        gone.iter().for_each(|(name, id)| catalog.set_own(name, id, None));
+        for (name, id) in gone {
+            catalog.remove_unlisted(&name, &id);
+            catalog.set_own(&name, &id, None);
+        }
     }
 
     /// Updates what should be registered in Consul.
