@@ -12,7 +12,7 @@ use orch_model::NodeId;
 use orch_model::load::Load;
 use orch_model::node::NodeDescription;
 use orch_thread_safe::ThreadSafe;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::task::TaskTracker;
 use tonic::transport::Channel;
 
@@ -64,6 +64,8 @@ pub(crate) struct Context {
     pub(crate) connected: watch::Receiver<Option<Channel>>,
     /// When the last session ended, or else when the agent started.
     pub(crate) session_lost_at: Arc<parking_lot::Mutex<tokio::time::Instant>>,
+    /// Notified when it matters now whether the connection of the session still works.
+    pub(crate) session_probe: Arc<Notify>,
     /// Identifies this process among agents that claim to be the same node.
     pub(crate) instance: crate::node::copies::Instance,
     /// Whether the servers ask for tokens, as they said last.

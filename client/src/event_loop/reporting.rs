@@ -71,6 +71,8 @@ impl EventLoop {
         }
         self.publish(id);
         if fails {
+            // If the link has died silently, the node goes back once the session ends.
+            self.context.session_probe.notify_one();
             self.fall_back(id, !self.desired.is_in_sync());
         }
         if begins_hold {

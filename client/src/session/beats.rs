@@ -70,6 +70,13 @@ impl Beats {
         }
     }
 
+    /// Brings the next heartbeat of a long interval forward, so that a dead connection is noticed when it is needed.
+    pub(super) fn probe(&mut self) {
+        if self.is_long && self.unanswered == 0 {
+            self.ticks.reset_immediately();
+        }
+    }
+
     /// Waits for the next tick. Cancel-safe.
     pub(super) async fn tick(&mut self) {
         self.ticks.tick().await;
@@ -125,5 +132,18 @@ mod tests {
             };
             assert_eq!((0..40).filter(|_| probe()).count(), expected);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_probe_does_not_wait_for_the_long_interval_and_further_ones_do_not_shorten_its_timeout() {
+        let (start, mut beats) = (Instant::now(), Beats::long(Duration::from_secs(270)));
+        beats.tick().await;
+        let mut timeline = Vec::new();
+        for _ in 0..3 {
+            beats.probe();
+            beats.tick().await;
+            timeline.push((start.elapsed().as_secs(), beats.due(None)));
+        }
+        assert_eq!(timeline, [(0, Due::Beat), (15, Due::Beat), (30, Due::GiveUp)]);
     }
 }

@@ -20,7 +20,7 @@ use orch_proto::v1::client_frame::Frame as ClientFrame;
 use orch_proto::v1::clients_client::ClientsClient;
 use orch_proto::v1::server_frame::Frame as ServerFrame;
 use rand::seq::SliceRandom;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -109,6 +109,8 @@ pub(crate) struct Session {
     pub(crate) node_id: NodeId,
     pub(crate) boot: u64,
     pub(crate) instance: Instance,
+    /// Asks for a heartbeat ahead of a long interval.
+    pub(crate) probe: Arc<Notify>,
     /// The epoch of the last session; 0 before the first.
     pub(crate) epoch: u64,
     pub(crate) transport: Transport,
@@ -437,6 +439,10 @@ impl Session {
                     None
                 }
                 Some(message) = self.messages.recv() => Some(message.into_frame()),
+                () = self.probe.notified(), if is_long => {
+                    beats.probe();
+                    None
+                }
                 Some(load) = self.load.recv() => frames::encode(&load).map(ClientFrame::Load),
                 request = services.next_frame() => Some(request),
                 Ok(()) = self.description.changed() => {

@@ -105,6 +105,7 @@ impl Machine {
             task_router: Arc::default(),
             streams: TaskTracker::new(),
             sealer: None,
+            session_probe: Arc::default(),
             session_lost_at: Arc::new(parking_lot::Mutex::new(tokio::time::Instant::now())),
             instance: crate::node::copies::Instance::default(),
             state,
