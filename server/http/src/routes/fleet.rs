@@ -57,7 +57,7 @@ async fn summary(call: Call) -> Result<Response, Error> {
     let (label, pool) = (call.params.get("label"), call.params.get("pool"));
     let (contacts, silent_servers) = contacts(&**control).await?;
     let view = control.view(read.consistency).await?;
-    let is_selected = |node: &Node| pool.is_empty() || node.described.node_pool.as_str() == pool;
+    let is_selected = |node: &Node| matches!(pool, "" | "all") || node.described.node_pool.as_str() == pool;
     let now = write::now().0;
     let rows: Vec<_> = view
         .nodes()
