@@ -90,6 +90,19 @@ fn a_client_without_a_server_shows_its_own_allocations() {
     browse("cut_off", &cluster, &cluster.clients[0], &[("SERVER", cluster.servers[0].pid().to_string())]);
 }
 
+#[test]
+fn a_secured_client_without_a_server_takes_its_local_token() {
+    let mut cluster = Cluster::builder().servers(1).clients(1).start();
+    cluster.api().register(&orch_tests::jobs::sleeper("till")).unwrap();
+    cluster.api().wait_running("till", 1, crate::SOON);
+    cluster.clients[0].terminate();
+    cluster.servers[0].kill();
+    cluster.clients[0].configure("acl { enabled = true }");
+    cluster.clients[0].start();
+    let file = cluster.clients[0].data_dir().join("client/local-token");
+    browse("local_token", &cluster, &cluster.clients[0], &[("TOKEN_FILE", file.display().to_string())]);
+}
+
 const SETTINGS: &str = r##"
 ui {
   read_only = true

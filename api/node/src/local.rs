@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use orch_api::usage::NodeUsageReport;
 pub use orch_api::volume::{HostVolumeInfo, HostVolumeRequest};
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth, StreamFrame};
 use orch_model::allocation::{ScheduleOverride, SchedulePause};
+use orch_model::ids::Secret;
 use orch_model::node::NodeDescription;
 use orch_model::sizing::JobHistory;
 pub use orch_model::units::TerminalSize;
@@ -54,6 +56,9 @@ pub trait LocalNode: Send + Sync + 'static {
     /// Whether the agent has been without a server for longer than a change of the leader takes. If it has lost its
     /// session only now, this waits for the next.
     async fn is_cut_off(&self) -> bool;
+
+    /// The token that may read on this node while no server can check others, and its file. The first call creates it.
+    fn local_token(&self) -> Result<(Secret<String>, PathBuf), Error>;
 
     /// The node with its allocations, as this agent knows them.
     fn own_view(&self) -> (Arc<NodeDescription>, Vec<Allocation>);

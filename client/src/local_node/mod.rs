@@ -1,6 +1,7 @@
 //! The node as seen by the HTTP API: files, logs, statistics and commands of its allocations.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -13,7 +14,9 @@ use orch_api::job_logs::NodeLogQuery;
 use orch_api::service::CheckResult;
 use orch_api::usage::NodeUsageReport;
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth};
+use orch_failure::ErrorChain;
 use orch_model::allocation::{ClientStatus, ScheduleOverride, SchedulePause};
+use orch_model::ids::Secret;
 use orch_model::node::NodeDescription;
 use orch_model::sizing::JobHistory;
 use orch_model::{AllocId, Allocation, HostVolumeId, JobKey, NodeId};
@@ -43,6 +46,7 @@ use self::files::{AllocFiles, blocking};
 use crate::alloc::dir::snapshot;
 use crate::alloc::runner::{AllocCommand, TaskRequestError};
 use crate::event_loop::{CollectOutcome, LoopRequest};
+use crate::node::identity;
 use crate::node::volumes::{HostVolumeError, HostVolumes};
 
 impl Handle {
@@ -227,7 +231,13 @@ impl LocalNode for Handle {
     }
 
     async fn is_cut_off(&self) -> bool {
+        self.context.session_probe.notify_one();
         self.session().await.is_none()
+    }
+
+    fn local_token(&self) -> Result<(Secret<String>, PathBuf), Error> {
+        identity::local_token(&self.context.config.state_dir)
+            .map_err(|error| Error::internal(ErrorChain(&error).to_string()))
     }
 
     fn own_view(&self) -> (Arc<NodeDescription>, Vec<Allocation>) {

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use uuid::Uuid;
 
-use super::identity::Identity;
+use super::identity::{Identity, LOCAL_TOKEN_FILE};
 use crate::error::Error;
 
 /// The hardware on which the identity was generated.
@@ -27,13 +27,14 @@ const SERIAL_NUMBERS: [&str; 2] = ["/sys/class/dmi/id/product_uuid", "/sys/firmw
 
 /// The entries of the state directory that belong to an identity. The ID goes last, so that a machine that loses power
 /// meanwhile is found to be a copy again.
-const OF_IDENTITY: [&str; 12] = [
+const OF_IDENTITY: [&str; 13] = [
     "state",
     "services.json",
     "ingress.sealed",
     "usage-history.json",
     "kept-logs",
     "tls",
+    LOCAL_TOKEN_FILE,
     HARDWARE_FILE,
     LOCATION_FILE,
     "secret-id.copy",

@@ -6,20 +6,23 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use orch_host::files::{self, Durability, Mode};
 use orch_model::NodeId;
+use orch_model::ids::Secret;
 use tracing::warn;
 use uuid::Uuid;
 
 use crate::error::Error;
 
+pub(super) const LOCAL_TOKEN_FILE: &str = "local-token";
+
 /// The node's ID, and the secret that authenticates it to the servers.
 #[derive(Debug, Clone)]
 pub(crate) struct Identity {
     pub(crate) node_id: NodeId,
-    pub(crate) secret: orch_model::ids::Secret<String>,
+    pub(crate) secret: Secret<String>,
 }
 
 /// Returns the ID of the node with this state directory, generating one if there is none. Blocks.
@@ -44,8 +47,22 @@ impl Identity {
             // Replace both: the servers reject a known node ID with another secret.
             None => (generate(&id_path)?, generate(&secret_path)?),
         };
-        Ok(Self { node_id: NodeId::from_uuid(node_id), secret: orch_model::ids::Secret::new(secret.to_string()) })
+        Ok(Self { node_id: NodeId::from_uuid(node_id), secret: Secret::new(secret.to_string()) })
     }
+}
+
+/// Reads or generates the token for reads without a server. Returns its file, too.
+pub(crate) fn local_token(state_dir: &Path) -> Result<(Secret<String>, PathBuf), Error> {
+    let path = state_dir.join(LOCAL_TOKEN_FILE);
+    let token = match read(&path) {
+        IdFile::Id(token) => token,
+        IdFile::Missing | IdFile::Damaged => {
+            let token = Uuid::new_v4();
+            let written = files::replace(&path, token.to_string().as_bytes(), Mode::OwnerOnly, Durability::Synced);
+            written.map(|()| token).map_err(Error::io("write", &path))?
+        }
+    };
+    Ok((Secret::new(token.to_string()), path))
 }
 
 /// Contents of an identity file.

@@ -27,6 +27,19 @@ const KEPT_CALLERS: usize = 4096;
 /// Time for a server to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The policy of the node's local token.
+const LOCAL_POLICY: &str = r#"
+namespace "*" {
+  capabilities = ["list-jobs", "read-job", "read-logs"]
+}
+node {
+  policy = "read"
+}
+agent {
+  policy = "read"
+}
+"#;
+
 /// What servers have said about callers.
 #[derive(Debug)]
 pub(crate) struct RemoteCallers {
@@ -76,9 +89,24 @@ impl RemoteCallers {
                 self.known.lock().remove(&key);
                 Err(error)
             }
-            Err(error) => known.map(|(_, caller)| caller).ok_or(error),
+            Err(error) => known.map_or_else(|| local_reader(local, credentials, error), |(_, caller)| Ok(caller)),
         }
     }
+}
+
+/// The caller, if it has the node's local token. `unanswered` is why no server has checked its token.
+fn local_reader(local: &dyn LocalNode, credentials: &Credentials, unanswered: Error) -> Result<Caller, Error> {
+    // Tasks ask again when the link is back.
+    if matches!(credentials, Credentials::Identity(_)) {
+        return Err(unanswered);
+    }
+    let Ok((token, path)) = local.local_token() else { return Err(unanswered) };
+    if *credentials != Credentials::Token(hash_of(token.reveal())) {
+        let advice = format!("{unanswered}; until a server can check tokens, use the one in {}", path.display());
+        return Err(Error::new(unanswered.kind(), advice));
+    }
+    let policy = Policy::parse("local", LOCAL_POLICY).map_err(|error| Error::internal(error.to_string()))?;
+    Ok(Caller::anonymous(Arc::new(Acl::new(&[policy]))))
 }
 
 fn has_expired(caller: &Caller) -> bool {

@@ -151,6 +151,10 @@ impl LocalNode for FakeNode {
     fn own_view(&self) -> (Arc<NodeDescription>, Vec<Allocation>) {
         (Arc::default(), Vec::new())
     }
+    fn local_token(&self) -> Result<(orch_model::ids::Secret<String>, std::path::PathBuf), Error> {
+        Err(Error::internal("this node has no disk"))
+    }
+
     fn keeps_identity(&self, _: &str, _: bool) -> bool {
         true
     }

@@ -170,10 +170,12 @@ export const Empty = ({ title, children }) => html`<div class="empty card"><stro
 /** @param {{error: unknown, what?: string}} props `what` is the thing that could not be read. */
 export function Failure({ error, what }) {
   const { status, message } = /** @type {{status?: number, message: string}} */ (error);
-  if (needsServer({ message })) return html`<${Empty} title="Only a server knows ${what ?? "this"}" />`;
+  const needsLocalToken = message.endsWith("/local-token");
+  if (needsServer({ message }) && !needsLocalToken) return html`<${Empty} title="Only a server knows ${what ?? "this"}" />`;
   if (message === "No path to node") return html`<div role="alert"><${Notice} tone="warn" title="The node does not answer" /></div>`;
   if (status === 404 && what) return html`<${Empty} title="Cannot find ${what}"><p>It may have been removed. The agent says: ${message}</p><//>`;
-  if (status !== 403 || !/^(Permission denied|ACL token)/.test(message)) return html`<div role="alert"><${Notice} tone="bad" title=${message} /></div>`;
+  const needsToken = needsLocalToken || (status === 403 && /^(Permission denied|ACL token)/.test(message));
+  if (!needsToken) return html`<div role="alert"><${Notice} tone="bad" title=${message} /></div>`;
   if (!isTokenKnown.value) return null;
   const title = token.value && message.startsWith("Permission") ? `Your token may not ${what ? `read ${what}` : "do this"}` : "This needs a valid token";
   const signIn = html`<a class="button" href=${link(["settings", "tokens"], { back: location.pathname + location.search })}>Sign in</a>`;

@@ -1,7 +1,7 @@
 // The first page on a client agent that has no server: the allocations of its own node.
 import { namespace } from "../core/address.js";
 import { needsServer } from "../core/api.js";
-import { Empty, Page } from "../core/parts.js";
+import { Empty, Failure, Page } from "../core/parts.js";
 import { useRead } from "../core/read.js";
 import { html } from "../lib/core.js";
 import { AllocationList } from "./allocation/list.js";
@@ -15,7 +15,7 @@ export default function OwnAllocations() {
   const empty = html`<${Empty} title="No allocations on this node${namespace() === "*" ? "" : ` in the namespace ${namespace()}`}" />`;
   return html`<${Page} title="Allocations on this node">
     ${needsServer(error)
-      ? html`<${Empty} title="The node cannot check your access"><p>This cluster has access control, and only a server knows what you may read.</p><//>`
+      ? html`<${Failure} error=${error} />`
       : html`<${AllocationList} showJob route="/allocations" params=${{ namespace: namespace() }} watch=${[]} every=${ALLOCATIONS_EVERY_MS} empty=${empty} />`}
   <//>`;
 }

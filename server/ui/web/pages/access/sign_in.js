@@ -1,6 +1,6 @@
 // Signing in with a token, a JWT or OpenID Connect, and what the token permits.
 import { externalLink, link, navigate, param, setParams } from "../../core/address.js";
-import { json, request } from "../../core/api.js";
+import { json, needsServer, request } from "../../core/api.js";
 import { millis } from "../../core/format.js";
 import { Command, Facts, Id, loaded, Notice, Page, Section, Time } from "../../core/parts.js";
 import { hasLeader, useRead } from "../../core/read.js";
@@ -77,6 +77,8 @@ function Forms() {
     if (!/^[!-~]+$/.test(secret)) throw new Error("A token has no spaces or accents: paste its secret ID");
     // A stale read works without a leader, when the pages are needed most. A new token may not have reached this server yet.
     await request("/acl/token/self", { secret, params: { stale: true } }).catch((error) => {
+      // A client without a server checks tokens only for its own routes.
+      if (needsServer(error)) return request("/allocations", { secret, params: { namespace: "*", per_page: 1 } });
       if (!hasLeader.peek()) throw error;
       return request("/acl/token/self", { secret });
     });
