@@ -1,5 +1,6 @@
 //! Nodes that are away, far, and that nobody can visit.
 
+mod absences;
 mod clocks;
 mod copies;
 mod downloads;

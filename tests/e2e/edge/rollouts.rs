@@ -77,12 +77,12 @@ fn server(version: u32, update: &str) -> String {
     job("app", "service", version, script, &format!("{update}{SERVED}{KEEP}{retry}"), "")
 }
 
-fn kill(alloc: &str) {
+pub(super) fn kill(alloc: &str) {
     pids(alloc).into_iter().for_each(|pid| processes::signal(pid, Signal::SIGKILL));
 }
 
 #[track_caller]
-fn wait_process(alloc: &str) -> Vec<i32> {
+pub(super) fn wait_process(alloc: &str) -> Vec<i32> {
     wait_for("the allocation has a process", SOON, || Some(pids(alloc)).filter(|it| !it.is_empty()).context("none"))
 }
 
