@@ -9,6 +9,7 @@ client {
     ring = "test"
   }
 
+  network_interface        = "lo"
   heartbeat_interval       = "270s"
   offline_secrets_key_file = "/run/orch-secrets.key"
   downloads {
