@@ -277,14 +277,10 @@ mod tests {
         assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 0);
     }
 
-    /// `UPDATE_GOLDEN=1` rewrites the file. Do that only for a format that was never released.
+    /// A release has written the file, so `UPDATE_GOLDEN=1` leaves it alone.
     #[test]
     fn backups_of_format_1_stay_readable() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/backup-1.snap");
-        if std::env::var_os("UPDATE_GOLDEN").is_some() {
-            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-            std::fs::write(&path, bytes(&state())).unwrap();
-        }
         let (manifest, state) = opened(&std::fs::read(&path).unwrap()).unwrap();
         assert_eq!((manifest.format, manifest.version.as_str(), manifest.index), (1, "0.1.0", StateIndex(2)));
         assert_eq!(manifest.cluster_id, Some(ClusterId::from_uuid(Uuid::from_u128(7))));
