@@ -37,8 +37,12 @@ pub(crate) fn run() -> Result<()> {
         std::thread::sleep(Duration::from_secs(1));
         Ok(())
     };
+    let cpu = || processes::cpu_time(server).context("the server has ended");
+    let percent_since = |(at, used): (Instant, Duration)| -> Result<f64> {
+        Ok(cpu()?.saturating_sub(used).div_duration_f64(at.elapsed()) * 100.0)
+    };
     for version in 0..VERSIONS {
-        let begun = Instant::now();
+        let rollout @ (begun, _) = (Instant::now(), cpu()?);
         api.register(&job(version))?;
         while !is_rolled_out(&api, version)? {
             ensure!(begun.elapsed() < ROLLOUT_TIMEOUT, "{}", api.get("/v1/job/app/deployment")?);
@@ -48,13 +52,12 @@ pub(crate) fn run() -> Result<()> {
                 report::line(format!("so far: {}", api.get("/v1/job/app/deployment")?["TaskGroups"]["main"]));
             }
         }
-        let (seconds, quiet) = (begun.elapsed().as_secs(), Instant::now());
-        let cpu = || processes::cpu_time(server).context("the server has ended");
-        let before = cpu()?;
+        let (seconds, during) = (begun.elapsed().as_secs(), percent_since(rollout)?);
+        let quiet = (Instant::now(), cpu()?);
         (0..QUIET_SECONDS).try_for_each(|_| second())?;
-        let percent = cpu()?.saturating_sub(before).div_duration_f64(quiet.elapsed()) * 100.0;
+        let after = percent_since(quiet)?;
         let mib = processes::resident_kib(server).unwrap_or(0) / 1024;
-        let measured = format!("{seconds} s; then {percent:.0} % CPU, {mib} MiB");
+        let measured = format!("{seconds} s at {during:.0} % CPU; then {after:.0} %, {mib} MiB");
         report::figure(&format!("rollout of version {version} in three stages"), &measured, "flat");
     }
     let peak = processes::peak_resident_kib(server).unwrap_or(0) / 1024;
