@@ -177,7 +177,7 @@ fn job(args: &NodeUpgradeArgs) -> anyhow::Result<Job> {
         "max_failures": args.max_failures,
         "stage_label": args.stage_label,
         "stages": args.stages,
-    "min_healthy_time": args.min_healthy_time,
+        "min_healthy_time": args.min_healthy_time,
     });
     let variables = Variables { files: vec![Source::new("options.json", values.to_string())], ..Variables::default() };
     match orch_jobspec::parse(Source::new("upgrade.hcl", JOB), &ParseOptions { variables, ..ParseOptions::default() }) {
