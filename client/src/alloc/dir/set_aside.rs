@@ -9,7 +9,7 @@ use tracing::warn;
 use super::{AllocDir, list};
 use crate::error::Error;
 
-/// In the directory of allocations: the data of those that the machine had under its former identity.
+/// In the directory of allocations: the data that tasks wrote under the former node ID.
 const SET_ASIDE_DIR: &str = "former-identity";
 
 /// Keeps the data of all allocations from being removed with the identity: tasks may have written it after the image was
