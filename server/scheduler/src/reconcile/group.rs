@@ -274,6 +274,13 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         decisions: &mut GroupDecisions<'a>,
     ) {
         let alloc = holder.alloc();
+        if let SlotHolder::Live(GroupAlloc { is_steady: true, .. }) = holder {
+            counts.up_to_date += 1;
+            counts.current += 1;
+            decisions.updates.ignore += 1;
+            decisions.occupants.push(alloc);
+            return;
+        }
         let is_member = self.pace.is_member(alloc);
         let is_current = alloc.job.version == self.job.version;
         let is_finished = matches!(holder, SlotHolder::Finished(_));

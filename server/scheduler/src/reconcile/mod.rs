@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, RescheduleEvent, StopReason};
-use orch_model::deployment::{Deployment, GroupRollout};
+use orch_model::deployment::{Deployment, DeploymentStatus, GroupRollout};
 use orch_model::evaluation::{DesiredUpdates, Trigger};
 use orch_model::node::NodeStatus;
 use orch_model::plan::{DeploymentUpdate, Stop};
@@ -39,7 +39,7 @@ pub(crate) use rollout::is_serving;
 
 use group::GroupReconciler;
 use rollout::Rollout;
-use versions::{GroupAlloc, VersionMap};
+use versions::{GroupAlloc, RequiredUpdate, VersionMap};
 
 /// Input of the reconciler.
 pub struct ReconcileInput<'s, 'a> {
@@ -73,6 +73,17 @@ impl std::fmt::Debug for ReconcileInput<'_, '_> {
 }
 
 impl ReconcileInput<'_, '_> {
+    /// Whether an allocation serves on a ready node, is to stay there, and has no part in an unfinished rollout.
+    fn is_undisturbed(&self, alloc: &Allocation) -> bool {
+        let unfinished = self.deployment.filter(|deployment| deployment.status != DeploymentStatus::Successful);
+        alloc.client_status == ClientStatus::Running
+            && !alloc.desired.is_stop()
+            && !alloc.transition.migrate
+            && is_serving(alloc)
+            && unfinished.is_none_or(|deployment| alloc.deployment_id != Some(deployment.id))
+            && (self.node_status)(&alloc.node_id) == Some(NodeStatus::Ready)
+    }
+
     /// Whether the allocations of a node are lost, because it is down, deleted or given up.
     pub(crate) fn is_node_lost(&self, node: &NodeId) -> bool {
         match (self.node_status)(node) {
@@ -211,7 +222,9 @@ pub fn reconcile<'a>(input: &ReconcileInput<'_, 'a>) -> Reconciled<'a> {
         });
         match group {
             Some((members, strategy, update)) => {
-                members.push(GroupAlloc { alloc, instance: strategy.instance_of(alloc), update, canary: alloc.canary });
+                let is_steady = update == RequiredUpdate::Current && input.is_undisturbed(alloc);
+                let instance = strategy.instance_of(alloc);
+                members.push(GroupAlloc { alloc, instance, update, canary: alloc.canary, is_steady });
             }
             None if stopping_later.contains(alloc.group_name()) && stop_order::is_alive(input, alloc) => {}
             None => found.stop_unneeded(input, alloc),

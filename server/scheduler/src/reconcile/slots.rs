@@ -221,7 +221,7 @@ pub(super) fn slots_of<'a>(
             let instance = members.first().map_or(0, |member| member.instance);
             // Nearly every instance of a settled job is a single live allocation.
             if let [only] = members
-                && matches!(group.condition(only.alloc), AllocCondition::Live)
+                && (only.is_steady || matches!(group.condition(only.alloc), AllocCondition::Live))
             {
                 return Slot { holder: Some(SlotHolder::Live(*only)), ..Slot::vacant(instance) };
             }

@@ -14,6 +14,8 @@ pub(super) struct GroupAlloc<'a> {
     pub(super) update: RequiredUpdate,
     /// Whether it is a canary; copied for the same reason.
     pub(super) canary: bool,
+    /// Whether nothing is to be decided about it, so that later passes need not fetch it from memory again.
+    pub(super) is_steady: bool,
 }
 
 /// The update that the job's current version requires of an allocation.
