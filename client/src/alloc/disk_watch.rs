@@ -10,11 +10,12 @@ use std::time::Duration;
 use orch_failure::ErrorChain;
 use orch_model::allocation::EventKind;
 use orch_model::{AllocId, MebiBytes};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
 use crate::alloc::dir::AllocDir;
+use crate::alloc::pacing;
 use crate::alloc::registry::{AllocView, Registry};
 use crate::alloc::runner::{KillReason, RunningTask, TaskInput};
 use crate::context::Context;
@@ -37,8 +38,12 @@ pub(crate) async fn watch(context: Arc<Context>, registry: Registry, shutdown: C
         let views = registry.running();
         let running: BTreeSet<AllocId> = views.iter().map(|view| view.alloc.id).collect();
         exceeded.retain(|id| running.contains(id));
+        let gap = pacing::gap(context.config.disk_watch_interval, views.len());
         for view in views {
             let Some(limit) = limit(&view) else { continue };
+            if shutdown.run_until_cancelled(sleep(gap)).await.is_none() {
+                return;
+            }
             let dirs = task_written_dirs(&context.config.alloc_dir, &view);
             let stop = shutdown.clone();
             let in_drivers = driver_usage(&view).await;

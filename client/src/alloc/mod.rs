@@ -11,6 +11,7 @@ pub(crate) mod dir;
 pub(crate) mod disk_watch;
 pub(crate) mod hooks;
 pub(crate) mod load;
+mod pacing;
 pub(crate) mod ports;
 pub(crate) mod registry;
 pub(crate) mod runner;

@@ -10,6 +10,7 @@ use orch_model::load::REPORT_INTERVAL;
 use orch_model::units::float;
 use orch_model::{Allocation, Nanos, Timestamp};
 
+use crate::alloc::pacing;
 use crate::alloc::registry::{AllocView, Registry};
 use crate::alloc::runner::RunningTask;
 use crate::context::Context;
@@ -109,14 +110,17 @@ pub(crate) async fn run(context: Arc<Context>, registry: Registry) {
 /// While no such task runs, it waits for a change of the allocations.
 async fn repeat(context: &Context, registry: &Registry, sampled: Sampled) {
     let (mut changes, mut baselines) = (registry.subscribe(), BTreeMap::new());
+    let mut spent = Duration::ZERO;
     loop {
-        tokio::time::sleep(sampled.interval()).await;
+        tokio::time::sleep(sampled.interval().saturating_sub(spent)).await;
+        let began = tokio::time::Instant::now();
         changes.mark_unchanged();
         let mut views = registry.running();
         views.retain(|view| {
             view.alloc.task_group().is_some_and(|it| it.tasks.iter().any(|task| sampled.includes(task)))
         });
         baselines = sample_all(context, &views, sampled, baselines).await;
+        spent = began.elapsed().min(sampled.interval() / 2);
         if views.is_empty() && changes.changed().await.is_err() {
             return;
         }
@@ -133,6 +137,7 @@ async fn sample_all(
     let mhz_per_core = core_capacity(&context.description.borrow());
     let (mut baselines, mut samples) = (BTreeMap::new(), Vec::new());
     for view in views {
+        tokio::time::sleep(pacing::gap(sampled.interval(), views.len())).await;
         for RunningTask { id, driver } in view.running_tasks().await.unwrap_or_default() {
             let task = view.alloc.task_group().and_then(|group| group.task(&id.task)).filter(|it| sampled.includes(it));
             let started = view.task(&id.task).map(|state| state.started_at).filter(|started| !started.is_none());
