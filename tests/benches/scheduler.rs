@@ -5,7 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a benchmark may panic")]
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use nix::sys::resource::{UsageWho, getrusage};
@@ -38,7 +38,7 @@ fn main() -> Result<()> {
             first(nodes)?;
         }
         if is_selected("single") {
-            single(nodes)?;
+            single(nodes);
         }
     }
     if is_selected("changes") {
@@ -115,9 +115,9 @@ fn placements(nodes: u32, what: &str, target: u32, make: fn(i64) -> Job) -> Resu
         &format!("≥ {target} /s"),
     );
     let decision = cluster.decide(&eval, &mut Memo::new());
-    let start = cpu()?;
+    let start = Instant::now();
     cluster.commit(decision);
-    report::line(format!("  its commit took {}", report::ms(cpu()?.saturating_sub(start))));
+    report::line(format!("  its commit took {}", report::ms(start.elapsed())));
     Ok(())
 }
 
@@ -131,27 +131,26 @@ fn first(nodes: u32) -> Result<()> {
 }
 
 /// Processes evaluations of different jobs with one allocation, and commits each before the next.
-fn single(nodes: u32) -> Result<()> {
+fn single(nodes: u32) {
     const JOBS: u32 = 2000;
     let mut cluster = Cluster::of(nodes);
     let mut memo = Memo::new();
     let (mut scheduling, mut committing) = (Duration::ZERO, Duration::ZERO);
     for _ in 0..JOBS {
         let eval = cluster.register(sized(1));
-        let start = cpu()?;
+        let start = Instant::now();
         let decision = cluster.decide(&eval, &mut memo);
-        let decided = cpu()?;
+        let decided = Instant::now();
         cluster.commit(decision);
-        scheduling += decided.saturating_sub(start);
-        committing += cpu()?.saturating_sub(decided);
+        scheduling += decided.duration_since(start);
+        committing += decided.elapsed();
     }
     report::figure(
         &format!("{nodes} nodes, evaluations of count-1 jobs"),
         &format!("{:.0} /s", f64::from(JOBS) / scheduling.as_secs_f64()),
         "≥ 3000 /s",
     );
-    report::line(format!("  the commit of each took {}", report::ms(committing / JOBS)));
-    Ok(())
+    report::line(format!("  the commit of each took {:.1} µs", (committing / JOBS).as_secs_f64() * 1e6));
 }
 
 /// Evaluates a job without changes, and plans the update of another one.
@@ -264,7 +263,7 @@ fn repeat(mut call: impl FnMut()) -> Result<Duration> {
     unreachable!("the loop has no end")
 }
 
-/// CPU time of this thread so far.
+/// CPU time of this thread so far. It advances in ticks of up to 10 ms, so shorter steps are timed by `Instant`.
 fn cpu() -> Result<Duration> {
     let usage = getrusage(UsageWho::RUSAGE_THREAD)?;
     let of = |time: TimeVal| {
