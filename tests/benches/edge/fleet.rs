@@ -5,11 +5,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use orch_tests::fleet::Fleet;
+use orch_tests::wait::try_wait_for;
 use orch_tests::{Api, Cluster, lan, processes, report};
 use serde_json::{Value, json};
 
 const NODES: usize = 10_000;
-const VERSIONS: u64 = 3;
+/// Rollouts that are measured, after that of the first version.
+const UPDATES: u64 = 4;
 /// Each second, so many nodes leave and as many return.
 const SWAPPED: usize = 5;
 /// Each second, so many connections break.
@@ -29,6 +31,10 @@ pub(crate) fn run() -> Result<()> {
     let (api, begun) = (cluster.api().with_timeout(Duration::from_secs(60)), Instant::now());
     let mut fleet = Fleet::start_with(Path::new(env!("CARGO_BIN_EXE_orch-fleet")), &cluster, NODES, &["-interval=30"])?;
     report::figure(&format!("{NODES} nodes enrol and connect"), &format!("{} s", begun.elapsed().as_secs()), "none");
+    // Before any node leaves. A node that returns without an allocation is less work than one with an outdated
+    // allocation, so the load would grow from one rollout to the next.
+    api.register(&job(0))?;
+    try_wait_for(ROLLOUT_TIMEOUT, || is_rolled_out(&api, 0)?.then_some(()).context("version 0 is not rolled out"))?;
     let mut shown = Instant::now();
     fleet.command(&format!("lose {}", NODES * 3 / 10))?;
     let mut second = || -> Result<()> {
@@ -41,7 +47,7 @@ pub(crate) fn run() -> Result<()> {
     let percent_since = |(at, used): (Instant, Duration)| -> Result<f64> {
         Ok(cpu()?.saturating_sub(used).div_duration_f64(at.elapsed()) * 100.0)
     };
-    for version in 0..VERSIONS {
+    for version in 1..=UPDATES {
         let rollout @ (begun, _) = (Instant::now(), cpu()?);
         api.register(&job(version))?;
         while !is_rolled_out(&api, version)? {
