@@ -68,9 +68,12 @@ mod decode;
 mod syntax;
 mod variables;
 
+mod format;
+
 pub use decode::{Attribute, Block, BodyReader, Labels};
 pub use diagnostics::{Diagnostic, Diagnostics, Severity};
 pub use expr::Expr;
+pub use format::format;
 pub use functions::names as function_names;
 pub use number::Number;
 pub use orch_go_syntax::duration;
