@@ -5,7 +5,7 @@ use gotmpl::parse::{BranchNode, CommandNode, Expr, ListNode, Node, Number, PipeN
 use crate::context::RenderContext;
 use crate::display;
 use crate::error::LineError;
-use crate::functions::{self, FunctionLookup, fields};
+use crate::functions::{FunctionLookup, fields};
 use crate::parse::{ParsedTemplate, position};
 use crate::value::{EvalError, Value};
 
@@ -276,14 +276,14 @@ impl<'a> Executor<'a, '_, '_> {
         piped: Option<Value>,
     ) -> Result<Value, LineError> {
         self.ctx.count_step().map_err(at_line(at))?;
-        match functions::find(name) {
+        match self.parsed.functions.find(name) {
             FunctionLookup::Found(function) => {
                 let args = self.arguments(exprs, dot, piped)?;
                 let failed = |EvalError(cause)| LineError::at(at.line, format!("{name}: {cause}"));
                 let value = function(self.ctx, &args).map_err(failed)?;
                 self.ctx.allocate(value.own_size()).map_err(failed)?;
                 if let (true, Some(Expr::Variable(_, variable, chain))) =
-                    (functions::MUTATING.contains(&name), exprs.first())
+                    (self.parsed.functions.mutates(name), exprs.first())
                     && chain.is_empty()
                 {
                     self.bind(variable, value.clone(), true);

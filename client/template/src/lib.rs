@@ -37,6 +37,7 @@
 mod context;
 mod data;
 mod display;
+mod document;
 mod env_file;
 mod error;
 mod execute;
@@ -53,6 +54,7 @@ mod value;
 pub use data::{
     DataSource, Dependency, Local, Lookup, ServiceScope, Variable, VariablePath, VariableRevision, VaultRequest,
 };
+pub use document::{check_document_template, format_document};
 pub use error::Error;
 pub use manager::{Change, Config, Manager, RenderingStore, Update};
 pub use markers::ChangeMarkers;

@@ -6,7 +6,7 @@ use gotmpl::TemplateError;
 use gotmpl::parse::{BranchNode, CommandNode, Expr, ListNode, Node, Parser, PipeNode, Pos};
 
 use crate::error::LineError;
-use crate::functions::{self, FunctionLookup};
+use crate::functions::{FunctionLookup, FunctionSet};
 
 /// A parsed and checked template.
 #[derive(Debug)]
@@ -14,6 +14,7 @@ pub(crate) struct ParsedTemplate {
     pub(crate) body: ListNode,
     /// Named templates, from `define` and `block`.
     pub(crate) defined: BTreeMap<String, ListNode>,
+    pub(crate) functions: FunctionSet,
 }
 
 /// Text of a string action that is appended to each template.
@@ -24,7 +25,7 @@ const END_MARKER: &str = "the end of the template";
 const MAX_ELSE: usize = 2000;
 
 /// Parses a template. Empty delimiters mean `{{` and `}}`.
-pub(crate) fn parse(text: &str, left: &str, right: &str) -> Result<ParsedTemplate, LineError> {
+pub(crate) fn parse(text: &str, left: &str, right: &str, functions: FunctionSet) -> Result<ParsedTemplate, LineError> {
     let left = if left.is_empty() { "{{" } else { left };
     let right = if right.is_empty() { "}}" } else { right };
     if text.match_indices("else").count() > MAX_ELSE {
@@ -50,9 +51,9 @@ pub(crate) fn parse(text: &str, left: &str, right: &str) -> Result<ParsedTemplat
         }
         defined.insert(define.name.to_string(), define.body);
     }
-    check(&body)?;
-    defined.values().try_for_each(check)?;
-    Ok(ParsedTemplate { body, defined })
+    check(&body, functions)?;
+    defined.values().try_for_each(|list| check(list, functions))?;
+    Ok(ParsedTemplate { body, defined, functions })
 }
 
 fn from_parser(error: TemplateError, text: &str) -> LineError {
@@ -117,8 +118,8 @@ pub(crate) fn position(node: &Node) -> Pos {
 }
 
 /// Checks that functions and variables are defined and that `break` and `continue` are in a loop.
-fn check(list: &ListNode) -> Result<(), LineError> {
-    let mut checker = Checker { variables: Vec::new(), known: HashMap::from([("$", 1)]), loops: 0 };
+fn check(list: &ListNode, functions: FunctionSet) -> Result<(), LineError> {
+    let mut checker = Checker { variables: Vec::new(), known: HashMap::from([("$", 1)]), loops: 0, functions };
     checker.list(list)
 }
 
@@ -129,6 +130,7 @@ struct Checker<'a> {
     known: HashMap<&'a str, usize>,
     /// Nesting depth of loops.
     loops: usize,
+    functions: FunctionSet,
 }
 
 impl<'a> Checker<'a> {
@@ -198,7 +200,7 @@ impl<'a> Checker<'a> {
                 Ok(())
             }
             Expr::Variable(pos, name, _) => self.variable(*pos, name),
-            Expr::Identifier(pos, name) => match functions::find(name) {
+            Expr::Identifier(pos, name) => match self.functions.find(name) {
                 FunctionLookup::Found(_) | FunctionLookup::ShortCircuit => Ok(()),
                 FunctionLookup::Unsupported(reason) => {
                     Err(LineError::at(pos.line, format!("function {name:?} {reason}")))

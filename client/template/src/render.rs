@@ -7,6 +7,7 @@ use crate::context::RenderContext;
 use crate::data::{DataSource, Dependency, Fingerprint};
 use crate::error::{Error, LineError};
 use crate::execute::execute;
+use crate::functions::FunctionSet;
 use crate::parse::{ParsedTemplate, parse};
 use crate::sandbox::{FileStamp, Sandbox};
 use crate::template::{Limits, Source, Template};
@@ -65,7 +66,7 @@ pub(crate) fn parse_source(template: &Template, sandbox: &Sandbox, limits: Limit
         if text.len() > limits.output {
             return Err(LineError::without_line(format!("the template is larger than {} MiB", limits.output >> 20)));
         }
-        let parsed = parse(text, &template.left_delim, &template.right_delim);
+        let parsed = parse(text, &template.left_delim, &template.right_delim, FunctionSet::Task);
         // A source file may be fixed before the next attempt.
         parsed.map_err(|error| if inline { error.permanent() } else { error })
     })
@@ -98,7 +99,7 @@ pub(crate) fn render_parsed(
 }
 
 /// Runs `work` on a thread with a large stack and waits for it.
-fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, LineError> + Send) -> Result<T, LineError> {
+pub(crate) fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, LineError> + Send) -> Result<T, LineError> {
     let builder = thread::Builder::new().name("template".into()).stack_size(STACK_BYTES);
     thread::scope(|scope| {
         let thread = builder

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Zoned;
+use serde_json::{Number, Value as Json};
 
 use crate::data::Variable;
 
@@ -189,6 +190,22 @@ impl Value {
             (item.key.clone(), Self::Item(item.into()))
         });
         Ok(Self::Variable(Arc::new(Self::measure_map(items.collect())?), Arc::clone(variable)))
+    }
+
+    /// Converts a document. Numbers for which `exact` has no value become floats.
+    pub(crate) fn of_json(json: Json, exact: fn(&Number) -> Option<Self>) -> Result<Self, EvalError> {
+        let convert = |inner| Self::of_json(inner, exact);
+        match json {
+            Json::Null => Ok(Self::Nil),
+            Json::Bool(value) => Ok(Self::Bool(value)),
+            Json::Number(number) => Ok(exact(&number).unwrap_or(Self::Float(number.as_f64().unwrap_or(f64::NAN)))),
+            Json::String(text) => Ok(Self::text(text)),
+            Json::Array(items) => Self::list(items.into_iter().map(convert).collect::<Result<_, _>>()?),
+            Json::Object(entries) => {
+                let entries = entries.into_iter().map(|(key, value)| Ok((key.into(), convert(value)?)));
+                Self::map(entries.collect::<Result<_, EvalError>>()?)
+            }
+        }
     }
 
     fn measure_map(entries: Entries) -> Result<Map, EvalError> {

@@ -69,18 +69,7 @@ fn count_against_limits(ctx: &mut RenderContext<'_>, value: Value) -> Result<Val
 
 /// All JSON numbers become floats, as in Go.
 fn from_json(value: serde_json::Value) -> Result<Value, EvalError> {
-    use serde_json::Value as Json;
-    match value {
-        Json::Null => Ok(Value::Nil),
-        Json::Bool(value) => Ok(Value::Bool(value)),
-        Json::Number(number) => Ok(Value::Float(number.as_f64().unwrap_or(f64::NAN))),
-        Json::String(text) => Ok(Value::text(text)),
-        Json::Array(items) => Value::list(items.into_iter().map(from_json).collect::<Result<_, _>>()?),
-        Json::Object(entries) => {
-            let entries = entries.into_iter().map(|(key, value)| Ok((key.into(), from_json(value)?)));
-            Value::map(entries.collect::<Result<_, EvalError>>()?)
-        }
-    }
+    Value::of_json(value, |_| None)
 }
 
 fn from_yaml(value: serde_yaml_ng::Value) -> Result<Value, EvalError> {

@@ -1,6 +1,7 @@
 //! Functions that templates can call: those of Go's `text/template`, of consul-template and of Sprig (with the prefix
 //! `sprig_`).
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
@@ -49,7 +50,7 @@ pub(crate) enum FunctionLookup {
 
 /// Functions that modify their first argument in Go. Here they return a copy, and the executor assigns it to the
 /// argument if that is a variable.
-pub(crate) const MUTATING: &[&str] =
+const MUTATING: &[&str] =
     &["sprig_set", "sprig_unset", "sprig_merge", "sprig_mergeOverwrite", "sprig_mustMerge", "sprig_mustMergeOverwrite"];
 
 /// Functions of Sprig with a second form, such as `mustFirst`, that reports errors. Here both forms report them.
@@ -117,8 +118,34 @@ static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
     tables.into_iter().flatten().copied().collect()
 });
 
-/// Looks up a function by its name.
-pub(crate) fn find(name: &str) -> FunctionLookup {
+/// The functions that a template can call.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum FunctionSet {
+    /// Those of Go and consul-template, and those of Sprig with their prefix.
+    Task,
+    /// Those of Go, and those of Sprig without a prefix.
+    Document,
+}
+
+impl FunctionSet {
+    pub(crate) fn find(self, name: &str) -> FunctionLookup {
+        find(&self.name_in_tables(name))
+    }
+
+    pub(crate) fn mutates(self, name: &str) -> bool {
+        MUTATING.contains(&&*self.name_in_tables(name))
+    }
+
+    fn name_in_tables(self, name: &str) -> Cow<'_, str> {
+        let is_of_go = || matches!(name, "and" | "or") || basics::TABLE.iter().any(|(known, _)| *known == name);
+        match self {
+            Self::Document if !is_of_go() => format!("sprig_{name}").into(),
+            Self::Document | Self::Task => name.into(),
+        }
+    }
+}
+
+fn find(name: &str) -> FunctionLookup {
     let unaliased = || ALIASES.iter().find(|(alias, _)| *alias == name).and_then(|(_, name)| FUNCTIONS.get(name));
     match (FUNCTIONS.get(name).or_else(unaliased), name) {
         (Some(function), _) => FunctionLookup::Found(*function),

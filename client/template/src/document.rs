@@ -1,0 +1,68 @@
+//! Templates that format a JSON document, as the flag `-t` of commands does.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::context::RenderContext;
+use crate::data::Local;
+use crate::error::{Error, LineError};
+use crate::execute::execute;
+use crate::functions::FunctionSet;
+use crate::parse::parse;
+use crate::render::on_large_stack;
+use crate::sandbox::Sandbox;
+use crate::template::Limits;
+use crate::value::{EvalError, Value};
+
+const NAME: &str = "of the output";
+
+/// Checks the syntax and the names of functions in a template for [`format_document`].
+pub fn check_document_template(template: &str) -> Result<(), Error> {
+    let parsed = on_large_stack(|| parse(template, "", "", FunctionSet::Document).map(drop));
+    parsed.map_err(|error| error.in_template(Path::new(NAME)))
+}
+
+/// Renders `template` with `document` as its dot.
+///
+/// It has the functions of Go, and those of Sprig without a prefix.
+pub fn format_document(template: &str, document: serde_json::Value) -> Result<Vec<u8>, Error> {
+    on_large_stack(|| {
+        let parsed = parse(template, "", "", FunctionSet::Document)?;
+        let dot = to_value(document).map_err(|EvalError(cause)| LineError::without_line(cause))?;
+        // None of its functions reads either.
+        let (data, sandbox) = (Local { env: BTreeMap::new() }, Sandbox::new("", ""));
+        execute(&parsed, &mut RenderContext::new(&data, &sandbox, Limits::default()), false, &dot)
+    })
+    .map_err(|error| error.in_template(Path::new(NAME)))
+}
+
+/// Unlike `parseJSON`, it keeps integers: they stand for typed fields, such as indexes and times.
+fn to_value(document: serde_json::Value) -> Result<Value, EvalError> {
+    Value::of_json(document, |number| number.as_i64().map(Value::Int))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn formatted(template: &str) -> Result<String, String> {
+        let document = json!([{"ID": "web", "Time": 1_893_456_000_100_000_001_i64, "Tags": ["a", "b"]}]);
+        format_document(template, document).map(|it| String::from_utf8(it).unwrap()).map_err(|it| it.to_string())
+    }
+
+    #[test]
+    fn integers_stay_whole_and_functions_of_sprig_need_no_prefix() {
+        let template = r#"{{range .}}{{upper .ID}} {{.Time}} {{join "," .Tags}} {{and true (len .Tags)}}{{end}}"#;
+        assert_eq!(formatted(template).unwrap(), "WEB 1893456000100000001 a,b 2");
+    }
+
+    #[test]
+    fn functions_of_tasks_are_not_defined() {
+        assert_eq!(
+            formatted(r#"{{file "a"}}"#).unwrap_err(),
+            r#"template of the output line 1: function "file" is not defined"#
+        );
+    }
+}
