@@ -232,6 +232,8 @@ pub struct AclOidcCompleteAuthRequest {
 pub struct OneTimeTokenResponse {
     /// The one-time token.
     pub one_time_token: OneTimeToken,
+    /// Index of the write.
+    pub index: u64,
 }
 
 /// A secret that can be exchanged for a token once.
@@ -245,6 +247,10 @@ pub struct OneTimeToken {
     pub accessor_id: String,
     /// When it expires.
     pub expires_at: Time,
+    /// Index of its creation.
+    pub create_index: u64,
+    /// The same: it never changes.
+    pub modify_index: u64,
 }
 
 /// The exchange of a one-time token.
@@ -260,6 +266,8 @@ pub struct OneTimeTokenExchangeRequest {
 pub struct OneTimeTokenExchangeResponse {
     /// The token.
     pub token: Option<AclToken>,
+    /// Index of the write.
+    pub index: u64,
 }
 
 /// Stands for a secret that is set but not shown.

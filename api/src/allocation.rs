@@ -6,7 +6,7 @@ use std::sync::Arc;
 use orch_go_json::GoJson;
 use orch_model::Nanos;
 use orch_model::allocation::{ClientStatus, DesiredStatus, TaskRunState};
-use orch_model::job::{Job, NetworkResource, TaskLifecycleConfig};
+use orch_model::job::{Job, NetworkResource, Resources, TaskLifecycleConfig};
 
 use crate::json::Time;
 
@@ -38,6 +38,12 @@ pub struct Allocation {
     pub task_group: String,
     /// Resources that it holds on its node.
     pub allocated_resources: Option<AllocatedResources>,
+    /// The sum of the next two. All three are an older form of `AllocatedResources`.
+    pub resources: Option<Resources>,
+    /// Disk and network of the group.
+    pub shared_resources: Option<Resources>,
+    /// CPU and memory, by name of the task.
+    pub task_resources: BTreeMap<String, Resources>,
     /// Scheduling metrics: evaluated nodes, scores, reasons.
     pub metrics: Option<AllocMetric>,
     /// Status that the servers want: `run` or `stop`.
@@ -408,6 +414,7 @@ pub struct TaskEvent {
     /// The event as a sentence.
     pub display_message: String,
     /// Details by name.
+    #[json(never_null)]
     pub details: BTreeMap<String, String>,
     /// Whether the event means that the task failed.
     pub fails_task: bool,

@@ -33,7 +33,7 @@ pub struct Evaluation {
     /// ID of the node that triggered it.
     #[json(rename = "NodeID")]
     pub node_id: String,
-    /// ID of the deployment that triggered it.
+    /// ID of the deployment that triggered it, or that it has started.
     #[json(rename = "DeploymentID")]
     pub deployment_id: String,
     /// Status.
@@ -54,7 +54,7 @@ pub struct Evaluation {
     /// Placement failures by group.
     #[json(rename = "FailedTGAllocs")]
     pub failed_tg_allocs: BTreeMap<String, AllocMetric>,
-    /// Planned changes of a dry run.
+    /// The changes that it has planned.
     pub plan_annotations: Option<PlanAnnotations>,
     /// Eligibility by computed node class.
     pub class_eligibility: BTreeMap<String, bool>,
@@ -186,7 +186,9 @@ impl Evaluation {
             blocked_eval: text(*blocked),
             related_evals: Vec::new(),
             failed_tg_allocs: outcome.map(|outcome| AllocMetric::by_group(&outcome.failed)).unwrap_or_default(),
-            plan_annotations: None,
+            plan_annotations: outcome
+                .filter(|outcome| !outcome.updates.is_empty())
+                .map(|outcome| PlanAnnotations::of(&outcome.updates, Vec::new())),
             class_eligibility: waits_for
                 .map(|waits| waits.classes.iter().map(|(class, able)| (class.to_string(), *able)).collect())
                 .unwrap_or_default(),

@@ -70,7 +70,7 @@ pub struct JobSummary {
     pub namespace: String,
     /// By name of the group.
     pub summary: BTreeMap<String, TaskGroupSummary>,
-    /// Its children, if it has any.
+    /// Its children. Earlier releases have none for a job that is neither periodic nor parameterized.
     pub children: Option<JobChildrenSummary>,
     /// Index of the job's creation.
     pub create_index: u64,
@@ -358,6 +358,12 @@ pub struct JobTagResponse {
     pub tagged_time: i64,
     /// Index of the write.
     pub index: u64,
+    /// Always 0.
+    pub last_contact: i64,
+    /// Always false.
+    pub known_leader: bool,
+    /// Always empty.
+    pub next_token: String,
 }
 
 /// Response to a launch of a periodic job.

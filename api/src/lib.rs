@@ -50,6 +50,7 @@ pub mod client;
 
 mod allocation_view;
 mod node_view;
+mod resources_view;
 
 pub use agent::{AgentHealth, AgentMember, AgentMembers, AgentSelf, PartHealth};
 pub use allocation::{AllocListStub, AllocMetric, Allocation};

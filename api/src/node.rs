@@ -37,8 +37,10 @@ pub struct Node {
     /// Resources reserved by the operator, which allocations cannot use.
     pub reserved_resources: Option<NodeReservedResources>,
     /// IDs of this node in other systems.
+    #[json(never_null)]
     pub links: BTreeMap<String, String>,
     /// The operator's metadata.
+    #[json(never_null)]
     pub meta: BTreeMap<String, String>,
     /// Class from the configuration.
     pub node_class: String,
@@ -63,12 +65,13 @@ pub struct Node {
     /// Its task drivers.
     pub drivers: BTreeMap<String, DriverInfo>,
     /// CSI plugins that control storage.
-    #[json(rename = "CSIControllerPlugins")]
+    #[json(rename = "CSIControllerPlugins", never_null)]
     pub csi_controller_plugins: BTreeMap<String, serde_json::Value>,
     /// CSI plugins that mount storage.
-    #[json(rename = "CSINodePlugins")]
+    #[json(rename = "CSINodePlugins", never_null)]
     pub csi_node_plugins: BTreeMap<String, serde_json::Value>,
     /// Volumes of the host.
+    #[json(never_null)]
     pub host_volumes: BTreeMap<String, ClientHostVolume>,
     /// Named networks of the host.
     pub host_networks: BTreeMap<String, ClientHostNetwork>,
@@ -124,6 +127,7 @@ pub struct NodeListStub {
     /// Its task drivers.
     pub drivers: BTreeMap<String, DriverInfo>,
     /// Volumes of the host.
+    #[json(never_null)]
     pub host_volumes: BTreeMap<String, ClientHostVolume>,
     /// Resources of the machine, if requested.
     #[json(omit_empty)]

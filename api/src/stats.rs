@@ -169,6 +169,7 @@ pub struct HostDiskStats {
 
 /// Metadata of a node, by source.
 #[derive(Debug, Clone, PartialEq, GoJson)]
+#[json(never_null)]
 pub struct NodeMetadata {
     /// All metadata.
     pub meta: BTreeMap<String, String>,

@@ -130,7 +130,7 @@ fn every_agent_asks_for_tokens() {
     for agent in agents {
         assert!(ok(agent, manager, &["operator", "brake", "status"]).contains("Tokens"));
         let unknown = run(agent, manager, &["operator", "raft", "remove-peer", "-peer-id", "no such & server"]);
-        assert!(unknown.stderr.contains("there is no server with ID \"no such & server\""), "{unknown:?}");
+        assert!(unknown.stderr.contains("id \"no such & server\" was not found"), "{unknown:?}");
         assert!(run(agent, "", &["operator", "brake", "status"]).stderr.contains("Permission denied"));
     }
 

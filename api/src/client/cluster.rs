@@ -232,7 +232,13 @@ impl Client {
 
     /// Searches for IDs by prefix.
     pub async fn search(&self, request: &SearchRequest) -> Result<SearchResponse, Error> {
-        self.write(Method::PUT, "/v1/search", &[], Some(request)).await
+        const PATH: &str = "/v1/search";
+        let mut found: serde_json::Value = self.write(Method::PUT, PATH, &[], Some(request)).await?;
+        // Nomad has `null` for a context without matches.
+        if let Some(matches) = found.get_mut("Matches").and_then(serde_json::Value::as_object_mut) {
+            matches.retain(|_, ids| ids.as_array().is_some_and(|ids| !ids.is_empty()));
+        }
+        super::decode(PATH, found.to_string().as_bytes())
     }
 
     /// The agent's metrics.

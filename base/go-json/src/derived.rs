@@ -116,6 +116,14 @@ pub fn write<S: SerializeStruct, T: Field>(out: &mut S, name: &'static str, valu
     if value.is_null() { out.serialize_field(name, &None::<()>) } else { out.serialize_field(name, value) }
 }
 
+pub fn write_as_it_is<S: SerializeStruct, T: Field>(
+    out: &mut S,
+    name: &'static str,
+    value: &T,
+) -> Result<(), S::Error> {
+    out.serialize_field(name, value)
+}
+
 pub fn write_unless_empty<S, T>(out: &mut S, name: &'static str, value: &T) -> Result<(), S::Error>
 where
     S: SerializeStruct,

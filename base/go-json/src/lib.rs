@@ -1,8 +1,8 @@
 //! JSON as Go reads and writes it, which is what clients of Nomad's API expect.
 //!
 //! [`GoJson`] derives `Default`, `Serialize`, `Deserialize` and `JsonSchema` for a struct. Names are PascalCase, and read
-//! in any letter case. An empty list or map is written as `null`, and a field that is missing or `null` takes its
-//! default.
+//! in any letter case. An empty list or map is written as `null`, unless its field or struct has the option `never_null`.
+//! A field that is missing or `null` takes its default.
 //!
 //! ```
 //! use orch_go_json::{GoJson, Layout};

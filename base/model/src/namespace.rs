@@ -83,8 +83,7 @@ impl NamespaceSpec {
         for group in &job.task_groups {
             for task in group.tasks.iter().filter(|task| !self.task_drivers.permits(&task.driver)) {
                 let (name, driver) = (&self.name, &task.driver);
-                refusals
-                    .push(format!("task {:?}: namespace {name:?} does not permit the driver {driver:?}", task.name));
+                refusals.push(format!("task {:?}: driver {driver:?} is not allowed in namespace {name:?}", task.name));
             }
             for network in &group.networks {
                 let mode = if network.mode.is_empty() { "host" } else { &network.mode };
@@ -120,7 +119,7 @@ mod tests {
         let mut spec = NamespaceSpec::named(&"apps".into());
         assert_eq!(spec.refusals(&job("web", 1)), Vec::<String>::new());
         spec.task_drivers.not = vec!["mock_driver".into()];
-        assert!(spec.refusals(&job("web", 1))[0].contains("does not permit the driver \"mock_driver\""));
+        assert!(spec.refusals(&job("web", 1))[0].contains("driver \"mock_driver\" is not allowed"));
         spec.task_drivers = Permitted { only: vec!["docker".into()], not: Vec::new() };
         assert_eq!(spec.refusals(&job("web", 1)).len(), 1);
         spec.task_drivers.only.push("mock_driver".into());

@@ -13,7 +13,7 @@ pub(crate) fn check_name(
     alphabet: &str,
 ) -> Result<(), String> {
     if name.is_empty() || name.len() > MAX_NAME || !name.chars().all(is_plain) {
-        return Err(format!("invalid {kind} name {name:?}: it needs 1 to {MAX_NAME} {alphabet}"));
+        return Err(format!("invalid name {name:?}: {kind} names need 1 to {MAX_NAME} {alphabet}"));
     }
     Ok(())
 }

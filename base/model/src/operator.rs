@@ -37,7 +37,7 @@ impl fmt::Display for Algorithm {
 
 /// A text is not a scheduler algorithm.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a scheduler algorithm: use \"binpack\" or \"spread\"")]
+#[error("invalid scheduler algorithm {text:?}: use \"binpack\" or \"spread\"")]
 pub struct UnknownAlgorithm {
     text: String,
 }

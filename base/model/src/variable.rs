@@ -105,7 +105,7 @@ pub fn check_path(path: &str) -> Result<(), String> {
     }
     if path.len() > MAX_PATH || !path.bytes().all(is_allowed) {
         return Err(format!(
-            "invalid variable path {path:?}: use up to {MAX_PATH} letters, digits and the characters - _ ~ /"
+            "invalid path {path:?} of a variable: use up to {MAX_PATH} letters, digits and the characters - _ ~ /"
         ));
     }
     let Some(below) = path.strip_prefix("nomad").filter(|rest| rest.is_empty() || rest.starts_with('/')) else {

@@ -22,7 +22,7 @@ pub(super) enum RequestError {
     AllocNotEnded,
     #[error(transparent)]
     Task(#[from] TaskRequestError),
-    #[error("task {0:?} not found")]
+    #[error("unknown task name: task {0:?} not found")]
     NoSuchLog(String),
     #[error("task {0:?} not started yet. No logs available")]
     LogNotStarted(String),

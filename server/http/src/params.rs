@@ -119,7 +119,7 @@ pub(crate) fn eval_priority(priority: i64) -> Result<Option<u16>, Error> {
     match u16::try_from(priority) {
         Ok(0) => Ok(None),
         Ok(priority @ 1..=100) => Ok(Some(priority)),
-        Ok(_) | Err(_) => Err(Error::invalid("eval priority must be between 1 and 100 inclusively")),
+        Ok(_) | Err(_) => Err(Error::invalid("Eval priority must be between 1 and 100 inclusively")),
     }
 }
 

@@ -39,7 +39,9 @@ impl Forwarding for ServerControlPlane {
             });
         }
         let state = self.node.store().snapshot();
-        let holder = state.node(&node).map(|node| node.session.server).ok_or_else(no_path)?;
+        let holder = state.node(&node).map(|node| node.session.server);
+        let holder =
+            holder.ok_or_else(|| orch_http::Error::not_found(format!("No path to node: Unknown node {node}")))?;
         let server = self
             .find_member(|status| status.id == holder)
             .filter(|status| status.id != RaftId(0) && status.member.rpc_addr != self.config.rpc_advertise)

@@ -51,7 +51,7 @@ impl ServerMembership for ServerControlPlane {
     async fn remove_peer(&self, id: &str) -> HttpResult<()> {
         let found = self
             .find_member(|status| status.id.to_string() == id)
-            .ok_or_else(|| orch_http::Error::invalid(format!("there is no server with ID {id:?}")))?;
+            .ok_or_else(|| orch_http::Error::invalid(format!("id {id:?} was not found in the Raft configuration")))?;
         self.node.remove(found.id).await.map_err(to_http_error)
     }
 
@@ -64,7 +64,14 @@ impl ServerMembership for ServerControlPlane {
                 self.find_member(|status| status.voter && status.member.rpc_addr == *addr)
             }
         };
-        let target = target.ok_or_else(|| orch_http::Error::invalid(format!("no voter matches {to:?}")))?;
+        let target = target.ok_or_else(|| {
+            orch_http::Error::invalid(match &to {
+                LeadershipTarget::Any => "there is no other voter".to_owned(),
+                LeadershipTarget::Id(name) | LeadershipTarget::Address(name) => {
+                    format!("voter {name:?} was not found in the Raft configuration")
+                }
+            })
+        })?;
         let noop = target.id == from.id;
         if !noop {
             self.node.transfer_leadership(target.id).await.map_err(to_http_error)?;

@@ -20,6 +20,7 @@ struct Options {
     rename: Option<LitStr>,
     default: Option<Expr>,
     omit_empty: Option<bool>,
+    never_null: bool,
 }
 
 impl Options {
@@ -35,8 +36,12 @@ impl Options {
                     options.omit_empty = Some(true);
                 } else if option.path.is_ident("keep_empty") {
                     options.omit_empty = Some(false);
+                } else if option.path.is_ident("never_null") {
+                    options.never_null = true;
                 } else {
-                    return Err(option.error("expected `rename`, `default`, `omit_empty` or `keep_empty`"));
+                    return Err(
+                        option.error("expected `rename`, `default`, `omit_empty`, `keep_empty` or `never_null`")
+                    );
                 }
                 Ok(())
             })?;
@@ -52,6 +57,7 @@ struct JsonField<'a> {
     description: String,
     default: TokenStream,
     omit_empty: bool,
+    never_null: bool,
 }
 
 fn parse_fields(input: &DeriveInput) -> syn::Result<Vec<JsonField<'_>>> {
@@ -68,7 +74,7 @@ fn parse_fields(input: &DeriveInput) -> syn::Result<Vec<JsonField<'_>>> {
     }
     let named = fields.named.iter().filter_map(|field| Some((field.ident.as_ref()?, field)));
     let parsed = named.map(|(ident, field)| {
-        let Options { rename, default, omit_empty } = Options::parse(&field.attrs)?;
+        let Options { rename, default, omit_empty, never_null } = Options::parse(&field.attrs)?;
         let omit_empty = omit_empty.or(all.omit_empty).unwrap_or(false);
         if default.is_some() && omit_empty {
             return Err(syn::Error::new_spanned(ident, "an omitted value would be read back as the `default`"));
@@ -80,6 +86,7 @@ fn parse_fields(input: &DeriveInput) -> syn::Result<Vec<JsonField<'_>>> {
             description: description(&field.attrs),
             default: default.map_or_else(|| quote!(::core::default::Default::default()), |value| quote!(#value)),
             omit_empty,
+            never_null: never_null || all.never_null,
         })
     });
     parsed.collect()
@@ -95,7 +102,11 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
     let types = fields.iter().map(|field| field.ty);
     let indexes = 0..fields.len();
     let omitted = fields.iter().filter(|field| field.omit_empty).map(|field| field.ident);
-    let writes = fields.iter().map(|field| if field.omit_empty { quote!(write_unless_empty) } else { quote!(write) });
+    let writes = fields.iter().map(|field| match (field.omit_empty, field.never_null) {
+        (true, _) => quote!(write_unless_empty),
+        (false, true) => quote!(write_as_it_is),
+        (false, false) => quote!(write),
+    });
     let len = fields.len();
     Ok(quote! { const _: () = {
         use ::orch_go_json::derived::{self, schemars, serde};

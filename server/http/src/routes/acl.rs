@@ -147,7 +147,7 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
     policy.check().map_err(Error::invalid)?;
     crate::hcl::check_size(&[&policy.rules])?;
     Policy::parse(&policy.name, &policy.rules)
-        .map_err(|error| Error::invalid(format!("cannot parse the rules of the policy:\n{error}")))?;
+        .map_err(|error| Error::invalid(format!("failed to parse rules of the policy:\n{error}")))?;
     let index = change(&call, commands::ChangeAcl::PutPolicy(policy)).await?.index;
     Ok(call.done_at(index))
 }

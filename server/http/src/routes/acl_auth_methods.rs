@@ -20,7 +20,7 @@ use crate::route::{Access, Route};
 use crate::{Response, body};
 
 const SCOPES: [Scope; 1] = [Scope::Table(Table::AuthMethods)];
-const MISSING: &str = "ACL auth method not found";
+const MISSING: &str = "ACL auth-method not found";
 /// Name of the tokens, unless the method has a format of its own.
 const NAME_FORMAT: &str = "${auth_method_type}-${auth_method_name}";
 

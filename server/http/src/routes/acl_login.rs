@@ -234,8 +234,14 @@ async fn one_time(call: Call) -> Result<Response, Error> {
     let expires = now().plus(ONE_TIME_TTL);
     let index = change(&call, create).await?.index;
     let (one_time_secret_id, accessor_id) = (Secret::new(secret), accessor.to_string());
-    let one_time_token = OneTimeToken { one_time_secret_id, accessor_id, expires_at: expires.into() };
-    call.written(&OneTimeTokenResponse { one_time_token }, index)
+    let one_time_token = OneTimeToken {
+        one_time_secret_id,
+        accessor_id,
+        expires_at: expires.into(),
+        create_index: index.0,
+        modify_index: index.0,
+    };
+    call.written(&OneTimeTokenResponse { one_time_token, index: index.0 }, index)
 }
 
 async fn exchange(call: Call) -> Result<Response, Error> {
@@ -249,8 +255,11 @@ async fn exchange(call: Call) -> Result<Response, Error> {
     let control = call.agent.control()?;
     let view = control.view(Consistency::Linearizable).await?;
     let accessor = view.one_time_token(&secret).map(|token| token.accessor);
-    let index = change(&call, ChangeLogin::UseOneTimeToken { secret }).await?.index;
+    let index = match change(&call, ChangeLogin::UseOneTimeToken { secret }).await {
+        Err(error) if error.kind() == Kind::Invalid => return Err(Error::new(Kind::Forbidden, error.to_string())),
+        used => used?.index,
+    };
     let token = accessor.and_then(|accessor| view.acl_token(&accessor)).filter(|token| !token.has_expired(now()));
     let token = shape_with_secret(&**control, &view, token.ok_or_else(denied)?)?;
-    call.written(&OneTimeTokenExchangeResponse { token: Some(token) }, index)
+    call.written(&OneTimeTokenExchangeResponse { token: Some(token), index: index.0 }, index)
 }

@@ -165,7 +165,8 @@ async fn delete(call: Call, id: String) -> Result<Response, Error> {
     let accessor: Option<AclTokenId> = id.parse().ok();
     must_own(&call, accessor)?;
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
-    let accessor = accessor.filter(|id| view.acl_token(id).is_some()).ok_or_else(|| Error::not_found(MISSING))?;
+    let accessor = accessor.filter(|id| view.acl_token(id).is_some());
+    let accessor = accessor.ok_or_else(|| Error::invalid(format!("Cannot delete nonexistent tokens: {MISSING}")))?;
     let index = change(&call, commands::ChangeAcl::DeleteTokens { accessors: vec![accessor] }).await?.index;
     Ok(call.done_at(index))
 }
@@ -278,8 +279,9 @@ fn expiry(call: &Call, given: &AclToken, created: Timestamp) -> Result<Option<Ti
     let (min, max) = (Nanos::from(settings.min_expiration), Nanos::from(settings.max_expiration));
     let ttl = expires.since(created);
     if ttl < min || ttl > max {
+        let (side, bound) = if ttl < min { ("less", min) } else { ("more", max) };
         return Err(Error::invalid(format!(
-            "the token would expire after {ttl}: the agent's `acl` block permits {min} to {max}"
+            "expiration time cannot be {side} than {bound} in the future (was {ttl}): the agent's `acl` block permits {min} to {max}"
         )));
     }
     Ok(Some(expires))

@@ -105,8 +105,11 @@ async fn force_leave(call: Call) -> Result<Response, Error> {
         "" => return Err(Error::invalid("missing node to force leave")),
         name => name,
     };
-    call.agent.control()?.force_leave(name).await?;
-    Ok(call.done())
+    match call.agent.control()?.force_leave(name).await {
+        Err(error) if error.kind() != Kind::NotFound => Err(error),
+        // A server that is unknown has left already.
+        Ok(()) | Err(_) => Ok(call.done()),
+    }
 }
 
 async fn join(call: Call) -> Result<Response, Error> {

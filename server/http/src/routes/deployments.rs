@@ -139,9 +139,9 @@ async fn allocations_of(call: Call, id: String) -> Result<Response, Error> {
     let parts = allocations::parts(&call)?;
     // Allocations change without their deployment, so a blocking query waits for the job's allocations.
     let view = call.agent.control()?.view(call.read()?.consistency).await?;
-    let job = view.deployment(&id).ok_or_else(missing)?.job_key().clone();
+    let of_job = view.deployment(&id).map(|deployment| Scope::Job(Table::Allocs, deployment.job_key().clone()));
     drop(view);
-    let scopes = [Scope::Deployment(id), Scope::Job(Table::Allocs, job)];
+    let scopes: Vec<_> = of_job.into_iter().chain([Scope::Deployment(id)]).collect();
     query::list(&call, &scopes, |view, read| {
         allocations::stubs(view, read, Order::Id, view.allocs_of_deployment(&id).cloned().collect::<Vec<_>>(), parts)
     })

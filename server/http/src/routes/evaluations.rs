@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use orch_api::evaluation::{EvalCountResponse, EvaluationStub};
-use orch_api::{AllocListStub, Evaluation as EvaluationShape};
+use orch_api::{AllocListStub, AllocMetric, Evaluation as EvaluationShape};
+use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::{EvalId, Evaluation};
 
 use super::allocations;
@@ -99,16 +100,17 @@ impl SimpleFilters {
         };
         if read.prefix.is_empty() {
             let evals = view.evals_by_creation(created_range(read, EvalId::from_uuid));
-            return rows(read, Order::Created, evals.filter(is_wanted).cloned());
+            return rows(view, read, Order::Created, evals.filter(is_wanted).cloned());
         }
         let (first, last) = ids::range(&read.prefix)?;
         let evals = view.evals_between(EvalId::from_uuid(first), EvalId::from_uuid(last));
-        rows(read, Order::Id, evals.filter(is_wanted).cloned())
+        rows(view, read, Order::Id, evals.filter(is_wanted).cloned())
     }
 }
 
 /// A page of `evals`, which must be in `order`.
 pub(crate) fn rows(
+    view: &View,
     read: &Read,
     order: Order,
     evals: impl IntoIterator<Item = Arc<Evaluation>, IntoIter: DoubleEndedIterator>,
@@ -118,11 +120,29 @@ pub(crate) fn rows(
         evals,
         &Rows {
             key: &|eval: &Arc<Evaluation>| order.key(eval.create_index, eval.id),
-            full: &|eval| to_value(&EvaluationShape::of(eval)),
+            full: &|eval| to_value(&shape_of(view, eval)),
             fields: field_names::<EvaluationShape>(),
-            row: &|eval| EvaluationShape::of(eval),
+            row: &|eval| shape_of(view, eval),
         },
     )
+}
+
+/// An evaluation with the parts that other records have. Nomad's `job run` follows the deployment that it names.
+fn shape_of(view: &View, eval: &Evaluation) -> EvaluationShape {
+    let mut shape = EvaluationShape::of(eval);
+    if matches!(eval.trigger, Trigger::JobRegister | Trigger::JobScaling) && eval.outcome.is_some() {
+        let (key, lifetime) = (eval.job_key(), eval.create_index..=eval.modify_index);
+        let started = view.deployments_of_job(&key).filter(|it| lifetime.contains(&it.create_index));
+        let last = started.max_by_key(|it| it.create_index).map(|it| it.id).or(eval.deployment_id);
+        shape.deployment_id = last.map(|id| id.to_string()).unwrap_or_default();
+    }
+    if eval.status == EvalStatus::Blocked
+        && shape.failed_tg_allocs.is_empty()
+        && let Some(outcome) = eval.previous.and_then(|id| view.eval(&id)?.outcome.as_ref())
+    {
+        shape.failed_tg_allocs = AllocMetric::by_group(&outcome.failed);
+    }
+    shape
 }
 
 async fn read_evaluation(call: Call, id: String) -> Result<Response, Error> {
@@ -130,7 +150,7 @@ async fn read_evaluation(call: Call, id: String) -> Result<Response, Error> {
     let related = call.params.flag("related")?.unwrap_or(false);
     query::object(&call, &[Scope::Eval(id)], |view| {
         let eval = view.eval(&id).ok_or_else(|| Error::not_found(MISSING))?;
-        let mut shape = EvaluationShape::of(eval);
+        let mut shape = shape_of(view, eval);
         if related {
             shape.related_evals = related_to(view, eval);
         }

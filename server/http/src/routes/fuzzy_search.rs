@@ -11,7 +11,7 @@ use super::search::{ANYTHING, Search, TABLES};
 use super::{namespaces, pools};
 use crate::agent::SearchSettings;
 use crate::call::Call;
-use crate::control::{Scope, Table};
+use crate::control::Scope;
 use crate::error::Error;
 use crate::route::{Capability, Level, NodePoolCapability, Route};
 use crate::{Response, limits, query};
@@ -47,7 +47,7 @@ async fn fuzzy(mut call: Call) -> Result<Response, Error> {
     check(&request, settings)?;
     let is_wanted = |context: &str| matches!(request.context.as_str(), "" | "all") || request.context == context;
     let (namespace, text) = (call.read()?.namespace, request.text.to_lowercase());
-    let scopes: Vec<_> = TABLES.into_iter().chain([Table::Variables]).map(Scope::Table).collect();
+    let scopes = TABLES.map(Scope::Table);
     query::enveloped(&call, &scopes, |view, meta| {
         let acl = call.acl();
         let search = Search { view, namespace: namespace.as_ref(), prefix: &text, acl: &acl };

@@ -16,7 +16,7 @@ use crate::Response;
 use crate::access::denied;
 use crate::call::Call;
 use crate::control::{Consistency, Scope, Table, View};
-use crate::error::Error;
+use crate::error::{Error, Kind};
 use crate::list::Order;
 use crate::query;
 use crate::route::{Access, Capability, Param, Route, flag, number};
@@ -98,7 +98,11 @@ async fn deregister(call: Call, id: String) -> Result<Response, Error> {
         no_shutdown_delay: call.params.flag("no_shutdown_delay")?.unwrap_or(false),
         submitter: call.submitter().await?,
     };
-    let written = call.write_job(Command::DeregisterJob(command)).await?;
+    let written = match call.write_job(Command::DeregisterJob(command)).await {
+        // The job is gone, as the caller wants. So a request may be repeated.
+        Err(error) if error.kind() == Kind::NotFound => return call.answer(&JobDeregisterResponse::default()),
+        written => written?,
+    };
     let response = JobDeregisterResponse {
         eval_id: written.eval_id.map(|id| id.to_string()).unwrap_or_default(),
         eval_create_index: written.index.0,
@@ -128,7 +132,7 @@ async fn evaluations(call: Call, id: String) -> Result<Response, Error> {
     let key = jobs::key(&call, &id);
     let scopes = [Scope::Job(Table::Evals, key.clone())];
     query::list::<Evaluation>(&call, &scopes, |view, read| {
-        evaluations::rows(read, Order::Id, view.evals_of_job(&key).cloned().collect::<Vec<_>>())
+        evaluations::rows(view, read, Order::Id, view.evals_of_job(&key).cloned().collect::<Vec<_>>())
     })
     .await
 }

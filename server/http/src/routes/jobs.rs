@@ -84,7 +84,7 @@ pub(crate) fn summary(view: &View, key: &JobKey) -> Option<JobSummary> {
         job_id: key.job_id.to_string(),
         namespace: key.namespace.to_string(),
         summary: row.summary.iter().map(|(group, counts)| (group.clone(), group_summary(counts))).collect(),
-        children: row.job.is_template().then(|| children(view, key)),
+        children: Some(if row.job.is_template() { children(view, key) } else { JobChildrenSummary::default() }),
         create_index: row.job.create_index.0,
         modify_index: row.summary_index.0,
     })
@@ -142,6 +142,9 @@ pub(crate) async fn register_one(call: Call, id: String) -> Result<Response, Err
 async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error> {
     let request: JobRegisterRequest = call.json().await?;
     let mut job = given(&call, request.job, id.as_deref())?;
+    if job.id.as_str().is_empty() && job.name.is_empty() {
+        return Err(Error::invalid("Job ID hasn't been provided"));
+    }
     permit_volumes(&call.acl(), &job)?;
     let eval_priority = eval_priority(request.eval_priority)?;
     if request.preserve_counts

@@ -57,7 +57,7 @@ pub(crate) fn collect_namespaces(view: &View) -> Vec<Namespace> {
 async fn read_namespace(call: Call, name: String) -> Result<Response, Error> {
     query::object(&call, &SCOPES, |view| {
         let namespace = collect_namespaces(view).into_iter().find(|namespace| namespace.name == name);
-        namespace.ok_or_else(|| Error::not_found(format!("Namespace {name:?} not found")))
+        namespace.ok_or_else(|| Error::not_found(format!("Namespace not found: {name:?}")))
     })
     .await
 }

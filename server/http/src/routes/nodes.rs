@@ -114,9 +114,6 @@ async fn purge(call: Call, id: String) -> Result<Response, Error> {
 async fn allocations_of(call: Call, id: String) -> Result<Response, Error> {
     let id: NodeId = ids::parse(&id, MISSING)?;
     query::list(&call, &[Scope::Node(Table::Allocs, id)], |view, read| {
-        if view.node(&id).is_none() {
-            return Err(Error::not_found(MISSING));
-        }
         let readable = read.visible.with(&[Capability::ReadJob]);
         let allocs = view.allocs_of_node(&id).filter(|alloc| readable.includes(&alloc.job.namespace));
         Ok(Page::whole(allocs.map(|alloc| allocations::full(view, alloc)).collect()))

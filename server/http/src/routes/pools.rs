@@ -120,7 +120,6 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
 async fn nodes_of(call: Call, name: String) -> Result<Response, Error> {
     let parts = nodes::parts(&call)?;
     query::list(&call, &[Scope::Table(Table::Nodes)], |view, read| {
-        find(view, &name)?;
         let mut found = nodes::with_prefix(view, read)?;
         found.retain(|node| name == NodePool::ALL || node.described.node_pool == name);
         nodes::stubs(read, found, parts)
@@ -132,7 +131,6 @@ async fn jobs_of(call: Call, name: String) -> Result<Response, Error> {
     let meta = call.params.flag("meta")?.unwrap_or(false);
     let namespace = call.read()?.namespace;
     query::list(&call, &jobs::scopes(namespace.as_ref()), |view, read| {
-        find(view, &name)?;
         let mut found = jobs::select(view, &read.prefix, |namespace| read.is_in(namespace));
         found.retain(|row| row.job.node_pool == name);
         jobs::stubs(view, read, found, meta)

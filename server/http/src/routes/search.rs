@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use orch_acl::Acl;
+use orch_acl::{Acl, VariableCapability};
 use orch_api::search::{SearchRequest, SearchResponse};
 use orch_model::{AllocId, DeploymentId, EvalId, HostVolume, Namespace, NodeId};
 
@@ -20,11 +20,12 @@ use crate::{ids, limits};
 const CONTEXTS: [&str; 8] =
     ["allocs", "deployment", "evals", "host_volumes", "jobs", "namespaces", "node_pools", "nodes"];
 
-/// Contexts that `all` leaves out.
-const NAMED_CONTEXTS: [&str; 2] = ["recommendations", "scaling_policy"];
+/// Contexts that `all` leaves out, so that a variable with the name of a job does not make `orch status` ambiguous. Those
+/// of CSI have no objects.
+const NAMED_CONTEXTS: [&str; 5] = ["plugins", "recommendations", "scaling_policy", "vars", "volumes"];
 
 /// The tables of the contexts.
-pub(super) const TABLES: [Table; 9] = [
+pub(super) const TABLES: [Table; 10] = [
     Table::Jobs,
     Table::Allocs,
     Table::Evals,
@@ -34,6 +35,7 @@ pub(super) const TABLES: [Table; 9] = [
     Table::Namespaces,
     Table::NodePools,
     Table::Recommendations,
+    Table::Variables,
 ];
 
 pub(super) const ANYTHING: Access = Access::Any(&[
@@ -80,9 +82,7 @@ async fn prefix(mut call: Call) -> Result<Response, Error> {
             let truncated = matches.len() > limits::SEARCH_MATCHES;
             matches.truncate(limits::SEARCH_MATCHES);
             response.truncations.insert(context.to_owned(), truncated);
-            if !matches.is_empty() {
-                response.matches.insert(context.to_owned(), matches);
-            }
+            response.matches.insert(context.to_owned(), matches);
         }
         Ok(response)
     })
@@ -130,6 +130,13 @@ impl Search<'_> {
                 let any = [Capability::ListScalingPolicies, Capability::ReadJob];
                 let policies = scaling_policies::policies(self.view, |job| self.is_in(&job.namespace, &any));
                 named(policies.iter().map(|policy| policy.id.clone()).collect())
+            }
+            "vars" => {
+                let visible = self.view.variables().filter(|it| {
+                    self.namespace.is_none_or(|wanted| *wanted == it.namespace)
+                        && self.acl.allows_variable(it.namespace.as_str(), &it.path, VariableCapability::List)
+                });
+                named(visible.map(|it| it.path.clone()).collect())
             }
             _ => self.matches_of_uuids(context),
         }

@@ -151,6 +151,7 @@ async fn list_for_job(call: Call, id: String) -> Result<Response, Error> {
     let key = jobs::key(&call, &id);
     let scope = Scope::Job(Table::Allocs, key.clone());
     query::list(&call, &[scope], |view, read| {
+        view.job(&key).ok_or_else(jobs::not_found)?;
         page_instances(view, read, view.allocs_of_job(&key).map(|alloc| &**alloc))
     })
     .await

@@ -180,10 +180,10 @@ async fn put(call: Call, path: String) -> Result<Response, Error> {
 async fn delete(call: Call, path: String) -> Result<Response, Error> {
     let namespace = call.params.namespace();
     let change = VariableChange::Delete { check_index: check_index(&call)?, lock: None };
-    if write(&call, &namespace, &path, change).await?.is_none() {
+    let Some(index) = write(&call, &namespace, &path, change).await? else {
         return conflict(&call, &namespace, &path).await;
-    }
-    let mut response = call.done();
+    };
+    let mut response = call.done_at(index);
     *response.status_mut() = StatusCode::NO_CONTENT;
     Ok(response)
 }
@@ -225,11 +225,17 @@ async fn write(
     }
 }
 
-/// Answers with the stored variable, but not its items: the caller may be permitted to write them and not to read them.
+/// Answers with the stored variable, and with its items if it is not locked and the caller may read them.
 async fn conflict(call: &Call, namespace: &Namespace, path: &str) -> Result<Response, Error> {
-    let view = call.agent.control()?.view(Consistency::Linearizable).await?;
+    let control = call.agent.control()?;
+    let view = control.view(Consistency::Linearizable).await?;
+    let may_read = call.caller().acl().allows_variable(namespace.as_str(), path, VariableCapability::Read);
     let missing = || Variable { namespace: namespace.to_string(), path: path.to_owned(), ..Variable::default() };
-    let stored = view.variable(namespace, path).map_or_else(missing, |stored| Variable::of(stored));
+    let stored = view.variable(namespace, path).map_or_else(missing, |stored| {
+        // The conflict is the answer even on a server that lacks the key.
+        let whole = (may_read && stored.lock.is_none()).then(|| opened(&**control, stored).ok());
+        whole.flatten().unwrap_or_else(|| Variable::of(stored))
+    });
     let mut response = call.answer(&stored)?;
     *response.status_mut() = StatusCode::CONFLICT;
     Ok(response)

@@ -59,7 +59,7 @@ async fn all(call: Call, id: String) -> Result<Response, Error> {
     query::enveloped(&call, &scopes, |view, meta| {
         let versions = newest_first(view, &key);
         if versions.is_empty() {
-            return Err(jobs::not_found());
+            return Err(Error::not_found("job versions not found: job not found"));
         }
         let diffs = if with_diffs { version_diffs(&versions, &against)? } else { Vec::new() };
         Ok(JobVersionsResponse {
@@ -180,5 +180,14 @@ async fn write_tag(
     let tagged_time = if tag.is_some() { now().0 } else { 0 };
     let command = commands::TagJobVersion { key: jobs::key(call, id), name: name.to_owned(), tag };
     let index = call.propose(Command::TagJobVersion(command)).await?.index;
-    call.written(&JobTagResponse { name: name.to_owned(), description, tagged_time, index: index.0 }, index)
+    call.written(
+        &JobTagResponse {
+            name: name.to_owned(),
+            description,
+            tagged_time,
+            index: index.0,
+            ..JobTagResponse::default()
+        },
+        index,
+    )
 }

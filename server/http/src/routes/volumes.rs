@@ -85,6 +85,9 @@ pub(crate) fn routes() -> Vec<Route> {
                 text("volume_name", "Only claims on volumes with this name"),
             ]),
         Route::delete("/v1/volumes/claim/{claim_id}", DELETE_CLAIM, "Delete a claim", delete_claim).answers::<()>(),
+        Route::get("/v1/plugins", READ_CSI, "List CSI plugins, of which there are none", plugins)
+            .reads::<Vec<String>>()
+            .params(&[text("type", "`csi`")]),
         Route::put("/v1/volumes", WRITE_CSI, "Register a CSI volume; not supported yet", csi),
         Route::get("/v1/volumes/external", READ_CSI, "List external CSI volumes; not supported yet", csi),
         Route::get("/v1/volumes/snapshot", READ_CSI, "List CSI snapshots; not supported yet", csi),
@@ -117,6 +120,11 @@ async fn all(call: Call) -> Result<Response, Error> {
         "" | "csi" => call.answer::<Vec<HostVolumeStub>>(&Vec::new()),
         _ => Err(Error::not_found("No volumes of this type")),
     }
+}
+
+async fn plugins(call: Call) -> Result<Response, Error> {
+    // With an index, so that a client's blocking query waits instead of spinning.
+    query::object(&call, &[Scope::Table(Table::HostVolumes)], |_| Ok(Vec::<String>::new())).await
 }
 
 async fn list(call: Call) -> Result<Response, Error> {

@@ -162,7 +162,7 @@ async fn invalid_tokens_policies_and_roles_are_refused_with_the_reason() {
         ("token", r#"{"Type":"management","ExpirationTTL":"48h"}"#, "permits 1m0s to 24h0m0s"),
         ("token", r#"{"Type":"client","Roles":[{"Name":"none"}]}"#, "cannot find role none"),
         ("token", r#"{"Type":"management","SecretID":"guess me"}"#, "SecretID must be a UUID"),
-        ("policy/a_b", r#"{"Rules":""}"#, "invalid policy name"),
+        ("policy/a_b", r#"{"Rules":""}"#, "policy names need"),
         ("policy/a", r#"{"Name":"b"}"#, "does not match"),
         ("policy/a", r#"{"Rules":"namespace \"x\" {\n policy = \"all\" }"}"#, "a:2:"),
         ("policy/a", r#"{"JobACL":{"JobID":"web"}}"#, "needs a namespace"),

@@ -25,7 +25,7 @@ async fn a_namespace_is_created_changed_listed_and_deleted() {
     let mut job = json!({ "Job": super::job("web") });
     job["Job"]["Namespace"] = json!("apps");
     let refused = put(&router, "/v1/jobs", &job.to_string()).await;
-    assert!(refused.body.contains("does not permit the driver \"mock_driver\""), "{}", refused.body);
+    assert!(refused.body.contains("driver \"mock_driver\" is not allowed"), "{}", refused.body);
     assert_eq!(send(&router, Method::DELETE, "/v1/namespace/apps", "").await.status, 200);
     assert_eq!(get(&router, "/v1/namespace/apps").await.status, 404);
 }
@@ -54,7 +54,7 @@ async fn invalid_changes_of_namespaces_and_pools_are_refused_with_the_reason() {
     (job["Job"]["Namespace"], job["Job"]["NodePool"]) = (json!("apps"), json!("gpu"));
     assert_eq!(put(&router, "/v1/jobs", &job.to_string()).await.status, 200);
     for (method, path, body, status, told) in [
-        (Method::PUT, "namespace", r#"{"Name":"a_b"}"#, 400, "invalid namespace name"),
+        (Method::PUT, "namespace", r#"{"Name":"a_b"}"#, 400, "namespace names need"),
         (Method::PUT, "namespace/apps", r#"{"Name":"other"}"#, 400, "does not match"),
         (Method::PUT, "namespace", r#"{"Name":"x","Quota":"small"}"#, 400, "quota \"small\" does not exist"),
         (Method::DELETE, "namespace/default", "", 400, "cannot be deleted"),

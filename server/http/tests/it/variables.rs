@@ -56,7 +56,7 @@ async fn invalid_variables_are_refused() {
     for (uri, body, message) in [
         ("/v1/var/nomad", items, "reserved"),
         ("/v1/var/nomad/foo", items, "reserved"),
-        ("/v1/var/a%20b", items, "invalid variable path"),
+        ("/v1/var/a%20b", items, "invalid path"),
         ("/v1/var/a?namespace=*", items, "one namespace"),
         ("/v1/var/a?namespace=none", items, "orch namespace apply none"),
         ("/v1/var/a", "{}", "missing required Items"),

@@ -25,7 +25,7 @@ impl LaunchJob {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
         let Some(parent) = tx.state.job(&self.job).cloned() else { return Reply::not_found("job not found") };
         let Some(config) = parent.periodic.as_ref().filter(|_| !parent.is_parameterized()) else {
-            return Reply::invalid(format!("job {:?} is not periodic", parent.id.as_str()));
+            return Reply::invalid(format!("can't force launch non-periodic job {:?}", parent.id.as_str()));
         };
         if parent.is_stopped() {
             return Reply::invalid(format!("job {:?} is stopped", parent.id.as_str()));

@@ -36,10 +36,10 @@ impl DeleteNamespace {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
         let name = &self.name;
         if tx.state.namespace(name).is_none() {
-            return Reply::not_found(format!("Namespace {:?} not found", name.as_str()));
+            return Reply::not_found(format!("namespace not found: {:?}", name.as_str()));
         }
         if name.as_str() == Namespace::DEFAULT {
-            return Reply::invalid("the default namespace cannot be deleted");
+            return Reply::invalid("can not delete default namespace");
         }
         if let Some(job) = live_job(tx, |job| job.namespace == *name) {
             return Reply::conflict(format!("namespace {:?} has non-terminal jobs, such as {job:?}", name.as_str()));

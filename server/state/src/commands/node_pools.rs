@@ -18,7 +18,7 @@ pub struct PutNodePool {
 impl PutNodePool {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
         if NodePool::is_built_in(&self.pool.name) {
-            return Reply::invalid(format!("node pool {:?} is built in and cannot be changed", self.pool.name));
+            return Reply::invalid(format!("modifying node pool {:?} is not allowed: it is built in", self.pool.name));
         }
         tx.put_node_pool(self.pool.clone());
         Reply::Done
@@ -38,7 +38,7 @@ impl DeleteNodePool {
             return Reply::not_found("node pool not found");
         }
         if NodePool::is_built_in(name) {
-            return Reply::invalid(format!("node pool {name:?} is built in and cannot be deleted"));
+            return Reply::invalid(format!("deleting node pool {name:?} is not allowed: it is built in"));
         }
         if let Some(node) = tx.state.nodes().find(|node| node.described.node_pool == *name) {
             return Reply::conflict(format!("node pool {name:?} has nodes, such as {:?}", node.described.name));

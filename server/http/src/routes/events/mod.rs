@@ -62,7 +62,10 @@ fn filter_of(params: &Params) -> Result<EventFilter, Error> {
         let (topic, key) = given.split_once(':').unwrap_or((given, "*"));
         if topic != "*" && !available(with_payloads).any(|known| known.name == topic) {
             let names: Vec<_> = available(with_payloads).map(|known| known.name).collect();
-            return Err(Error::invalid(format!("unknown topic {topic:?}: expected one of {}", names.join(", "))));
+            return Err(Error::invalid(format!(
+                "Invalid key value pair: unknown topic {topic:?}: expected one of {}",
+                names.join(", ")
+            )));
         }
         topics.push((topic.to_owned(), key.to_owned()));
     }
@@ -72,7 +75,10 @@ fn filter_of(params: &Params) -> Result<EventFilter, Error> {
     Ok(EventFilter {
         topics,
         namespace: Some(params.namespace().to_string()).filter(|namespace| namespace != "*"),
-        from: params.number("index")?.unwrap_or(0),
+        from: params
+            .number("index")
+            .map_err(|error| Error::invalid(format!("Unable to parse index: {error}")))?
+            .unwrap_or(0),
         with_payloads,
         every: every(params.get("every"))?,
     })
