@@ -63,8 +63,7 @@ impl Drivers {
         {
             drivers.add(MockDriver::new());
         }
-        if is_allowed(config, "docker") {
-            let docker = orch_driver_docker::Config::read(&settings(config, "docker")).context(invalid("docker"))?;
+        if let Some(docker) = docker_config(config)? {
             drivers.add(DockerDriver::new(
                 docker,
                 NodeIdentity { node_id: node_id.clone(), node_name: client.name.clone() },
@@ -87,11 +86,7 @@ impl Drivers {
         node_id: String,
         process: &Process,
     ) -> anyhow::Result<()> {
-        let raw_exec =
-            orch_driver_raw_exec::Config::read(&settings(config, "raw_exec")).context(invalid("raw_exec"))?;
-        let exec = orch_driver_exec::Config::read(&settings(config, "exec"), &config.chroot_env);
-        let exec = exec.context(invalid("exec"))?;
-        let wasm = orch_driver_wasm::Config::read(&settings(config, "wasm")).context(invalid("wasm"))?;
+        let (raw_exec, exec, wasm) = supervised_configs(config)?;
         let socket = client.state_dir.join("supervisor.sock");
         // A driver that is no longer enabled may have tasks from before the restart.
         let has_supervisor = lock_file(&socket).exists();
@@ -132,6 +127,31 @@ impl Drivers {
     fn add(&mut self, driver: impl Driver + 'static) {
         self.drivers.insert(driver.name().to_owned(), Arc::new(driver));
     }
+}
+
+/// Reads the settings of the drivers as [`Drivers::start`] does.
+pub(crate) fn validate(config: &orch_config::Agent) -> anyhow::Result<()> {
+    upgrade_config(config)?;
+    if config.client.is_some() {
+        docker_config(config)?;
+        supervised_configs(config)?;
+    }
+    Ok(())
+}
+
+fn docker_config(config: &orch_config::Agent) -> anyhow::Result<Option<orch_driver_docker::Config>> {
+    let read = || orch_driver_docker::Config::read(&settings(config, "docker")).context(invalid("docker"));
+    is_allowed(config, "docker").then(read).transpose()
+}
+
+fn supervised_configs(
+    config: &orch_config::Agent,
+) -> anyhow::Result<(orch_driver_raw_exec::Config, orch_driver_exec::Config, orch_driver_wasm::Config)> {
+    let raw_exec = orch_driver_raw_exec::Config::read(&settings(config, "raw_exec")).context(invalid("raw_exec"))?;
+    let exec = orch_driver_exec::Config::read(&settings(config, "exec"), &config.chroot_env);
+    let exec = exec.context(invalid("exec"))?;
+    let wasm = orch_driver_wasm::Config::read(&settings(config, "wasm")).context(invalid("wasm"))?;
+    Ok((raw_exec, exec, wasm))
 }
 
 /// The settings of upgrades of the agent, if the configuration allows them.

@@ -38,7 +38,7 @@ pub use drivers::{NAMES as DRIVERS, OPTIONS as DRIVER_OPTIONS};
 pub use edition::{Edition, ServerPart, WasmPart};
 pub use helpers::run_helper;
 pub use orch_http::UiFiles;
-pub use run::{Outcome, run};
+pub use run::{Outcome, run, validate};
 
 /// The version of this build.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

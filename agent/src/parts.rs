@@ -70,12 +70,8 @@ impl AgentParts {
         log: Arc<dyn AgentLog>,
     ) -> anyhow::Result<Self> {
         create_data_dir(config)?;
-        let https =
-            config.http.https.as_ref().map(Https::load).transpose().context("cannot serve the API with HTTPS")?;
-        let https = https.map(Arc::new);
-        let rpc_certificate = config.rpc_files.as_ref().map(|files| RpcCertificate::load(files, config)).transpose();
-        let rpc_certificate =
-            rpc_certificate.context("cannot use the certificate of `tls { rpc = true }`")?.map(Arc::new);
+        let (https, rpc_certificate) = load_certificates(config)?;
+        let (https, rpc_certificate) = (https.map(Arc::new), rpc_certificate.map(Arc::new));
         let operator_certificate = rpc_certificate.as_ref().map(|rpc| Arc::clone(&rpc.certificate));
         let api_certificate = https.as_deref().and_then(Https::issued);
         // First, because a port in use is the most likely error, and the other parts advertise the address.
@@ -251,6 +247,15 @@ impl AgentParts {
         }
         http.finish().await;
     }
+}
+
+/// Reads the certificates that the configuration names, for the API and for connections between agents.
+pub(super) fn load_certificates(
+    config: &orch_config::Agent,
+) -> anyhow::Result<(Option<Https>, Option<RpcCertificate>)> {
+    let https = config.http.https.as_ref().map(Https::load).transpose().context("cannot serve the API with HTTPS")?;
+    let rpc = config.rpc_files.as_ref().map(|files| RpcCertificate::load(files, config)).transpose();
+    Ok((https, rpc.context("cannot use the certificate of `tls { rpc = true }`")?))
 }
 
 fn create_data_dir(config: &orch_config::Agent) -> anyhow::Result<()> {

@@ -12,7 +12,7 @@ use tracing::{debug, error, info, warn};
 
 use crate::launch::Launch;
 use crate::logging::Logging;
-use crate::parts::AgentParts;
+use crate::parts::{self, AgentParts};
 use crate::process::{Process, Restart};
 use crate::signals::{Signal, Signals};
 use crate::systemd::notify;
@@ -34,15 +34,30 @@ pub enum Outcome {
     Aborted,
 }
 
+/// Checks a configuration with that of its drivers and its certificates, and returns the warnings. Writes nothing.
+///
+/// # Errors
+///
+/// If an agent would refuse it.
+pub fn validate(sources: &Sources) -> anyhow::Result<Vec<String>> {
+    let config = load(sources)?;
+    drivers::validate(&config)?;
+    parts::load_certificates(&config)?;
+    Ok(config.warnings)
+}
+
+fn load(sources: &Sources) -> anyhow::Result<orch_config::Agent> {
+    orch_config::load(sources, &host::facts())
+        .map_err(|error| anyhow::anyhow!("The configuration is invalid:\n\n{error}"))
+}
+
 /// Runs an agent until a signal stops it.
 ///
 /// # Errors
 ///
 /// If the configuration is invalid, or a part cannot start.
 pub fn run(sources: &Sources, ui: UiFiles, edition: Edition) -> anyhow::Result<Outcome> {
-    let host = host::facts();
-    let mut config = orch_config::load(sources, &host)
-        .map_err(|error| anyhow::anyhow!("The configuration is invalid:\n\n{error}"))?;
+    let mut config = load(sources)?;
     config.http.ui.files = ui;
     config.http.ui.checkout = std::env::var_os("ORCH_UI_DIR").filter(|_| cfg!(debug_assertions)).map(Into::into);
     // Parsing the command line has freed several MiB. Blocks that live on must not be scattered over those pages.

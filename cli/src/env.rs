@@ -17,3 +17,8 @@ pub(crate) fn vault_env(name: &str) -> Option<String> {
 pub(crate) fn env_flag(name: &str) -> bool {
     env(name).is_some_and(|value| !matches!(value.as_str(), "0" | "false"))
 }
+
+/// Whether the program was started under the name `nomad`, to stand in for it.
+pub(crate) fn is_called_nomad() -> bool {
+    std::env::args_os().next().is_some_and(|program| std::path::Path::new(&program).ends_with("nomad"))
+}

@@ -13,3 +13,5 @@ pub(crate) const PLAN_FAILED: u8 = 255;
 pub(crate) const NOT_PLACED: u8 = 2;
 /// There is no such command; shells use the same code.
 pub(crate) const UNKNOWN_COMMAND: u8 = 127;
+/// The job that `job dispatch -wait` has waited for has failed, or was stopped.
+pub(crate) const JOB_FAILED: u8 = 2;

@@ -116,6 +116,7 @@ fn errors_name_the_wrong_argument_and_how_to_get_help() {
         (vec!["job", "stats"], 127, vec!["stats", "job status", "-help"]),
         (vec!["job", "run", "-detahc", "x.hcl"], 1, vec!["-detahc", "-help"]),
         (vec!["agent", "-bootstrap-expect=three", "-server"], 1, vec!["-bootstrap-expect", "three"]),
+        (vec!["sentinel", "list"], 1, vec!["There is no `orch sentinel`", "quotas"]),
         (vec!["job", "run"], 1, vec!["This command needs", "Usage: orch job run"]),
         (vec!["agent"], 1, vec!["-server", "-client", "-dev"]),
     ] {

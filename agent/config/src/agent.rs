@@ -105,7 +105,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
     let dev = sources.dev;
     let is_server = merged.bool("server.enabled").unwrap_or(dev);
     let is_client = merged.bool("client.enabled").unwrap_or(dev);
-    if !is_server && !is_client && merged.problems.is_empty() {
+    if !is_server && !is_client && !sources.as_nomad && merged.problems.is_empty() {
         merged.problems.push(
             "the agent is neither server nor client: enable one in a configuration file, or use -server, -client or -dev"
                 .to_owned(),

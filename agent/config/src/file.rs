@@ -6,10 +6,11 @@ use orch_hcl::{Block, BodyReader, Diagnostic, Diagnostics, FileAccess, Labels, S
 
 use crate::keys::{self, BlockLabel, Key, Section, SectionContents, Support};
 use crate::merged::{MergedSettings, Setting};
+use crate::stand_in;
 use crate::value::SettingValue;
 
 /// Reads a file into `merged`, which also collects its errors and warnings with their positions.
-pub(crate) fn read(path: &Path, bytes: &[u8], merged: &mut MergedSettings) {
+pub(crate) fn read(path: &Path, bytes: &[u8], as_nomad: bool, merged: &mut MergedSettings) {
     let name = path.display().to_string();
     let source = match Source::from_bytes(name, bytes) {
         Ok(source) => source,
@@ -26,7 +27,7 @@ pub(crate) fn read(path: &Path, bytes: &[u8], merged: &mut MergedSettings) {
     let top = document.reader(&scope, &diagnostics);
     for section in keys::sections().filter(|section| section.path.is_empty()) {
         if let SectionContents::Keys(table) = section.contents {
-            FileReader { merged }.keys(top, "", None, table);
+            FileReader { merged, as_nomad }.keys(top, "", None, table);
             break;
         }
     }
@@ -50,6 +51,7 @@ fn report(diagnostics: Diagnostics, merged: &mut MergedSettings) {
 
 struct FileReader<'m> {
     merged: &'m mut MergedSettings,
+    as_nomad: bool,
 }
 
 impl FileReader<'_> {
@@ -69,6 +71,9 @@ impl FileReader<'_> {
 
     fn key(&mut self, body: &BodyReader<'_>, path: &'static str, label: Option<&str>, key: &Key, value: SettingValue) {
         let shown = if path.is_empty() { key.name.to_owned() } else { format!("{path}.{}", key.name) };
+        if self.as_nomad && stand_in::is_absent(&shown, &value) {
+            return;
+        }
         let span = body.place_of(key.name);
         match action_for(key.support, &shown, &value) {
             KeyAction::Apply => self.merged.set(&shown, label, Setting { value, origin: origin(body, span.start) }),

@@ -38,6 +38,7 @@ mod scaled_pools;
 mod server;
 mod sockaddr;
 mod source;
+mod stand_in;
 mod ui;
 mod value;
 mod vault;

@@ -14,6 +14,9 @@ use crate::value::SettingValue;
 pub struct Sources {
     /// Whether to use the defaults of a development agent.
     pub dev: bool,
+    /// Whether the agent stands in for Nomad. Then `false`, 0 and empty values in files override nothing where they do
+    /// not in Nomad, and it may be neither server nor client.
+    pub as_nomad: bool,
     /// Configuration files, and directories of them. Of a directory, `.hcl` and `.json` files are read in lexical
     /// order.
     pub files: Vec<PathBuf>,
@@ -41,7 +44,7 @@ pub(crate) fn read(sources: &Sources, merged: &mut MergedSettings) -> Vec<PathBu
                 for file in files {
                     match fs::read(&file) {
                         Ok(bytes) => {
-                            file::read(&file, &bytes, merged);
+                            file::read(&file, &bytes, sources.as_nomad, merged);
                             read.push(file);
                         }
                         Err(error) => merged.problems.push(format!("cannot read {}: {error}", file.display())),
@@ -65,7 +68,13 @@ fn apply(flag: &Flag, merged: &mut MergedSettings) {
         Err(message) => return merged.problems.push(format!("{name} {message}")),
     };
     match action_for(known.support, name, &value) {
-        KeyAction::Apply => merged.set(key, None, Setting { value, origin: (*name).to_owned() }),
+        KeyAction::Apply => {
+            if key.starts_with("consul.") {
+                merged.add_block("consul");
+            }
+            let cluster = key.starts_with("vault.").then_some("default");
+            merged.set(key, cluster, Setting { value, origin: (*name).to_owned() });
+        }
         KeyAction::Ignore => {}
         KeyAction::Warn(message) => merged.warnings.push(message),
         KeyAction::Reject(message) => merged.problems.push(message),

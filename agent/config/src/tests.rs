@@ -45,7 +45,11 @@ impl ConfigFiles {
     }
 
     pub(crate) fn load(&self) -> Result<Agent, Error> {
-        load(&Sources { files: self.1.clone(), ..Sources::default() }, &host())
+        self.load_with(Sources::default())
+    }
+
+    pub(crate) fn load_with(&self, others: Sources) -> Result<Agent, Error> {
+        load(&Sources { files: self.1.clone(), ..others }, &host())
     }
 }
 

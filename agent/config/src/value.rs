@@ -95,6 +95,8 @@ impl SettingValue {
                 _ => body.opt_string_list(name).map(Self::List),
             },
             Kind::Map => body.opt_string_map_or_block(name).map(Self::Map),
+            // Generated files write this for a key without a value.
+            Kind::Duration | Kind::Bytes if body.opt_value(name)?.to_text().is_some_and(|text| text.is_empty()) => None,
             Kind::Duration => {
                 let nanos = body.opt_duration_ns(name)?;
                 match u64::try_from(nanos) {

@@ -7,11 +7,15 @@ use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, Command};
 
+use super::foreign;
+
 /// A command line that does not fit the commands and their flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum UsageError {
     /// `nearest` is the existing command that `given` may be a misspelling of.
     UnknownCommand { given: String, within: String, nearest: Option<String> },
+    /// A command of Nomad that has no meaning here.
+    Foreign { command: String, reason: &'static str },
     /// An unknown flag, a missing value, or a value that the flag does not accept.
     Flag { command: String, message: String },
 }
@@ -60,6 +64,10 @@ impl Rewriter<'_> {
             return Ok(false);
         }
         if self.command.has_subcommands() {
+            let command = [&self.path[1..], &[text.to_owned()]].concat().join(" ");
+            if let Some(reason) = foreign::reason(&command) {
+                return Err(UsageError::Foreign { command, reason });
+            }
             let names = self.command.get_subcommands().filter(|known| !known.is_hide_set()).map(Command::get_name);
             let nearest = nearest(text, names).map(str::to_owned);
             return Err(UsageError::UnknownCommand { given: text.to_owned(), within: self.path.join(" "), nearest });
@@ -74,6 +82,9 @@ impl Rewriter<'_> {
         let text = text.trim_start_matches('-');
         let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
         let Some(flag) = find(self.command, name) else {
+            if foreign::is_dropped(&self.path[1..].join(" "), name) {
+                return Ok(());
+            }
             let known = self.command.get_arguments().filter(|known| !known.is_hide_set()).filter_map(Arg::get_long);
             let advice = nearest(name, known).map(|known| format!(", did you mean -{known}?")).unwrap_or_default();
             return Err(self.flag_error(format!("{} has no flag -{name}{advice}", self.path.join(" "))));
@@ -164,6 +175,7 @@ mod tests {
             ("job run -var -x=1 -", "job run --var=-x=1 -"),
             ("job plan -diff=false web.hcl", "job plan --diff=false web.hcl"),
             ("job plan -diff web.hcl", "job plan --diff web.hcl"),
+            ("job run -policy-override web.hcl", "job run web.hcl"),
             ("job status -- -odd", "job status -- -odd"),
             ("alloc exec -i=false abcd -task app ls -l", "alloc exec -i=false abcd --task=app -- ls -l"),
             ("exec -it abcd sh -c -i", "exec --it abcd -- sh -c -i"),

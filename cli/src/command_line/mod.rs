@@ -1,6 +1,8 @@
 //! Parsing the command line, and reporting mistakes in it.
 
 mod completion;
+mod examples;
+mod foreign;
 mod go_flags;
 #[cfg(test)]
 mod reference;
@@ -40,18 +42,23 @@ pub(crate) fn parse(mut args: Vec<OsString>, failure: u8) -> Result<Cli, u8> {
 /// The tree of commands, in which those that `args` may select have their inherited flags.
 fn command_tree(args: &[OsString]) -> Command {
     // `Command::build` would copy the general options into each of some hundred commands.
-    fn build_named(command: &mut Command, args: &[OsString]) {
+    fn build_named(command: &mut Command, name: &str, args: &[OsString]) {
         // Builds this command alone, as a side effect.
         command.render_usage();
         let is_named = |name: &str| args.iter().any(|argument| argument == name);
         for subcommand in command.get_subcommands_mut() {
             if is_named(subcommand.get_name()) || subcommand.get_all_aliases().any(is_named) {
-                build_named(subcommand, args);
+                let name = format!("{name} {}", subcommand.get_name());
+                let lines: String = examples::of(&name).take(2).flat_map(|line| ["\n  ", line]).collect();
+                if !lines.is_empty() {
+                    *subcommand = std::mem::take(subcommand).after_help(format!("Example:{lines}"));
+                }
+                build_named(subcommand, &name, args);
             }
         }
     }
     let mut root = Cli::command().bin_name("orch");
-    build_named(&mut root, args);
+    build_named(&mut root, "orch", args);
     root
 }
 
@@ -87,6 +94,10 @@ fn report_usage(error: UsageError, failure: u8) -> u8 {
             terminal::err(format!("{within} has no command {given:?}{advice}"));
             terminal::err(format!("For a list of commands try '{within} -help'"));
             UNKNOWN_COMMAND
+        }
+        UsageError::Foreign { command, reason } => {
+            terminal::err(format!("There is no `orch {command}`: {reason}."));
+            FAILURE
         }
         UsageError::Flag { command, message } => {
             terminal::err(message);

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use clap::{Arg, Command, CommandFactory as _};
 
 use super::completion::{flag_name, values};
-use super::{go_flags, with_single_dashes};
+use super::{examples, foreign, go_flags, with_single_dashes};
 use crate::commands::Cli;
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md");
@@ -26,7 +26,7 @@ what this page says about it.
 | --- | --- |
 | 0 | success |
 | 1 | an error; for `job plan`: running the job would create or destroy allocations |
-| 2 | the scheduler could not place all allocations |
+| 2 | the scheduler could not place all allocations; for `job dispatch -wait`: the job did not complete |
 | 127 | there is no such command |
 | 255 | an error of `job plan` |
 ";
@@ -45,7 +45,20 @@ fn page() -> String {
     for command in subcommands(&root).filter(|command| !is_alias(command)) {
         write_command(&mut page, "##", command);
     }
+    write_foreign(&mut page);
     page
+}
+
+fn write_foreign(page: &mut String) {
+    page.push_str("\n## Commands and flags of Nomad\n\nThese commands print their reason, and exit with 1.\n");
+    page.push_str("\n| command | reason |\n| --- | --- |\n");
+    for (command, reason) in foreign::COMMANDS {
+        writeln!(page, "| `{command}` | {reason} |").unwrap();
+    }
+    page.push_str("\nThese flags are accepted without effect.\n\n| flag | of | reason |\n| --- | --- | --- |\n");
+    for (flag, reason, commands) in foreign::FLAGS {
+        writeln!(page, "| `-{flag}` | `{}` | {reason} |", commands.join("`, `")).unwrap();
+    }
 }
 
 fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
@@ -70,6 +83,9 @@ fn write_command(page: &mut String, heading: &str, command: &Command) {
     }
     let usage = with_single_dashes(&command.clone().render_usage().to_string());
     writeln!(page, "\n    {}", usage.trim_start_matches("Usage: ")).unwrap();
+    for example in examples::of(name).filter(|example| *example != name) {
+        writeln!(page, "    {example}").unwrap();
+    }
     write_arguments(page, command.get_arguments().filter(|it| !it.is_global_set() && it.get_id() != "help"));
 }
 

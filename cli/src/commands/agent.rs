@@ -7,6 +7,7 @@ use orch_agent::Outcome;
 use orch_config::keys::{self, Kind};
 use orch_config::{Flag, Sources};
 
+use crate::env::is_called_nomad;
 use crate::exit::{FAILURE, SUCCESS};
 use crate::terminal;
 
@@ -54,7 +55,63 @@ const FLAGS: &[AgentFlag] = agent_flags! {
     "log-json" => "log_json", "Log in JSON";
     "log-include-location" => "log_include_location", "Log the source file and line of each message";
     "acl-enabled" => "acl.enabled", "Require a token for requests";
+    "acl-replication-token" => "acl.replication_token", "No effect: regions are not joined";
+    "alloc-mounts-dir" => "client.alloc_mounts_dir", "No effect: no driver needs it";
+    "host-volumes-dir" => "client.host_volumes_dir", "Directory for the volumes of `volume create`";
+    "host-volume-plugin-dir" => "client.host_volume_plugin_dir", "No effect: there are no external plugins";
+    "plugin-dir" => "plugin_dir", "No effect: there are no external plugins";
 };
+
+macro_rules! block_flags {
+    ($block:literal: $($name:literal => $key:literal),*) => {
+        &[$( AgentFlag {
+            name: concat!($block, "-", $name),
+            shown: concat!("-", $block, "-", $name),
+            key: concat!($block, ".", $key),
+            help: concat!("Sets `", $key, "` of the ", $block, " block"),
+        } ),*]
+    };
+}
+
+const CONSUL_FLAGS: &[AgentFlag] = block_flags! { "consul":
+    "address" => "address",
+    "auth" => "auth",
+    "auto-advertise" => "auto_advertise",
+    "ca-file" => "ca_file",
+    "cert-file" => "cert_file",
+    "checks-use-advertise" => "checks_use_advertise",
+    "client-auto-join" => "client_auto_join",
+    "client-http-check-name" => "client_http_check_name",
+    "client-service-name" => "client_service_name",
+    "key-file" => "key_file",
+    "server-auto-join" => "server_auto_join",
+    "server-http-check-name" => "server_http_check_name",
+    "server-rpc-check-name" => "server_rpc_check_name",
+    "server-serf-check-name" => "server_serf_check_name",
+    "server-service-name" => "server_service_name",
+    "ssl" => "ssl",
+    "token" => "token",
+    "verify-ssl" => "verify_ssl"
+};
+
+const VAULT_FLAGS: &[AgentFlag] = block_flags! { "vault":
+    "address" => "address",
+    "allow-unauthenticated" => "allow_unauthenticated",
+    "ca-file" => "ca_file",
+    "ca-path" => "ca_path",
+    "cert-file" => "cert_file",
+    "create-from-role" => "create_from_role",
+    "enabled" => "enabled",
+    "key-file" => "key_file",
+    "namespace" => "namespace",
+    "tls-server-name" => "tls_server_name",
+    "tls-skip-verify" => "tls_skip_verify",
+    "token" => "token"
+};
+
+fn all_flags() -> impl Iterator<Item = &'static AgentFlag> {
+    [FLAGS, CONSUL_FLAGS, VAULT_FLAGS].into_iter().flatten()
+}
 
 /// The arguments of `orch agent`.
 #[derive(Debug)]
@@ -82,7 +139,7 @@ impl AgentArgs {
     fn sources(&self, region: Option<&str>) -> Sources {
         let region = region.map(|region| Flag { name: "-region", key: "region", value: region.to_owned() });
         let flags = self.flags.iter().cloned().chain(region).collect();
-        Sources { dev: self.dev, files: self.files.clone(), flags }
+        Sources { dev: self.dev, as_nomad: is_called_nomad(), files: self.files.clone(), flags }
     }
 }
 
@@ -100,10 +157,11 @@ impl clap::Args for AgentArgs {
                     .value_parser(clap::value_parser!(PathBuf))
                     .help("Configuration file, or directory with such files; repeatable"),
             );
-        FLAGS.iter().fold(command, |command, flag| {
+        all_flags().fold(command, |command, flag| {
             let arg = Arg::new(flag.name).long(flag.name).help(flag.help);
             command.arg(match kind(flag) {
-                Kind::Bool => arg.action(ArgAction::SetTrue),
+                _ if is_switch(flag) => arg.action(ArgAction::SetTrue),
+                Kind::Bool => arg.num_args(0..=1).require_equals(true).default_missing_value("true").value_name("bool"),
                 Kind::List | Kind::Map => arg.action(ArgAction::Append).value_name("value"),
                 Kind::Int | Kind::Float | Kind::Text | Kind::Duration | Kind::Bytes => {
                     arg.action(ArgAction::Set).value_name("value")
@@ -120,9 +178,9 @@ impl clap::Args for AgentArgs {
 impl clap::FromArgMatches for AgentArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut flags = Vec::new();
-        for flag in FLAGS {
+        for flag in all_flags() {
             let mut push = |value: String| flags.push(Flag { name: flag.shown, key: flag.key, value });
-            if kind(flag) == Kind::Bool {
+            if is_switch(flag) {
                 if matches.get_flag(flag.name) {
                     push("true".to_owned());
                 }
@@ -138,6 +196,11 @@ impl clap::FromArgMatches for AgentArgs {
         *self = Self::from_arg_matches(matches)?;
         Ok(())
     }
+}
+
+/// Whether `-flag=false` is the same as no flag. Some keys of Consul's block are true by default.
+fn is_switch(flag: &AgentFlag) -> bool {
+    kind(flag) == Kind::Bool && FLAGS.iter().any(|plain| plain.name == flag.name)
 }
 
 fn kind(flag: &AgentFlag) -> Kind {

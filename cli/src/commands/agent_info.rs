@@ -2,20 +2,19 @@
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::to_json;
+use crate::output::DataFormat;
 use crate::terminal;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AgentInfoArgs {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 pub(crate) async fn run(context: &Context, args: AgentInfoArgs) -> CommandResult {
     let agent = context.client.agent_self().await?;
-    if args.json {
-        terminal::out(to_json(&agent)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&agent)?);
         return Ok(SUCCESS);
     }
     let mut text = String::new();

@@ -10,6 +10,7 @@ use tokio::net::TcpListener;
 use super::acl::print_token;
 use crate::context::Context;
 use crate::exit::CommandResult;
+use crate::output::DataFormat;
 use crate::terminal;
 
 /// The path at which the browser comes back.
@@ -29,9 +30,8 @@ pub(crate) struct LoginArgs {
     /// Address on this machine at which the browser comes back
     #[arg(long, value_name = "address", default_value = "localhost:4649")]
     oidc_callback_addr: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 pub(crate) async fn run(context: &Context, args: LoginArgs) -> CommandResult {
@@ -51,10 +51,10 @@ pub(crate) async fn run(context: &Context, args: LoginArgs) -> CommandResult {
         ("OIDC", None) => with_browser(context, args.method, &args.oidc_callback_addr).await?,
         (other, _) => bail!("the type must be OIDC or JWT, not {other:?}"),
     };
-    if !args.json {
+    if !args.format.is_requested() {
         terminal::line("Successfully logged in. Use the secret ID as ORCH_TOKEN:\n");
     }
-    print_token(context, &token, args.json)
+    print_token(context, &token, &args.format)
 }
 
 /// The type of the method that the flags mean.

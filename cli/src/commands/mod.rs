@@ -8,9 +8,11 @@ mod agent;
 mod agent_info;
 mod alloc;
 mod completion;
+mod config;
 mod deployment;
 mod dns;
 mod eval;
+mod fmt;
 mod job;
 mod login;
 mod monitor;
@@ -72,6 +74,11 @@ enum Command {
         #[command(subcommand)]
         command: alloc::AllocCommand,
     },
+    /// Check the configuration of agents
+    Config {
+        #[command(subcommand)]
+        command: config::ConfigCommand,
+    },
     /// Inspect, promote and fail deployments
     Deployment {
         #[command(subcommand)]
@@ -87,6 +94,8 @@ enum Command {
         #[command(subcommand)]
         command: eval::EvalCommand,
     },
+    /// Indent and align HCL files
+    Fmt(fmt::FmtArgs),
     /// Run, update, inspect and stop jobs
     Job {
         #[command(subcommand)]
@@ -199,6 +208,10 @@ enum Command {
     #[command(hide = true)]
     EvalStatus(eval::status::EvalStatusArgs),
     #[command(hide = true)]
+    Debug(operator::debug::OperatorDebugArgs),
+    #[command(hide = true)]
+    NodeDrain(node::drain::NodeDrainArgs),
+    #[command(hide = true)]
     NodeStatus(node::status::NodeStatusArgs),
     #[command(hide = true)]
     ServerMembers(server::ServerMembersArgs),
@@ -216,7 +229,8 @@ pub(crate) fn run(cli: Cli, failure: u8) -> u8 {
         Command::Agent(args) => return agent::run(&args, general.region.as_deref()),
         Command::Version => version::run(),
         Command::Completion(args) => completion::run(&args),
-        Command::Init(args) => job::init::run(&args),
+        Command::Config { command } => config::run(command),
+        Command::Fmt(args) => fmt::run(&args),
         Command::Tls { command } => tls::run(*command, &general),
         Command::Dns { command } => dns::run(&command),
         command => with_context(&general, async |context| dispatch(context, command).await),
@@ -287,12 +301,15 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Start(args) => job::start::run(context, args).await,
         Command::Validate(args) => job::validate::run(context, args).await,
         Command::Inspect(args) => job::inspect::run(context, args).await,
+        Command::Init(args) => job::init::run(context, &args).await,
         Command::Logs(args) => alloc::logs::run(context, args).await,
         Command::Fs(args) => alloc::fs::run(context, args).await,
         Command::Exec(args) => alloc::exec::run(context, args).await,
         Command::Action(args) => job::action::run(context, args).await,
         Command::AllocStatus(args) => alloc::status::run(context, args).await,
         Command::EvalStatus(args) => eval::status::run(context, args).await,
+        Command::Debug(args) => operator::debug::run(context, args).await,
+        Command::NodeDrain(args) => node::drain::run(context, args).await,
         Command::NodeStatus(args) => node::status::run(context, args).await,
         Command::ServerMembers(args) => server::members(context, args).await,
         Command::ServerJoin(args) => server::join(context, args).await,
@@ -300,7 +317,8 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Agent(_)
         | Command::Version
         | Command::Completion(_)
-        | Command::Init(_)
+        | Command::Config { .. }
+        | Command::Fmt(_)
         | Command::Tls { .. }
         | Command::Dns { .. } => {
             unreachable!("`run` handles these")

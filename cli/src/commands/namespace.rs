@@ -11,7 +11,7 @@ use orch_hcl::BodyReader;
 use super::spec_file;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Style, Table, or_none, to_json};
+use crate::output::{DataFormat, Pairs, Style, Table, or_none};
 use crate::{resolve, terminal};
 
 #[derive(Debug, Subcommand)]
@@ -22,7 +22,7 @@ pub(crate) enum NamespaceCommand {
     /// Show the details of a namespace
     Status(NamespaceStatusArgs),
     /// Print a namespace as JSON
-    Inspect(NamespaceNameArgs),
+    Inspect(NamespaceStatusArgs),
     /// Create or update a namespace
     Apply(NamespaceApplyArgs),
     /// Delete a namespace; it must not have running jobs or volumes
@@ -31,18 +31,16 @@ pub(crate) enum NamespaceCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct NamespaceListArgs {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct NamespaceStatusArgs {
     /// Name of the namespace, or a unique prefix of it
     name: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -70,15 +68,23 @@ pub(crate) async fn run(context: &Context, command: NamespaceCommand) -> Command
     match command {
         NamespaceCommand::List(args) => {
             let (namespaces, _) = context.client.namespaces(&QueryOptions::default()).await?;
-            terminal::out(if args.json { to_json(&namespaces)? } else { table(namespaces).render(context.style) });
+            terminal::out(if args.format.is_requested() {
+                args.format.render(&namespaces)?
+            } else {
+                table(namespaces).render(context.style)
+            });
         }
         NamespaceCommand::Status(args) => {
             let namespace = resolve::namespace(context, &args.name).await?;
-            terminal::out(if args.json { to_json(&namespace)? } else { detail(&namespace, context.style) });
+            terminal::out(if args.format.is_requested() {
+                args.format.render(&namespace)?
+            } else {
+                detail(&namespace, context.style)
+            });
         }
         NamespaceCommand::Inspect(args) => {
             let namespace = resolve::namespace(context, &args.name).await?;
-            terminal::out(to_json(&namespace)?);
+            terminal::out(args.format.render(&namespace)?);
         }
         NamespaceCommand::Apply(args) => {
             let namespace = namespace_to_apply(context, args).await?;

@@ -10,7 +10,7 @@ use orch_hcl::{BodyReader, Labels};
 use super::spec_file;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Style, Table, or_none, to_json};
+use crate::output::{DataFormat, Pairs, Style, Table, or_none};
 use crate::{resolve, terminal};
 
 const EXAMPLE: &str = r#"# Limits for what the namespaces with this quota use together.
@@ -45,7 +45,7 @@ pub(crate) enum QuotaCommand {
     /// Show the limits of a quota and what is in use
     Status(QuotaArgs),
     /// Print a quota as JSON
-    Inspect(QuotaNameArgs),
+    Inspect(QuotaArgs),
     /// Create or update a quota
     Apply(ApplyArgs),
     /// Delete a quota; no namespace may use it
@@ -56,18 +56,16 @@ pub(crate) enum QuotaCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ListArgs {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct QuotaArgs {
     /// Name of the quota, or a unique prefix of it
     name: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -97,16 +95,24 @@ pub(crate) async fn run(context: &Context, command: QuotaCommand) -> CommandResu
     match command {
         QuotaCommand::List(args) => {
             let (quotas, _) = client.quotas(&QueryOptions::default()).await?;
-            terminal::out(if args.json { to_json(&quotas)? } else { table(quotas).render(context.style) });
+            terminal::out(if args.format.is_requested() {
+                args.format.render(&quotas)?
+            } else {
+                table(quotas).render(context.style)
+            });
         }
         QuotaCommand::Status(args) => {
             let quota = resolve::quota(context, &args.name).await?;
             let (usage, _) = client.quota_usage(&quota.name, &QueryOptions::default()).await?;
-            terminal::out(if args.json { to_json(&quota)? } else { detail(&quota, &usage, context.style) });
+            terminal::out(if args.format.is_requested() {
+                args.format.render(&quota)?
+            } else {
+                detail(&quota, &usage, context.style)
+            });
         }
         QuotaCommand::Inspect(args) => {
             let quota = resolve::quota(context, &args.name).await?;
-            terminal::out(to_json(&quota)?);
+            terminal::out(args.format.render(&quota)?);
         }
         QuotaCommand::Apply(args) => {
             let source = spec_file::read(Path::new(&args.input))?;

@@ -7,7 +7,7 @@ use orch_api::sizing::{Recommendation, RecommendationApplyRequest};
 use super::job::print_warnings;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Table, Verbose, time_nanos, to_json};
+use crate::output::{DataFormat, Pairs, Table, Verbose, time_nanos};
 use crate::{monitor, resolve, terminal};
 
 #[derive(Debug, Subcommand)]
@@ -19,9 +19,8 @@ pub(crate) enum RecommendationCommand {
     Info {
         /// ID of the recommendation, or a unique prefix of it
         recommendation: String,
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
+        #[command(flatten)]
+        format: DataFormat,
     },
     /// Deploy jobs with the recommended resources
     Apply {
@@ -53,17 +52,16 @@ pub(crate) struct RecommendationListArgs {
     /// Only recommendations for this task
     #[arg(long, value_name = "name", default_value = "", hide_default_value = true)]
     task: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 pub(crate) async fn run(context: &Context, command: RecommendationCommand) -> CommandResult {
     match command {
         RecommendationCommand::List(args) => list(context, &args).await,
-        RecommendationCommand::Info { recommendation, json } => {
+        RecommendationCommand::Info { recommendation, format } => {
             let found = resolve::recommendation(context, &recommendation).await?;
-            terminal::out(if json { to_json(&found)? } else { details(context, &found) });
+            terminal::out(if format.is_requested() { format.render(&found)? } else { details(context, &found) });
             Ok(SUCCESS)
         }
         RecommendationCommand::Apply { recommendations, detach, verbose } => {
@@ -84,8 +82,8 @@ async fn list(context: &Context, args: &RecommendationListArgs) -> CommandResult
     let (mut found, _) =
         context.client.recommendations(&args.job, &args.group, &args.task, &QueryOptions::default()).await?;
     found.sort_by(|a, b| (a.job_key(), a.target()).cmp(&(b.job_key(), b.target())));
-    if args.json {
-        terminal::out(to_json(&found)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&found)?);
     } else if found.is_empty() {
         terminal::line("No recommendations found");
     } else {

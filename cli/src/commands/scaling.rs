@@ -6,7 +6,7 @@ use orch_api::sizing::TaskSize;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Table, Verbose, to_json};
+use crate::output::{DataFormat, Pairs, Table, Verbose, to_json};
 use crate::terminal;
 use crate::views::{autoscaling, sizes};
 
@@ -37,9 +37,8 @@ pub(crate) struct ScalingPolicyListArgs {
     /// Only policies of this type, such as horizontal or vertical
     #[arg(long = "type", value_name = "type", default_value = "", hide_default_value = true)]
     kind: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
 }
@@ -48,9 +47,8 @@ pub(crate) struct ScalingPolicyListArgs {
 pub(crate) struct ScalingPolicyInfoArgs {
     /// ID of the policy, or a unique prefix of it
     policy: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
 }
@@ -61,8 +59,8 @@ pub(crate) async fn run(context: &Context, command: ScalingCommand) -> CommandRe
         ScalingPolicyCommand::List(args) => {
             let options = QueryOptions::default();
             let (policies, _) = context.client.scaling_policies(&args.job, &args.kind, &options).await?;
-            if args.json {
-                terminal::out(to_json(&policies)?);
+            if args.format.is_requested() {
+                terminal::out(args.format.render(&policies)?);
                 return Ok(SUCCESS);
             }
             if policies.is_empty() {
@@ -78,8 +76,8 @@ pub(crate) async fn run(context: &Context, command: ScalingCommand) -> CommandRe
         }
         ScalingPolicyCommand::Info(args) => {
             let (policy, _) = context.client.scaling_policy(&args.policy, &QueryOptions::default()).await?;
-            if args.json {
-                terminal::out(to_json(&policy)?);
+            if args.format.is_requested() {
+                terminal::out(args.format.render(&policy)?);
                 return Ok(SUCCESS);
             }
             let bound = |bound: Option<i64>| match bound.unwrap_or_default() {

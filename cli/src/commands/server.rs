@@ -6,7 +6,7 @@ use clap::Subcommand;
 use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Table, to_json};
+use crate::output::{DataFormat, Table};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -25,9 +25,8 @@ pub(crate) struct ServerMembersArgs {
     /// Also show protocol versions and tags
     #[arg(long, visible_alias = "detailed")]
     verbose: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     ui: UiFlag,
 }
@@ -59,8 +58,8 @@ pub(crate) async fn run(context: &Context, command: ServerCommand) -> CommandRes
 pub(crate) async fn members(context: &Context, args: ServerMembersArgs) -> CommandResult {
     let members = context.client.agent_members().await?;
     args.ui.open(context, Page::Servers);
-    if args.json {
-        terminal::out(to_json(&members.members)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&members.members)?);
         return Ok(SUCCESS);
     }
     // The list is useful without a leader, too.
@@ -128,6 +127,11 @@ pub(crate) async fn join(context: &Context, args: ServerJoinArgs) -> CommandResu
 }
 
 pub(crate) async fn force_leave(context: &Context, args: ServerForceLeaveArgs) -> CommandResult {
+    // The API accepts any name. A token need not be permitted to list the members.
+    let is_named = |name: &str| name == args.node || name.rsplit_once('.').is_some_and(|(own, _)| own == args.node);
+    if context.client.agent_members().await.is_ok_and(|all| !all.members.iter().any(|it| is_named(&it.name))) {
+        anyhow::bail!("there is no server named {:?}: `orch server members` lists them", args.node);
+    }
     context.client.force_leave(&args.node, args.prune).await?;
     Ok(SUCCESS)
 }

@@ -6,7 +6,7 @@ use orch_model::service::ServiceRegistration;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Table, Verbose, to_json};
+use crate::output::{DataFormat, Paging, Table, Verbose, announce_next_page};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -25,27 +25,18 @@ pub(crate) struct ServiceListArgs {
     /// Only services with this name
     #[arg(long, value_name = "name")]
     name: Option<String>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ServiceInfoArgs {
     /// Name of the service
     service: String,
-    /// Only instances that match this filter expression, such as `Status == "passing"`
-    #[arg(long, value_name = "expression", default_value = "", hide_default_value = true)]
-    filter: String,
-    /// Instances per page; 0 for all
-    #[arg(long, value_name = "number", default_value_t = 0)]
-    per_page: u32,
-    /// Token of the page, from the end of the previous one
-    #[arg(long, value_name = "token", default_value = "", hide_default_value = true)]
-    page_token: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    paging: Paging,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
 }
@@ -76,8 +67,8 @@ async fn list(context: &Context, args: ServiceListArgs) -> CommandResult {
         found.iter_mut().for_each(|namespace| namespace.services.retain(|service| service.service_name == *name));
         found.retain(|namespace| !namespace.services.is_empty());
     }
-    if args.json {
-        terminal::out(to_json(&found)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&found)?);
         return Ok(SUCCESS);
     }
     if found.is_empty() {
@@ -101,21 +92,16 @@ async fn list(context: &Context, args: ServiceListArgs) -> CommandResult {
 }
 
 async fn info(context: &Context, args: ServiceInfoArgs) -> CommandResult {
-    let ServiceInfoArgs { service, filter, per_page, page_token: next_token, json, verbose } = args;
-    let options = QueryOptions { filter, per_page, next_token, ..QueryOptions::default() };
-    let (instances, meta) = context.client.service(&service, &options).await?;
-    if json {
-        terminal::out(to_json(&instances)?);
+    let ServiceInfoArgs { service, paging, format, verbose } = args;
+    let (instances, meta) = context.client.service(&service, &paging.options()).await?;
+    if format.is_requested() {
+        terminal::out(format.render(&instances)?);
     } else if instances.is_empty() {
         terminal::line("No service registrations found");
     } else {
         terminal::out(table(&instances, verbose).render(context.style));
     }
-    if let Some(token) = meta.next_token {
-        terminal::err(format!(
-            "\nResults have been paginated. To get the next page run:\n\norch service info -per-page {per_page} -page-token {token} {service}"
-        ));
-    }
+    announce_next_page(&meta);
     Ok(SUCCESS)
 }
 

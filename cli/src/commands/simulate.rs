@@ -8,7 +8,7 @@ use orch_api::simulation::{AddedNodes, ClusterLoad, SimulatedGroup, SimulationRe
 use super::job::file::JobFileArgs;
 use crate::context::Context;
 use crate::exit::{CommandResult, NOT_PLACED, SUCCESS};
-use crate::output::{Style, Table, printable, to_json};
+use crate::output::{DataFormat, Style, Table, printable};
 use crate::terminal;
 
 /// Nodes that are named in a row of the table.
@@ -34,18 +34,17 @@ pub(crate) struct SimulateArgs {
     /// Read variables of the job files from a file; repeatable
     #[arg(long = "var-file", value_name = "path")]
     var_file: Vec<PathBuf>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 pub(crate) async fn run(context: &Context, args: SimulateArgs) -> CommandResult {
-    let SimulateArgs { lose, drain, add, job, var, var_file, json } = args;
+    let SimulateArgs { lose, drain, add, job, var, var_file, format } = args;
     let read = |path: &PathBuf| JobFileArgs::of(path.clone(), &var, &var_file, job.len() == 1).read();
     let jobs = job.iter().map(|path| Ok(Arc::new(read(path)?.job))).collect::<anyhow::Result<_>>()?;
     let request = SimulationRequest { lose, drain, add: add.iter().map(|text| added(text)).collect(), jobs };
     let result = context.client.simulate(&request).await?;
-    terminal::out(if json { to_json(&result)? } else { render(&result, context.style) });
+    terminal::out(if format.is_requested() { format.render(&result)? } else { render(&result, context.style) });
     Ok(if result.no_room > 0 { NOT_PLACED } else { SUCCESS })
 }
 

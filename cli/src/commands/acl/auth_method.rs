@@ -10,7 +10,7 @@ use serde::Deserialize as _;
 use crate::commands::spec_file;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Table, to_json};
+use crate::output::{DataFormat, Pairs, Table, to_json};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -30,9 +30,8 @@ pub(crate) enum AuthMethodCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ListArgs {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -72,18 +71,16 @@ struct Settings {
     /// How tokens are verified and read, as JSON: a text, or @ and a file
     #[arg(long, value_name = "JSON|@file")]
     config: Option<String>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct InfoArgs {
     /// Name of the auth method
     name: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -127,10 +124,14 @@ fn parse_config(text: &str) -> anyhow::Result<AclAuthMethodConfig> {
 
 pub(super) async fn run(context: &Context, command: AuthMethodCommand) -> CommandResult {
     let client = &context.client;
-    let (method, json) = match command {
+    let (method, format) = match command {
         AuthMethodCommand::List(args) => {
             let (methods, _) = client.acl_auth_methods(&QueryOptions::default()).await?;
-            terminal::out(if args.json { to_json(&methods)? } else { table(&methods).render(context.style) });
+            terminal::out(if args.format.is_requested() {
+                args.format.render(&methods)?
+            } else {
+                table(&methods).render(context.style)
+            });
             return Ok(SUCCESS);
         }
         AuthMethodCommand::Delete(args) => {
@@ -145,19 +146,19 @@ pub(super) async fn run(context: &Context, command: AuthMethodCommand) -> Comman
                 Err(error) => return Err(error.into()),
             }
             let mut method = AclAuthMethod { name, token_locality: "local".into(), ..AclAuthMethod::default() };
-            let json = settings.json;
+            let format = settings.format.clone();
             settings.apply(&mut method)?;
-            (client.put_acl_auth_method(&method).await?, json)
+            (client.put_acl_auth_method(&method).await?, format)
         }
-        AuthMethodCommand::Info(args) => (client.acl_auth_method(&args.name).await?, args.json),
+        AuthMethodCommand::Info(args) => (client.acl_auth_method(&args.name).await?, args.format),
         AuthMethodCommand::Update(UpdateArgs { name, settings }) => {
             let mut method = client.acl_auth_method(&name).await?;
-            let json = settings.json;
+            let format = settings.format.clone();
             settings.apply(&mut method)?;
-            (client.put_acl_auth_method(&method).await?, json)
+            (client.put_acl_auth_method(&method).await?, format)
         }
     };
-    terminal::out(if json { to_json(&method)? } else { detail(&method)? });
+    terminal::out(if format.is_requested() { format.render(&method)? } else { detail(&method)? });
     Ok(SUCCESS)
 }
 

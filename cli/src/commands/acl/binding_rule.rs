@@ -6,7 +6,7 @@ use orch_api::client::QueryOptions;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Table, or_none, to_json};
+use crate::output::{DataFormat, Pairs, Table, or_none};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -26,9 +26,8 @@ pub(crate) enum BindingRuleCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ListArgs {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -65,18 +64,16 @@ struct Settings {
     /// Name of the role or policy, with ${value.NAME}
     #[arg(long, value_name = "name")]
     bind_name: Option<String>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct InfoArgs {
     /// ID of the rule
     rule: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -99,10 +96,14 @@ impl Settings {
 
 pub(super) async fn run(context: &Context, command: BindingRuleCommand) -> CommandResult {
     let client = &context.client;
-    let (rule, json) = match command {
+    let (rule, format) = match command {
         BindingRuleCommand::List(args) => {
             let (rules, _) = client.acl_binding_rules(&QueryOptions::default()).await?;
-            terminal::out(if args.json { to_json(&rules)? } else { table(&rules).render(context.style) });
+            terminal::out(if args.format.is_requested() {
+                args.format.render(&rules)?
+            } else {
+                table(&rules).render(context.style)
+            });
             return Ok(SUCCESS);
         }
         BindingRuleCommand::Delete(args) => {
@@ -111,19 +112,19 @@ pub(super) async fn run(context: &Context, command: BindingRuleCommand) -> Comma
             return Ok(SUCCESS);
         }
         BindingRuleCommand::Create(CreateArgs { auth_method, settings }) => {
-            let json = settings.json;
+            let format = settings.format.clone();
             let rule = settings.apply(AclBindingRule { auth_method, ..AclBindingRule::default() });
-            (client.put_acl_binding_rule(&rule).await?, json)
+            (client.put_acl_binding_rule(&rule).await?, format)
         }
-        BindingRuleCommand::Info(args) => (client.acl_binding_rule(&args.rule).await?, args.json),
+        BindingRuleCommand::Info(args) => (client.acl_binding_rule(&args.rule).await?, args.format),
         BindingRuleCommand::Update(UpdateArgs { rule, no_merge, settings }) => {
             let stored = client.acl_binding_rule(&rule).await?;
-            let json = settings.json;
+            let format = settings.format.clone();
             let rule = if no_merge { AclBindingRule { id: stored.id, ..AclBindingRule::default() } } else { stored };
-            (client.put_acl_binding_rule(&settings.apply(rule)).await?, json)
+            (client.put_acl_binding_rule(&settings.apply(rule)).await?, format)
         }
     };
-    terminal::out(if json { to_json(&rule)? } else { detail(&rule) });
+    terminal::out(if format.is_requested() { format.render(&rule)? } else { detail(&rule) });
     Ok(SUCCESS)
 }
 

@@ -15,6 +15,7 @@ use orch_model::ids::Secret;
 use super::spec_file;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
+use crate::output::DataFormat;
 
 #[derive(Debug, Subcommand)]
 #[command(defer = true, disable_help_subcommand = true)]
@@ -52,14 +53,13 @@ pub(crate) enum AclCommand {
 pub(crate) struct BootstrapArgs {
     /// File with the secret of the new token, a UUID (- for standard input); default: a random one
     path: Option<PathBuf>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 /// Prints a token with its secret.
-pub(super) fn print_token(context: &Context, token: &AclToken, json: bool) -> CommandResult {
-    token::print(context, token, json)?;
+pub(super) fn print_token(context: &Context, token: &AclToken, format: &DataFormat) -> CommandResult {
+    token::print(context, token, &format)?;
     Ok(SUCCESS)
 }
 
@@ -69,7 +69,7 @@ pub(crate) async fn run(context: &Context, command: AclCommand) -> CommandResult
             let secret = args.path.as_deref().map(spec_file::read).transpose()?;
             let secret = secret.map(|source| source.text().trim().to_owned()).unwrap_or_default();
             let request = AclBootstrapRequest { bootstrap_secret: Secret::new(secret) };
-            token::print(context, &context.client.acl_bootstrap(&request).await?, args.json)?;
+            token::print(context, &context.client.acl_bootstrap(&request).await?, &args.format)?;
             Ok(SUCCESS)
         }
         AclCommand::Policy { command } => policy::run(context, command).await,

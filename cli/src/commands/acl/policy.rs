@@ -9,7 +9,7 @@ use orch_api::client::QueryOptions;
 use crate::commands::spec_file;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Table, or_none, to_json};
+use crate::output::{DataFormat, Pairs, Table, or_none};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -30,9 +30,8 @@ pub(crate) enum PolicyCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct OutputArgs {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -45,9 +44,8 @@ pub(crate) struct PolicyNameArgs {
 pub(crate) struct PolicyInfoArgs {
     /// Name of the policy
     name: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -80,15 +78,23 @@ pub(super) async fn run(context: &Context, command: PolicyCommand) -> CommandRes
                 policies.iter().for_each(|policy| table.row([&policy.name, &policy.description]));
                 table.render(context.style)
             };
-            terminal::out(if args.json { to_json(&policies)? } else { table() });
+            terminal::out(if args.format.is_requested() { args.format.render(&policies)? } else { table() });
         }
         PolicyCommand::Info(args) => {
             let policy = client.acl_policy(&args.name).await?;
-            terminal::out(if args.json { to_json(&policy)? } else { detail(context, &policy) });
+            terminal::out(if args.format.is_requested() {
+                args.format.render(&policy)?
+            } else {
+                detail(context, &policy)
+            });
         }
         PolicyCommand::Own(args) => {
             let policies = client.acl_own_policies().await?;
-            terminal::out(if args.json { to_json(&policies)? } else { own(&policies).render(context.style) });
+            terminal::out(if args.format.is_requested() {
+                args.format.render(&policies)?
+            } else {
+                own(&policies).render(context.style)
+            });
         }
         PolicyCommand::Apply(args) => {
             let name = args.name.clone();

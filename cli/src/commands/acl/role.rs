@@ -6,7 +6,7 @@ use orch_api::client::QueryOptions;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Table, or_none, to_json};
+use crate::output::{DataFormat, Pairs, Table, or_none};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -26,9 +26,8 @@ pub(crate) enum RoleCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RoleListArgs {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -42,9 +41,8 @@ pub(crate) struct RoleCreateArgs {
     /// Name of a policy; may be repeated
     #[arg(long, value_name = "name", required = true)]
     policy: Vec<String>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -54,9 +52,8 @@ pub(crate) struct RoleInfoArgs {
     /// Find the role by its name instead
     #[arg(long)]
     by_name: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -75,9 +72,8 @@ pub(crate) struct RoleUpdateArgs {
     /// Replace the whole role by what the flags say
     #[arg(long)]
     no_merge: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -92,10 +88,14 @@ fn links(names: &[String]) -> impl Iterator<Item = AclRolePolicyLink> {
 
 pub(super) async fn run(context: &Context, command: RoleCommand) -> CommandResult {
     let client = &context.client;
-    let (role, json) = match command {
+    let (role, format) = match command {
         RoleCommand::List(args) => {
             let (roles, _) = client.acl_roles(&QueryOptions::default()).await?;
-            terminal::out(if args.json { to_json(&roles)? } else { table(&roles).render(context.style) });
+            terminal::out(if args.format.is_requested() {
+                args.format.render(&roles)?
+            } else {
+                table(&roles).render(context.style)
+            });
             return Ok(SUCCESS);
         }
         RoleCommand::Delete(args) => {
@@ -106,20 +106,20 @@ pub(super) async fn run(context: &Context, command: RoleCommand) -> CommandResul
         RoleCommand::Create(args) => {
             let policies = links(&args.policy).collect();
             let role = AclRole { name: args.name, description: args.description, policies, ..AclRole::default() };
-            (client.put_acl_role(&role).await?, args.json)
+            (client.put_acl_role(&role).await?, args.format)
         }
-        RoleCommand::Info(args) if args.by_name => (client.acl_role_named(&args.role).await?, args.json),
-        RoleCommand::Info(args) => (client.acl_role(&args.role).await?, args.json),
+        RoleCommand::Info(args) if args.by_name => (client.acl_role_named(&args.role).await?, args.format),
+        RoleCommand::Info(args) => (client.acl_role(&args.role).await?, args.format),
         RoleCommand::Update(args) => {
             let stored = client.acl_role(&args.role).await?;
             let mut role = if args.no_merge { AclRole { id: stored.id, ..AclRole::default() } } else { stored };
             role.name = args.name.unwrap_or(role.name);
             role.description = args.description.unwrap_or(role.description);
             role.policies.extend(links(&args.policy));
-            (client.put_acl_role(&role).await?, args.json)
+            (client.put_acl_role(&role).await?, args.format)
         }
     };
-    terminal::out(if json { to_json(&role)? } else { detail(&role) });
+    terminal::out(if format.is_requested() { format.render(&role)? } else { detail(&role) });
     Ok(SUCCESS)
 }
 

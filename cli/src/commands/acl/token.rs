@@ -8,7 +8,7 @@ use orch_api::client::QueryOptions;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Table, now, time, to_json};
+use crate::output::{DataFormat, Pairs, Table, now, time};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -31,18 +31,16 @@ pub(crate) enum TokenCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct OutputArgs {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TokenInfoArgs {
     /// Accessor ID of the token
     accessor: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -92,9 +90,8 @@ pub(crate) struct TokenCreateArgs {
     accessor: String,
     #[command(flatten)]
     grants: Grants,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
@@ -116,14 +113,18 @@ pub(super) async fn run(context: &Context, command: TokenCommand) -> CommandResu
     match command {
         TokenCommand::List(args) => {
             let (tokens, _) = client.acl_tokens(&QueryOptions::default()).await?;
-            terminal::out(if args.json { to_json(&tokens)? } else { table(&tokens).render(context.style) });
+            terminal::out(if args.format.is_requested() {
+                args.format.render(&tokens)?
+            } else {
+                table(&tokens).render(context.style)
+            });
         }
         TokenCommand::Create(args) => {
-            let json = args.json;
-            print(context, &client.create_acl_token(&new_token(args)?).await?, json)?;
+            let format = args.format.clone();
+            print(context, &client.create_acl_token(&new_token(args)?).await?, &format)?;
         }
-        TokenCommand::Info(args) => print(context, &client.acl_token(&args.accessor).await?, args.json)?,
-        TokenCommand::Own(args) => print(context, &client.acl_own_token().await?, args.json)?,
+        TokenCommand::Info(args) => print(context, &client.acl_token(&args.accessor).await?, &args.format)?,
+        TokenCommand::Own(args) => print(context, &client.acl_own_token().await?, &args.format)?,
         TokenCommand::Update(args) => {
             let mut token = client.acl_token(&args.accessor).await?;
             token.name = args.name.unwrap_or(token.name);
@@ -135,7 +136,7 @@ pub(super) async fn run(context: &Context, command: TokenCommand) -> CommandResu
             if !roles.is_empty() {
                 token.roles = roles;
             }
-            print(context, &client.update_acl_token(&token).await?, false)?;
+            print(context, &client.update_acl_token(&token).await?, &DataFormat::default())?;
         }
         TokenCommand::Delete(args) => {
             client.delete_acl_token(&args.accessor).await?;
@@ -170,9 +171,9 @@ fn table(tokens: &[AclTokenListStub]) -> Table {
 }
 
 /// Prints a token with its secret.
-pub(in crate::commands) fn print(context: &Context, token: &AclToken, json: bool) -> anyhow::Result<()> {
-    if json {
-        terminal::out(to_json(token)?);
+pub(in crate::commands) fn print(context: &Context, token: &AclToken, format: &DataFormat) -> anyhow::Result<()> {
+    if format.is_requested() {
+        terminal::out(format.render(token)?);
         return Ok(());
     }
     let expiry =

@@ -8,16 +8,15 @@ use orch_api::why::Cause;
 use super::target;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Style, Table, Verbose, printable, time_nanos, to_json};
+use crate::output::{DataFormat, Pairs, Style, Table, Verbose, printable, time_nanos};
 use crate::terminal;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AllocChecksArgs {
     /// ID of the allocation, or a unique prefix of it
     allocation: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
 }
@@ -25,8 +24,8 @@ pub(crate) struct AllocChecksArgs {
 pub(super) async fn run(context: &Context, args: AllocChecksArgs) -> CommandResult {
     let (context, alloc) = target::allocation(context, &args.allocation, false, None).await?;
     let checks = context.client.allocation_checks(&alloc.id).await?;
-    if args.json {
-        terminal::out(to_json(&checks)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&checks)?);
         return Ok(SUCCESS);
     }
     if checks.is_empty() {

@@ -11,7 +11,7 @@ use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{
-    Pairs, Style, Table, Verbose, from_now, mebibytes, or_none, printable, size, time, time_nanos, to_json,
+    DataFormat, Pairs, Style, Table, Verbose, from_now, mebibytes, or_none, printable, size, time, time_nanos,
 };
 use crate::terminal;
 use crate::views::{allocations, placement, reasons};
@@ -26,9 +26,8 @@ pub(crate) struct AllocStatusArgs {
     /// Also show the resource usage of its tasks
     #[arg(long)]
     stats: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
     #[command(flatten)]
@@ -38,7 +37,14 @@ pub(crate) struct AllocStatusArgs {
 impl AllocStatusArgs {
     /// For one allocation, with the defaults of the other options.
     pub(crate) fn of(alloc: &str, verbose: Verbose, ui: UiFlag) -> Self {
-        Self { allocation: Some(alloc.to_owned()), short: false, stats: false, json: false, ui, verbose }
+        Self {
+            allocation: Some(alloc.to_owned()),
+            short: false,
+            stats: false,
+            format: DataFormat::default(),
+            ui,
+            verbose,
+        }
     }
 }
 
@@ -46,8 +52,8 @@ pub(crate) async fn run(context: &Context, args: AllocStatusArgs) -> CommandResu
     let Some(given) = &args.allocation else { return list(context, &args).await };
     let (context, alloc) = target::allocation(context, given, false, None).await?;
     args.ui.open(&context, Page::Allocation(&alloc.id));
-    if args.json {
-        terminal::out(to_json(&alloc)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&alloc)?);
         return Ok(SUCCESS);
     }
     let verbose = args.verbose;
@@ -122,8 +128,8 @@ fn placement_metrics(metrics: &AllocMetric, style: Style) -> String {
 async fn list(context: &Context, args: &AllocStatusArgs) -> CommandResult {
     args.ui.open(context, Page::Overview);
     let (allocs, _) = context.client.allocations(&QueryOptions::default()).await?;
-    if args.json {
-        terminal::out(to_json(&allocs)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&allocs)?);
     } else if allocs.is_empty() {
         terminal::line("No allocations placed");
     } else {

@@ -3,7 +3,7 @@
 use super::target;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Verbose, to_json};
+use crate::output::{DataFormat, Verbose};
 use crate::terminal;
 use crate::views::reasons;
 
@@ -11,9 +11,8 @@ use crate::views::reasons;
 pub(crate) struct AllocWhyArgs {
     /// ID of the allocation, or a unique prefix of it
     allocation: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
 }
@@ -21,6 +20,10 @@ pub(crate) struct AllocWhyArgs {
 pub(super) async fn run(context: &Context, args: AllocWhyArgs) -> CommandResult {
     let (context, alloc) = target::allocation(context, &args.allocation, false, None).await?;
     let why = context.client.allocation_reasons(&alloc.id).await?;
-    terminal::out(if args.json { to_json(&why)? } else { reasons::of_alloc(&why, args.verbose, context.style) });
+    terminal::out(if args.format.is_requested() {
+        args.format.render(&why)?
+    } else {
+        reasons::of_alloc(&why, args.verbose, context.style)
+    });
     Ok(SUCCESS)
 }

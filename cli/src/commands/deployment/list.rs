@@ -4,7 +4,7 @@ use orch_api::client::QueryOptions;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Verbose, to_json};
+use crate::output::{DataFormat, Verbose};
 use crate::terminal;
 use crate::views::deployments;
 
@@ -13,23 +13,27 @@ pub(crate) struct DeploymentListArgs {
     /// Show only deployments that match this filter expression
     #[arg(long, value_name = "expression", default_value = "", hide_default_value = true)]
     filter: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
 }
 
 pub(crate) async fn run(context: &Context, args: DeploymentListArgs) -> CommandResult {
     let options = QueryOptions { filter: args.filter, ..QueryOptions::default() };
-    show(context, &options, args.json, args.verbose).await
+    show(context, &options, &args.format, args.verbose).await
 }
 
 /// Prints the deployments that `options` select.
-pub(super) async fn show(context: &Context, options: &QueryOptions, json: bool, verbose: Verbose) -> CommandResult {
+pub(super) async fn show(
+    context: &Context,
+    options: &QueryOptions,
+    format: &DataFormat,
+    verbose: Verbose,
+) -> CommandResult {
     let (deployments, _) = context.client.deployments(options).await?;
-    if json {
-        terminal::out(to_json(&deployments)?);
+    if format.is_requested() {
+        terminal::out(format.render(&deployments)?);
     } else if deployments.is_empty() {
         terminal::line("No deployments found");
     } else {

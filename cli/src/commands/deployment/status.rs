@@ -10,7 +10,7 @@ use super::list;
 use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Verbose, to_json};
+use crate::output::{DataFormat, Verbose};
 use crate::views::{allocations, deployments};
 use crate::{monitor, resolve, terminal};
 
@@ -19,14 +19,13 @@ pub(crate) struct DeploymentStatusArgs {
     /// ID of the deployment, or a unique prefix of it; lists all deployments if omitted
     deployment: Option<String>,
     /// Monitor the deployment until it ends; exits with 1 unless it succeeds
-    #[arg(long, conflicts_with = "json")]
+    #[arg(long, conflicts_with = "DataFormat")]
     monitor: bool,
     /// With -monitor: refresh interval while nothing changes
     #[arg(long, value_name = "duration", default_value = "2s", value_parser = parse_wait)]
     wait: Duration,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
     #[command(flatten)]
@@ -44,7 +43,14 @@ fn parse_wait(text: &str) -> anyhow::Result<Duration> {
 impl DeploymentStatusArgs {
     /// For one deployment, with the defaults of the other options.
     pub(crate) fn of(deployment: &str, verbose: Verbose, ui: UiFlag) -> Self {
-        Self { deployment: Some(deployment.to_owned()), monitor: false, wait: monitor::WAIT, json: false, ui, verbose }
+        Self {
+            deployment: Some(deployment.to_owned()),
+            monitor: false,
+            wait: monitor::WAIT,
+            format: DataFormat::default(),
+            ui,
+            verbose,
+        }
     }
 }
 
@@ -54,7 +60,7 @@ pub(crate) async fn run(context: &Context, args: DeploymentStatusArgs) -> Comman
             bail!("-monitor needs the ID of a deployment");
         }
         args.ui.open(context, Page::Jobs);
-        return list::show(context, &QueryOptions::default(), args.json, args.verbose).await;
+        return list::show(context, &QueryOptions::default(), &args.format, args.verbose).await;
     };
     let found = resolve::deployment(context, given).await?;
     let context = context.in_namespace(&found.namespace);
@@ -63,8 +69,8 @@ pub(crate) async fn run(context: &Context, args: DeploymentStatusArgs) -> Comman
         return monitor::deployment(&context, &found.id, args.wait, args.verbose).await;
     }
     let (deployment, _) = context.client.deployment(&found.id, &QueryOptions::default()).await?;
-    if args.json {
-        terminal::out(to_json(&deployment)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&deployment)?);
         return Ok(SUCCESS);
     }
     terminal::out(deployments::detail(&deployment, args.verbose, context.style));

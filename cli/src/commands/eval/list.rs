@@ -5,7 +5,7 @@ use orch_api::client::QueryOptions;
 use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Table, Verbose, to_json};
+use crate::output::{DataFormat, Paging, Table, Verbose, announce_next_page, next_page};
 use crate::terminal;
 use crate::views::placement;
 
@@ -17,18 +17,10 @@ pub(crate) struct EvalListArgs {
     /// Show only evaluations with this status
     #[arg(long, value_name = "status")]
     status: Option<String>,
-    /// Show only evaluations that match this filter expression
-    #[arg(long, value_name = "expression", default_value = "", hide_default_value = true)]
-    filter: String,
-    /// Number of evaluations per page; 0 shows all
-    #[arg(long, value_name = "n", default_value_t = 0)]
-    per_page: u32,
-    /// Start of the page: the token that the previous page printed
-    #[arg(long, value_name = "token", default_value = "", hide_default_value = true)]
-    page_token: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    paging: Paging,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
     #[command(flatten)]
@@ -38,16 +30,14 @@ pub(crate) struct EvalListArgs {
 pub(crate) async fn run(context: &Context, args: EvalListArgs) -> CommandResult {
     let params = [("job", &args.job), ("status", &args.status)];
     let options = QueryOptions {
-        filter: args.filter.clone(),
-        per_page: args.per_page,
-        next_token: args.page_token.clone(),
         params: params.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.clone()?))).collect(),
-        ..QueryOptions::default()
+        ..args.paging.options()
     };
     let (evals, meta) = context.client.evaluations(&options).await?;
     args.ui.open(context, Page::Evaluations);
-    if args.json {
-        terminal::out(to_json(&evals)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&evals)?);
+        announce_next_page(&meta);
         return Ok(SUCCESS);
     }
     if evals.is_empty() {
@@ -77,11 +67,6 @@ pub(crate) async fn run(context: &Context, args: EvalListArgs) -> CommandResult 
         ]);
     }
     terminal::out(table.render(context.style));
-    if let Some(token) = meta.next_token {
-        terminal::line(format!(
-            "\nResults have been paginated. To get the next page run:\n\norch eval list -per-page {} -page-token {token}",
-            args.per_page
-        ));
-    }
+    next_page(&meta).into_iter().for_each(terminal::line);
     Ok(SUCCESS)
 }

@@ -6,7 +6,7 @@ use orch_api::client::QueryOptions;
 use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Table, Verbose, from_now, time_nanos, to_json};
+use crate::output::{DataFormat, Pairs, Table, Verbose, from_now, time_nanos};
 use crate::views::{allocations, placement};
 use crate::{monitor, resolve, terminal};
 
@@ -17,9 +17,8 @@ pub(crate) struct EvalStatusArgs {
     /// Monitor the evaluation and its deployment until they end
     #[arg(long)]
     monitor: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
     #[command(flatten)]
@@ -29,7 +28,7 @@ pub(crate) struct EvalStatusArgs {
 impl EvalStatusArgs {
     /// For one evaluation, with the defaults of the other options.
     pub(crate) fn of(eval: &str, verbose: Verbose, ui: UiFlag) -> Self {
-        Self { eval: eval.to_owned(), monitor: false, json: false, ui, verbose }
+        Self { eval: eval.to_owned(), monitor: false, format: DataFormat::default(), ui, verbose }
     }
 }
 
@@ -41,8 +40,8 @@ pub(crate) async fn run(context: &Context, args: EvalStatusArgs) -> CommandResul
         return monitor::rollout(&context, &found.id, args.verbose).await;
     }
     let (eval, _) = context.client.evaluation(&found.id, &QueryOptions::default()).await?;
-    if args.json {
-        terminal::out(to_json(&eval)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&eval)?);
         return Ok(SUCCESS);
     }
     terminal::out(overview(&eval, args.verbose).render());

@@ -4,7 +4,7 @@ use orch_api::client::QueryOptions;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Verbose, to_json};
+use crate::output::{DataFormat, Verbose};
 use crate::resolve;
 use crate::terminal;
 use crate::views::allocations;
@@ -16,9 +16,8 @@ pub(crate) struct JobAllocsArgs {
     /// Include allocations of purged jobs with the same ID
     #[arg(long)]
     all: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
 }
@@ -27,8 +26,8 @@ pub(crate) async fn run(context: &Context, args: JobAllocsArgs) -> CommandResult
     let found = resolve::job(context, &args.job).await?;
     let context = context.in_namespace(&found.namespace);
     let (allocs, _) = context.client.job_allocations(&found.id, args.all, &QueryOptions::default()).await?;
-    if args.json {
-        terminal::out(to_json(&allocs)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&allocs)?);
     } else if allocs.is_empty() {
         terminal::line("No allocations placed");
     } else {

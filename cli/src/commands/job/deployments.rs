@@ -4,7 +4,7 @@ use orch_api::client::QueryOptions;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Verbose, to_json};
+use crate::output::{DataFormat, Verbose};
 use crate::views::deployments;
 use crate::{resolve, terminal};
 
@@ -18,9 +18,8 @@ pub(crate) struct JobDeploymentsArgs {
     /// Include deployments of purged jobs with the same ID
     #[arg(long)]
     all: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
 }
@@ -32,15 +31,15 @@ pub(crate) async fn run(context: &Context, args: JobDeploymentsArgs) -> CommandR
     if args.latest {
         let (latest, _) = context.client.job_latest_deployment(&found.id, &options).await?;
         match latest {
-            _ if args.json => terminal::out(to_json(&latest)?),
+            _ if args.format.is_requested() => terminal::out(args.format.render(&latest)?),
             Some(latest) => terminal::out(deployments::detail(&latest, args.verbose, context.style)),
             None => terminal::line("No deployment found"),
         }
         return Ok(SUCCESS);
     }
     let (deployments, _) = context.client.job_deployments(&found.id, args.all, &options).await?;
-    if args.json {
-        terminal::out(to_json(&deployments)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&deployments)?);
     } else if deployments.is_empty() {
         terminal::line("No deployments found");
     } else {

@@ -5,13 +5,16 @@ use std::io::Read as _;
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use orch_api::client::QueryOptions;
 use orch_api::job::JobDispatchRequest;
+use orch_model::allocation::ClientStatus;
+use orch_model::job::JobStatus;
 
 use super::follow;
 use crate::browser::{Page, UiFlag};
 use crate::commands::key_value;
 use crate::context::Context;
-use crate::exit::CommandResult;
+use crate::exit::{CommandResult, JOB_FAILED, SUCCESS};
 use crate::output::{Pairs, Verbose};
 use crate::{resolve, retry, terminal};
 
@@ -36,6 +39,9 @@ pub(crate) struct JobDispatchArgs {
     /// Do not wait until the new job is placed
     #[arg(long)]
     detach: bool,
+    /// Wait until the new job has ended, and exit with 2 unless it has completed
+    #[arg(long, conflicts_with = "detach")]
+    wait: bool,
     #[command(flatten)]
     verbose: Verbose,
     #[command(flatten)]
@@ -67,9 +73,31 @@ pub(crate) async fn run(context: &Context, args: JobDispatchArgs) -> CommandResu
     terminal::out(pairs.render());
     args.ui.open(&context, Page::Job(&response.dispatched_job_id));
     if args.detach {
-        return Ok(crate::exit::SUCCESS);
+        return Ok(SUCCESS);
     }
-    follow(&context, &response.eval_id, false, args.verbose).await
+    let placed = follow(&context, &response.eval_id, false, args.verbose).await?;
+    if args.wait { wait_for_end(&context, &response.dispatched_job_id).await } else { Ok(placed) }
+}
+
+async fn wait_for_end(context: &Context, id: &str) -> CommandResult {
+    let mut options = QueryOptions { prefix: id.to_owned(), ..QueryOptions::default() };
+    let is_stopped = loop {
+        let (jobs, meta) = retry::read(async || context.client.jobs(&options).await).await?;
+        let job = jobs.iter().find(|job| job.id == id).with_context(|| format!("job {id:?} was purged"))?;
+        if job.status == JobStatus::Dead {
+            break job.stop;
+        }
+        options.index = meta.index;
+    };
+    let (allocs, _) = context.client.job_allocations(id, false, &QueryOptions::default()).await?;
+    // A failure does not count if its replacement has done the work.
+    let mut last = allocs.iter().filter(|alloc| alloc.next_allocation.is_empty());
+    if is_stopped || last.any(|alloc| alloc.client_status != ClientStatus::Complete) {
+        terminal::err(format!("Job {id:?} did not complete: `orch job why` names the cause"));
+        return Ok(JOB_FAILED);
+    }
+    terminal::line(format!("Job {id:?} has completed"));
+    Ok(SUCCESS)
 }
 
 fn read_payload(path: &str) -> anyhow::Result<Vec<u8>> {

@@ -9,7 +9,7 @@ use orch_model::diff::JobDiff;
 use super::diff;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Style, time_nanos, to_json};
+use crate::output::{DataFormat, Pairs, Style, time_nanos, to_json};
 use crate::{resolve, terminal};
 
 #[derive(Debug, clap::Args)]
@@ -17,10 +17,10 @@ pub(crate) struct JobHistoryArgs {
     /// ID of the job, or a unique prefix of it
     job: String,
     /// Show the changes of each version
-    #[arg(short = 'p', conflicts_with = "json")]
+    #[arg(short = 'p', conflicts_with = "DataFormat")]
     diff: bool,
     /// Print the full specification of each version
-    #[arg(long, conflicts_with = "json")]
+    #[arg(long, conflicts_with = "DataFormat")]
     full: bool,
     /// Show only this version
     #[arg(long, value_name = "n")]
@@ -31,9 +31,8 @@ pub(crate) struct JobHistoryArgs {
     /// With -p: compare with the version that has this tag instead of the previous one
     #[arg(long, value_name = "tag", requires = "diff")]
     diff_tag: Option<String>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 pub(crate) async fn run(context: &Context, args: JobHistoryArgs) -> CommandResult {
@@ -50,11 +49,11 @@ pub(crate) async fn run(context: &Context, args: JobHistoryArgs) -> CommandResul
             bail!("job {:?} has no version {wanted}", found.id);
         }
     }
-    if args.json {
+    if args.format.is_requested() {
         let jobs: Vec<&Job> = shown.iter().map(|(job, _)| *job).collect();
         terminal::out(match (args.version, jobs.as_slice()) {
-            (Some(_), [job]) => to_json(job)?,
-            _ => to_json(&jobs)?,
+            (Some(_), [job]) => args.format.render(job)?,
+            _ => args.format.render(&jobs)?,
         });
         return Ok(SUCCESS);
     }

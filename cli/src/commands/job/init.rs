@@ -2,9 +2,16 @@
 
 use std::path::PathBuf;
 
+use anyhow::{Context as _, bail};
+use orch_api::client::QueryOptions;
+
 use crate::commands::spec_file;
+use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::terminal;
+
+/// The variables below this path have a job file in their item `template`.
+const TEMPLATES: &str = "nomad/job-templates/";
 
 /// Works with a development agent.
 const EXAMPLE: &str = r#"# An example job. Run it with `orch job run example.nomad.hcl`.
@@ -68,12 +75,43 @@ pub(crate) struct JobInitArgs {
     /// Write a minimal example without comments
     #[arg(long)]
     short: bool,
+    /// Write the item `template` of the variable nomad/job-templates/NAME instead
+    #[arg(long, value_name = "name", conflicts_with = "short")]
+    template: Option<String>,
+    /// List the names for -template
+    #[arg(long, conflicts_with_all = ["short", "template"])]
+    list_templates: bool,
 }
 
-pub(crate) fn run(args: &JobInitArgs) -> CommandResult {
-    spec_file::write_example(&args.file, if args.short { SHORT } else { EXAMPLE })?;
+pub(crate) async fn run(context: &Context, args: &JobInitArgs) -> CommandResult {
+    if args.list_templates {
+        return list_templates(context).await;
+    }
+    let text = match &args.template {
+        Some(name) => &read_template(context, name).await?,
+        None if args.short => SHORT,
+        None => EXAMPLE,
+    };
+    spec_file::write_example(&args.file, text)?;
     terminal::line(format!("Example job file written to {}", args.file.display()));
     Ok(SUCCESS)
+}
+
+async fn list_templates(context: &Context) -> CommandResult {
+    let options = QueryOptions { prefix: TEMPLATES.to_owned(), ..QueryOptions::default() };
+    let (variables, _) = context.client.variables(&options).await?;
+    if variables.is_empty() {
+        bail!("there are no templates: store one with `orch var put {TEMPLATES}NAME template=@FILE`");
+    }
+    variables.iter().filter_map(|variable| variable.path.strip_prefix(TEMPLATES)).for_each(terminal::line);
+    Ok(SUCCESS)
+}
+
+async fn read_template(context: &Context, name: &str) -> anyhow::Result<String> {
+    let path = format!("{TEMPLATES}{name}");
+    let read = context.client.variable(&path, &QueryOptions::default()).await;
+    let (mut variable, _) = read.with_context(|| format!("cannot read the variable {path}"))?;
+    variable.items.remove("template").with_context(|| format!("the variable {path} has no item `template`"))
 }
 
 #[cfg(test)]

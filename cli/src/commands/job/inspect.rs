@@ -5,7 +5,7 @@ use orch_api::client::QueryOptions;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::to_json;
+use crate::output::{DataFormat, to_json};
 use crate::resolve;
 use crate::terminal;
 
@@ -16,11 +16,10 @@ pub(crate) struct JobInspectArgs {
     /// Print this version instead of the newest one
     #[arg(long, value_name = "n")]
     version: Option<u64>,
-    /// Print the bare job instead of {"Job": {..}}
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     /// Print the original job file
-    #[arg(long, conflicts_with = "json")]
+    #[arg(long, conflicts_with = "DataFormat")]
     hcl: bool,
     /// With -hcl: also print the variables, on standard error
     #[arg(long, requires = "hcl")]
@@ -29,11 +28,11 @@ pub(crate) struct JobInspectArgs {
 
 pub(crate) async fn run(context: &Context, args: JobInspectArgs) -> CommandResult {
     let Some(given) = &args.job else {
-        if !args.json {
+        if !args.format.is_requested() {
             bail!("This command takes one argument: <job>");
         }
         let (jobs, _) = context.client.jobs(&QueryOptions::default()).await?;
-        terminal::out(to_json(&jobs)?);
+        terminal::out(args.format.render(&jobs)?);
         return Ok(SUCCESS);
     };
     let found = resolve::job(context, given).await?;
@@ -60,8 +59,8 @@ pub(crate) async fn run(context: &Context, args: JobInspectArgs) -> CommandResul
             }
         }
         terminal::line(submission.source.trim_end());
-    } else if args.json {
-        terminal::out(to_json(&job)?);
+    } else if args.format.is_requested() {
+        terminal::out(args.format.render(&job)?);
     } else {
         terminal::out(to_json(&serde_json::json!({ "Job": job }))?);
     }

@@ -121,7 +121,7 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> CommandResult
         JobCommand::Dispatch(args) => dispatch::run(context, args).await,
         JobCommand::Periodic { command } => periodic::run(context, command).await,
         JobCommand::Action(args) => action::run(context, args).await,
-        JobCommand::Init(args) => init::run(&args),
+        JobCommand::Init(args) => init::run(context, &args).await,
     }
 }
 

@@ -11,7 +11,7 @@ use super::run::namespace_of;
 use super::{diff, print_warnings};
 use crate::context::Context;
 use crate::exit::{CommandResult, PLAN_HAS_CHANGES, SUCCESS};
-use crate::output::{Style, Table, Verbose, from_now, time_nanos, to_json};
+use crate::output::{Style, Table, Verbose, apply_template, from_now, parse_template, time_nanos, to_json};
 use crate::terminal;
 use crate::views::placement;
 
@@ -25,6 +25,9 @@ pub(crate) struct JobPlanArgs {
     /// Print the plan as JSON
     #[arg(long)]
     json_output: bool,
+    /// Print the plan with a Go template, which sees the fields of -json-output
+    #[arg(short = 't', value_name = "template", value_parser = parse_template, conflicts_with = "json_output")]
+    template: Option<String>,
     #[command(flatten)]
     verbose: Verbose,
 }
@@ -36,8 +39,8 @@ pub(crate) async fn run(context: &Context, args: JobPlanArgs) -> CommandResult {
     let request = JobPlanRequest { job: Some(Arc::clone(&job)), diff: true, policy_override: false };
     let plan = context.client.plan_job(job.id.as_str(), &request).await.context("cannot plan the job")?;
     let code = if has_changes(&plan) { PLAN_HAS_CHANGES } else { SUCCESS };
-    if args.json_output {
-        terminal::out(to_json(&plan)?);
+    if args.json_output || args.template.is_some() {
+        terminal::out(apply_template(args.template.as_deref(), to_json(&plan)?)?);
         return Ok(code);
     }
     if let (true, Some(difference)) = (args.diff, &plan.diff) {

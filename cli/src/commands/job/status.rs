@@ -12,7 +12,7 @@ use super::children;
 use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Table, Verbose, from_now, now, time_nanos, to_json};
+use crate::output::{DataFormat, Pairs, Table, Verbose, from_now, now, time_nanos};
 use crate::views::{allocations, deployments, jobs, placement, reasons, sizes};
 use crate::{resolve, terminal};
 
@@ -29,9 +29,8 @@ pub(crate) struct JobStatusArgs {
     /// Include allocations of purged jobs with the same ID
     #[arg(long)]
     all_allocs: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
     #[command(flatten)]
@@ -41,12 +40,20 @@ pub(crate) struct JobStatusArgs {
 impl JobStatusArgs {
     /// For one job, with the defaults of the other options.
     pub(crate) fn of(job: &str, verbose: Verbose, ui: UiFlag) -> Self {
-        Self { job: Some(job.to_owned()), short: false, evals: false, all_allocs: false, json: false, ui, verbose }
+        Self {
+            job: Some(job.to_owned()),
+            short: false,
+            evals: false,
+            all_allocs: false,
+            format: DataFormat::default(),
+            ui,
+            verbose,
+        }
     }
 
     /// For the list of jobs.
     pub(crate) fn list(verbose: Verbose, ui: UiFlag) -> Self {
-        Self { job: None, short: false, evals: false, all_allocs: false, json: false, ui, verbose }
+        Self { job: None, short: false, evals: false, all_allocs: false, format: DataFormat::default(), ui, verbose }
     }
 }
 
@@ -60,8 +67,8 @@ pub(crate) async fn run(context: &Context, args: JobStatusArgs) -> CommandResult
 async fn list(context: &Context, args: &JobStatusArgs) -> CommandResult {
     args.ui.open(context, Page::Jobs);
     let (jobs, _) = context.client.jobs(&QueryOptions::default()).await?;
-    if args.json {
-        terminal::out(to_json(&jobs)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&jobs)?);
     } else if jobs.is_empty() {
         terminal::line("No running jobs");
     } else {
@@ -80,11 +87,11 @@ async fn detail(context: &Context, args: &JobStatusArgs, given: &str) -> Command
     let (evals, _) = context.client.job_evaluations(&found.id, &options).await?;
     let (summary, _) = context.client.job_summary(&found.id, &options).await?;
     let (deployment, _) = context.client.job_latest_deployment(&found.id, &options).await?;
-    if args.json {
+    if args.format.is_requested() {
         let value = serde_json::json!([{
             "Job": job, "Allocations": allocs, "Evaluations": evals, "JobSummary": summary, "LatestDeployment": deployment,
         }]);
-        terminal::out(to_json(&value)?);
+        terminal::out(args.format.render(&value)?);
         return Ok(SUCCESS);
     }
     let mut overview = overview(&job);

@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Verbose, to_json};
+use crate::output::{DataFormat, Verbose};
 use crate::views::{autoscaling, reasons, sizes};
 use crate::{resolve, terminal};
 
@@ -10,9 +10,8 @@ use crate::{resolve, terminal};
 pub(crate) struct JobWhyArgs {
     /// ID of the job, or a unique prefix of it
     job: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
 }
@@ -20,8 +19,12 @@ pub(crate) struct JobWhyArgs {
 pub(super) async fn run(context: &Context, args: JobWhyArgs) -> CommandResult {
     let found = resolve::job(context, &args.job).await?;
     let why = context.in_namespace(&found.namespace).client.job_reasons(&found.id).await?;
-    terminal::out(if args.json { to_json(&why)? } else { reasons::of_job(&why, args.verbose, context.style) });
-    if !args.json {
+    terminal::out(if args.format.is_requested() {
+        args.format.render(&why)?
+    } else {
+        reasons::of_job(&why, args.verbose, context.style)
+    });
+    if !args.format.is_requested() {
         terminal::out(autoscaling::of_job(context, &found.namespace, &found.id, None).await);
         terminal::out(sizes::of_job(&context.in_namespace(&found.namespace), &found.id, &|_| true).await);
     }

@@ -7,7 +7,7 @@ use orch_model::Nanos;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::to_json;
+use crate::output::DataFormat;
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -28,17 +28,16 @@ pub(crate) struct CreateArgs {
     /// Time that the token is valid; default: that of the agent
     #[arg(long, value_name = "duration")]
     ttl: Option<Nanos>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 pub(super) async fn run(context: &Context, command: NodeIntroCommand) -> CommandResult {
-    let NodeIntroCommand::Create(CreateArgs { node_name, node_pool, ttl, json }) = command;
+    let NodeIntroCommand::Create(CreateArgs { node_name, node_pool, ttl, format }) = command;
     let request = ClientIntroductionRequest { ttl: TextDuration(ttl.unwrap_or_default()), node_name, node_pool };
     let created = context.client.introduce_client(&request).await?;
-    terminal::out(if json {
-        to_json(&created)?
+    terminal::out(if format.is_requested() {
+        format.render(&created)?
     } else {
         format!("Successfully generated client introduction token\n\n{}\n", created.jwt)
     });

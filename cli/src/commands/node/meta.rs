@@ -8,7 +8,7 @@ use orch_api::NodeMetadata;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Style, or_none, to_json};
+use crate::output::{DataFormat, Pairs, Style, or_none};
 use crate::{resolve, retry, terminal};
 
 #[derive(Debug, Subcommand)]
@@ -38,9 +38,8 @@ pub(crate) struct NodeMetaReadArgs {
     /// ID of the node, or a unique prefix of it [default: the agent's own]
     #[arg(long, value_name = "id")]
     node_id: Option<String>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 pub(super) async fn run(context: &Context, command: NodeMetaCommand) -> CommandResult {
@@ -54,7 +53,11 @@ pub(super) async fn run(context: &Context, command: NodeMetaCommand) -> CommandR
         NodeMetaCommand::Read(args) => {
             let node = node_id(context, args.node_id.as_deref()).await?;
             let metadata = context.client.node_metadata(&node).await?;
-            terminal::out(if args.json { to_json(&metadata)? } else { render(&metadata, context.style) });
+            terminal::out(if args.format.is_requested() {
+                args.format.render(&metadata)?
+            } else {
+                render(&metadata, context.style)
+            });
         }
     }
     Ok(SUCCESS)

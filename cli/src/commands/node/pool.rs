@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use orch_api::NodePool;
-use orch_api::client::QueryOptions;
 use orch_api::namespace::NodePoolSchedulerConfiguration;
 use orch_api::scaling::PoolScaling;
 use orch_hcl::{BodyReader, Labels};
@@ -12,7 +11,7 @@ use orch_hcl::{BodyReader, Labels};
 use crate::commands::spec_file;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Table, Verbose, or_none, to_json};
+use crate::output::{DataFormat, Paging, Pairs, Table, Verbose, announce_next_page, or_none};
 use crate::views::{jobs, nodes};
 use crate::{resolve, terminal};
 
@@ -44,9 +43,9 @@ pub(crate) enum NodePoolCommand {
     /// Show the details of a node pool
     Info(NodePoolArgs),
     /// List the nodes of a pool
-    Nodes(NodePoolArgs),
+    Nodes(NodePoolMembersArgs),
     /// List the jobs of a pool
-    Jobs(NodePoolArgs),
+    Jobs(NodePoolMembersArgs),
     /// Create or update a node pool
     Apply(NodePoolApplyArgs),
     /// Delete a node pool; it must not have nodes or running jobs
@@ -57,23 +56,28 @@ pub(crate) enum NodePoolCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct NodePoolListArgs {
-    /// Show only node pools that match this filter expression
-    #[arg(long, value_name = "expression", default_value = "", hide_default_value = true)]
-    filter: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    paging: Paging,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct NodePoolArgs {
     /// Name of the node pool, or a unique prefix of it
     pool: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct NodePoolMembersArgs {
+    #[command(flatten)]
+    args: NodePoolArgs,
+    #[command(flatten)]
+    paging: Paging,
 }
 
 #[derive(Debug, clap::Args)]
@@ -99,34 +103,39 @@ pub(crate) struct NodePoolInitArgs {
 }
 
 pub(super) async fn run(context: &Context, command: NodePoolCommand) -> CommandResult {
-    let options = QueryOptions::default();
     match command {
         NodePoolCommand::List(args) => {
-            let options = QueryOptions { filter: args.filter, ..options };
-            let (pools, _) = context.client.node_pools(&options).await?;
-            terminal::out(if args.json { to_json(&pools)? } else { table(pools).render(context.style) });
+            let (pools, meta) = context.client.node_pools(&args.paging.options()).await?;
+            terminal::out(if args.format.is_requested() {
+                args.format.render(&pools)?
+            } else {
+                table(pools).render(context.style)
+            });
+            announce_next_page(&meta);
         }
         NodePoolCommand::Info(args) => {
             let pool = resolve::node_pool(context, &args.pool).await?;
-            terminal::out(if args.json { to_json(&pool)? } else { detail(&pool) });
+            terminal::out(if args.format.is_requested() { args.format.render(&pool)? } else { detail(&pool) });
             // Older servers, and those without a leader, cannot tell.
-            if !args.json
+            if !args.format.is_requested()
                 && let Ok(Some(scaling)) = context.client.node_pool_scaling(&pool.name).await
             {
                 terminal::out(format!("\n{}\n{}", context.style.bold("Autoscaling"), autoscaling(&scaling)));
             }
         }
-        NodePoolCommand::Nodes(args) => {
+        NodePoolCommand::Nodes(NodePoolMembersArgs { args, paging }) => {
             let pool = resolve::node_pool(context, &args.pool).await?;
-            let (nodes, _) = context.client.node_pool_nodes(&pool.name, &options).await?;
+            let (nodes, meta) = context.client.node_pool_nodes(&pool.name, &paging.options()).await?;
             let table = || nodes::table(&nodes, false, args.verbose, None).render(context.style);
-            terminal::out(if args.json { to_json(&nodes)? } else { table() });
+            terminal::out(if args.format.is_requested() { args.format.render(&nodes)? } else { table() });
+            announce_next_page(&meta);
         }
-        NodePoolCommand::Jobs(args) => {
+        NodePoolCommand::Jobs(NodePoolMembersArgs { args, paging }) => {
             let pool = resolve::node_pool(context, &args.pool).await?;
-            let (jobs, _) = context.client.node_pool_jobs(&pool.name, &options).await?;
+            let (jobs, meta) = context.client.node_pool_jobs(&pool.name, &paging.options()).await?;
             let table = || jobs::table(&jobs, context.all_namespaces()).render(context.style);
-            terminal::out(if args.json { to_json(&jobs)? } else { table() });
+            terminal::out(if args.format.is_requested() { args.format.render(&jobs)? } else { table() });
+            announce_next_page(&meta);
         }
         NodePoolCommand::Apply(args) => {
             let source = spec_file::read(&args.path)?;

@@ -11,7 +11,9 @@ use orch_model::allocation::ClientStatus;
 use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Style, Table, Verbose, duration, mebibytes, or_none, size, time, to_json};
+use crate::output::{
+    DataFormat, Paging, Pairs, Style, Table, Verbose, announce_next_page, duration, mebibytes, or_none, size, time,
+};
 use crate::resolve;
 use crate::terminal;
 use crate::views::{fleet, nodes};
@@ -38,9 +40,8 @@ pub(crate) struct NodeStatusArgs {
     /// Also show the resource usage of the machine
     #[arg(long)]
     stats: bool,
-    /// List only nodes that match this filter expression
-    #[arg(long, value_name = "expression", default_value = "", hide_default_value = true)]
-    filter: String,
+    #[command(flatten)]
+    paging: Paging,
     /// Count the nodes by pool, version and last contact, with their traffic and rollouts
     #[arg(long, conflicts_with_all = ["node", "own", "filter", "quiet"])]
     summary: bool,
@@ -50,9 +51,8 @@ pub(crate) struct NodeStatusArgs {
     /// With -summary: count only this node pool
     #[arg(long, value_name = "name", requires = "summary")]
     pool: Option<String>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
     #[command(flatten)]
@@ -70,11 +70,11 @@ impl NodeStatusArgs {
             os: false,
             allocs: false,
             stats: false,
-            filter: String::new(),
+            paging: Paging::default(),
             summary: false,
             label: None,
             pool: None,
-            json: false,
+            format: DataFormat::default(),
             ui,
             verbose,
         }
@@ -90,8 +90,8 @@ pub(crate) async fn run(context: &Context, args: NodeStatusArgs) -> CommandResul
     };
     args.ui.open(context, Page::Node(&id));
     let (node, _) = context.client.node(&id, &QueryOptions::default()).await?;
-    if args.json {
-        terminal::out(to_json(&node)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&node)?);
         return Ok(SUCCESS);
     }
     if args.quiet {
@@ -114,29 +114,29 @@ async fn summary(context: &Context, args: &NodeStatusArgs) -> CommandResult {
     let params = [("label", &args.label), ("pool", &args.pool)];
     let params = params.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.clone()?))).collect();
     let fleet = context.client.fleet(&QueryOptions { params, ..QueryOptions::default() }).await?;
-    terminal::out(if args.json { to_json(&fleet)? } else { fleet::render(&fleet, args.verbose, context.style) });
+    terminal::out(if args.format.is_requested() {
+        args.format.render(&fleet)?
+    } else {
+        fleet::render(&fleet, args.verbose, context.style)
+    });
     Ok(SUCCESS)
 }
 
 async fn list(context: &Context, args: &NodeStatusArgs) -> CommandResult {
     args.ui.open(context, Page::Nodes);
     let params = if args.os { vec![("os".to_owned(), "true".to_owned())] } else { Vec::new() };
-    let options = QueryOptions { filter: args.filter.clone(), params, ..QueryOptions::default() };
-    let (nodes, _) = context.client.nodes(&options).await?;
-    if args.json {
-        terminal::out(to_json(&nodes)?);
-        return Ok(SUCCESS);
-    }
-    if args.quiet {
+    let (nodes, meta) = context.client.nodes(&QueryOptions { params, ..args.paging.options() }).await?;
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&nodes)?);
+    } else if args.quiet {
         nodes.iter().for_each(|node| terminal::line(args.verbose.id(&node.id)));
-        return Ok(SUCCESS);
-    }
-    if nodes.is_empty() {
+    } else if nodes.is_empty() {
         terminal::line("No nodes registered");
-        return Ok(SUCCESS);
+    } else {
+        let running = if args.allocs { Some(running_by_node(context).await?) } else { None };
+        terminal::out(nodes::table(&nodes, args.os, args.verbose, running.as_ref()).render(context.style));
     }
-    let running = if args.allocs { Some(running_by_node(context).await?) } else { None };
-    terminal::out(nodes::table(&nodes, args.os, args.verbose, running.as_ref()).render(context.style));
+    announce_next_page(&meta);
     Ok(SUCCESS)
 }
 

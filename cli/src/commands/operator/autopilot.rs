@@ -5,7 +5,7 @@ use orch_api::operator::AutopilotHealth;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Style, Table, time, to_json};
+use crate::output::{DataFormat, Style, Table, time};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -13,16 +13,15 @@ use crate::terminal;
 pub(crate) enum AutopilotCommand {
     /// Show which servers keep up with the leader, and how many more may fail
     Health {
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
+        #[command(flatten)]
+        format: DataFormat,
     },
 }
 
 pub(super) async fn run(context: &Context, command: AutopilotCommand) -> CommandResult {
-    let AutopilotCommand::Health { json } = command;
+    let AutopilotCommand::Health { format } = command;
     let health = context.client.autopilot_health().await?;
-    terminal::out(if json { to_json(&health)? } else { render(&health, context.style) });
+    terminal::out(if format.is_requested() { format.render(&health)? } else { render(&health, context.style) });
     Ok(SUCCESS)
 }
 

@@ -6,7 +6,7 @@ use orch_api::operator::HeldNode;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Style, Table, Verbose, time, to_json};
+use crate::output::{DataFormat, Pairs, Style, Table, Verbose, time};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -20,9 +20,8 @@ pub(crate) enum BrakeCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct BrakeStatusArgs {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
 }
@@ -37,8 +36,8 @@ pub(super) async fn run(context: &Context, command: BrakeCommand) -> CommandResu
     match command {
         BrakeCommand::Status(args) => {
             let status = context.client.brake_status().await?;
-            if args.json {
-                terminal::out(to_json(&status)?);
+            if args.format.is_requested() {
+                terminal::out(args.format.render(&status)?);
             } else {
                 terminal::out(render(&status, args.verbose, context.style));
             }

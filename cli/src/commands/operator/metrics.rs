@@ -5,20 +5,19 @@ use clap::ValueEnum;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::to_json;
+use crate::output::DataFormat;
 use crate::terminal;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct OperatorMetricsArgs {
     /// Output format
-    #[arg(long, value_name = "format", value_enum, default_value_t = MetricsFormat::Json)]
+    #[arg(long, value_name = "format", value_enum, default_value_t = MetricsFormat::Json, conflicts_with = "DataFormat")]
     format: MetricsFormat,
     /// Print indented JSON
     #[arg(long)]
     pretty: bool,
-    /// Same as -pretty
-    #[arg(long, conflicts_with = "format")]
-    json: bool,
+    #[command(flatten)]
+    output: DataFormat,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -32,8 +31,8 @@ pub(super) async fn run(context: &Context, args: OperatorMetricsArgs) -> Command
         MetricsFormat::Prometheus => terminal::out(context.client.metrics_text().await?.0),
         MetricsFormat::Json => {
             let metrics = context.client.metrics().await?;
-            if args.pretty || args.json {
-                terminal::out(to_json(&metrics)?);
+            if args.pretty || args.output.is_requested() {
+                terminal::out(args.output.render(&metrics)?);
             } else {
                 terminal::line(serde_json::to_string(&metrics).context("cannot write the metrics as JSON")?);
             }

@@ -3,6 +3,8 @@
 mod audit;
 mod autopilot;
 mod brake;
+pub(super) mod debug;
+mod gossip;
 mod keyring;
 mod metrics;
 mod scheduler;
@@ -39,6 +41,13 @@ pub(crate) enum OperatorCommand {
     Brake {
         #[command(subcommand)]
         command: brake::BrakeCommand,
+    },
+    /// Record the cluster's state and the logs of its agents in one archive, for a bug report
+    Debug(debug::OperatorDebugArgs),
+    /// Make the secret by which new servers recognise each other
+    Gossip {
+        #[command(subcommand)]
+        command: gossip::GossipCommand,
     },
     /// Create and use the recovery key, which opens the secrets in backups
     Keyring {
@@ -83,6 +92,9 @@ pub(crate) struct OperatorApiArgs {
     /// HTTP method [default: GET, or POST with a body on standard input]
     #[arg(short = 'X', value_name = "method")]
     method: Option<http::Method>,
+    /// Filter expression to add to the query
+    #[arg(long, value_name = "expression")]
+    filter: Option<String>,
     /// Print status and headers on standard error
     #[arg(long)]
     verbose: bool,
@@ -108,6 +120,9 @@ pub(crate) enum RaftCommand {
         /// Raft ID of the new leader [default: any server]
         #[arg(long, value_name = "id")]
         peer_id: Option<String>,
+        /// Its address instead, as in list-peers
+        #[arg(long, value_name = "host:port", conflicts_with = "peer_id")]
+        peer_address: Option<String>,
     },
 }
 
@@ -117,6 +132,8 @@ pub(crate) async fn run(context: &Context, command: OperatorCommand) -> CommandR
         OperatorCommand::Audit { command } => audit::run(command),
         OperatorCommand::Autopilot { command } => autopilot::run(context, command).await,
         OperatorCommand::Brake { command } => brake::run(context, command).await,
+        OperatorCommand::Debug(args) => debug::run(context, args).await,
+        OperatorCommand::Gossip { command } => gossip::run(command),
         OperatorCommand::Keyring { command } => keyring::run_recovery(context, command).await,
         OperatorCommand::Metrics(args) => metrics::run(context, args).await,
         OperatorCommand::Raft { command } => raft(context, command).await,
@@ -135,12 +152,16 @@ async fn api(context: &Context, args: OperatorApiArgs) -> CommandResult {
         std::io::stdin().read_to_end(&mut body).context("cannot read the body from standard input")?;
     }
     let method = args.method.unwrap_or(if body.is_empty() { http::Method::GET } else { http::Method::POST });
-    let path = match args.path.split_once("://") {
+    let mut path = match args.path.split_once("://") {
         // Scheme and host of a full URL are ignored: -address names the agent.
         Some((_, rest)) => rest.find('/').map_or("/", |slash| &rest[slash..]).to_owned(),
         None if args.path.starts_with('/') => args.path.clone(),
         None => format!("/{}", args.path),
     };
+    if let Some(filter) = &args.filter {
+        path += if path.contains('?') { "&filter=" } else { "?filter=" };
+        path.extend(form_urlencoded::byte_serialize(filter.as_bytes()));
+    }
     let body = (!body.is_empty()).then(|| body.into());
     if args.verbose {
         terminal::err(format!("> {method} {path}"));
@@ -178,7 +199,12 @@ async fn raft(context: &Context, command: RaftCommand) -> CommandResult {
             context.client.remove_raft_peer(&peer_id).await?;
             terminal::line(format!("Removed peer with id \"{peer_id}\""));
         }
-        RaftCommand::TransferLeadership { peer_id } => {
+        RaftCommand::TransferLeadership { mut peer_id, peer_address } => {
+            if let Some(address) = peer_address {
+                let servers = context.client.raft_configuration(false).await?.servers;
+                let found = servers.into_iter().find(|server| server.address == address);
+                peer_id = Some(found.with_context(|| format!("no Raft peer has the address {address}"))?.id);
+            }
             let TransferLeadership { to, noop, err, .. } =
                 context.client.transfer_leadership(peer_id.as_deref()).await?;
             if let Some(error) = err.filter(|error| !error.is_empty()) {

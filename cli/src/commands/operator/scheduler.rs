@@ -6,7 +6,7 @@ use orch_api::operator::SchedulerConfiguration;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, to_json};
+use crate::output::{DataFormat, Pairs};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -14,9 +14,8 @@ use crate::terminal;
 pub(crate) enum SchedulerCommand {
     /// Show the scheduler configuration
     GetConfig {
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
+        #[command(flatten)]
+        format: DataFormat,
     },
     /// Change the scheduler configuration
     SetConfig(SchedulerSetConfigArgs),
@@ -55,10 +54,10 @@ pub(crate) struct SchedulerSetConfigArgs {
 
 pub(super) async fn run(context: &Context, command: SchedulerCommand) -> CommandResult {
     match command {
-        SchedulerCommand::GetConfig { json } => {
+        SchedulerCommand::GetConfig { format } => {
             let response = context.client.scheduler_configuration().await?;
-            if json {
-                terminal::out(to_json(&response)?);
+            if format.is_requested() {
+                terminal::out(format.render(&response)?);
             } else {
                 terminal::out(config_pairs(&response.scheduler_config).render());
             }

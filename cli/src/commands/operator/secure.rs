@@ -6,6 +6,7 @@ use super::keyring::advise_recovery_key;
 use crate::commands::acl;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
+use crate::output::DataFormat;
 use crate::output::Table;
 use crate::{retry, terminal};
 
@@ -21,7 +22,7 @@ pub(super) async fn close(context: &Context) -> CommandResult {
     let closed = retry::write(async || context.client.close_cluster().await).await?;
     let who = if closed.agents.is_empty() { "requests" } else { "requests and new agents" };
     terminal::line(format!("The cluster is closed: {who} need a token. This one may do everything:\n"));
-    acl::token::print(context, &closed.token, false)?;
+    acl::token::print(context, &closed.token, &DataFormat::default())?;
     if closed.agents.is_empty() {
         terminal::line("\nAgents join with certificates of an external CA (`tls { rpc = true }`).");
     } else {

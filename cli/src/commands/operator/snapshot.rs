@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Table, to_json};
+use crate::output::{DataFormat, Pairs, Table};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -33,9 +33,8 @@ pub(crate) enum SnapshotCommand {
     },
     /// Verify a backup and show its contents
     Inspect {
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
+        #[command(flatten)]
+        format: DataFormat,
         /// Backup file
         file: PathBuf,
     },
@@ -67,9 +66,9 @@ pub(super) async fn run(context: &Context, command: SnapshotCommand) -> CommandR
             context.client.restore_snapshot(backup.into()).await?;
             terminal::line("Snapshot Restored");
         }
-        SnapshotCommand::Inspect { json, file } => {
+        SnapshotCommand::Inspect { format, file } => {
             let summary = inspect(&file).with_context(|| format!("cannot read the backup {}", file.display()))?;
-            terminal::out(if json { to_json(&summary)? } else { summary.render(context) });
+            terminal::out(if format.is_requested() { format.render(&summary)? } else { summary.render(context) });
         }
     }
     Ok(SUCCESS)

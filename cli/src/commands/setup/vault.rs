@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::context::Context;
 use crate::env::vault_env;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
-use crate::output::{Table, to_json};
+use crate::output::{DataFormat, Table};
 use crate::terminal;
 
 /// The auth method, as agents expect it by default.
@@ -44,9 +44,8 @@ pub(crate) struct SetupVaultArgs {
     /// Do not ask for confirmation
     #[arg(short)]
     yes: bool,
-    /// Print the result of -check as JSON
-    #[arg(long, requires = "check")]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
 }
 
 /// A Vault, and the right to configure it.
@@ -109,8 +108,9 @@ impl Administration {
 pub(super) async fn run(context: &Context, args: SetupVaultArgs) -> CommandResult {
     let vault = Administration::from_environment()?;
     if args.check {
-        return check(context, &vault, args.json).await;
+        return check(context, &vault, &args.format).await;
     }
+    anyhow::ensure!(!args.format.is_requested(), "-json and -t need -check");
     let address = vault.client.settings().address.clone();
     let question = if args.destroy {
         format!(
@@ -203,17 +203,17 @@ async fn destroy(vault: &Administration) -> CommandResult {
     Ok(SUCCESS)
 }
 
-async fn check(context: &Context, vault: &Administration, json: bool) -> CommandResult {
+async fn check(context: &Context, vault: &Administration, format: &DataFormat) -> CommandResult {
     let method = vault.accessor().await?.is_some();
     let config = vault.read(&format!("auth/{AUTH_PATH}/config")).await?;
     let keys = config.as_ref().and_then(|config| config.pointer("/data/jwks_url")?.as_str()).unwrap_or_default();
     let role = vault.read(&format!("auth/{AUTH_PATH}/role/{WORKLOADS}")).await?.is_some();
     let policy = vault.read(&format!("sys/policies/acl/{WORKLOADS}")).await?.is_some();
     let is_complete = method && !keys.is_empty() && role && policy;
-    if json {
+    if format.is_requested() {
         let found =
             json!({ "AuthMethod": method, "JWKSURL": keys, "Role": role, "Policy": policy, "Complete": is_complete });
-        terminal::out(to_json(&found)?);
+        terminal::out(format.render(&found)?);
     } else {
         let mut table = Table::new(["Part", "Name", "Status"]);
         let status = |exists: bool| if exists { "exists" } else { "missing" };

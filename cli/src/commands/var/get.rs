@@ -9,6 +9,7 @@ use super::{Format, render, spec};
 use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
+use crate::output::parse_template;
 use crate::terminal;
 
 #[derive(Debug, clap::Args)]
@@ -21,6 +22,9 @@ pub(crate) struct VarGetArgs {
     /// Format of the output [default: table on a terminal, else json]
     #[arg(long, value_name = "format")]
     out: Option<Format>,
+    /// Go template for -out go-template, which sees the fields of the JSON
+    #[arg(long, value_name = "template", value_parser = parse_template, required_if_eq("out", "go-template"))]
+    template: Option<String>,
     #[command(flatten)]
     ui: UiFlag,
 }
@@ -38,7 +42,7 @@ pub(super) async fn run(context: &Context, args: VarGetArgs) -> CommandResult {
         terminal::line(value.with_context(|| format!("variable {path:?} does not contain the item {key:?}"))?);
         return Ok(SUCCESS);
     }
-    let default = if std::io::stdout().is_terminal() { Format::Table } else { Format::Json };
-    terminal::out(render(&variable, args.out.unwrap_or(default), context.style)?);
+    let default = if args.template.is_none() && std::io::stdout().is_terminal() { Format::Table } else { Format::Json };
+    terminal::out(render(&variable, args.out.unwrap_or(default), args.template.as_deref(), context.style)?);
     Ok(SUCCESS)
 }

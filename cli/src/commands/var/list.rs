@@ -6,7 +6,7 @@ use orch_api::client::QueryOptions;
 use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Table, time_nanos, to_json};
+use crate::output::{Paging, Table, announce_next_page, apply_template, parse_template, time_nanos, to_json};
 use crate::terminal;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -15,6 +15,7 @@ enum ListFormat {
     /// Paths only.
     Terse,
     Json,
+    GoTemplate,
 }
 
 #[derive(Debug, clap::Args)]
@@ -25,26 +26,24 @@ pub(crate) struct VarListArgs {
     /// Format of the output
     #[arg(long, value_name = "format", default_value = "table")]
     out: ListFormat,
-    /// Only variables that match this filter expression
-    #[arg(long, value_name = "expression", default_value = "", hide_default_value = true)]
-    filter: String,
-    /// Variables per page; 0 for all
-    #[arg(long, value_name = "number", default_value_t = 0)]
-    per_page: u32,
-    /// Token of the page, from the end of the previous one
-    #[arg(long, value_name = "token", default_value = "", hide_default_value = true)]
-    page_token: String,
+    /// Go template for -out go-template, which sees the fields of the JSON
+    #[arg(long, value_name = "template", value_parser = parse_template, required_if_eq("out", "go-template"))]
+    template: Option<String>,
+    #[command(flatten)]
+    paging: Paging,
     #[command(flatten)]
     ui: UiFlag,
 }
 
 pub(super) async fn run(context: &Context, args: VarListArgs) -> CommandResult {
-    let VarListArgs { prefix, out, filter, per_page, page_token: next_token, ui } = args;
+    let VarListArgs { prefix, out, template, paging, ui } = args;
     ui.open(context, Page::Variables(&prefix));
-    let options = QueryOptions { prefix, filter, per_page, next_token, ..QueryOptions::default() };
+    let options = QueryOptions { prefix, ..paging.options() };
     let (variables, meta) = context.client.variables(&options).await?;
-    match out {
-        ListFormat::Json => terminal::out(to_json(&variables)?),
+    match if template.is_some() { ListFormat::GoTemplate } else { out } {
+        ListFormat::Json | ListFormat::GoTemplate => {
+            terminal::out(apply_template(template.as_deref(), to_json(&variables)?)?)
+        }
         ListFormat::Terse => variables.iter().for_each(|variable| terminal::line(&variable.path)),
         ListFormat::Table if variables.is_empty() => terminal::line("No variables found"),
         ListFormat::Table => {
@@ -55,10 +54,6 @@ pub(super) async fn run(context: &Context, args: VarListArgs) -> CommandResult {
             terminal::out(table.render(context.style));
         }
     }
-    if let Some(token) = meta.next_token {
-        terminal::err(format!(
-            "\nResults have been paginated. To get the next page run:\n\norch var list -per-page {per_page} -page-token {token}"
-        ));
-    }
+    announce_next_page(&meta);
     Ok(SUCCESS)
 }

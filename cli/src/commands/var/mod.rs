@@ -13,7 +13,7 @@ use orch_api::Variable;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
-use crate::output::{Pairs, Style, time_nanos, to_json};
+use crate::output::{Pairs, Style, apply_template, time_nanos, to_json};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -52,6 +52,7 @@ enum Format {
     Table,
     Hcl,
     Json,
+    GoTemplate,
 }
 
 pub(crate) async fn run(context: &Context, command: VarCommand) -> CommandResult {
@@ -94,10 +95,10 @@ fn conflict(stored: &Variable, check_index: Option<u64>) -> String {
     }
 }
 
-fn render(variable: &Variable, format: Format, style: Style) -> anyhow::Result<String> {
+fn render(variable: &Variable, format: Format, template: Option<&str>, style: Style) -> anyhow::Result<String> {
     match format {
         Format::None => Ok(String::new()),
-        Format::Json => to_json(variable),
+        Format::Json | Format::GoTemplate => apply_template(template, to_json(variable)?),
         Format::Hcl => Ok(spec::to_hcl(variable)),
         Format::Table => {
             let mut pairs = Pairs::new();

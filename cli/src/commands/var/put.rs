@@ -12,6 +12,7 @@ use super::{Format, conflict, render};
 use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
+use crate::output::parse_template;
 use crate::terminal;
 
 #[derive(Debug, clap::Args)]
@@ -27,6 +28,9 @@ pub(crate) struct VarPutArgs {
     /// Format of the output [default: none on a terminal, else json]
     #[arg(long, value_name = "format")]
     out: Option<Format>,
+    /// Go template for -out go-template, which sees the fields of the JSON
+    #[arg(long, value_name = "template", value_parser = parse_template, required_if_eq("out", "go-template"))]
+    template: Option<String>,
     /// Update the variable only if it was last written at this index; 0 only creates it [default: that of the
     /// specification, else 0]
     #[arg(long, value_name = "index", conflicts_with = "force")]
@@ -68,13 +72,13 @@ pub(super) async fn run(context: &Context, args: VarPutArgs) -> CommandResult {
     if !dropped.is_empty() {
         terminal::err(format!("Dropped the items {dropped:?}; -merge keeps items that are not given"));
     }
-    let default = if std::io::stdout().is_terminal() { Format::None } else { Format::Json };
+    let default = if args.template.is_none() && std::io::stdout().is_terminal() { Format::None } else { Format::Json };
     match args.out.unwrap_or(default) {
         Format::None => {
             let verb = if written.create_index == written.modify_index { "Created" } else { "Updated" };
             terminal::line(format!("{verb} variable {:?} with modify index {}", written.path, written.modify_index));
         }
-        format => terminal::out(render(&written, format, context.style)?),
+        format => terminal::out(render(&written, format, args.template.as_deref(), context.style)?),
     }
     Ok(SUCCESS)
 }

@@ -5,7 +5,7 @@ use orch_api::client::QueryOptions;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Table, Verbose, to_json};
+use crate::output::{DataFormat, Table, Verbose};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -28,9 +28,8 @@ pub(crate) struct VolumeClaimListArgs {
     /// Show only claims on volumes with this name
     #[arg(long = "volume-name", value_name = "name", default_value = "", hide_default_value = true)]
     volume_name: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
 }
@@ -56,8 +55,8 @@ async fn list(context: &Context, args: VolumeClaimListArgs) -> CommandResult {
     let params = [("job_id", &args.job), ("task_group", &args.group), ("volume_name", &args.volume_name)];
     let params = params.map(|(name, value)| (name, value.as_str()));
     let (claims, _) = context.client.volume_claims(&QueryOptions::default(), &params).await?;
-    if args.json {
-        terminal::out(to_json(&claims)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&claims)?);
     } else if claims.is_empty() {
         terminal::line("No volume claims");
     } else {

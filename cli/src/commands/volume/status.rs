@@ -7,7 +7,7 @@ use orch_api::{HostVolume, HostVolumeStub};
 use super::check_type;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{Pairs, Style, Table, Verbose, or_none, to_json};
+use crate::output::{DataFormat, Pairs, Style, Table, Verbose, or_none};
 use crate::terminal;
 use crate::views::allocations;
 
@@ -24,9 +24,8 @@ pub(crate) struct VolumeStatusArgs {
     /// List only volumes of this node pool
     #[arg(long = "node-pool", value_name = "pool", default_value = "", hide_default_value = true)]
     node_pool: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: DataFormat,
     #[command(flatten)]
     verbose: Verbose,
 }
@@ -37,14 +36,18 @@ pub(super) async fn run(context: &Context, args: VolumeStatusArgs) -> CommandRes
         let found = find(context, given).await?;
         let context = context.in_namespace(&found.namespace);
         let (volume, _) = context.client.host_volume(&found.id, &QueryOptions::default()).await?;
-        let text = if args.json { to_json(&volume)? } else { detail(volume, args.verbose, context.style) };
+        let text = if args.format.is_requested() {
+            args.format.render(&volume)?
+        } else {
+            detail(volume, args.verbose, context.style)
+        };
         terminal::out(text);
         return Ok(SUCCESS);
     }
     let params = [("node_id", args.node.as_str()), ("node_pool", args.node_pool.as_str())];
     let (volumes, _) = context.client.host_volumes(&QueryOptions::default(), &params).await?;
-    if args.json {
-        terminal::out(to_json(&volumes)?);
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&volumes)?);
     } else if volumes.is_empty() {
         terminal::line("No host volumes");
     } else {

@@ -1,0 +1,68 @@
+//! Commands and flags of Nomad that have no meaning here. Scripts may still contain them.
+
+const CSI: &str = "it is for CSI volumes, which orch does not support yet";
+const RAFT_FILES: &str =
+    "the Raft log has another format here; `orch operator snapshot inspect` shows what a backup holds";
+const GOSSIP: &str = "servers do not gossip, and `orch tls ca rotate` replaces the key that secures their connections";
+const AUTOPILOT: &str = "its settings are in the `autopilot` block of the servers' configuration";
+
+/// Commands, with the reason why each fails.
+pub(super) const COMMANDS: &[(&str, &str)] = &[
+    ("deployment unblock", "it is for jobs in several regions, which orch does not support yet"),
+    ("license", "orch needs no licence key"),
+    ("node identity", "nodes have certificates instead, which they renew by themselves"),
+    ("operator autopilot get-config", AUTOPILOT),
+    ("operator autopilot set-config", AUTOPILOT),
+    ("operator client-state", "a client's state has another format here; `orch alloc status` works without a server"),
+    ("operator gossip keyring install", GOSSIP),
+    ("operator gossip keyring list", GOSSIP),
+    ("operator gossip keyring remove", GOSSIP),
+    ("operator gossip keyring use", GOSSIP),
+    ("operator raft info", RAFT_FILES),
+    ("operator raft logs", RAFT_FILES),
+    ("operator raft migrate-backend", RAFT_FILES),
+    ("operator raft state", RAFT_FILES),
+    ("operator utilization", "orch reports no usage for licences"),
+    ("plugin", CSI),
+    ("sentinel", "orch has no Sentinel; namespaces, quotas and ACL policies limit jobs"),
+    ("volume deregister", CSI),
+    ("volume detach", CSI),
+    ("volume snapshot", CSI),
+    ("windows", "orch runs on Linux only"),
+];
+
+/// Flags without a value that are accepted and dropped: the name, why it has no effect, and the commands.
+pub(super) const FLAGS: &[(&str, &str, &[&str])] = &[
+    ("detach", "the command does not wait", &["volume create"]),
+    ("global", "a job runs in one region", &["job stop", "stop"]),
+    (
+        "policy-override",
+        "there are no Sentinel policies",
+        &["job plan", "job run", "plan", "recommendation apply", "run", "volume create", "volume register"],
+    ),
+    (
+        "verbose",
+        "the command has nothing more to show",
+        &[
+            "alloc fs",
+            "alloc logs",
+            "alloc pause",
+            "alloc restart",
+            "alloc signal",
+            "fs",
+            "logs",
+            "var put",
+            "volume create",
+        ],
+    ),
+    ("y", "the command asks no question", &["volume claim delete"]),
+];
+
+/// Why `command`, without the program's name, does not exist here.
+pub(super) fn reason(command: &str) -> Option<&'static str> {
+    COMMANDS.iter().find(|(name, _)| *name == command).map(|(_, reason)| *reason)
+}
+
+pub(super) fn is_dropped(command: &str, flag: &str) -> bool {
+    FLAGS.iter().any(|(name, _, commands)| *name == flag && commands.contains(&command))
+}

@@ -1,0 +1,139 @@
+//! `orch operator debug`.
+
+mod capture;
+mod redact;
+
+use std::fs::{DirBuilder, File};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use futures::future::join_all;
+use orch_api::client::QueryOptions;
+
+use crate::context::Context;
+use crate::exit::{CommandResult, SUCCESS};
+use crate::{resolve, terminal};
+use capture::{Capture, Target};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct OperatorDebugArgs {
+    /// How long to follow the logs; Ctrl-C ends it sooner
+    #[arg(long, value_name = "duration", default_value = "5m", value_parser = parse_duration)]
+    duration: Duration,
+    /// Time between two records of the cluster's state
+    #[arg(long, value_name = "duration", default_value = "30s", value_parser = parse_duration)]
+    interval: Duration,
+    /// Level of the logs
+    #[arg(long, value_name = "level", default_value = "debug", ignore_case = true)]
+    #[arg(value_parser = ["trace", "debug", "info", "warn", "error"])]
+    log_level: String,
+    /// IDs of nodes or their prefixes, comma-separated, or all
+    #[arg(long, value_name = "ids", default_value = "all")]
+    node_id: String,
+    /// With all nodes: only those of this class
+    #[arg(long, value_name = "class")]
+    node_class: Option<String>,
+    /// With all nodes: at most so many; 0 is no limit
+    #[arg(long, value_name = "n", default_value_t = 10)]
+    max_nodes: usize,
+    /// Names of servers or leader, comma-separated, or all
+    #[arg(long, value_name = "names", default_value = "all")]
+    server_id: String,
+    /// Read the state of the agent's own server, which works without a leader
+    #[arg(long)]
+    stale: bool,
+    /// Write the files below this directory, instead of an archive into the current one
+    #[arg(long, value_name = "path")]
+    output: Option<PathBuf>,
+}
+
+fn parse_duration(text: &str) -> Result<Duration, &'static str> {
+    let nanos = orch_hcl::duration::parse(text).ok().and_then(|nanos| u64::try_from(nanos).ok());
+    nanos.map(Duration::from_nanos).filter(|it| it.as_secs() > 0).ok_or("must be a duration of at least 1s")
+}
+
+pub(crate) async fn run(context: &Context, args: OperatorDebugArgs) -> CommandResult {
+    // Without the agent or a valid token, the archive would hold only errors.
+    context.client.agent_self().await?;
+    let name = jiff::Timestamp::now().strftime("orch-debug-%F-%H%M%SZ").to_string();
+    let scratch = tempfile::tempdir().context("cannot create a temporary directory")?;
+    let directory = args.output.as_deref().unwrap_or(scratch.path()).join(&name);
+    ensure!(!directory.exists(), "{} exists already", directory.display());
+    let targets = [args.servers(context).await, args.nodes(context).await?].concat();
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
+    created.with_context(|| format!("cannot create {}", directory.display()))?;
+    terminal::line(format!("Recording the cluster and {} log(s) for {:?}", targets.len(), args.duration));
+    let capture = Capture::new(&context.client, &directory, args.stale);
+    tokio::select! {
+        recorded = args.record(&capture, &targets) => recorded?,
+        _interrupt = tokio::signal::ctrl_c() => {}
+    }
+    let failures = capture.finish()?;
+    if failures > 0 {
+        terminal::err(format!("{failures} request(s) failed: errors.txt has the reasons"));
+    }
+    if args.output.is_some() {
+        terminal::line(format!("Created debug directory: {}", directory.display()));
+    } else {
+        pack(&directory, &name).with_context(|| format!("cannot write {name}.tar.gz"))?;
+        terminal::line(format!("Created debug archive: {name}.tar.gz"));
+    }
+    Ok(SUCCESS)
+}
+
+impl OperatorDebugArgs {
+    async fn record(&self, capture: &Capture<'_>, targets: &[Target]) -> anyhow::Result<()> {
+        let end = tokio::time::Instant::now() + self.duration;
+        let logs = join_all(targets.iter().map(|target| capture.agent(target, &self.log_level, end)));
+        let states = async {
+            capture.cluster().await?;
+            for number in 0.. {
+                capture.state(number).await?;
+                if tokio::time::timeout_at(end, tokio::time::sleep(self.interval)).await.is_err() {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        let (logs, states) = tokio::join!(logs, states);
+        logs.into_iter().chain([states]).collect()
+    }
+
+    /// If the members cannot be listed, there are none here, and their record in the archive has the error.
+    async fn servers(&self, context: &Context) -> Vec<Target> {
+        if self.server_id != "all" {
+            return items(&self.server_id).map(|name| Target::Server(name.to_owned())).collect();
+        }
+        let members = context.client.agent_members().await.unwrap_or_default().members;
+        members.into_iter().map(|member| Target::Server(member.name)).collect()
+    }
+
+    /// Fails only for a node that the user has named.
+    async fn nodes(&self, context: &Context) -> anyhow::Result<Vec<Target>> {
+        if self.node_id != "all" {
+            let found = join_all(items(&self.node_id).map(|prefix| resolve::node(context, prefix))).await;
+            return found.into_iter().map(|node| Ok(Target::Client(node?.id))).collect();
+        }
+        let listed = context.client.nodes(&QueryOptions { stale: true, ..QueryOptions::default() }).await;
+        let mut nodes = listed.map(|(nodes, _)| nodes).unwrap_or_default();
+        nodes.retain(|node| self.node_class.as_ref().is_none_or(|class| node.node_class == *class));
+        nodes.sort_by_key(|node| node.status != orch_model::node::NodeStatus::Ready);
+        let limit = if self.max_nodes == 0 { usize::MAX } else { self.max_nodes };
+        Ok(nodes.into_iter().take(limit).map(|node| Target::Client(node.id)).collect())
+    }
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+fn pack(directory: &Path, name: &str) -> std::io::Result<()> {
+    let file = File::options().write(true).create_new(true).mode(0o600).open(format!("{name}.tar.gz"))?;
+    let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
+    archive.append_dir_all(name, directory)?;
+    archive.into_inner()?.finish().map(drop)
+}
