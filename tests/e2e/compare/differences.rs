@@ -32,6 +32,9 @@ struct Difference {
     /// Headers that would differ in all cases, and so are not compared.
     #[serde(default)]
     headers: Vec<String>,
+    /// The same for fields of the API, by the end of their path.
+    #[serde(default)]
+    fields: Vec<String>,
 }
 
 fn of_suite(suite: &str) -> impl Iterator<Item = Difference> {
@@ -41,6 +44,10 @@ fn of_suite(suite: &str) -> impl Iterator<Item = Difference> {
 
 pub(super) fn ignored_headers(suite: &str) -> Vec<String> {
     of_suite(suite).flat_map(|difference| difference.headers).collect()
+}
+
+pub(super) fn ignored_fields(suite: &str) -> Vec<String> {
+    of_suite(suite).flat_map(|difference| difference.fields).collect()
 }
 
 /// The answers that orch should give: those of the peer, and its own in the listed cases.

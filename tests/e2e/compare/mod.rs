@@ -3,15 +3,18 @@
 //! The cases and the answers of the peers are in `tests/compare`. Where `ORCH_PEERS` names the directory of their
 //! programs, as in `make compare`, the peers are asked again. `UPDATE_GOLDEN=1` then records what they answer.
 
+mod api;
 mod consul;
 mod cron;
 mod differences;
 mod drains;
+mod fmt;
 mod instance;
 mod nomad;
 mod nomad_agent;
 mod proxy_client;
 mod services;
+mod shape;
 mod traefik;
 mod vault;
 

@@ -35,7 +35,8 @@ impl Nomad {
         Api::new(self.ip).with_timeout(SOON)
     }
 
-    fn start(cluster: &Cluster, name: &str, flags: &[&str], extra: &str) -> Option<Self> {
+    /// Starts an agent without waiting for it, if the peers are to be asked.
+    pub(super) fn start(cluster: &Cluster, name: &str, flags: &[&str], extra: &str) -> Option<Self> {
         let (program, ip) = (peer("nomad")?, address::claim());
         let directory = cluster.dir().join(format!("nomad-{name}"));
         let config = format!(
