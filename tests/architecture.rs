@@ -33,7 +33,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-http-client", &[]),
     // A client of somebody else's service, which knows nothing of tasks.
     ("orch-vault", &["orch-http-client", "orch-model"]),
-    ("orch-consul", &["orch-http-client", "orch-model"]),
+    ("orch-consul", &["orch-failure", "orch-http-client", "orch-model"]),
     ("base2histogram", &[]),
     ("orch-jobspec", &["orch-model", "orch-hcl"]),
     ("orch-proto", &[]),

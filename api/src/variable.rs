@@ -45,6 +45,9 @@ pub struct TaskVariables {
     /// requested, and from servers that predate `prefixes`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listed: Option<Vec<Variable>>,
+    /// The values of the requested keys. Absent if none was requested, and from servers that predate keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys: Option<std::collections::BTreeMap<String, String>>,
 }
 
 /// A lock on a variable.

@@ -37,6 +37,7 @@ fn every_example_file_is_tested() {
         "redis.hcl",
         "rolling.hcl",
         "secret.hcl",
+        "settings.hcl",
         "shop.hcl",
         "sized.hcl",
         "system.hcl",

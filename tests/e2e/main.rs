@@ -31,6 +31,7 @@ mod identities;
 mod ingress;
 mod job_life;
 mod job_logs;
+mod keys;
 mod leader_loss;
 mod manual;
 mod metrics;

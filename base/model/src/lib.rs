@@ -35,6 +35,7 @@ pub mod keyring;
 
 pub mod acl;
 pub mod acl_login;
+pub mod kv;
 pub mod load;
 pub mod namespace;
 mod naming;

@@ -14,6 +14,7 @@ mod dns;
 mod eval;
 mod fmt;
 mod job;
+mod kv;
 mod login;
 mod monitor;
 mod namespace;
@@ -100,6 +101,11 @@ enum Command {
     Job {
         #[command(subcommand)]
         command: Box<job::JobCommand>,
+    },
+    /// Manage keys: settings that templates read with `key`, as from Consul
+    Kv {
+        #[command(subcommand)]
+        command: kv::KvCommand,
     },
     /// Follow the log of an agent, at any level
     Monitor(monitor::MonitorArgs),
@@ -278,6 +284,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Deployment { command } => deployment::run(context, command).await,
         Command::Eval { command } => eval::run(context, command).await,
         Command::Job { command } => job::run(context, *command).await,
+        Command::Kv { command } => kv::run(context, command).await,
         Command::Monitor(args) => monitor::run(context, args).await,
         Command::Namespace { command } => namespace::run(context, command).await,
         Command::Node { command } => node::run(context, command).await,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use orch_consul::{Registration, Token};
+use orch_consul::{KeyWatches, Registration, Token};
 use orch_model::AllocId;
 use orch_model::allocation::ServiceKey;
 use parking_lot::Mutex;
@@ -43,12 +43,19 @@ pub(crate) struct ConsulWorkloads {
     pub(crate) wanted: watch::Sender<BTreeMap<AllocId, Registrations>>,
     /// Why services of allocations are missing in Consul.
     pub(crate) refusals: watch::Sender<BTreeMap<(AllocId, ConsulStep), String>>,
+    pub(crate) keys: KeyWatches,
     tokens: Mutex<BTreeMap<AllocId, StoredConsulTokens>>,
 }
 
 impl ConsulWorkloads {
     pub(crate) fn new(state: LocalState, tokens: BTreeMap<AllocId, StoredConsulTokens>) -> Self {
-        Self { state, wanted: watch::Sender::default(), refusals: watch::Sender::default(), tokens: Mutex::new(tokens) }
+        Self {
+            state,
+            wanted: watch::Sender::default(),
+            refusals: watch::Sender::default(),
+            keys: KeyWatches::default(),
+            tokens: Mutex::new(tokens),
+        }
     }
 
     /// Sets the registrations of an allocation; `None` once it has ended.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use orch_model::kv::{KeyQuery, KeyValues};
 use orch_model::service::{ServiceRegistration, ServiceStub};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -54,6 +55,11 @@ pub trait DataSource: Send + Sync {
 
     /// The variables whose path begins with `prefix`, without their items.
     fn variables(&self, prefix: &VariablePath) -> Lookup<Vec<Variable>>;
+
+    /// The keys that exist; missing only while that is unknown.
+    fn keys(&self, _query: &KeyQuery) -> Lookup<KeyValues> {
+        Lookup::Unavailable("keys are not available".into())
+    }
 
     /// The response of Vault to a request, as JSON.
     fn vault(&self, request: &VaultRequest) -> Lookup<serde_json::Value>;
@@ -204,6 +210,8 @@ pub enum Dependency {
     VariableExists(VariablePath),
     /// The variables below a prefix.
     Variables(VariablePath),
+    /// A key, or a folder of keys.
+    Keys(KeyQuery),
     /// A response of Vault.
     Vault(VaultRequest),
 }
@@ -218,6 +226,7 @@ impl Dependency {
             Self::Variable(path) => data.variable(path).fingerprint(),
             Self::VariableExists(path) => data.variable_exists(path).fingerprint(),
             Self::Variables(prefix) => data.variables(prefix).fingerprint(),
+            Self::Keys(query) => data.keys(query).fingerprint(),
             Self::Vault(request) => data.vault(request).fingerprint(),
         })
     }
@@ -232,6 +241,7 @@ impl fmt::Display for Dependency {
             Self::Variable(path) => write!(f, "nomad.var.block({path})"),
             Self::VariableExists(path) => write!(f, "nomad.var.exists({path})"),
             Self::Variables(prefix) => write!(f, "nomad.var.list({prefix})"),
+            Self::Keys(query) => write!(f, "kv.{}({})", if query.is_folder { "list" } else { "block" }, query.name),
             Self::Vault(request) => request.fmt(f),
         }
     }

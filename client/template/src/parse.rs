@@ -250,7 +250,7 @@ mod tests {
             ("x\n{{ \"a }}", Some(2), "unterminated"),
             ("x\n{{/* a", Some(2), "comment"),
             ("{{ }}", Some(1), "empty command"),
-            ("\n{{ key \"a/b\" }}", Some(2), "function \"key\" needs Consul"),
+            ("\n{{ connect \"a\" }}", Some(2), "function \"connect\" needs Consul"),
             ("{{ executeTemplate \"a\" }}", Some(1), "function \"executeTemplate\" is denied"),
             ("{{ \"x\" | writeToFile \"/etc/x\" \"\" \"\" \"\" }}", Some(1), "function \"writeToFile\" is denied"),
         ] {

@@ -39,6 +39,12 @@ pub enum ConsulError {
     Refused { path: String, status: StatusCode, message: String },
 }
 
+impl ConsulError {
+    pub(crate) fn refused(path: &str, status: StatusCode, text: &str) -> Self {
+        Self::Refused { path: path.to_owned(), status, message: text.trim().chars().take(MAX_MESSAGE).collect() }
+    }
+}
+
 /// An instance in Consul's catalogue.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -131,12 +137,31 @@ impl ConsulClient {
         token: Option<&Token>,
         body: Option<Value>,
     ) -> Result<Value, ConsulError> {
+        let mut request = self.request(method, path, query, token);
+        if let Some(body) = body {
+            request = request.header(http::header::CONTENT_TYPE, "application/json").body(body.to_string());
+        }
+        let response = request.send().await.map_err(|error| self.unreachable(cause(&error)))?;
+        let (status, path) = (response.status(), response.url().path().to_owned());
+        let text = response.text().await.map_err(|error| self.unreachable(cause(&error)))?;
+        if !status.is_success() {
+            return Err(ConsulError::refused(&path, status, &text));
+        }
+        Ok(serde_json::from_str(&text).unwrap_or_default())
+    }
+
+    pub(crate) fn request(
+        &self,
+        method: Method,
+        path: &[&str],
+        query: Option<&str>,
+        token: Option<&Token>,
+    ) -> reqwest::RequestBuilder {
         let mut url = self.endpoint.url.clone();
         if let Ok(mut segments) = url.path_segments_mut() {
             segments.pop_if_empty().push("v1").extend(path);
         }
         url.set_query(query);
-        let path = url.path().to_owned();
         let mut request = self.endpoint.http.request(method, url).headers(self.endpoint.headers.clone());
         if let Some(token) = token.or(self.settings.token.as_ref()).filter(|token| !token.reveal().is_empty()) {
             request = request.header("x-consul-token", token.reveal());
@@ -145,27 +170,18 @@ impl ConsulClient {
             let (user, password) = auth.split_once(':').unwrap_or((auth, ""));
             request = request.basic_auth(user, Some(password));
         }
-        if let Some(body) = body {
-            request = request.header(http::header::CONTENT_TYPE, "application/json").body(body.to_string());
-        }
-        let response = request.send().await.map_err(|error| self.unreachable(cause(&error)))?;
-        let status = response.status();
-        let text = response.text().await.map_err(|error| self.unreachable(cause(&error)))?;
-        if !status.is_success() {
-            return Err(ConsulError::Refused {
-                path,
-                status,
-                message: text.trim().chars().take(MAX_MESSAGE).collect(),
-            });
-        }
-        Ok(serde_json::from_str(&text).unwrap_or_default())
+        request
     }
 
     fn parse<T: DeserializeOwned>(&self, answer: &Value) -> Result<T, ConsulError> {
-        T::deserialize(answer).map_err(|_| self.unreachable("the program there does not answer like Consul".to_owned()))
+        T::deserialize(answer).map_err(|_| self.not_consul())
     }
 
-    fn unreachable(&self, reason: String) -> ConsulError {
+    pub(crate) fn not_consul(&self) -> ConsulError {
+        self.unreachable("the program there does not answer like Consul".to_owned())
+    }
+
+    pub(crate) fn unreachable(&self, reason: String) -> ConsulError {
         ConsulError::Unreachable { address: self.settings.address.clone(), reason }
     }
 }

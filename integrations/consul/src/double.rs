@@ -7,7 +7,10 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use axum::extract::{Path, State};
+use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -27,6 +30,7 @@ struct Records {
     logins: BTreeMap<String, Value>,
     /// The tokens that have an `ExpirationTime`.
     backdated: BTreeSet<String>,
+    keys: BTreeMap<String, String>,
     issued: u32,
     paths: BTreeSet<String>,
 }
@@ -36,7 +40,10 @@ impl ConsulDouble {
         let (listener, records) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::default());
         let address = listener.local_addr().unwrap();
         listener.set_nonblocking(true).unwrap();
-        let router = Router::new().route("/v1/{*path}", axum::routing::any(answer)).with_state(Arc::clone(&records));
+        let router = Router::new()
+            .route("/v1/{*path}", axum::routing::any(answer))
+            .route("/v1/kv/{*key}", axum::routing::get(read_key))
+            .with_state(Arc::clone(&records));
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async { axum::serve(tokio::net::TcpListener::from_std(listener).unwrap(), router).await })
@@ -67,6 +74,11 @@ impl ConsulDouble {
     pub fn backdate_tokens(&self) {
         let mut records = self.records.lock();
         records.backdated = records.logins.keys().cloned().collect();
+    }
+
+    /// Writes a key, which only the tokens of logins may read.
+    pub fn put_key(&self, key: &str, value: &str) {
+        self.records.lock().keys.insert(key.to_owned(), value.to_owned());
     }
 
     /// Behaves like an agent that has lost its data directory.
@@ -133,6 +145,18 @@ async fn answer(
         ("GET", ["acl", "token", "self"]) => json!({ "CreateTime": "1970-01-01T00:00:00Z" }),
         _ => return Err(NOT_FOUND),
     }))
+}
+
+/// Unlike Consul, it never waits for a change.
+async fn read_key(State(records): State<Arc<Mutex<Records>>>, Path(key): Path<String>, headers: HeaderMap) -> Response {
+    let (records, index) = (records.lock(), [("x-consul-index", "1")]);
+    if !headers.get("x-consul-token").is_some_and(|token| records.logins.contains_key(token.to_str().unwrap())) {
+        return StatusCode::FORBIDDEN.into_response();
+    }
+    match records.keys.get(&key) {
+        Some(value) => (index, Json(json!([{ "Key": key, "Value": BASE64_STANDARD.encode(value) }]))).into_response(),
+        None => (StatusCode::NOT_FOUND, index).into_response(),
+    }
 }
 
 impl Records {

@@ -117,6 +117,12 @@ impl Acl {
         self.variables.closest(&key).unwrap_or_default().grants(&[capability])
     }
 
+    /// Whether the rule that applies to a variable says `deny`.
+    pub fn denies_variable(&self, namespace: &str, path: &str) -> bool {
+        let key = variable_key(namespace, path);
+        self.variables.exact(&key).or_else(|| self.variables.closest(&key)).is_some_and(|granted| granted.is_denied())
+    }
+
     /// Whether a capability is granted for some variable, so that a list may have items.
     pub fn allows_some_variable(&self, capability: VariableCapability) -> bool {
         let is_workloads = self.workload.is_some() && Workload::OWN_VARIABLES.contains(&capability);

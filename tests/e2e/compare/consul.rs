@@ -1,4 +1,4 @@
-//! The template functions `service` and `services`: orch answers from its catalogue, Nomad from Consul's.
+//! The template functions for services and keys: orch answers from its catalogue and variables, Nomad from Consul.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,13 +8,13 @@ use std::process::{Child, Command, Stdio};
 use anyhow::ensure;
 use orch_tests::api::Api;
 use orch_tests::cli::output;
-use orch_tests::{Cluster, jobs, wait_for};
+use orch_tests::{Cluster, Role, address, jobs, wait_for};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::nomad::template_answers;
 use super::nomad_agent::Nomad;
-use super::{assert_recorded, differences, peer, read_toml};
+use super::{assert_recorded, differences, peer, read_answers, read_toml};
 use crate::SOON;
 
 /// `tests/compare/consul/cases.toml` explains the fields.
@@ -23,6 +23,7 @@ use crate::SOON;
 struct Cases {
     /// By the label of their port.
     services: BTreeMap<String, Service>,
+    keys: BTreeMap<String, String>,
     templates: BTreeMap<String, String>,
 }
 
@@ -86,6 +87,11 @@ impl Consul {
         Ok(response)
     }
 
+    fn put_key(&self, key: &str, value: &str) {
+        let escaped: String = key.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        self.request(&format!("kv/{escaped}"), &["-X", "PUT", "--data-binary", value]).unwrap();
+    }
+
     /// Through the API of Consul instead of a job, so that the case depends only on what templates read.
     fn register(&self, label: &str, service: &Service) {
         let mut body = service.json();
@@ -137,16 +143,30 @@ fn register_by_job(api: Api, services: &BTreeMap<String, Service>) {
     }
 }
 
+/// Asserts that orch renders the keys of the real Consul as Nomad does.
+fn compare_keys_of(consul: &Consul, cluster: &Cluster, cases: &Cases) {
+    let mut agent = cluster.agent("with-consul", address::claim(), Role::Dev, "");
+    agent.configure(&format!("consul {{ address = \"{}:8500\" }}", consul.ip));
+    agent.start();
+    agent.api().wait_nodes(1, SOON);
+    let templates = [("keys".to_owned(), cases.templates["keys"].clone())].into();
+    let answers = template_answers(agent.api().with_timeout(SOON), &templates, &Value::Null);
+    assert_eq!(answers["keys"], read_answers("consul/answers.txt")["keys"]);
+}
+
 #[test]
-fn services_in_templates_are_rendered_as_nomad_renders_those_of_consul() {
+fn services_and_keys_in_templates_are_rendered_as_nomad_renders_those_of_consul() {
     let (cluster, cases) = (Cluster::empty(), read_toml::<Cases>("consul/cases.toml"));
     if let (Some(program), Some(nomad)) = (peer("consul"), Nomad::dev(&cluster, "")) {
         let consul = Consul::start(&program, nomad.api().address().ip());
         cases.services.iter().for_each(|(label, service)| consul.register(label, service));
+        cases.keys.iter().for_each(|(key, value)| consul.put_key(key, value));
         assert_recorded("consul/answers.txt", &template_answers(nomad.api(), &cases.templates, &Value::Null));
+        compare_keys_of(&consul, &cluster, &cases);
     }
     let agent = cluster.dev();
     let api = agent.api().with_timeout(SOON);
     register_by_job(api, &cases.services);
+    cases.keys.iter().for_each(|(key, value)| drop(agent.cli().ok(["kv", "put", key, value])));
     differences::assert_only_listed("consul", template_answers(api, &cases.templates, &Value::Null));
 }

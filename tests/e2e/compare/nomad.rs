@@ -66,7 +66,9 @@ pub(super) fn template_answers(api: Api, cases: &BTreeMap<String, String>, vault
     let mut outputs = render(api, "together", &together, vault);
     let failed = together.iter().flatten().filter(|template| !outputs.contains_key(*template));
     let alone: Vec<_> = failed.map(|template| vec![*template]).collect();
-    outputs.extend(render(api, "alone", &alone, vault));
+    if !alone.is_empty() {
+        outputs.extend(render(api, "alone", &alone, vault));
+    }
     let answer = |template| {
         let output = outputs.get(template).map_or_else(|| "fails".to_owned(), |output| json!(output).to_string());
         format!("? {template}\n{output}\n")

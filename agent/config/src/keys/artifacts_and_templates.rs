@@ -3,7 +3,7 @@
 use super::{BlockLabel, Kind, Section, SectionContents, ignored, keys, refused, supported};
 
 const NOT_FETCHED: &str = "artifacts from such sources are not supported";
-const NOTHING_TO_ASK: &str = "templates do not read from Consul";
+const FIXED_QUERIES: &str = "templates ask Consul's leader, with fixed waits and retries";
 const RETRIED: &str = "secrets of Vault and variables are requested until there is an answer";
 
 const PATHS: &str = "Further paths of the host for downloads, such as `d:rx:/opt/bin`: `d` or `f` for directory or file, then \
@@ -72,14 +72,18 @@ pub(super) const SECTIONS: &[Section] = &[
         &[
             refused("function_denylist", Kind::List, "the denied functions cannot be changed: remove the key"),
             ignored("disable_file_sandbox", Kind::Bool, "templates can never access files outside their allocation"),
-            ignored("max_stale", Kind::Duration, NOTHING_TO_ASK),
-            ignored("block_query_wait", Kind::Duration, NOTHING_TO_ASK),
+            ignored("max_stale", Kind::Duration, FIXED_QUERIES),
+            ignored("block_query_wait", Kind::Duration, FIXED_QUERIES),
             supported(
                 "vault_default_lease_duration",
                 Kind::Duration,
                 "Interval of reading secrets of Vault that have no lease; default `5m`",
             ),
-            ignored("use_client_consul_token", Kind::Bool, NOTHING_TO_ASK),
+            ignored(
+                "use_client_consul_token",
+                Kind::Bool,
+                "templates read Consul with the token of their task, or without one",
+            ),
         ],
     ),
     keys(
@@ -109,7 +113,7 @@ pub(super) const SECTIONS: &[Section] = &[
     Section {
         path: "client.template.consul_retry",
         label: BlockLabel::None,
-        contents: SectionContents::Ignored(NOTHING_TO_ASK, RETRY),
+        contents: SectionContents::Ignored(FIXED_QUERIES, RETRY),
     },
     Section {
         path: "client.template.vault_retry",

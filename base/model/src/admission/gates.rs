@@ -99,7 +99,7 @@ const GATES: &[Gate] = &[
             out.push(vec![block("resources"), block("numa")]);
         }
     })),
-    refused("Consul", "functions for its key-value store and mesh are not supported: use variables with nomadVar", |job| {
+    refused("Consul", "functions for its mesh and its nodes are not supported: use `service`", |job| {
         in_templates(job, |function| CONSUL_FUNCTIONS.contains(&function))
     }),
 
@@ -310,9 +310,9 @@ mod tests {
             errors(&["{{ range nomadServices }}{{ end }}{{ range service \"redis\" }}{{ .Address }}{{ end }}"])
                 .is_empty()
         );
-        let second = errors(&["key {{ env \"key\" }}", "{{(key \"db\")}}"]);
+        let second = errors(&["nodes {{ key \"nodes\" }}", "{{(connect \"db\")}}"]);
         assert!(
-            second.len() == 1 && second[0].contains("template[1].data: `Consul` functions for its key"),
+            second.len() == 1 && second[0].contains("template[1].data: `Consul` functions for its mesh"),
             "{second:?}"
         );
     }

@@ -3,27 +3,11 @@
 use std::collections::BTreeSet;
 
 use crate::job::Template;
+use crate::kv::{self, KeyQuery};
 
-/// Template functions that need Consul itself.
-pub const CONSUL_FUNCTIONS: &[&str] = &[
-    "key",
-    "keyExists",
-    "keyExistsGet",
-    "keyOrDefault",
-    "ls",
-    "safeLs",
-    "tree",
-    "safeTree",
-    "connect",
-    "caRoots",
-    "caLeaf",
-    "node",
-    "nodes",
-    "datacenters",
-    "partitions",
-    "peerings",
-    "exportedServices",
-];
+/// Template functions that read Consul's mesh or nodes.
+pub const CONSUL_FUNCTIONS: &[&str] =
+    &["connect", "caRoots", "caLeaf", "node", "nodes", "datacenters", "partitions", "peerings", "exportedServices"];
 
 /// Template functions that read from Vault.
 pub const VAULT_FUNCTIONS: &[&str] = &["secret", "secrets", "pkiCert"];
@@ -39,6 +23,16 @@ pub fn read_variables(template: &Template) -> Option<BTreeSet<&str>> {
     let reading = calls(template).filter(|(function, _)| function.starts_with("nomadVar"));
     let path = |(function, after)| ["nomadVar", "nomadVarExists"].contains(&function).then(|| literal(after))?;
     reading.map(path).collect()
+}
+
+/// The paths of the variables that hold the keys of a template; `None` if they cannot be known from its text.
+pub(super) fn read_keys(template: &Template) -> Option<BTreeSet<String>> {
+    let path = |(function, after)| match function {
+        "key" | "keyExists" | "keyOrDefault" => Some(literal(after).map(|name| kv::path_of(&KeyQuery::key(name).name))),
+        "ls" | "safeLs" | "tree" | "safeTree" => Some(None),
+        _ => None,
+    };
+    calls(template).filter_map(path).collect()
 }
 
 /// The string at the start of `text`, if it has no escapes.

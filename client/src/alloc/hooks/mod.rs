@@ -15,6 +15,7 @@ use tracing::warn;
 
 mod artifacts;
 mod consul;
+mod consul_keys;
 mod devices;
 mod effects;
 mod env;

@@ -1,6 +1,6 @@
 //! `secret` blocks: values that are read before a task starts, and used as `${secret.NAME.KEY}`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use orch_model::allocation::EventKind;
@@ -48,7 +48,7 @@ async fn read_variables(setup: &TaskSetup, variables: &Variables) -> Result<BTre
     let reader = VariableReader::new(setup)?;
     let paths: BTreeMap<_, _> =
         blocks.map(|secret| (&secret.name, reader.full_path(&path_of(secret, variables)))).collect();
-    let wanted = VariableQuery { paths: paths.values().cloned().collect(), prefixes: BTreeSet::new() };
+    let wanted = VariableQuery { paths: paths.values().cloned().collect(), ..VariableQuery::default() };
     let (mut index, mut told) = (0, String::new());
     loop {
         let waits_for = match reader.read(&wanted, index).await {

@@ -6,14 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use orch_catalog::{Catalog, Instances, Interest, in_namespace, in_nearest_namespace};
 use orch_model::AllocId;
+use orch_model::kv::{KeyQuery, KeyValues};
 use orch_model::service::{ServiceRegistration, ServiceStub};
 use orch_template::{DataSource, Lookup, ServiceScope, Variable, VariablePath, VaultRequest};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
+use super::consul_keys::ConsulKeys;
 use super::variables::{KnownVariables, VariableQuery, VariableReader};
 use super::vault::VaultValues;
 use super::{PrepareError, TaskSetup};
@@ -33,6 +36,8 @@ pub(super) struct TaskValues {
     wants_more: Notify,
     changes: watch::Sender<u64>,
     vault: VaultValues,
+    /// Without it, keys are read from variables.
+    consul: Option<ConsulKeys>,
     catalog: Arc<Catalog>,
     /// Whether templates have read the list of all services.
     reads_list: AtomicBool,
@@ -62,6 +67,7 @@ impl TaskValues {
             wants_more: Notify::new(),
             changes: watch::Sender::new(0),
             vault: VaultValues::new(setup, is_running),
+            consul: ConsulKeys::new(setup)?,
             catalog: Arc::clone(&setup.context.catalog),
             reads_list: AtomicBool::new(false),
             services: Mutex::default(),
@@ -71,7 +77,8 @@ impl TaskValues {
     /// Keeps the values current, from the first time that a template reads them. Never returns.
     pub(super) async fn follow(&self) {
         let vault = self.vault.follow(|| self.changes.send_modify(|count| *count += 1));
-        tokio::join!(self.follow_variables(), self.follow_services(), vault);
+        let consul = OptionFuture::from(self.consul.as_ref().map(|consul| consul.follow(&self.changes)));
+        tokio::join!(self.follow_variables(), self.follow_services(), vault, consul);
     }
 
     async fn follow_services(&self) {
@@ -211,6 +218,21 @@ impl DataSource for TaskValues {
         let below = known.listed.iter().filter(|(path, _)| path.is_below(&prefix));
         let below = below.map(|(path, &revision)| Variable { path: path.clone(), revision, items: BTreeMap::new() });
         Lookup::Found(below.collect())
+    }
+
+    fn keys(&self, query: &KeyQuery) -> Lookup<KeyValues> {
+        if let Some(consul) = &self.consul {
+            return consul.look_up(query);
+        }
+        let known = self.known.lock();
+        let Some(values) = known.keys.as_ref().filter(|_| known.asked.keys.contains(query)) else {
+            if self.wanted.lock().keys.insert(query.clone()) {
+                self.wants_more.notify_one();
+            }
+            return Lookup::Missing;
+        };
+        let found = values.range(query.name.clone()..).take_while(|(key, _)| query.includes(key));
+        Lookup::Found(found.map(|(key, value)| (key.clone(), value.clone().into_bytes())).collect())
     }
 
     fn vault(&self, request: &VaultRequest) -> Lookup<serde_json::Value> {

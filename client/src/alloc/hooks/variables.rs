@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use orch_api::variable::TaskVariables;
 use orch_model::AllocId;
+use orch_model::kv::{self, KeyQuery};
 use orch_model::variable::MAX_ITEMS_BYTES;
 use orch_template::{Variable, VariablePath, VariableRevision};
 
@@ -38,6 +39,7 @@ pub(super) struct VariableQuery {
     pub(super) paths: BTreeSet<VariablePath>,
     /// Prefixes of variables to list.
     pub(super) prefixes: BTreeSet<VariablePath>,
+    pub(super) keys: BTreeSet<KeyQuery>,
 }
 
 /// The answer of the servers to a query.
@@ -50,6 +52,8 @@ pub(super) struct KnownVariables {
     pub(super) listed: BTreeMap<VariablePath, VariableRevision>,
     /// Paths that the task may not read.
     pub(super) denied: BTreeSet<VariablePath>,
+    /// The requested keys that exist; `None` from a server that knows no keys.
+    pub(super) keys: Option<BTreeMap<String, String>>,
 }
 
 impl VariableReader {
@@ -72,11 +76,14 @@ impl VariableReader {
     pub(super) async fn read(&self, wanted: &VariableQuery, index: u64) -> Result<(KnownVariables, u64), RequestError> {
         let joined =
             |paths: &BTreeSet<VariablePath>| paths.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+        let keys = wanted.keys.iter().map(|query| kv::path_of(&query.name) + if query.is_folder { "*" } else { "" });
+        let keys = keys.collect::<Vec<_>>().join(",");
         let wait = server_request::wait(&self.context, WAIT);
         let query = form_urlencoded::Serializer::new(String::new())
             .append_pair("task", &self.task)
             .append_pair("paths", &joined(&wanted.paths))
             .append_pair("prefixes", &joined(&wanted.prefixes))
+            .append_pair("keys", &keys)
             .append_pair("index", &index.to_string())
             .append_pair("wait", &format!("{}s", wait.as_secs()))
             .finish();
@@ -93,7 +100,7 @@ impl VariableReader {
 
 impl KnownVariables {
     fn from_answer(asked: &VariableQuery, answer: TaskVariables) -> Self {
-        let TaskVariables { variables, denied, listed } = answer;
+        let TaskVariables { variables, denied, listed, keys } = answer;
         // Servers that cannot list for a task still send the variables of its job.
         let listed = listed.as_ref().unwrap_or(&variables).iter().map(path_and_revision);
         let listed = listed.filter(|(path, _)| asked.prefixes.iter().any(|prefix| path.is_below(prefix))).collect();
@@ -105,6 +112,7 @@ impl KnownVariables {
             asked: asked.clone(),
             found: found.filter(|(path, _)| asked.paths.contains(path)).collect(),
             listed,
+            keys,
             denied: denied.iter().map(|path| VariablePath::parse(path)).collect(),
         }
     }

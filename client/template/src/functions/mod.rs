@@ -15,6 +15,7 @@ mod documents;
 mod encoding;
 mod environment;
 pub(crate) mod fields;
+mod keys;
 mod nomad;
 mod numbers;
 mod printf;
@@ -104,6 +105,7 @@ static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
         documents::TABLE,
         encoding::TABLE,
         environment::TABLE,
+        keys::TABLE,
         nomad::TABLE,
         numbers::TABLE,
         services::TABLE,

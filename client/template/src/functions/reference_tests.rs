@@ -26,10 +26,10 @@ fn every_function_is_compared_with_nomad() {
     const CASES: &str = concat!(
         include_str!("../../../../tests/compare/nomad/cases.toml"),
         include_str!("../../../../tests/compare/vault/cases.toml"),
+        include_str!("../../../../tests/compare/consul/cases.toml"),
     );
     let used: BTreeSet<&str> = CASES.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
-    let needs_another_peer = |name: &str| ["service", "services"].contains(&name);
-    let missing: Vec<_> = FUNCTIONS.keys().filter(|name| !used.contains(**name) && !needs_another_peer(name)).collect();
+    let missing: Vec<_> = FUNCTIONS.keys().filter(|name| !used.contains(**name)).collect();
     assert!(missing.is_empty(), "no case in tests/compare calls {missing:?}");
 }
 

@@ -16,6 +16,7 @@ const RANDOM: &[&str] = &[
 ];
 const UNIMPLEMENTED: &[&str] = &[
     "byMeta",
+    "keyExistsGet",
     "sprig_abbrevboth",
     "sprig_adler32sum",
     "sprig_b32dec",
@@ -45,10 +46,7 @@ const KEYS: &[&str] = &[
 /// The reason why a function is not supported, with its name as subject; `None` for unknown functions.
 pub(super) fn reason(name: &str) -> Option<&'static str> {
     let reasons: &[(&[&str], &str)] = &[
-        (
-            CONSUL_FUNCTIONS,
-            "needs Consul's key-value store or mesh, which orch does not have: use variables with nomadVar",
-        ),
+        (CONSUL_FUNCTIONS, "needs Consul's mesh or nodes, which orch does not have: use service"),
         (DENIED, "is denied to templates"),
         (DEBUGGING, "is not supported: use toJSONPretty or printf"),
         (RANDOM, "is not supported: the file would change each time it is rendered"),

@@ -150,7 +150,7 @@ fn awaited(event: &EventKind, alloc: &Allocation) -> Option<String> {
         match (argument("nomad.var.block("), argument("nomad.service(")) {
             (Some(path), _) => format!("variable {}", path.strip_suffix(&own_namespace).unwrap_or(path)),
             (_, Some(name)) => format!("service {name}"),
-            (None, None) => dependency.to_owned(),
+            (None, None) => argument("kv.block(").map_or_else(|| dependency.to_owned(), |key| format!("key {key}")),
         }
     };
     Some(one_line(&missing.split(", ").map(in_words).collect::<Vec<_>>().join(", ")))

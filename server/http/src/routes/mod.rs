@@ -58,6 +58,7 @@ mod versions;
 mod volumes;
 mod why;
 mod workload;
+mod workload_keys;
 
 /// Routes under one heading of the documentation.
 pub(crate) struct Section {

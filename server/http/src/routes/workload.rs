@@ -22,6 +22,7 @@ use crate::query;
 use crate::route::{Access, Route, text};
 use crate::routes::forward::{Answerer, to_keyring};
 use crate::routes::variables::{opened, opened_items};
+use crate::routes::workload_keys::WantedKeys;
 
 /// The secret by which a node proves itself.
 const NODE_SECRET: HeaderName = HeaderName::from_static("x-orch-node-secret");
@@ -41,6 +42,7 @@ pub(crate) fn routes() -> Vec<Route> {
             text("task", "Name of the task"),
             text("paths", "Variables beside those of the task's job: `path@namespace`, with commas in between"),
             text("prefixes", "Variables to list, in the form of `paths`; the namespace `*` stands for all"),
+            text("keys", "Paths of the variables of keys, with commas in between; that of a folder ends with `*`"),
         ])
         .reads::<TaskVariables>(),
     ]
@@ -69,7 +71,12 @@ async fn variables(call: Call, id: String) -> Result<Response, Error> {
         _ => Scope::Namespace(Table::Variables, namespace.clone()),
     });
     let scopes = paths.iter().map(|(namespace, path)| Scope::Variable(namespace.clone(), path.clone()));
-    let scopes: Vec<_> = scopes.chain(lists).chain([Scope::Table(Table::AclPolicies)]).collect();
+    let keys = WantedKeys::parse(call.params.get("keys"), &alloc.job.namespace);
+    let scopes: Vec<_> = scopes
+        .chain(lists)
+        .chain(keys.iter().flat_map(WantedKeys::scopes))
+        .chain([Scope::Table(Table::AclPolicies)])
+        .collect();
     query::object(&call, &scopes, |view| {
         // It may have moved or ended while this query waited.
         permitted_alloc(&call, view, id)?;
@@ -88,6 +95,12 @@ async fn variables(call: Call, id: String) -> Result<Response, Error> {
             }
         }
         answer.listed = (!prefixes.is_empty()).then(|| listed(view, &prefixes, acl.as_ref()));
+        let read = |namespace: &Namespace, path: &str| {
+            let current = || view.variable(namespace, path).map(|stored| &stored.items);
+            let sealed = former_items(view, &alloc, &workload.task, namespace, path).or_else(current);
+            sealed.map(|sealed| opened_items(&**control, namespace, path, sealed)).transpose()
+        };
+        answer.keys = keys.map(|keys| keys.read(view, acl.as_ref(), &read)).transpose()?;
         Ok(answer)
     })
     .await

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::group::fill_network;
 use super::service::{self, BlockOwner};
 use super::{bounded, default_text, fill_affinities, fill_constraints};
-use crate::admission::template_calls::read_variables;
+use crate::admission::template_calls::{read_keys, read_variables};
 use crate::ids::Namespace;
 use crate::job::{ChangeMode, Job, Resources, Task, TaskArtifact, Template, Vault, WorkloadIdentity};
 
@@ -71,7 +71,9 @@ fn rolled_out_variables(template: &Template, namespace: &Namespace) -> BTreeMap<
         // Templates fall back to the path without slashes at its ends.
         [path, path.trim_matches('/')].map(|path| (format!("{path}@{namespace}"), 0))
     };
-    read_variables(template).unwrap_or_default().into_iter().flat_map(names).collect()
+    let of_key = |path: String| [bounded(namespace.as_str()), Namespace::DEFAULT].map(|it| (format!("{path}@{it}"), 0));
+    let keys = read_keys(template).unwrap_or_default().into_iter().flat_map(of_key);
+    read_variables(template).unwrap_or_default().into_iter().flat_map(names).chain(keys).collect()
 }
 
 /// Gives the task its default identity: the `identity` block that has no name or is named `default`, if any.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::Checks;
 use super::text::{cleaned, escapes_allocation, is_interpolated, place_in_allocation};
-use crate::admission::template_calls::{VAULT_FUNCTIONS, called_functions, read_variables};
+use crate::admission::template_calls::{VAULT_FUNCTIONS, called_functions, read_keys, read_variables};
 use crate::job::{ChangeMode, Task, TaskArtifact, Template};
 
 const OUTSIDE: &str = "escapes the allocation directory";
@@ -64,8 +64,11 @@ fn template(checks: &mut Checks<'_>, template: &Template) {
             }),
         },
         Some(ChangeMode::Rollout) => {
-            let why = "rollout needs `data` with variables whose paths are written out, such as nomadVar \"app/db\"";
-            let is_known = read_variables(template).is_some_and(|paths| !paths.is_empty());
+            let why =
+                "rollout needs `data` with variables or keys whose paths are written out, such as nomadVar \"app/db\"";
+            let is_known = read_variables(template)
+                .zip(read_keys(template))
+                .is_some_and(|(paths, keys)| paths.len() + keys.len() > 0);
             checks.refuse_if(!is_known || !template.source_path.is_empty(), "change_mode", why);
         }
         Some(ChangeMode::Noop | ChangeMode::Restart) => {}

@@ -157,8 +157,8 @@ fn errors_name_template_and_line() {
         ),
         ("x\n{{ nope }}", "line 2: function \"nope\" is not defined"),
         (
-            "{{ key \"a\" }}",
-            "line 1: function \"key\" needs Consul's key-value store or mesh, which orch does not have: use variables with nomadVar",
+            "{{ connect \"a\" }}",
+            "line 1: function \"connect\" needs Consul's mesh or nodes, which orch does not have: use service",
         ),
         ("\n{{ if }}x{{ end }}", "line 2: empty command"),
     ] {

@@ -212,7 +212,7 @@ fn without_a_cluster_its_functions_fail() {
         ("{{ nomadService \"db\" }}", "nomadService: services are not available"),
         ("{{ nomadServices }}", "nomadServices: services are not available"),
         ("{{ nomadService \"db@eu\" }}", "regions are not joined"),
-        ("{{ key \"a\" }}", "use variables with nomadVar"),
+        ("{{ key \"a\" }}", "keys are not available"),
         ("{{ nomadVar \"a\" }}", "nomadVar: variables are not available yet"),
         ("{{ nomadVarExists \"a\" }}", "nomadVarExists: variables are not available yet"),
         ("{{ nomadVarList }}", "nomadVarList: variables are not available yet"),

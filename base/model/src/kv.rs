@@ -1,0 +1,93 @@
+//! Keys as Consul has them: one value under a name with slashes. Without Consul, each is stored as a variable.
+
+use std::collections::BTreeMap;
+
+use crate::variable::Items;
+
+/// The item that holds the value.
+pub const VALUE: &str = "value";
+
+/// An item that opens the variable to all tasks of its namespace. Secrets that merely lie below `kv/` lack it.
+const MARK: &str = "orch-kv";
+
+const ROOT: &str = "kv/";
+
+/// Values by their whole keys.
+pub type KeyValues = BTreeMap<String, Vec<u8>>;
+
+/// One key, or all keys in a folder.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeyQuery {
+    /// A folder ends with a slash, unless it is the root.
+    pub name: String,
+    pub is_folder: bool,
+    /// Consul's datacenter; empty for that of its agent.
+    pub datacenter: String,
+}
+
+impl KeyQuery {
+    /// Parses `key` or `key@datacenter`.
+    pub fn key(text: &str) -> Self {
+        let (name, datacenter) = text.split_once('@').unwrap_or((text, ""));
+        Self { name: name.trim_start_matches('/').to_owned(), is_folder: false, datacenter: datacenter.to_owned() }
+    }
+
+    /// Parses the same form, for the keys below it.
+    pub fn folder(text: &str) -> Self {
+        let mut query = Self { is_folder: true, ..Self::key(text) };
+        if !query.name.is_empty() && !query.name.ends_with('/') {
+            query.name.push('/');
+        }
+        query
+    }
+
+    pub fn includes(&self, key: &str) -> bool {
+        if self.is_folder { key.starts_with(&self.name) } else { key == self.name }
+    }
+}
+
+/// The path of a key's variable. Bytes that a path may not have become `~2E` and the like.
+pub fn path_of(key: &str) -> String {
+    let escape = |byte: u8| match byte {
+        b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' | b'-' | b'_' | b'/' => char::from(byte).to_string(),
+        _ => format!("~{byte:02X}"),
+    };
+    key.trim_start_matches('/').bytes().map(escape).fold(ROOT.to_owned(), |path, part| path + &part)
+}
+
+/// The key whose variable has this path, if there is one.
+pub fn key_of(path: &str) -> Option<String> {
+    let mut parts = path.strip_prefix(ROOT)?.split('~');
+    let mut key = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, plain) = part.split_at_checked(2)?;
+        key.push(u8::from_str_radix(digits, 16).ok()?);
+        key.extend(plain.bytes());
+    }
+    // Or `~61` would be a second path of `a`, which a policy for that one does not cover.
+    String::from_utf8(key).ok().filter(|key| path_of(key) == path)
+}
+
+/// The items of a key's variable.
+pub fn items_of(value: String) -> Items {
+    [(VALUE.to_owned(), value), (MARK.to_owned(), "true".to_owned())].into()
+}
+
+/// Whether a variable was written as a key.
+pub fn is_key(items: &Items) -> bool {
+    items.contains_key(MARK)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_key_has_exactly_one_path() {
+        assert_eq!(path_of("/app/größe ~1.yml"), "kv/app/gr~C3~B6~C3~9Fe~20~7E1~2Eyml");
+        assert_eq!(key_of(&path_of("app/größe ~1.yml")).unwrap(), "app/größe ~1.yml");
+        for path in ["app", "kv/~61", "kv/~2e", "kv/a~", "kv/~FF", "kv//a"] {
+            assert_eq!(key_of(path), None, "{path}");
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Keys in templates, from variables and from Consul.
+
+use std::fs;
+
+use anyhow::{Context as _, ensure};
+use orch_consul::ConsulDouble;
+use orch_tests::api::text;
+use orch_tests::{Agent, Api, Cluster, Role, address, jobs, wait_for};
+use serde_json::{Value, json};
+
+use crate::SOON;
+
+const TOKEN: &str = "3b524c86-5e0c-4d1a-9f40-6a1d2e8b7c93";
+
+fn start(cluster: &Cluster, hcl: &str) -> Agent {
+    let mut agent = cluster.agent("dev", address::claim(), Role::Dev, "");
+    agent.configure(hcl);
+    agent.start();
+    agent
+}
+
+fn job(template: &str, change_mode: &str) -> Value {
+    let mut job = jobs::sleeper("reader");
+    let template = json!({"EmbeddedTmpl": template, "DestPath": "../alloc/out", "ChangeMode": change_mode, "Splay": 0});
+    job["TaskGroups"][0]["Tasks"][0]["Templates"] = json!([template]);
+    job
+}
+
+/// Waits until the allocation of this version of the job has the file.
+#[track_caller]
+fn wait_rendered(api: Api, version: u64, expected: &str) {
+    wait_for(&format!("the file has {expected:?}"), SOON, || {
+        let allocs = api.get("/v1/allocations?namespace=*")?;
+        let alloc = allocs.as_array().into_iter().flatten().find(|it| it["JobVersion"] == version).context("none")?;
+        let found = api.get_text(&format!("/v1/client/fs/cat/{}?path=alloc/out", text(&alloc["ID"])))?;
+        ensure!(found == expected, "{found}");
+        Ok(())
+    });
+}
+
+#[test]
+fn the_example_waits_for_its_key_and_restarts_with_another() {
+    let cluster = Cluster::empty();
+    let agent = cluster.dev();
+    let (cli, api) = (agent.cli(), agent.api());
+    cli.ok(["job", "run", "-detach", concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/settings.hcl")]);
+    wait_for("the cause is named", SOON, || {
+        let why = cli.run(["job", "why", "settings"]);
+        ensure!(why.stdout.contains("waits for key shop/currency"), "{why:?}");
+        Ok(())
+    });
+    for (key, value, line) in [("shop/currency", "EUR", "EUR, sale off\n"), ("shop/flags/SALE", "on", "EUR, sale on\n")]
+    {
+        cli.ok(["kv", "put", key, value]);
+        wait_for(line, SOON, || {
+            ensure!(api.stdout(&api.allocs("settings")?[0].id, "app")?.ends_with(line));
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn without_a_policy_a_task_reads_only_the_keys_of_its_namespace() {
+    let cluster = Cluster::empty();
+    let agent = start(&cluster, "acl { enabled = true }");
+    wait_for("a first token", SOON, || agent.api().put("/v1/acl/bootstrap", &json!({"BootstrapSecret": TOKEN})));
+    let api = agent.api().with_token(TOKEN);
+    for command in [
+        "namespace apply shop",
+        "kv put -namespace=shop both own",
+        "kv put -namespace=shop hidden own",
+        "var put -namespace=shop kv/secret value=own",
+        "kv put both shared",
+        "kv put other shared",
+    ] {
+        agent.cli().ok(["-token", TOKEN].into_iter().chain(command.split(' ')));
+    }
+    let mut job = job(r#"{{ range ls "/" }}{{ .Key }}={{ .Value }} {{ end }}{{ keyExists "secret" }}"#, "noop");
+    job["Namespace"] = json!("shop");
+    api.register(&job).unwrap();
+    wait_rendered(api, 0, "both=own hidden=own false");
+    let rule = |(namespace, path, capability)| {
+        format!("namespace {namespace:?} {{ variables {{ path {path:?} {{ capabilities = [{capability:?}] }} }} }}\n")
+    };
+    let rules = [("default", "kv/*", "read"), ("shop", "kv/hidden", "deny")].map(rule).concat();
+    let policy = json!({"Name": "keys", "Rules": rules, "JobACL": {"Namespace": "shop", "JobID": "reader"}});
+    assert_eq!(api.send("PUT", "/v1/acl/policy/keys", &policy).unwrap().status, 200);
+    wait_rendered(api, 0, "both=own other=shared false");
+}
+
+#[test]
+fn a_changed_key_is_rolled_out_and_a_revert_brings_its_value_back() {
+    let cluster = Cluster::empty();
+    let agent = cluster.dev();
+    agent.cli().ok(["kv", "put", "app.yml", "one"]);
+    agent.api().register(&job(r#"{{ key "app.yml" }}"#, "rollout")).unwrap();
+    wait_rendered(agent.api(), 0, "one");
+    agent.cli().ok(["kv", "put", "app.yml", "two"]);
+    wait_rendered(agent.api(), 1, "two");
+    agent.cli().ok(["job", "revert", "-detach", "reader", "0"]);
+    wait_rendered(agent.api(), 2, "one");
+}
+
+#[test]
+fn with_consul_keys_come_from_there_by_the_token_of_the_task() {
+    let (cluster, consul) = (Cluster::empty(), ConsulDouble::start());
+    let agent = start(&cluster, &format!("consul {{\n address = {:?}\n task_identity {{}}\n}}", consul.address()));
+    agent.cli().ok(["kv", "put", "a/b", "of orch"]);
+    let mut job = job(r#"{{ keyOrDefault "a/b" "none" }}"#, "noop");
+    job["TaskGroups"][0]["Consul"] = json!({});
+    agent.api().register(&job).unwrap();
+    wait_rendered(agent.api(), 0, "none");
+    consul.put_key("a/b", "of Consul");
+    wait_rendered(agent.api(), 0, "of Consul");
+}
+
+#[test]
+fn the_commands_touch_neither_other_variables_nor_other_folders() {
+    let cluster = Cluster::empty();
+    let (agent, file) = (cluster.dev(), cluster.dir().join("export.json"));
+    let cli = agent.cli();
+    let import = |keys: &[&str]| {
+        let entry = |key: &&str| json!({"key": key, "flags": 0, "value": if key.ends_with('/') { "" } else { "eA==" }});
+        fs::write(&file, keys.iter().map(entry).collect::<Value>().to_string()).unwrap();
+        cli.run(["kv", "import", file.to_str().unwrap()])
+    };
+    cli.ok(["var", "put", "kv/app/secret", "value=kept"]);
+    let refused = import(&["first", "app/secret"]);
+    assert!(refused.stderr.contains("would replace the variable kv/app/secret"), "{refused:?}");
+    assert_eq!(import(&["app/", "app/a.b", "apple"]).stdout, "Wrote app/a.b\nWrote apple\n");
+    assert_eq!(cli.ok(["kv", "delete", "-recurse", "app"]), "Deleted app/a.b\n");
+    assert_eq!(cli.ok(["kv", "get", "-recurse", "/"]), "apple:x\n");
+}
