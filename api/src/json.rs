@@ -93,15 +93,6 @@ impl<'de> Deserialize<'de> for Blob {
 
 orch_go_json::plain_fields!(Time, Blob);
 
-/// Reads a field that may be `null`.
-pub(crate) fn null_as_default<'de, T, D>(deserializer: D) -> Result<T, D::Error>
-where
-    T: Deserialize<'de> + Default,
-    D: Deserializer<'de>,
-{
-    Option::<T>::deserialize(deserializer).map(Option::unwrap_or_default)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

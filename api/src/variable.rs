@@ -8,8 +8,6 @@ use orch_model::{Nanos, keyring};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::json::null_as_default;
-
 /// A variable. Lists leave out its items.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct Variable {
@@ -58,11 +56,19 @@ pub struct VariableLock {
     #[serde(rename = "ID")]
     pub id: String,
     /// How long it is valid without being renewed, such as `15s`.
-    #[serde(rename = "TTL", serialize_with = "as_text", deserialize_with = "null_as_default")]
+    #[serde(rename = "TTL", serialize_with = "as_text", deserialize_with = "empty_as_zero")]
     pub ttl: Nanos,
     /// How long nobody can acquire it after it has expired, such as `15s`.
-    #[serde(rename = "LockDelay", serialize_with = "as_text", deserialize_with = "null_as_default")]
+    #[serde(rename = "LockDelay", serialize_with = "as_text", deserialize_with = "empty_as_zero")]
     pub lock_delay: Nanos,
+}
+
+/// Reads a duration. Go's client sends `""` for one that is not set.
+fn empty_as_zero<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Nanos, D::Error> {
+    match serde_json::Value::deserialize(from)? {
+        given if given.is_null() || given == "" => Ok(Nanos::ZERO),
+        given => Nanos::deserialize(given).map_err(serde::de::Error::custom),
+    }
 }
 
 fn as_text<S: Serializer>(duration: &Nanos, serializer: S) -> Result<S::Ok, S::Error> {

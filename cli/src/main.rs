@@ -2,11 +2,11 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+mod env;
 mod exit;
-mod output;
 mod terminal;
 
-mod env;
+mod output;
 
 mod context;
 mod https_options;

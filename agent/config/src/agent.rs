@@ -111,7 +111,8 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
                 .to_owned(),
         );
     }
-    let scratch_dir = (dev && merged.text("data_dir").is_none()).then(|| host.scratch_dir.clone());
+    let keeps_nothing = dev || !is_server && !is_client && sources.as_nomad;
+    let scratch_dir = (keeps_nothing && merged.text("data_dir").is_none()).then(|| host.scratch_dir.clone());
     let common = CommonSettings::read(merged, host, dev, scratch_dir.as_deref());
     let logging = logging::build(merged);
     let audit = audit::build(merged, &common.data_dir);

@@ -79,10 +79,11 @@ pub(crate) fn build(merged: &mut MergedSettings, data_dir: &Path) -> Option<Audi
 fn file(mut sink: BlockSettings<'_>, data_dir: &Path) -> AuditFile {
     sink.must_be("type", "file");
     sink.must_be("format", "json");
-    let path = sink.text("path").map_or_else(|| data_dir.join("audit").join("audit.log"), PathBuf::from);
-    if !path.is_absolute() {
+    let path = sink.text("path").map(PathBuf::from);
+    if path.as_deref().is_some_and(Path::is_relative) {
         sink.refuse("needs an absolute `path`");
     }
+    let path = path.unwrap_or_else(|| data_dir.join("audit").join("audit.log"));
     let guarantee = match sink.text("delivery_guarantee").as_deref() {
         None | Some("enforced") => Guarantee::Enforced,
         Some("best-effort") => Guarantee::BestEffort,

@@ -7,7 +7,7 @@ use orch_model::Job;
 use orch_model::job::ScalingPolicy;
 use orch_model::scaling::AutoscalingStatus;
 
-use super::{Client, Error, NO_BODY, QueryMeta, QueryOptions, path};
+use super::{Client, Error, NO_BODY, QueryMeta, QueryOptions, path, unset_fields};
 use crate::allocation::AllocListStub;
 use crate::deployment::Deployment;
 use crate::evaluation::Evaluation;
@@ -53,7 +53,7 @@ impl Client {
 
     /// Registers a job; safe to repeat with the same content.
     pub async fn register_job(&self, request: &JobRegisterRequest) -> Result<JobRegisterResponse, Error> {
-        self.write(Method::PUT, "/v1/jobs", &[], Some(request)).await
+        self.write(Method::PUT, "/v1/jobs", &[], Some(&unset_fields::as_null(request)?)).await
     }
 
     /// Stops a job; safe to repeat.
@@ -76,12 +76,13 @@ impl Client {
 
     /// Shows what registering a job would change.
     pub async fn plan_job(&self, id: &str, request: &JobPlanRequest) -> Result<JobPlanResponse, Error> {
-        self.write(Method::PUT, &path(["job", id, "plan"]), &[], Some(request)).await
+        self.write(Method::PUT, &path(["job", id, "plan"]), &[], Some(&unset_fields::as_null(request)?)).await
     }
 
     /// Validates a job without registering it.
     pub async fn validate_job(&self, job: Arc<Job>) -> Result<JobValidateResponse, Error> {
-        self.write(Method::PUT, "/v1/validate/job", &[], Some(&JobValidateRequest { job: Some(job) })).await
+        let request = unset_fields::as_null(&JobValidateRequest { job: Some(job) })?;
+        self.write(Method::PUT, "/v1/validate/job", &[], Some(&request)).await
     }
 
     /// Creates an evaluation of a job.

@@ -13,6 +13,7 @@ mod frames;
 mod query;
 mod snapshots;
 mod tls;
+mod unset_fields;
 
 mod acl;
 mod allocations;

@@ -30,8 +30,9 @@ impl Client {
 
     /// The latest results of an allocation's health checks, by their IDs.
     pub async fn allocation_checks(&self, id: &str) -> Result<BTreeMap<String, CheckResult>, Error> {
-        self.get(&path(["client", "allocation", id, "checks"]), &QueryOptions::default())
-            .await
-            .map(|(checks, _)| checks)
+        // Nomad has `null` for an allocation without checks.
+        let (checks, _) =
+            self.get::<Option<_>>(&path(["client", "allocation", id, "checks"]), &QueryOptions::default()).await?;
+        Ok(checks.unwrap_or_default())
     }
 }

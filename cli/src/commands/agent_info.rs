@@ -14,7 +14,13 @@ pub(crate) struct AgentInfoArgs {
 pub(crate) async fn run(context: &Context, args: AgentInfoArgs) -> CommandResult {
     let agent = context.client.agent_self().await?;
     if args.format.is_requested() {
-        terminal::out(args.format.render(&agent)?);
+        // Templates for Nomad name the fields of its struct, which here differ from those of the JSON.
+        let fields = serde_json::json!({"Config": agent.config, "Member": agent.member, "Stats": agent.stats});
+        terminal::out(if args.format.has_template() {
+            args.format.render(&fields)
+        } else {
+            args.format.render(&agent)
+        }?);
         return Ok(SUCCESS);
     }
     let mut text = String::new();

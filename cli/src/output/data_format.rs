@@ -21,6 +21,10 @@ impl DataFormat {
         self.json || self.template.is_some()
     }
 
+    pub(crate) const fn has_template(&self) -> bool {
+        self.template.is_some()
+    }
+
     /// Renders `value` with the template, or else as JSON.
     pub(crate) fn render(&self, value: &impl Serialize) -> anyhow::Result<String> {
         apply_template(self.template.as_deref(), to_json(value)?)

@@ -11,6 +11,11 @@ pub(crate) struct Verbose {
 }
 
 impl Verbose {
+    /// An ID that Nomad always prints in full, and that scripts for it pass to the API.
+    pub(crate) fn id_for_scripts(self, id: &str) -> String {
+        if crate::env::is_called_nomad() { id.to_owned() } else { self.id(id) }
+    }
+
     /// A UUID: all of it if verbose, else its first eight characters.
     pub(crate) fn id(self, id: &str) -> String {
         if self.on { id.to_owned() } else { short_id(id) }

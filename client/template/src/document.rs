@@ -24,7 +24,7 @@ pub fn check_document_template(template: &str) -> Result<(), Error> {
 
 /// Renders `template` with `document` as its dot.
 ///
-/// It has the functions of Go, and those of Sprig without a prefix.
+/// It has the functions of Go, and those of Sprig with or without their prefix.
 pub fn format_document(template: &str, document: serde_json::Value) -> Result<Vec<u8>, Error> {
     on_large_stack(|| {
         let parsed = parse(template, "", "", FunctionSet::Document)?;
@@ -64,5 +64,12 @@ mod tests {
             formatted(r#"{{file "a"}}"#).unwrap_err(),
             r#"template of the output line 1: function "file" is not defined"#
         );
+    }
+
+    #[test]
+    fn an_omitted_field_is_empty() {
+        let template =
+            r#"{{range .}}[{{.Next}}{{index .Meta "a"}}] {{len .Meta}} {{eq .Next ""}} {{ne 0 .Count}}{{end}}"#;
+        assert_eq!(formatted(template).unwrap(), "[] 0 true false");
     }
 }

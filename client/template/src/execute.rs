@@ -5,7 +5,7 @@ use gotmpl::parse::{BranchNode, CommandNode, Expr, ListNode, Node, Number, PipeN
 use crate::context::RenderContext;
 use crate::display;
 use crate::error::LineError;
-use crate::functions::{FunctionLookup, fields};
+use crate::functions::{FunctionLookup, FunctionSet, fields};
 use crate::parse::{ParsedTemplate, position};
 use crate::value::{EvalError, Value};
 
@@ -63,7 +63,8 @@ impl<'a> Executor<'a, '_, '_> {
             Node::Define(_) => {}
             Node::Action(action) => {
                 let value = self.pipe(&action.pipe, dot)?;
-                if action.pipe.decl.is_empty() {
+                let is_empty_field = self.parsed.functions == FunctionSet::Document && value == Value::Nil;
+                if action.pipe.decl.is_empty() && !is_empty_field {
                     self.ctx.check_text_size(value.weight()).map_err(at_line(at))?;
                     self.print(at, |out| display::write_action(&value, out))?;
                 }

@@ -4,6 +4,7 @@
 //! programs, as in `make compare`, the peers are asked again. `UPDATE_GOLDEN=1` then records what they answer.
 
 mod api;
+mod commands;
 mod consul;
 mod cron;
 mod differences;

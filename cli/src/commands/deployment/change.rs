@@ -83,7 +83,7 @@ async fn follow(context: &Context, eval: &str, detach: bool, verbose: Verbose) -
         return Ok(SUCCESS);
     }
     if detach {
-        terminal::line(format!("Evaluation ID: {}", verbose.id(eval)));
+        terminal::line(format!("Evaluation ID: {}", verbose.id_for_scripts(eval)));
         return Ok(SUCCESS);
     }
     terminal::line("");

@@ -25,8 +25,10 @@ pub(crate) struct JobAllocsArgs {
 pub(crate) async fn run(context: &Context, args: JobAllocsArgs) -> CommandResult {
     let found = resolve::job(context, &args.job).await?;
     let context = context.in_namespace(&found.namespace);
-    let (allocs, _) = context.client.job_allocations(&found.id, args.all, &QueryOptions::default()).await?;
+    let (mut allocs, _) = context.client.job_allocations(&found.id, args.all, &QueryOptions::default()).await?;
     if args.format.is_requested() {
+        // Scripts take the first.
+        allocs.sort_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
         terminal::out(args.format.render(&allocs)?);
     } else if allocs.is_empty() {
         terminal::line("No allocations placed");

@@ -132,7 +132,7 @@ pub(super) async fn follow(context: &Context, eval: &str, detach: bool, verbose:
         return Ok(SUCCESS);
     }
     if detach {
-        terminal::line(format!("Evaluation ID: {}", verbose.id(eval)));
+        terminal::line(format!("Evaluation ID: {}", verbose.id_for_scripts(eval)));
         return Ok(SUCCESS);
     }
     monitor::rollout(context, eval, verbose).await

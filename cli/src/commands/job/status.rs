@@ -83,13 +83,16 @@ async fn detail(context: &Context, args: &JobStatusArgs, given: &str) -> Command
     args.ui.open(&context, Page::Job(&found.id));
     let options = QueryOptions::default();
     let (job, _) = context.client.job(&found.id, &options).await?;
-    let (allocs, _) = context.client.job_allocations(&found.id, args.all_allocs, &options).await?;
-    let (evals, _) = context.client.job_evaluations(&found.id, &options).await?;
+    let (mut allocs, _) = context.client.job_allocations(&found.id, args.all_allocs, &options).await?;
+    let (mut evals, _) = context.client.job_evaluations(&found.id, &options).await?;
     let (summary, _) = context.client.job_summary(&found.id, &options).await?;
     let (deployment, _) = context.client.job_latest_deployment(&found.id, &options).await?;
     if args.format.is_requested() {
+        allocs.sort_by_key(|alloc| std::cmp::Reverse(alloc.create_index));
+        evals.sort_by_key(|eval| std::cmp::Reverse(eval.create_index));
         let value = serde_json::json!([{
-            "Job": job, "Allocations": allocs, "Evaluations": evals, "JobSummary": summary, "LatestDeployment": deployment,
+            "Job": job, "Allocations": allocs, "Evaluations": evals, "LatestDeployment": deployment,
+            "Summary": summary, "JobSummary": summary,
         }]);
         terminal::out(args.format.render(&value)?);
         return Ok(SUCCESS);

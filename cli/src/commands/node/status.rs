@@ -129,7 +129,7 @@ async fn list(context: &Context, args: &NodeStatusArgs) -> CommandResult {
     if args.format.is_requested() {
         terminal::out(args.format.render(&nodes)?);
     } else if args.quiet {
-        nodes.iter().for_each(|node| terminal::line(args.verbose.id(&node.id)));
+        nodes.iter().for_each(|node| terminal::line(args.verbose.id_for_scripts(&node.id)));
     } else if nodes.is_empty() {
         terminal::line("No nodes registered");
     } else {

@@ -8,6 +8,7 @@ use orch_api::client::QueryOptions;
 use super::{Format, render, spec};
 use crate::browser::{Page, UiFlag};
 use crate::context::Context;
+use crate::env::is_called_nomad;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::parse_template;
 use crate::terminal;
@@ -39,7 +40,8 @@ pub(super) async fn run(context: &Context, args: VarGetArgs) -> CommandResult {
     args.ui.open(&context, Page::Variable(&path));
     if let Some(key) = args.item {
         let value = variable.items.get(&key);
-        terminal::line(value.with_context(|| format!("variable {path:?} does not contain the item {key:?}"))?);
+        terminal::out(value.with_context(|| format!("variable {path:?} does not contain the item {key:?}"))?);
+        terminal::out(if is_called_nomad() && !std::io::stdout().is_terminal() { "" } else { "\n" });
         return Ok(SUCCESS);
     }
     let default = if args.template.is_none() && std::io::stdout().is_terminal() { Format::Table } else { Format::Json };

@@ -31,6 +31,7 @@ mod time;
 mod unsupported;
 mod vault;
 mod yaml;
+mod zero_values;
 
 /// A function. A piped value is its last argument.
 pub(crate) type Function = fn(&mut RenderContext<'_>, &[Value]) -> Result<Value, EvalError>;
@@ -121,17 +122,18 @@ static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
 });
 
 /// The functions that a template can call.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FunctionSet {
     /// Those of Go and consul-template, and those of Sprig with their prefix.
     Task,
-    /// Those of Go, and those of Sprig without a prefix.
+    /// Those of Go, and those of Sprig with or without their prefix.
     Document,
 }
 
 impl FunctionSet {
     pub(crate) fn find(self, name: &str) -> FunctionLookup {
-        find(&self.name_in_tables(name))
+        let own = zero_values::TABLE.iter().find(|(known, _)| self == Self::Document && *known == name);
+        own.map_or_else(|| find(&self.name_in_tables(name)), |(_, function)| FunctionLookup::Found(*function))
     }
 
     pub(crate) fn mutates(self, name: &str) -> bool {
@@ -141,7 +143,7 @@ impl FunctionSet {
     fn name_in_tables(self, name: &str) -> Cow<'_, str> {
         let is_of_go = || matches!(name, "and" | "or") || basics::TABLE.iter().any(|(known, _)| *known == name);
         match self {
-            Self::Document if !is_of_go() => format!("sprig_{name}").into(),
+            Self::Document if !is_of_go() && !name.starts_with("sprig_") => format!("sprig_{name}").into(),
             Self::Document | Self::Task => name.into(),
         }
     }

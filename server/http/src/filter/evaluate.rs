@@ -128,6 +128,8 @@ fn not_found(selector: &Selector, why: &str) -> Error {
 
 fn passes(test: &Test, value: Option<&Value>) -> bool {
     match test {
+        Test::Nil => value.is_none_or(Value::is_null),
+        Test::NotNil => !value.is_none_or(Value::is_null),
         Test::Equal(wanted) => equals(value, wanted),
         Test::NotEqual(wanted) => !equals(value, wanted),
         Test::Empty => is_empty(value),

@@ -82,6 +82,8 @@ enum Test {
     NotEqual(String),
     Empty,
     NotEmpty,
+    Nil,
+    NotNil,
     Contains(String),
     ContainsNot(String),
     Matches(Regex),

@@ -147,6 +147,8 @@ fn word_test(input: &mut Input<'_>) -> Out<Test> {
     let words = |first: &'static str, second: &'static str| (keyword(first), multispace1, keyword(second));
     alt((
         (keyword("is"), multispace1, words("not", "empty")).value(()).map(|()| Test::NotEmpty),
+        (keyword("is"), multispace1, words("not", "nil")).map(|_| Test::NotNil),
+        words("is", "nil").map(|_| Test::Nil),
         words("is", "empty").map(|_| Test::Empty),
         preceded((words("not", "contains"), multispace1), cut_err(value)).map(Test::ContainsNot),
         preceded((keyword("contains"), multispace1), cut_err(value)).map(Test::Contains),

@@ -13,6 +13,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::future::join_all;
 use orch_api::client::QueryOptions;
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
@@ -58,7 +59,7 @@ fn parse_duration(text: &str) -> Result<Duration, &'static str> {
 
 pub(crate) async fn run(context: &Context, args: OperatorDebugArgs) -> CommandResult {
     // Without the agent or a valid token, the archive would hold only errors.
-    context.client.agent_self().await?;
+    context.client.agent_self().await.context("cannot read the agent's configuration")?;
     let name = jiff::Timestamp::now().strftime("orch-debug-%F-%H%M%SZ").to_string();
     let scratch = tempfile::tempdir().context("cannot create a temporary directory")?;
     let directory = args.output.as_deref().unwrap_or(scratch.path()).join(&name);
@@ -68,9 +69,11 @@ pub(crate) async fn run(context: &Context, args: OperatorDebugArgs) -> CommandRe
     created.with_context(|| format!("cannot create {}", directory.display()))?;
     terminal::line(format!("Recording the cluster and {} log(s) for {:?}", targets.len(), args.duration));
     let capture = Capture::new(&context.client, &directory, args.stale);
+    let mut terminations = signal(SignalKind::terminate()).context("cannot handle signals")?;
     tokio::select! {
         recorded = args.record(&capture, &targets) => recorded?,
         _interrupt = tokio::signal::ctrl_c() => {}
+        _ = terminations.recv() => {}
     }
     let failures = capture.finish()?;
     if failures > 0 {
