@@ -45,7 +45,7 @@ use crate::node::{devices, fingerprint};
 use crate::probe::Probes;
 use crate::sealed::Sealer;
 use crate::services::{catalogue, consul};
-use crate::session::{AgentStatus, ServerContact, Session, Transport};
+use crate::session::{AgentStatus, LoopbackFilter, ServerContact, Session, Transport};
 use crate::state::LocalState;
 use crate::usage_history::{self, UsageHistory};
 
@@ -156,6 +156,7 @@ impl Client {
             boot: stored.meta.boots,
             instance: context.instance.clone(),
             probe: Arc::clone(&context.session_probe),
+            loopback: loopback_filter(&context),
             epoch: 0,
             transport: Transport::open(&context.config, &identity)?,
             description: description_receiver,
@@ -329,4 +330,12 @@ fn introduction_file(state_dir: &Path) -> Option<JoinToken> {
     let text = fs::read_to_string(&path).ok()?;
     let unusable = |error: &InvalidJoinToken| warn!(path = %path.display(), %error, "ignoring the introduction token");
     text.trim().parse().inspect_err(unusable).ok()
+}
+
+fn loopback_filter(Context { config, node_id, .. }: &Context) -> LoopbackFilter {
+    if !config.upstream_addresses.serves_loopback {
+        return LoopbackFilter::default();
+    }
+    let addresses = crate::interfaces().into_iter().flat_map(|interface| interface.addresses);
+    LoopbackFilter::new(*node_id, &config.servers, &addresses.map(|(ip, _)| ip).collect::<Vec<_>>())
 }

@@ -11,6 +11,7 @@ use orch_proto::v1::client_frame::Frame;
 use tokio::time::Instant;
 
 use super::frames::{alloc_id, decode};
+use super::loopback::LoopbackFilter;
 
 /// How often services that nothing has looked up for long are given up.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -19,6 +20,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Subscription {
     catalog: Arc<Catalog>,
+    loopback: LoopbackFilter,
     /// What the server was asked for.
     names: BTreeSet<String>,
     list: bool,
@@ -30,9 +32,9 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
-    pub(super) fn new(catalog: Arc<Catalog>) -> Self {
+    pub(super) fn new(catalog: Arc<Catalog>, loopback: LoopbackFilter) -> Self {
         let (names, received) = (BTreeSet::new(), ChangedServices::default());
-        Self { catalog, names, list: false, metered: false, next_comparison: Instant::now(), received }
+        Self { catalog, loopback, names, list: false, metered: false, next_comparison: Instant::now(), received }
     }
 
     /// Waits until the catalogue follows other services than the server was asked for. Cancel safe.
@@ -62,7 +64,7 @@ impl Subscription {
                 change.replaced_allocs.get_or_insert_default().extend(ids);
             }
             let of_allocs = instances.iter().filter_map(|bytes| decode::<Vec<ServiceRegistration>>(bytes));
-            change.instances.extend(of_allocs.flatten());
+            change.instances.extend(of_allocs.flatten().filter(|instance| self.loopback.admits(instance)));
         }
         if let Some(list) = list {
             self.received.list = decode(&list);
@@ -86,7 +88,7 @@ mod tests {
         catalog.apply(ChangedServices::of("db", 7, Vec::new()));
         // An earlier session has used the notification up.
         catalog.wants_more().await;
-        let mut subscription = Subscription::new(Arc::clone(&catalog));
+        let mut subscription = Subscription::new(Arc::clone(&catalog), LoopbackFilter::default());
         let request = |added: &[(&str, u64)], removed: &[&str], list| {
             Frame::Follow(v1::FollowServices {
                 added: added.iter().map(|(name, version)| ((*name).to_owned(), *version)).collect(),
@@ -104,13 +106,46 @@ mod tests {
     async fn a_change_in_several_frames_takes_effect_with_the_last() {
         let catalog = Arc::<Catalog>::default();
         let _interest = catalog.follow("db");
-        let mut subscription = Subscription::new(Arc::clone(&catalog));
+        let mut subscription = Subscription::new(Arc::clone(&catalog), LoopbackFilter::default());
         for (id, continued, expected) in [("a", true, None), ("b", false, Some(2))] {
             let instances = [ServiceRegistration { id: id.into(), ..ServiceRegistration::default() }];
             let instances = vec![document::encode(&instances[..]).unwrap().into()];
             let change = v1::ServiceChange { name: "db".into(), complete: true, instances, ..Default::default() };
             subscription.receive(v1::ServiceChanges { services: vec![change], list: None, continued });
             assert_eq!(catalog.look_up("db").map(|instances| instances.len()), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_box_on_loopback_leaves_out_the_loopback_instances_of_other_boxes() {
+        let own = orch_model::NodeId::default();
+        let instances = [
+            ("a", own.to_string(), "127.0.0.1"),
+            ("b", "other".into(), "127.0.0.1"),
+            ("c", "other".into(), "10.0.0.9"),
+        ];
+        let instances = instances.map(|(id, node_id, address)| ServiceRegistration {
+            id: id.into(),
+            node_id,
+            address: address.into(),
+            ..Default::default()
+        });
+        for (server, expected) in
+            [("orch.example.com:4647", "ac"), ("10.0.0.1", "ac"), ("127.0.0.2:4647", "abc"), ("10.0.0.2", "abc")]
+        {
+            let catalog = Arc::<Catalog>::default();
+            let _interest = catalog.follow("db");
+            let filter = LoopbackFilter::new(own, &[server.to_owned()], &[[10, 0, 0, 2].into()]);
+            let instances = vec![document::encode(&instances[..]).unwrap().into()];
+            let services =
+                vec![v1::ServiceChange { name: "db".into(), complete: true, instances, ..Default::default() }];
+            Subscription::new(Arc::clone(&catalog), filter)
+                .receive(v1::ServiceChanges { services, ..Default::default() });
+            assert_eq!(
+                catalog.look_up("db").unwrap().iter().map(|it| it.id.as_str()).collect::<String>(),
+                expected,
+                "{server}"
+            );
         }
     }
 }
