@@ -1,18 +1,26 @@
 //! Outdated allocations that run on in place of their successor on this node.
 //!
-//! Such a stand-in runs while its successor downloads, and after the successor has failed. If a new version fails
-//! while no server can be told, the last healthy one is started again as a stand-in.
+//! Such a stand-in runs while its successor downloads or could not start without a link, and after the successor has
+//! failed. If a new version fails while no server can be told, the last healthy one is started again as a
+//! stand-in.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use orch_model::allocation::{ClientStatus, EventKind, StopReason};
 use orch_model::{AllocId, Allocation};
 use tracing::warn;
 
 use super::{AllocEntry, EventLoop};
-use crate::alloc::hooks::has_downloads;
+use crate::alloc::hooks::{has_downloads, needs_link};
 use crate::alloc::runner::KillReason;
 use crate::state::{StandIn, StoredTask};
+
+/// For so long after an answer of a server, the link counts as working. It may die without a sign.
+const FRESH_CONTACT: Duration = Duration::from_secs(10);
+
+/// How often a handover that waits for the link looks at the last contact.
+pub(super) const LINK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl AllocEntry {
     /// Whether a task holds off updates, as far as its runner has reported.
@@ -75,8 +83,9 @@ impl EventLoop {
         self.fallbacks.contains(&id) && self.earlier_tasks.has_started(id) && !entry.collected
     }
 
-    /// Starts and stops stand-ins according to their successors.
-    pub(super) fn settle_stand_ins(&mut self) {
+    /// Starts and stops stand-ins according to their successors. Returns whether one runs on only for lack of a link.
+    pub(super) fn settle_stand_ins(&mut self) -> bool {
+        let mut awaits_link = false;
         for (id, StandIn { successor, is_fallback }) in self.stand_ins.clone() {
             let Some(entry) = self.allocs.get(&id).filter(|_| !self.hold.allocs.contains(&id)) else { continue };
             let must_stop =
@@ -112,12 +121,22 @@ impl EventLoop {
                 }
                 (Some(runner), Some(next)) => {
                     let is_downloading = next.runner.as_ref().is_some_and(|runner| runner.is_downloading());
-                    if !is_fallback && !is_downloading && !entry.is_held() && !self.hold.allocs.contains(&successor) {
+                    if is_fallback || is_downloading || entry.is_held() || self.hold.allocs.contains(&successor) {
+                        continue;
+                    }
+                    if self.has_link() || !needs_link(&next.alloc) {
                         runner.stop(KillReason::Replaced);
+                    } else {
+                        awaits_link = true;
                     }
                 }
             }
         }
+        awaits_link
+    }
+
+    fn has_link(&self) -> bool {
+        self.context.connected.borrow().is_some() && self.offline.contact().silence() < FRESH_CONTACT
     }
 
     /// Goes back to the last healthy version, if `failed` was on trial and this node still has that version.

@@ -192,8 +192,12 @@ impl EventLoop {
     /// Returns the receiver of session events: the session ends later, and must not block on a closed or full queue.
     pub(crate) async fn run(mut self, shutdown: CancellationToken) -> mpsc::Receiver<SessionEvent> {
         self.restore().await;
+        let mut awaits_link = false;
         loop {
-            self.settle_stand_ins();
+            if !std::mem::replace(&mut awaits_link, self.settle_stand_ins()) && awaits_link {
+                // The next regular heartbeat may be minutes away.
+                self.context.session_probe.notify_one();
+            }
             self.send_updates();
             self.reply_if_stopped();
             self.reply_if_empty();
@@ -208,6 +212,7 @@ impl EventLoop {
                 () = self.gauges.due() => self.set_gauges(),
                 () = self.hold.expired() => self.release_services(),
                 () = self.offline.due() => self.check_contact(),
+                () = tokio::time::sleep(handover::LINK_CHECK_INTERVAL), if awaits_link => {}
             }
         }
         if self.channels.leaving.load(Ordering::Relaxed) {

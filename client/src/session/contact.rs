@@ -64,6 +64,11 @@ impl ServerContact {
         self.timeout
     }
 
+    /// Time since the last contact, or since the agent's start.
+    pub(crate) fn silence(&self) -> Duration {
+        self.last.lock().elapsed()
+    }
+
     /// Whether the client has been cut off for `limit`.
     pub(crate) fn is_lost_for(&self, limit: Duration) -> bool {
         self.was_lost_for(limit, SentAt::now())

@@ -90,3 +90,33 @@ fn alloc_stop_ends_a_held_task_for_which_an_update_waits() {
     wait_deployment(&api, "till", 1, "successful");
     assert_eq!((pids(&old).len(), api.allocs("till").unwrap().len()), (0, 2));
 }
+
+#[test]
+fn after_its_hold_a_task_runs_on_while_its_successor_could_not_read_a_variable() {
+    let mut cluster = Cluster::builder().servers(1).clients(1).client_hcl("heartbeat_interval = \"270s\"").start();
+    let (api, cli) = (cluster.api(), cluster.cli());
+    cli.ok(["var", "put", "nomad/jobs/till", "a=b"]);
+    let reads = "template {\n data = \"{{ nomadVar `nomad/jobs/till` }}\"\n destination = \"local/a\"\n}\n";
+    let [till, mill] = [("till", reads), ("mill", "")].map(|(name, template)| {
+        let version = |number| job(name, "system", number, "exec sleep 3600", UPDATE, template);
+        cluster.run_job(&version(0));
+        wait_deployment(&api, name, 0, "successful");
+        let old = api.wait_running(name, 1, SOON).remove(0);
+        cli.ok(["alloc", "hold", "-reason=sale", "-for=1h", &old.id]);
+        super::wait_event(&api, name, "Holding off");
+        cluster.run_job(&version(1));
+        super::wait_event(&api, name, "Ready to start");
+        old
+    });
+    cluster.servers[0].kill();
+    let on_box = cluster.clients[0].cli();
+    wait_for("the box answers by itself", SOON, || cluster.clients[0].api().get("/v1/allocations"));
+    for old in [&till, &mill] {
+        on_box.ok(["alloc", "hold", "-release", &old.id]);
+    }
+    // Released later, so the node has had the time to act on both.
+    crate::wait_no_processes(&[mill]);
+    assert_eq!(pids(&till.id).len(), 1);
+    cluster.servers[0].start();
+    wait_deployment(&api, "till", 1, "successful");
+}

@@ -17,7 +17,7 @@ pub mod gates;
 pub use canonicalize::canonicalize;
 pub use context::{AdmissionContext, VaultCluster};
 pub use report::{FieldError, FieldPath, Report, Step};
-pub use template_calls::{CONSUL_FUNCTIONS, VAULT_FUNCTIONS, read_variables};
+pub use template_calls::{CONSUL_FUNCTIONS, VAULT_FUNCTIONS, read_variables, reads_remote_data};
 pub use validate::{check_change, validate, validate_host_volume};
 
 #[cfg(test)]

@@ -18,6 +18,14 @@ pub(super) fn called_functions(template: &Template) -> impl Iterator<Item = &str
     calls(template).map(|(function, _)| function)
 }
 
+/// Whether a template may read data from beyond its node: variables, keys, services or secrets.
+pub fn reads_remote_data(template: &Template) -> bool {
+    const STARTS: [&str; 7] = ["key", "ls", "nomad", "safeLs", "safeTree", "service", "tree"];
+    let is_remote =
+        |function: &str| VAULT_FUNCTIONS.contains(&function) || STARTS.iter().any(|it| function.starts_with(it));
+    !template.source_path.is_empty() || called_functions(template).any(is_remote)
+}
+
 /// The variables that a template reads; `None` if they cannot be known from its text.
 pub fn read_variables(template: &Template) -> Option<BTreeSet<&str>> {
     let reading = calls(template).filter(|(function, _)| function.starts_with("nomadVar"));

@@ -41,7 +41,7 @@ pub(crate) use self::effects::{Changed, Effects};
 pub(crate) use self::env::restore_group_meta;
 pub(crate) use self::error::PrepareError;
 pub(crate) use self::identity::TaskIdentity;
-pub(crate) use self::prefetch::{Prefetched, has_downloads, prefetch};
+pub(crate) use self::prefetch::{Prefetched, has_downloads, needs_link, prefetch};
 pub(crate) use self::report::{TaskReport, TaskReporter};
 pub(crate) use self::vault::{TaskVault, revoke_token as revoke_vault_token};
 

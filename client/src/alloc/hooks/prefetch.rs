@@ -7,12 +7,15 @@ use orch_artifact::Download;
 use orch_driver::{DownloadGuard, FetchFrom, TaskSpec};
 use orch_failure::ErrorChain;
 use orch_model::Allocation;
+use orch_model::admission::reads_remote_data;
 use orch_model::allocation::EventKind;
+use orch_model::identity::ConsulIdentities;
 use orch_model::job::check_task_name;
 use parking_lot::Mutex;
 
 use super::{
-    DirectoriesHook, EnvironmentHook, PrepareError, PreparedTask, TaskHook, TaskSetup, UserHook, artifacts, spec,
+    DirectoriesHook, EnvironmentHook, PrepareError, PreparedTask, TaskHook, TaskSetup, UserHook, artifacts, identity,
+    spec,
 };
 use crate::context::Context;
 
@@ -33,6 +36,18 @@ pub(crate) struct Prefetched {
 pub(crate) fn has_downloads(context: &Context, alloc: &Allocation) -> bool {
     let mut tasks = alloc.task_group().into_iter().flat_map(|group| &group.tasks);
     tasks.any(|task| !task.artifacts.is_empty() || context.drivers.get(&task.driver).is_some_and(|it| it.downloads()))
+}
+
+/// Whether a task of the allocation needs something at its start that is not fetched ahead, such as a variable.
+pub(crate) fn needs_link(alloc: &Allocation) -> bool {
+    let Some(group) = alloc.task_group() else { return false };
+    group.tasks.iter().any(|task| {
+        task.templates.iter().any(reads_remote_data)
+            || !task.secrets.is_empty()
+            || task.vault.is_some()
+            || identity::has_tokens(task)
+            || ConsulIdentities::is_wanted(group, task)
+    })
 }
 
 /// Downloads and verifies the artifacts and the image of a task. The error is the event with which the task fails.
