@@ -6,12 +6,13 @@
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream as BlockingStream;
+use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use orch_driver_upgrade::TrialFailure;
-use rustix::process::{Pid, kill_process};
+use rustix::process::{Pid, kill_process, kill_process_group};
 use sd_notify::NotifyState;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
@@ -47,14 +48,15 @@ pub(crate) fn watch(command: &mut Command, timeout: Duration) -> anyhow::Result<
         let (ours, theirs) = BlockingStream::pair().context("cannot create a socket")?;
         let mut reports = asynchronous(ours).context("cannot create a socket")?;
         // The service manager listens only to this process.
-        let mut child = match command.stdin(OwnedFd::from(theirs)).env_remove("NOTIFY_SOCKET").spawn() {
+        let mut child = match command.stdin(OwnedFd::from(theirs)).env_remove("NOTIFY_SOCKET").process_group(0).spawn()
+        {
             Ok(child) => child,
             Err(error) => return Ok(TrialEnd::Decided(Err(TrialFailure::Crashed(format!("it cannot run: {error}"))))),
         };
         notify(&[NotifyState::Ready]);
         let pid = Pid::from_child(&child);
         let end = tokio::select! {
-            // First, because Ctrl-C and service managers may signal both processes.
+            // First, because service managers may signal both processes.
             biased;
             () = forward_signals(&mut signals, pid) => {
                 drop(exited(&mut child).await);
@@ -67,6 +69,10 @@ pub(crate) fn watch(command: &mut Command, timeout: Duration) -> anyhow::Result<
         let patience = if end == Err(TrialFailure::Hung) { Duration::ZERO } else { STOP_TIMEOUT };
         if tokio::time::timeout(patience, exited(&mut child)).await.is_err() {
             child.kill().and_then(|()| child.wait()).context("cannot kill the new agent")?;
+        }
+        if end.is_err() {
+            // Its helpers. The supervisor of tasks has a session of its own.
+            let _none_is_left = kill_process_group(pid, rustix::process::Signal::KILL);
         }
         Ok(TrialEnd::Decided(end))
     })
@@ -183,5 +189,13 @@ mod tests {
     fn a_lost_server_is_told_from_one_that_was_never_reached() {
         assert_eq!(verdict("dcdcd"), Some(Err(TrialFailure::NoServer)));
         assert_eq!(verdict("dccddddd"), Some(Err(TrialFailure::LostServer)));
+    }
+
+    #[test]
+    fn the_children_of_a_failed_agent_are_killed() {
+        let (output, writer) = io::pipe().unwrap();
+        let end = watch(Command::new("sh").args(["-c", "(sleep 60; echo alive) & exit 3"]).stdout(writer), PROOF_TIME);
+        assert!(matches!(end, Ok(TrialEnd::Decided(Err(_)))), "{end:?}");
+        assert_eq!(io::read_to_string(output).unwrap(), "");
     }
 }
