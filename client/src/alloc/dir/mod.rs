@@ -106,6 +106,24 @@ impl AllocDir {
         Ok(())
     }
 
+    /// Mounts the secrets of a running task anew if their tmpfs is hidden, and returns whether it was.
+    ///
+    /// An agent that restarts in another mount namespace finds only the empty directories below, which are on disk.
+    pub(crate) fn remount_secrets(&self, task: &str, secrets_mib: u64) -> bool {
+        let remount = |(path, mib): (PathBuf, u64)| {
+            // A task may have put a link in its place.
+            let is_bare = !path.is_symlink()
+                && !is_mount(&path)
+                && fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_none());
+            if is_bare {
+                mount_tmpfs(&path, 0o700, mib);
+            }
+            is_bare && is_mount(&path)
+        };
+        let vault = self.root.join(task).join("private/vault");
+        [(self.task(task).secrets, secrets_mib), (vault, VAULT_MIB)].map(remount).contains(&true)
+    }
+
     /// Moves the data of a previous allocation here. Idempotent.
     pub(crate) fn take_data(&self, previous: &Self, tasks: &[String]) -> Result<(), Error> {
         self.create_shared(false)?;
@@ -265,5 +283,21 @@ mod tests {
             "{error}"
         );
         assert_eq!(mode(&victim), 0o700);
+    }
+
+    mod needs_root {
+        use super::*;
+
+        #[test]
+        fn only_a_tmpfs_that_is_gone_is_mounted_anew() {
+            let parent = tempfile::tempdir().unwrap();
+            let dir = AllocDir::new(parent.path(), AllocId::default());
+            dir.create_shared(false).unwrap();
+            dir.create_task("web", &SecretsReader::ImageUser, 1).unwrap();
+            assert!(!dir.remount_secrets("web", 1));
+            nix::mount::umount(&dir.task("web").secrets).unwrap();
+            assert!(dir.remount_secrets("web", 1));
+            nix::mount::umount(&dir.task("web").secrets).unwrap();
+        }
     }
 }

@@ -211,10 +211,14 @@ async fn prepared_before(setup: &TaskSetup) -> Result<PreparedTask, PrepareError
 
 /// Resumes the background work for a task that was recovered after a restart of the agent.
 pub(crate) async fn resume(setup: &TaskSetup) -> Result<(), PrepareError> {
+    let task = setup.task()?;
+    if setup.dir.remount_secrets(&task.name, secrets_mib(task)) {
+        warn!(alloc_id = %setup.alloc.id, task = task.name, "agent has another mount namespace than a running task: the task gets no new secrets");
+    }
     identity::resume_socket(setup).await?;
     vault::resume(setup).await?;
     consul::start_replacement(setup)?;
-    if setup.templates.is_none() && !identity::has_tokens(setup.task()?) {
+    if setup.templates.is_none() && !identity::has_tokens(task) {
         return Ok(());
     }
     let mut prepared = prepared_before(setup).await?;
@@ -238,6 +242,11 @@ pub(crate) fn driver<'a>(context: &'a Context, task: &Task) -> Result<&'a Arc<dy
     context.drivers.get(&task.driver).ok_or_else(missing)
 }
 
+fn secrets_mib(task: &Task) -> u64 {
+    let configured = task.resources.as_ref().map_or(0, |resources| resources.secrets_mb);
+    u64::try_from(configured).ok().filter(|mib| *mib > 0).unwrap_or(SECRETS_MIB)
+}
+
 /// Creates and mounts the task's directories.
 struct DirectoriesHook;
 
@@ -255,8 +264,7 @@ impl TaskHook for DirectoriesHook {
         let needs_search = |task: &Task| !task.user.is_empty() && isolation(task) == Ok(FsIsolation::None);
         let searchable = setup.group()?.tasks.iter().any(needs_search);
         let (isolation, user) = (isolation(task)?, prepared.user.clone());
-        let configured = task.resources.as_ref().map_or(0, |resources| resources.secrets_mb);
-        let secrets_mib = u64::try_from(configured).ok().filter(|mib| *mib > 0).unwrap_or(SECRETS_MIB);
+        let secrets_mib = secrets_mib(task);
         let uses_vault = task.vault.is_some();
         let (dir, task) = (setup.dir.clone(), task.name.clone());
         let created = start_step(move || {
