@@ -39,6 +39,8 @@ const SUPERVISOR_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which the recorder of metrics drops old samples.
 const METRICS_UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
+pub(super) const ONLY_CLIENT: &str = "this binary is only a client: a server needs the full one";
+
 /// The running parts of an agent.
 #[derive(Debug)]
 pub(super) struct AgentParts {
@@ -311,7 +313,7 @@ async fn start_server(
         ..server.clone()
     };
     let rpc = server.rpc_bind;
-    let part = part.context("this binary is only a client: a server needs the full one")?;
+    let part = part.context(ONLY_CLIENT)?;
     let started = (part.start)(server).await;
     let server = started.map_err(|error| {
         let in_use = matches!(&error, orch_server::server::StartError::Bind { source, .. }

@@ -39,8 +39,9 @@ pub enum Outcome {
 /// # Errors
 ///
 /// If an agent would refuse it.
-pub fn validate(sources: &Sources) -> anyhow::Result<Vec<String>> {
+pub fn validate(sources: &Sources, edition: Edition) -> anyhow::Result<Vec<String>> {
     let config = load(sources)?;
+    anyhow::ensure!(config.server.is_none() || edition.server.is_some(), parts::ONLY_CLIENT);
     drivers::validate(&config)?;
     parts::load_certificates(&config)?;
     Ok(config.warnings)

@@ -22,7 +22,7 @@ pub(crate) enum ConfigCommand {
 
 pub(super) fn run(ConfigCommand::Validate { paths }: ConfigCommand) -> CommandResult {
     let sources = Sources { files: paths, as_nomad: is_called_nomad(), ..Sources::default() };
-    for warning in orch_agent::validate(&sources)? {
+    for warning in orch_agent::validate(&sources, crate::EDITION)? {
         terminal::err(format!("Warning: {warning}"));
     }
     terminal::line("Configuration is valid!");
