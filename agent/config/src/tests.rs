@@ -241,6 +241,7 @@ fn later_files_override_earlier_ones_and_flags_override_files() {
         .with("10.hcl", &format!("region = \"a\"\ndatacenter = \"a\"\nclient {{ servers = [\"x\"] }}\n{SERVER}"))
         .with("30.txt", "this is { no configuration");
     let sources = Sources {
+        as_nomad: false,
         dev: false,
         files: vec![files.0.path().to_owned()],
         flags: vec![

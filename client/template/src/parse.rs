@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     fn parse_error(text: &str) -> (Option<usize>, String) {
-        let error = parse(text, "", "").unwrap_err();
+        let error = parse(text, "", "", FunctionSet::Task).unwrap_err();
         (error.line, error.cause)
     }
 
@@ -285,8 +285,8 @@ mod tests {
             "{{ $x := 1 }}{{ if true }}{{ $x = 2 }}{{ end }}{{ $x }}",
             "{{ true | and true }}",
         ] {
-            parse(text, "", "").unwrap_or_else(|error| panic!("{text:?}: {error:?}"));
+            parse(text, "", "", FunctionSet::Task).unwrap_or_else(|error| panic!("{text:?}: {error:?}"));
         }
-        parse("<% 1 %> {{ not an action }}", "<%", "%>").unwrap();
+        parse("<% 1 %> {{ not an action }}", "<%", "%>", FunctionSet::Task).unwrap();
     }
 }

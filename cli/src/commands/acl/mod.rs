@@ -59,7 +59,7 @@ pub(crate) struct BootstrapArgs {
 
 /// Prints a token with its secret.
 pub(super) fn print_token(context: &Context, token: &AclToken, format: &DataFormat) -> CommandResult {
-    token::print(context, token, &format)?;
+    token::print(context, token, format)?;
     Ok(SUCCESS)
 }
 

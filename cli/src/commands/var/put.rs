@@ -177,6 +177,7 @@ mod tests {
 
     fn parsed(target: &str, items: &[&str]) -> anyhow::Result<Variable> {
         variable_of(&VarPutArgs {
+            template: None,
             ui: UiFlag::default(),
             target: target.into(),
             items: items.iter().map(|item| (*item).to_owned()).collect(),
