@@ -1,7 +1,7 @@
 //! Generates Rust code from the `.proto` files. `protox` compiles them, so `protoc` is not needed.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let files = ["orch/v1/common.proto", "orch/v1/peers.proto", "orch/v1/clients.proto"];
+    let files = ["orch/v1/common.proto", "orch/v1/peers.proto", "orch/v1/clients.proto", "orch/v1/regions.proto"];
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(files, ["proto"])?;
     // `Bytes` instead of `Vec`: one document is sent to many nodes without copying it.

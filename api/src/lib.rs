@@ -35,6 +35,7 @@ pub mod node;
 pub mod operator;
 pub mod overview;
 pub mod quota;
+pub mod region;
 pub mod scaling;
 pub mod search;
 pub mod service;

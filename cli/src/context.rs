@@ -15,7 +15,7 @@ pub(crate) struct GeneralOptions {
     /// Address of the agent: http://host:port, https://host:port or unix:///path [env: ORCH_ADDR, NOMAD_ADDR]
     #[arg(long, global = true, value_name = "addr")]
     address: Option<String>,
-    /// Region of the agent; requests to an agent of another region fail [env: ORCH_REGION, NOMAD_REGION]
+    /// Region that is to answer, if not that of the agent [env: ORCH_REGION, NOMAD_REGION]
     #[arg(long, global = true, value_name = "region")]
     pub(crate) region: Option<String>,
     /// Namespace of jobs and allocations; * lists those of all namespaces [env: ORCH_NAMESPACE, NOMAD_NAMESPACE]
@@ -84,6 +84,21 @@ impl Context {
     /// Whether the user selected all namespaces (`-namespace=*`).
     pub(crate) fn all_namespaces(&self) -> bool {
         self.client.config().namespace == "*"
+    }
+
+    /// This context with the namespace and the region that a job file names.
+    pub(crate) async fn for_job(&self, job: &orch_model::Job) -> Self {
+        let (context, chosen) = (self.in_namespace(job.namespace.as_str()), &self.client.config().region);
+        if job.multiregion.is_some() || ["", "global", chosen].contains(&job.region.as_str()) {
+            return context;
+        }
+        // `-region` still overrides the name of a region that is not joined, so that one file fits several clusters.
+        let is_joined = self.client.regions().await.is_ok_and(|regions| regions.contains(&job.region));
+        if is_joined { context.in_region(&job.region) } else { context }
+    }
+
+    pub(crate) fn in_region(&self, region: &str) -> Self {
+        Self { client: self.client.in_region(region), ..self.clone() }
     }
 
     /// This context with another namespace, unless that is empty.

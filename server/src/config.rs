@@ -62,6 +62,16 @@ pub struct Config {
     /// Node pools whose nodes get the certificates for services; all if it is empty.
     pub ingress_pools: Vec<String>,
     pub autoscaler: AutoscalerConfig,
+    /// Set if this region replicates the records of an authoritative one.
+    pub replication: Option<ReplicationConfig>,
+}
+
+#[derive(Debug, Clone)]
+pub struct ReplicationConfig {
+    /// The authoritative region.
+    pub region: String,
+    /// A management token of that region.
+    pub token: Secret<String>,
 }
 
 /// Settings of the built-in autoscaler.

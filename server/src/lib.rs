@@ -11,7 +11,7 @@
 //! 4. [`consensus`]: the replicated log and state. The only module that knows openraft.
 //! 5. [`keyring`]: encrypts the secrets in the replicated state.
 //! 6. [`cluster`]: forming, joining and leaving a cluster.
-//! 7. [`enrolment`]: certificates of agents, and what they permit.
+//! 7. [`enrolment`], [`federation`]: certificates of agents and what they permit; requests to other regions.
 //! 8. [`sessions`]: connected clients, their heartbeats and updates, and the services that they follow.
 //! 9. [`leader`]: scheduling, failure detection and housekeeping.
 //! 10. [`rpc`], [`control_plane`]: requests of clients and other servers, and of the HTTP API.
@@ -27,6 +27,7 @@ pub mod consensus;
 pub mod control_plane;
 pub mod data_dir;
 pub mod enrolment;
+pub mod federation;
 pub mod keyring;
 pub mod leader;
 pub mod rpc;

@@ -25,7 +25,7 @@ const COUNTERS: [(&str, &str); 15] = [
     ("nomad.nomad.state.diverged", "Times that this server's state differed from the leader's; each is a bug"),
 ];
 
-const GAUGES: [(&str, &str); 18] = [
+const GAUGES: [(&str, &str); 20] = [
     ("nomad.nomad.autoscaler.policies", "Policies that the autoscaler follows"),
     ("nomad.rpc.plain_text", "1 for each connected node without a certificate, 0 once it has one, by node"),
     ("nomad.raft.apply_lag", "Log entries of this server that are not applied yet"),
@@ -44,6 +44,8 @@ const GAUGES: [(&str, &str); 18] = [
     ("nomad.nomad.client.update_queue_depth", "Update messages of clients waiting to be proposed"),
     ("nomad.nomad.brake.held", "Silent nodes held by the brake because many nodes fell silent at once"),
     ("nomad.nomad.brake.tokens", "Silent nodes that the brake would give up now"),
+    ("nomad.nomad.region.reachable", "1 for each joined region, 0 while it is away, by region"),
+    ("nomad.nomad.region.replicating", "1 while the replication from the authoritative region works, otherwise 0"),
 ];
 
 const HISTOGRAMS: [(&str, Unit, &str); 14] = [
@@ -74,6 +76,16 @@ pub(crate) fn describe() {
 
 pub(crate) fn plain_text(node: &str, is_used: bool) {
     gauge!("nomad.rpc.plain_text", "node" => node.to_owned()).set(if is_used { 1.0 } else { 0.0 });
+}
+
+// Regions
+
+pub(crate) fn region_reachable(region: &str, is_reachable: bool) {
+    gauge!("nomad.nomad.region.reachable", "region" => region.to_owned()).set(u8::from(is_reachable));
+}
+
+pub(crate) fn replication_is_current(is_current: bool) {
+    gauge!("nomad.nomad.region.replicating").set(u8::from(is_current));
 }
 
 // Log and state

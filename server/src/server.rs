@@ -12,6 +12,8 @@ use orch_http::{ControlPlane, Routers};
 use orch_proto::v1::clients_server::ClientsServer;
 use orch_proto::v1::peers_server::PeersServer;
 use orch_proto::v1::raft_server::RaftServer;
+use orch_proto::v1::region_admission_server::RegionAdmissionServer;
+use orch_proto::v1::regions_server::RegionsServer;
 use orch_state::RULES;
 use orch_tls::{AgentTls, Role, TlsError};
 use orch_wal::RealDisk;
@@ -30,12 +32,14 @@ use crate::control_plane::{ServerControlPlane, WriteLimit};
 use crate::data_dir::rejoin::{self, RejoinRecord, RejoinStage};
 use crate::data_dir::{DataDirError, Identity};
 use crate::enrolment::{AccessControl, EnrolmentService, OwnCertificate, RpcService, SecurityAnnouncement};
+use crate::federation::{Federation, MAX_JOIN_MESSAGE, RegionChannels};
 use crate::keyring::{Keyring, KeyringError};
 use crate::leader::{self, LeaderContext};
 use crate::metrics;
 use crate::rpc::clients_service::ClientsService;
 use crate::rpc::incoming::IncomingConnections;
 use crate::rpc::peers_service::PeersService;
+use crate::rpc::regions_service::RegionsService;
 use crate::sessions::SessionContext;
 use crate::sessions::Sessions;
 use crate::sessions::alloc_updates::AllocUpdateQueue;
@@ -137,6 +141,14 @@ impl Server {
         let node = open_node(&config, &identity, &channels, &failed).await?;
         let keyring = open_keyring(&config, node.store()).await?;
         let sessions = Arc::new(Sessions::default());
+        let federation = Arc::new(Federation {
+            config: Arc::clone(&config),
+            consensus: Arc::clone(&node) as _,
+            store: Arc::clone(node.store()),
+            keyring: Arc::clone(&keyring),
+            tls: Arc::clone(&tls),
+            channels: RegionChannels::default(),
+        });
         let control_plane = Arc::new(ServerControlPlane {
             config: Arc::clone(&config),
             identity: Arc::clone(&identity),
@@ -145,6 +157,7 @@ impl Server {
             sessions: Arc::clone(&sessions),
             channels: Arc::clone(&channels),
             discovery: Arc::new(Discovery::new(own_member(&config), identity.raft_id().0, config.bootstrap_expect)),
+            federation,
             brake: Arc::default(),
             task_runs: Arc::default(),
             server_health: Arc::default(),
@@ -230,7 +243,8 @@ impl Server {
             autoscaler: Arc::clone(&self.control_plane.autoscaler),
         };
         self.tasks.spawn(Arc::clone(&self.control_plane.keyring).use_services(self.serving.clone()));
-        self.tasks.spawn(leader::run(leader_context, Arc::clone(&self.control_plane) as _, self.serving.clone()));
+        let (nodes, federation) = (Arc::clone(&self.control_plane) as _, Arc::clone(&self.control_plane.federation));
+        self.tasks.spawn(leader::run(leader_context, nodes, federation, self.serving.clone()));
         self.tasks.spawn(purge_log(Arc::clone(&self.node), self.running.clone()));
         let divergence = DivergenceWatcher {
             departure: self.departure(),
@@ -332,13 +346,20 @@ impl Server {
         })
         .max_decoding_message_size(MAX_MESSAGE)
         .max_encoding_message_size(MAX_MESSAGE);
+        let regions =
+            RegionsService { federation: Arc::clone(&self.control_plane.federation), context: Arc::clone(&context) };
+        // Without a guard: the token in the request decides.
+        let admission = RegionAdmissionServer::new(regions.clone()).max_decoding_message_size(MAX_JOIN_MESSAGE);
+        let regions = RegionsServer::new(regions).max_decoding_message_size(MAX_MESSAGE);
         let clients = ClientsServer::new(ClientsService { context })
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE);
         let running = self.running.clone();
         let routes = tonic::service::Routes::new(access.guard(RpcService::Servers, raft))
             .add_service(access.guard(RpcService::Servers, peers))
-            .add_service(access.guard(RpcService::Clients, clients));
+            .add_service(access.guard(RpcService::Clients, clients))
+            .add_service(access.guard(RpcService::Regions, regions))
+            .add_service(admission);
         crate::rpc::serve(routes, Box::pin(connections), running)
     }
 

@@ -31,6 +31,7 @@ fn every_example_file_is_tested() {
         "container.hcl",
         "migration.hcl",
         "mixed.hcl",
+        "multiregion.hcl",
         "nightly.hcl",
         "pipeline.hcl",
         "postgres.hcl",

@@ -44,6 +44,7 @@ mod operator_certificates;
 mod periodic;
 mod placement;
 mod preemption;
+mod regions;
 mod released;
 mod rollouts;
 mod scripting;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use orch_model::ids::Secret;
 use orch_server::Config;
-use orch_server::config::{AutopilotConfig, DetectionConfig, GcConfig, RaftOptions, RpcLimits};
+use orch_server::config::{AutopilotConfig, DetectionConfig, GcConfig, RaftOptions, ReplicationConfig, RpcLimits};
 use orch_tls::{InvalidJoinToken, JoinToken};
 
 use crate::acme;
@@ -81,7 +81,18 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
         acme: acme::build(merged),
         ingress_pools: merged.list("server.ingress_pools"),
         autoscaler: crate::autoscaler::build(merged),
+        replication: replication(merged, region),
     }
+}
+
+fn replication(merged: &mut MergedSettings, own_region: &str) -> Option<ReplicationConfig> {
+    let region =
+        merged.text("server.authoritative_region").filter(|it| !it.is_empty() && *it != own_region)?.to_owned();
+    let Some(token) = merged.text("acl.replication_token").filter(|token| !token.is_empty()) else {
+        merged.warnings.push(format!("nothing is replicated from region {region:?} without `acl.replication_token`"));
+        return None;
+    };
+    Some(ReplicationConfig { region, token: Secret::new(token.to_owned()) })
 }
 
 /// The secret in `server.encrypt`, which has the form of a gossip key in Nomad.

@@ -147,7 +147,7 @@ impl Error {
     /// The request is for the region `wanted`, but this agent belongs to `own`.
     pub fn other_region(wanted: &str, own: &str) -> Self {
         let message =
-            format!("No path to region {wanted:?}: this agent is of region {own:?}, and regions are not joined");
+            format!("No path to region {wanted:?}: this agent is of region {own:?}, to which it is not joined");
         Self { status_override: Some(StatusOverride::OtherRegion), ..Self::invalid(message) }
     }
 

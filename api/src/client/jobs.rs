@@ -58,8 +58,27 @@ impl Client {
 
     /// Stops a job; safe to repeat.
     pub async fn deregister_job(&self, id: &str, options: DeregisterOptions) -> Result<JobDeregisterResponse, Error> {
+        self.deregister(id, options, &[]).await
+    }
+
+    /// As [`Self::deregister_job`], in all regions of a multiregion job. One that is away follows when it returns.
+    pub async fn deregister_job_globally(
+        &self,
+        id: &str,
+        options: DeregisterOptions,
+    ) -> Result<JobDeregisterResponse, Error> {
+        self.deregister(id, options, &[("global", "true")]).await
+    }
+
+    async fn deregister(
+        &self,
+        id: &str,
+        options: DeregisterOptions,
+        more: &[(&str, &str)],
+    ) -> Result<JobDeregisterResponse, Error> {
         let priority = options.eval_priority.map(|priority| priority.to_string());
         let mut params = vec![("purge", bool_text(options.purge))];
+        params.extend(more);
         if options.no_shutdown_delay {
             params.push(("no_shutdown_delay", "true"));
         }

@@ -25,6 +25,7 @@ mod interactive;
 mod job_logs;
 mod jobs;
 mod nodes;
+mod regions;
 mod services;
 mod sizing;
 mod variables;

@@ -229,6 +229,8 @@ pub enum DeploymentReason {
     FailedAnalysis(Rollback),
     /// A dependency of a group can no longer be met, or was not met in time.
     FailedDependency(Rollback),
+    /// The deployment of the same rollout has failed in another region.
+    FailedRegion(Rollback),
 }
 
 impl DeploymentReason {
@@ -239,6 +241,7 @@ impl DeploymentReason {
             | Self::ProgressDeadline(rollback)
             | Self::FailedByUser(rollback)
             | Self::FailedDependency(rollback)
+            | Self::FailedRegion(rollback)
             | Self::FailedAnalysis(rollback) => match rollback {
                 Rollback::To(version) => Some(version),
                 Rollback::None | Rollback::SameSpec(_) | Rollback::NoStable => None,
@@ -262,6 +265,7 @@ impl DeploymentReason {
             Self::FailedByUser(_) => Self::FailedByUser(rollback),
             Self::FailedAnalysis(_) => Self::FailedAnalysis(rollback),
             Self::FailedDependency(_) => Self::FailedDependency(rollback),
+            Self::FailedRegion(_) => Self::FailedRegion(rollback),
             Self::Running
             | Self::NeedsPromotion
             | Self::AutoPromotion
@@ -286,6 +290,7 @@ impl fmt::Display for DeploymentReason {
             Self::FailedByUser(rollback) => ("Deployment marked as failed", *rollback),
             Self::FailedAnalysis(rollback) => ("Failed due to canary analysis", *rollback),
             Self::FailedDependency(rollback) => ("Failed due to a dependency", *rollback),
+            Self::FailedRegion(rollback) => ("Failed because of an error in peer region", *rollback),
             Self::StoppedJob => ("Cancelled because job is stopped", Rollback::None),
             Self::NewerJob => ("Cancelled due to newer version of job", Rollback::None),
         };

@@ -44,6 +44,7 @@ pub mod operator;
 pub mod plan;
 pub mod progress;
 pub mod quota;
+pub mod region;
 pub mod scaling;
 pub mod service;
 pub mod sizing;

@@ -17,7 +17,8 @@ use crate::agent::AgentTls;
 use crate::der::{issuer, key_hash, public_key, validity};
 use crate::enrolment::Enrolment;
 use crate::name::AgentName;
-use crate::protocol::{ENROLMENT, FORMATION, MEMBERS, OPERATOR, SECRET_ENROLMENT};
+use crate::protocol::{ENROLMENT, FORMATION, MEMBERS, OPERATOR, REGION, SECRET_ENROLMENT};
+use crate::region::ForeignServer;
 
 /// The first byte of a TLS connection.
 pub const TLS_FIRST_BYTE: u8 = 0x16;
@@ -97,6 +98,8 @@ pub enum Peer {
     SecretHolder,
     /// An agent with a certificate of the cluster.
     Member(Arc<Member>),
+    /// It claims to be a server of another region.
+    Foreign(Arc<ForeignServer>),
 }
 
 /// An agent as its certificate shows it.
@@ -195,6 +198,7 @@ impl AgentTls {
             }
             // Refusals are sent over this protocol, too.
             Some(ENROLMENT) => Arc::new(self.enrolment_config()?),
+            Some(REGION) => Arc::new(self.region_server_config()?),
             Some(_) | None if !self.uses_built_in_ca() => {
                 return Err(refused("only certificates signed by `tls.ca_file` are accepted"));
             }
@@ -218,6 +222,13 @@ impl AgentTls {
                 let member = member(&certificate).ok_or_else(|| refused("the certificate is not that of an agent"))?;
                 let stream = AgentStream::Encrypted(Box::new(stream.into()));
                 Ok(Accepted::Agent { stream, peer: Peer::Member(Arc::new(member)) })
+            }
+            Some(REGION) => {
+                let chain = state.peer_certificates().unwrap_or_default().to_vec();
+                let server =
+                    ForeignServer::of(chain).ok_or_else(|| refused("the certificate is not that of a server"))?;
+                let stream = AgentStream::Encrypted(Box::new(stream.into()));
+                Ok(Accepted::Agent { stream, peer: Peer::Foreign(Arc::new(server)) })
             }
             Some(FORMATION) => {
                 let stream = AgentStream::Encrypted(Box::new(stream.into()));

@@ -257,7 +257,7 @@ impl CheckServer for ExpectedRoots {
 
 /// Accepts every certificate whose key signs the handshake.
 #[derive(Debug)]
-struct KeyVerifier(Arc<CryptoProvider>);
+pub(crate) struct KeyVerifier(pub(crate) Arc<CryptoProvider>);
 
 impl ClientCertVerifier for KeyVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {

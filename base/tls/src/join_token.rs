@@ -22,14 +22,19 @@ impl JoinToken {
     /// A new token for the cluster whose CA has the certificate `root` (PEM). `None` if `root` is damaged, or there is
     /// no randomness.
     pub fn generate(root: &str) -> Option<Self> {
-        let mut secret = [0; 32];
-        aws_lc_rs::rand::fill(&mut secret).ok()?;
-        Self::new(root, fingerprint(&secret))
+        Self::generate_for(root_hash(root)?)
     }
 
     /// A token for the cluster whose CA has the certificate `root` (PEM).
     pub fn new(root: &str, secret: String) -> Option<Self> {
         Some(Self { root: root_hash(root)?, secret })
+    }
+
+    /// A new token for the CA whose public key has the hash `root`. `None` if there is no randomness.
+    pub fn generate_for(root: [u8; 32]) -> Option<Self> {
+        let mut secret = [0; 32];
+        aws_lc_rs::rand::fill(&mut secret).ok()?;
+        Some(Self { root, secret: fingerprint(&secret) })
     }
 
     /// The hash of the root's public key.

@@ -21,6 +21,7 @@ mod join_token;
 mod name;
 mod operator;
 mod protocol;
+mod region;
 pub mod suites;
 pub mod trust;
 mod trusted;
@@ -41,6 +42,7 @@ pub use inspect::CertificateInfo;
 pub use join_token::{InvalidJoinToken, JoinToken, fingerprint, root_hash, secret_hash};
 pub use name::{AgentName, Role};
 pub use operator::{OperatorCertificate, RpcFiles};
+pub use region::{ExpectedRegion, ForeignServer, RegionConnector};
 pub use trust::ClientFiles;
 pub use trusted::KnownAuthorities;
 

@@ -11,7 +11,7 @@ use rustls::client::danger::ServerCertVerifier as _;
 use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::sign::SingleCertAndKey;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
 
 use crate::credentials::Credentials;
@@ -51,6 +51,7 @@ pub struct OperatorCertificate {
 struct Loaded {
     credentials: Credentials,
     identity: CertifiedIdentity,
+    authorities: Vec<CertificateDer<'static>>,
 }
 
 impl OperatorCertificate {
@@ -89,6 +90,12 @@ impl OperatorCertificate {
     /// Fails if the certificate has expired or is not valid yet.
     pub fn check_validity(&self, now: Timestamp) -> Result<(), FileError> {
         self.loaded.load().identity.check_validity(now)
+    }
+
+    /// The certificate with its key, and the certificates of the CAs.
+    pub(crate) fn key_and_authorities(&self) -> (CertifiedKey, Vec<CertificateDer<'static>>) {
+        let loaded = self.loaded.load();
+        (CertifiedKey::clone(&loaded.identity.key), loaded.authorities.clone())
     }
 
     pub(crate) fn server(&self) -> Arc<ServerConfig> {
@@ -144,7 +151,7 @@ impl Loaded {
         server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         let credentials = Credentials::new(server, client);
-        Ok(Self { credentials, identity })
+        Ok(Self { credentials, identity, authorities: files::certificates(&files.authorities)? })
     }
 }
 

@@ -8,7 +8,6 @@ const AUTOPILOT: &str = "its settings are in the `autopilot` block of the server
 
 /// Commands, with the reason why each fails.
 pub(super) const COMMANDS: &[(&str, &str)] = &[
-    ("deployment unblock", "it is for jobs in several regions, which orch does not support yet"),
     ("license", "orch needs no licence key"),
     ("node identity", "nodes have certificates instead, which they renew by themselves"),
     ("operator autopilot get-config", AUTOPILOT),
@@ -34,7 +33,6 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
 /// Flags without a value that are accepted and dropped: the name, why it has no effect, and the commands.
 pub(super) const FLAGS: &[(&str, &str, &[&str])] = &[
     ("detach", "the command does not wait", &["volume create"]),
-    ("global", "a job runs in one region", &["job stop", "stop"]),
     (
         "policy-override",
         "there are no Sentinel policies",

@@ -22,6 +22,7 @@ mod node;
 mod operator;
 mod quota;
 mod recommendation;
+mod region;
 mod scaling;
 mod server;
 mod service;
@@ -133,6 +134,11 @@ enum Command {
     Recommendation {
         #[command(subcommand)]
         command: recommendation::RecommendationCommand,
+    },
+    /// List, admit and remove other regions
+    Region {
+        #[command(subcommand)]
+        command: region::RegionCommand,
     },
     /// Show the scaling policies of jobs
     Scaling {
@@ -291,6 +297,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Operator { command } => operator::run(context, command).await,
         Command::Quota { command } => quota::run(context, command).await,
         Command::Recommendation { command } => recommendation::run(context, command).await,
+        Command::Region { command } => region::run(context, command).await,
         Command::Scaling { command } => scaling::run(context, command).await,
         Command::Server { command } => server::run(context, command).await,
         Command::Service { command } => service::run(context, command).await,

@@ -1,10 +1,15 @@
 //! `orch server …`.
 
+use std::collections::BTreeSet;
+
 use anyhow::bail;
 use clap::Subcommand;
+use orch_api::region::RegionJoinRequest;
+use orch_model::ids::Secret;
 
 use crate::browser::{Page, UiFlag};
 use crate::context::Context;
+use crate::env::env;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{DataFormat, Table};
 use crate::terminal;
@@ -14,7 +19,7 @@ use crate::terminal;
 pub(crate) enum ServerCommand {
     /// List the servers
     Members(ServerMembersArgs),
-    /// Join the agent's server to other servers
+    /// Join the agent's server to other servers, or its region to another region
     Join(ServerJoinArgs),
     /// Remove a failed server from the members
     ForceLeave(ServerForceLeaveArgs),
@@ -36,6 +41,9 @@ pub(crate) struct ServerJoinArgs {
     /// RPC addresses of the servers to join, host:port
     #[arg(required = true)]
     addresses: Vec<String>,
+    /// Token of `orch region join-token` in the other region [env: ORCH_REGION_TOKEN]
+    #[arg(long, value_name = "token")]
+    region_token: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -64,6 +72,12 @@ pub(crate) async fn members(context: &Context, args: ServerMembersArgs) -> Comma
     }
     // The list is useful without a leader, too.
     let leader = context.client.leader().await.unwrap_or_default();
+    let alive = members.members.iter().filter(|member| member.status == "alive");
+    let others: BTreeSet<_> =
+        alive.filter_map(|it| it.tags.get("region")).filter(|it| **it != members.server_region).collect();
+    let of_others = others.into_iter().map(async |region| context.in_region(region).client.leader().await);
+    let mut leaders: Vec<_> = futures::future::join_all(of_others).await.into_iter().flatten().collect();
+    leaders.push(leader.clone());
     let mut heading = vec!["Name", "Address", "Port", "Status", "Leader"];
     if args.verbose {
         heading.push("Protocol");
@@ -83,7 +97,7 @@ pub(crate) async fn members(context: &Context, args: ServerMembersArgs) -> Comma
             "" => member.port.to_string(),
             port => port.to_owned(),
         };
-        let is_leader = !leader.is_empty() && (format!("{rpc}:{port}") == leader || rpc == leader);
+        let is_leader = leaders.iter().any(|it| !it.is_empty() && (*it == format!("{rpc}:{port}") || *it == rpc));
         let mut row = vec![
             member.name.clone(),
             member.addr.clone(),
@@ -115,9 +129,14 @@ pub(crate) async fn members(context: &Context, args: ServerMembersArgs) -> Comma
 }
 
 pub(crate) async fn join(context: &Context, args: ServerJoinArgs) -> CommandResult {
+    if let Some(token) = args.region_token.or_else(|| env("REGION_TOKEN")) {
+        let request = RegionJoinRequest { addresses: args.addresses, token: Secret::new(token) };
+        terminal::line(format!("Joined region {:?}", context.client.join_region(&request).await?.name));
+        return Ok(SUCCESS);
+    }
     let response = context.client.join(&args.addresses).await?;
     if response.num_joined == 0 {
-        bail!("no server joined: {}", response.error);
+        bail!("no server joined: {}\nA server of another region needs -region-token", response.error);
     }
     if !response.error.is_empty() {
         terminal::err(&response.error);
@@ -129,7 +148,9 @@ pub(crate) async fn join(context: &Context, args: ServerJoinArgs) -> CommandResu
 pub(crate) async fn force_leave(context: &Context, args: ServerForceLeaveArgs) -> CommandResult {
     // The API accepts any name. A token need not be permitted to list the members.
     let is_named = |name: &str| name == args.node || name.rsplit_once('.').is_some_and(|(own, _)| own == args.node);
-    if context.client.agent_members().await.is_ok_and(|all| !all.members.iter().any(|it| is_named(&it.name))) {
+    if context.client.agent_members().await.is_ok_and(|all| {
+        !all.members.iter().any(|it| it.tags.get("region") == Some(&all.server_region) && is_named(&it.name))
+    }) {
         anyhow::bail!("there is no server named {:?}: `orch server members` lists them", args.node);
     }
     context.client.force_leave(&args.node, args.prune).await?;

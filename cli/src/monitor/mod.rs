@@ -5,6 +5,7 @@ mod drain;
 mod evaluation;
 mod problem;
 mod progress;
+mod regions;
 mod screen;
 
 use std::time::Duration;
@@ -16,6 +17,7 @@ pub(crate) use deployment::deployment;
 pub(crate) use drain::drain;
 pub(crate) use evaluation::{evaluation, rollout};
 pub(crate) use problem::Problem;
+pub(crate) use regions::{region_changes, regions};
 
 /// Longest time that the agent holds back the response to a blocking query.
 pub(crate) const WAIT: Duration = Duration::from_secs(2);

@@ -1,8 +1,9 @@
 //! The table of jobs.
 
 use orch_api::JobListStub;
+use orch_api::region::JobRegion;
 
-use crate::output::{Table, time_nanos};
+use crate::output::{Table, or_none, time_nanos};
 
 /// A row for each job.
 pub(crate) fn table(jobs: &[JobListStub], with_namespace: bool) -> Table {
@@ -35,4 +36,13 @@ pub(crate) fn table(jobs: &[JobListStub], with_namespace: bool) -> Table {
 /// The status of a job, marked if a user stopped it: `dead (stopped)`.
 pub(crate) fn status(job: &JobListStub) -> String {
     if job.stop { format!("{} (stopped)", job.status) } else { job.status.to_string() }
+}
+
+/// A row for each region of a multiregion job.
+pub(crate) fn regions(regions: &[JobRegion]) -> Table {
+    let mut table = Table::new(["Region", "Status", "Description"]);
+    for region in regions {
+        table.row([&*region.name, &region.status, or_none(&region.description)]);
+    }
+    table
 }

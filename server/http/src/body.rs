@@ -45,12 +45,22 @@ pub(crate) async fn read(body: Body, max_bytes: usize) -> Result<Bytes, Error> {
 
 /// Reads the first JSON value of a body; `None` if the body is empty.
 pub(crate) async fn read_json(body: Body, max_bytes: usize) -> Result<Option<Value>, Error> {
-    let bytes = read(body, max_bytes).await?;
+    parse(&read(body, max_bytes).await?)
+}
+
+/// The first JSON value in `bytes`; `None` if there is none.
+pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Value>, Error> {
     if bytes.trim_ascii().is_empty() {
         return Ok(None);
     }
-    let value = orch_documents::first_json(&bytes, limits::PARSED_BODY_BYTES);
+    let value = orch_documents::first_json(bytes, limits::PARSED_BODY_BYTES);
     value.map(Some).map_err(|error| Error::invalid(format!("the request's body {error}")))
+}
+
+/// The field of an object, whose name is case-insensitive as in Go; `null` if there is none.
+pub(crate) fn field<'a>(object: &'a Value, name: &str) -> &'a Value {
+    let in_other_case = || object.as_object()?.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, it)| it);
+    object.get(name).or_else(in_other_case).unwrap_or(&Value::Null)
 }
 
 /// Decodes a request body.

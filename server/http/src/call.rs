@@ -147,6 +147,11 @@ impl Call {
         self.request.lock().headers().contains_key(name)
     }
 
+    /// An extension of the request.
+    pub(crate) fn extension<T: Clone + Send + Sync + 'static>(&self) -> Option<T> {
+        self.request.lock().extensions().get().cloned()
+    }
+
     /// The SHA-256 of a header's value, for secrets of which only that is known.
     pub(crate) fn header_hash(&self, name: &HeaderName) -> [u8; 32] {
         let request = self.request.lock();
@@ -178,13 +183,23 @@ impl Call {
     /// The body as JSON that is not decoded yet; `None` if it is empty.
     pub(crate) async fn value(&mut self) -> Result<Option<Value>, Error> {
         let body = std::mem::take(self.request_mut().body_mut());
-        let needs_token = !matches!(self.route.access, Access::Anyone | Access::Caller);
-        let value =
-            body::read_json(body, if needs_token { limits::BODY_BYTES } else { limits::OPEN_BODY_BYTES }).await?;
+        let value = body::read_json(body, self.body_limit()).await?;
         if let Some(value) = &value {
             self.take_target(value)?;
         }
         Ok(value)
+    }
+
+    /// The body as JSON, or `null`. The request keeps its body, and can still be forwarded.
+    pub(crate) async fn peek_json(&mut self) -> Result<Value, Error> {
+        let bytes = body::read(std::mem::take(self.request_mut().body_mut()), self.body_limit()).await?;
+        *self.request_mut().body_mut() = Body::from(bytes.clone());
+        Ok(body::parse(&bytes)?.unwrap_or_default())
+    }
+
+    fn body_limit(&self) -> usize {
+        let needs_token = !matches!(self.route.access, Access::Anyone | Access::Caller);
+        if needs_token { limits::BODY_BYTES } else { limits::OPEN_BODY_BYTES }
     }
 
     /// The body as JSON; an error that names the field if it does not fit, or if there is none.
@@ -201,9 +216,7 @@ impl Call {
     /// Takes region and namespace from a body where the query names none.
     fn take_target(&mut self, body: &Value) -> Result<(), Error> {
         for name in ["region", "namespace"] {
-            let mut fields =
-                body.as_object().into_iter().flatten().filter(|(field, _)| field.eq_ignore_ascii_case(name));
-            if let Some(given) = fields.next().and_then(|(_, value)| value.as_str()) {
+            if let Some(given) = body::field(body, name).as_str() {
                 self.params.set_default(name, given);
             }
         }

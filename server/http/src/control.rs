@@ -13,6 +13,7 @@ mod keys;
 mod membership;
 mod operations;
 mod planning;
+mod regions;
 mod requests;
 mod security;
 mod state_access;
@@ -25,6 +26,7 @@ pub use membership::ServerMembership;
 pub use operations::Operations;
 pub use orch_state::{Scope, Table};
 pub use planning::JobPlanning;
+pub use regions::RegionAccess;
 pub use requests::{
     AclBootstrapFiles, Backup, DeleteHostVolume, DryRun, HostVolumeWritten, Joined, LeadershipTarget, PutHostVolume,
 };
@@ -94,6 +96,7 @@ pub trait ControlPlane:
     + Backups
     + ServerMembership
     + Forwarding
+    + RegionAccess
     + Operations
     + Send
     + Sync

@@ -15,6 +15,7 @@ use crate::Response;
 pub(crate) use crate::access::{Access, Object};
 use crate::call::Call;
 use crate::error::Error;
+pub(crate) use crate::other_region::Home;
 
 /// An HTTP method of a route. Methods with the same effect are one verb.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +65,7 @@ pub(crate) const fn number(name: &'static str, about: &'static str) -> Param {
 
 /// Parameters that every route accepts.
 pub(crate) const COMMON: [Param; 2] = [
-    text("region", "Region of the request; must be that of the agent"),
+    text("region", "A joined region that is to answer; default: that of the agent"),
     flag("pretty", "Indent the JSON of the response"),
 ];
 
@@ -150,6 +151,7 @@ pub(crate) struct Route {
     pub(crate) is_of_leader: bool,
     /// Whether it changes something although it is a GET.
     pub(crate) changes_on_get: bool,
+    pub(crate) home: Home,
     handler: Box<dyn Fn(Call, String) -> ResponseFuture + Send + Sync>,
 }
 
@@ -181,6 +183,7 @@ impl Route {
             is_of_every_agent: false,
             is_of_leader: false,
             changes_on_get: false,
+            home: Home::Requested,
             handler: Box::new(move |call, name| handler.answer(call, name)),
         }
     }
@@ -249,6 +252,12 @@ impl Route {
     /// Declares that only the leader can answer the route.
     pub(crate) fn of_leader(mut self) -> Self {
         self.is_of_leader = true;
+        self
+    }
+
+    /// Declares that another region than the requested one may have to answer the route.
+    pub(crate) fn at_home(mut self, home: Home) -> Self {
+        self.home = home;
         self
     }
 

@@ -19,14 +19,14 @@ use crate::call::Shared;
 use crate::cross_site::OverLoopback;
 use crate::error::{Error, Kind};
 use crate::params::{Params, decode_path};
-use crate::route::Verb;
+use crate::route::{Home, Verb};
 use crate::routes::forward::{Answerer, to_leader, tunnel};
 use crate::signing::Signers;
 use crate::table::Table;
 use crate::unread_body::UnreadBody;
 use crate::upgrade::Upgrades;
 use crate::usage_survey::UsageSurveys;
-use crate::{Request, Response, gzip, limits, table, telemetry, ui};
+use crate::{Request, Response, gzip, limits, other_region, table, telemetry, ui};
 
 /// The routers of an agent's HTTP API.
 #[derive(Debug, Clone)]
@@ -181,7 +181,6 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     let path = decode_path(request.uri().path())?.into_owned();
     let verb = Verb::from_method(request.method()).ok_or_else(Error::method)?;
     let params = Params::parse(request.uri().query().unwrap_or(""))?;
-    shared.agent.info.check_region(params.get("region"))?;
     let mut found = state.tables().find_map(|table| table.find(&path));
     let mut route = found.and_then(|found| found.route(verb));
     let is_upgrade = request.headers().contains_key(header::UPGRADE);
@@ -193,6 +192,15 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     if !path.starts_with("/v1/") && !path.starts_with("/.well-known/") {
         return Err(Error::unknown_path());
     }
+    let region = params.get("region");
+    if let Err(error) = shared.agent.info.check_region(region) {
+        // The request may be about variables.
+        return if state.audience == Audience::PlainText {
+            Err(error)
+        } else {
+            other_region::forward(shared, region, request).await
+        };
+    }
     // Servers may know routes that this client does not.
     if shared.agent.control.is_none() && !found.is_some_and(|found| found.is_of_every_agent()) {
         found = table::CUT_OFF.find(&path).filter(|_| !changes && state.audience == Audience::Users);
@@ -202,7 +210,9 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
             _ => {
                 if let Some(route) = route {
                     // Remembers the caller for a time without a server. The server decides about this request.
-                    drop(shared.callers.caller(&shared.agent, Door::Users, route.access, request.headers()).await);
+                    drop(
+                        shared.callers.caller(&shared.agent, Door::Users, route.access, request.headers(), None).await,
+                    );
                 }
                 return tunnel(shared, request).await;
             }
@@ -220,6 +230,13 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     }
     match authorise(shared, door, route, params, request, found.name).await? {
         Verdict::Answer(call) => {
+            let call = match route.home {
+                Home::Requested => call,
+                home => match Box::pin(other_region::to_home(call, home, found.name)).await? {
+                    Answerer::Here(call) => call,
+                    Answerer::Forwarded(response) => return Ok(response),
+                },
+            };
             let call = match route.is_of_leader {
                 true => match to_leader(call).await? {
                     Answerer::Here(call) => call,

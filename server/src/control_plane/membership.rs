@@ -1,6 +1,5 @@
 //! The servers of the region: listing, joining and removing them, and transferring the leadership.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -15,6 +14,7 @@ use super::{HttpResult, ServerControlPlane, to_http_error};
 use crate::clock::wall_clock;
 use crate::cluster::request_status;
 use crate::consensus::{Consensus as _, MemberStatus};
+use crate::federation::describe_server;
 
 /// Default RPC port.
 const RPC_PORT: u16 = 4647;
@@ -134,37 +134,10 @@ impl ServerControlPlane {
     }
 
     fn member(&self, status: &MemberStatus, is_alive: bool) -> AgentMember {
-        let (addr, port) = status.member.rpc_addr.rsplit_once(':').unwrap_or((&status.member.rpc_addr, "0"));
-        let mut tags = BTreeMap::from([
-            ("role".to_owned(), "nomad".to_owned()),
-            ("region".to_owned(), status.member.region.clone()),
-            ("dc".to_owned(), status.member.datacenter.clone()),
-            ("build".to_owned(), status.member.version.clone()),
-            ("revision".to_owned(), String::new()),
-            ("vsn".to_owned(), "1".to_owned()),
-            ("raft_vsn".to_owned(), "3".to_owned()),
-            ("id".to_owned(), status.id.to_string()),
-            ("rpc_addr".to_owned(), addr.to_owned()),
-            ("port".to_owned(), port.to_owned()),
-        ]);
-        if self.config.bootstrap_expect == 1 {
-            tags.insert("bootstrap".to_owned(), "1".to_owned());
-        } else {
-            tags.insert("expect".to_owned(), self.config.bootstrap_expect.to_string());
-        }
-        AgentMember {
-            name: format!("{}.{}", status.member.name, status.member.region),
-            addr: addr.to_owned(),
-            port: port.parse().unwrap_or(0),
-            tags,
-            status: if is_alive { "alive" } else { "failed" }.to_owned(),
-            protocol_min: 1,
-            protocol_max: 1,
-            protocol_cur: 1,
-            delegate_min: 1,
-            delegate_max: 1,
-            delegate_cur: 1,
-        }
+        let mut member = AgentMember::of(&describe_server(status), &status.member.region, is_alive);
+        let expected = self.config.bootstrap_expect;
+        member.tags.insert(if expected == 1 { "bootstrap" } else { "expect" }.to_owned(), expected.to_string());
+        member
     }
 
     /// Id of the server `name`, once it has failed. Returns an error if it still responds. Only on the leader.
@@ -220,7 +193,7 @@ fn raft_server(status: &MemberStatus) -> RaftServer {
 }
 
 /// Appends the default RPC port if `addr` has none.
-fn with_port(addr: String) -> String {
+pub(super) fn with_port(addr: String) -> String {
     let has_port = addr
         .rsplit_once(':')
         .is_some_and(|(host, port)| port.parse::<u16>().is_ok() && (!host.contains(':') || host.ends_with(']')));

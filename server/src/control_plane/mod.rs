@@ -13,6 +13,7 @@ use crate::cluster::Discovery;
 use crate::config::Config;
 use crate::consensus::{ConsensusError, RaftNode};
 use crate::data_dir::Identity;
+use crate::federation::Federation;
 use crate::keyring::Keyring;
 use crate::leader::failure_detection::brake::BrakeRequests;
 use crate::leader::{HealthHistory, RunningAutoscaler, TaskRuns};
@@ -27,6 +28,7 @@ mod forwarding;
 mod keyring;
 mod membership;
 mod operations;
+mod regions;
 mod state_access;
 mod unplaced_cache;
 mod volumes;
@@ -45,6 +47,7 @@ pub struct ServerControlPlane {
     pub sessions: Arc<Sessions>,
     pub channels: Arc<Channels>,
     pub discovery: Arc<Discovery>,
+    pub federation: Arc<Federation>,
     /// Operator requests to the brake of the failure detector.
     pub brake: Arc<BrakeRequests>,
     /// Empty unless this server leads.

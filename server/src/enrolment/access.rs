@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use futures::future::Either;
 use orch_model::enrolment::{AgentId, CertificatesRequired};
+use orch_model::region::{Region, RegionDescription};
 use orch_model::{NodeId, RaftId, StateIndex};
 use orch_state::{State, Table};
-use orch_tls::{AgentName, Member, Peer, Role};
+use orch_tls::{AgentName, ForeignServer, Member, Peer, Role};
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -34,6 +35,8 @@ pub enum RpcService {
     Servers,
     /// For client agents.
     Clients,
+    /// For the servers of joined regions.
+    Regions,
 }
 
 /// Decides by certificates and by the replicated state.
@@ -51,13 +54,20 @@ impl AccessControl {
         let state = self.store.snapshot();
         let required = state.certificates_required();
         match peer {
+            Peer::Foreign(server) if service == RpcService::Regions => region_of(server, &state)
+                .is_none()
+                .then(|| "this server is not known there: run `orch server join` with a new token".to_owned()),
+            Peer::Foreign(_) => Some("the connection is one between regions".to_owned()),
+            Peer::Member(_) | Peer::SecretHolder | Peer::Anyone if service == RpcService::Regions => {
+                Some("this service is for the servers of other regions".to_owned())
+            }
             Peer::Member(member) => self.member_refusal(service, member, &state),
             Peer::SecretHolder if required == CertificatesRequired::None && service == RpcService::Servers => None,
             Peer::SecretHolder => Some("the cluster exists: ask it for a certificate".to_owned()),
             Peer::Anyone => {
                 let limit = match service {
                     RpcService::Servers => CertificatesRequired::Servers,
-                    RpcService::Clients => CertificatesRequired::All,
+                    RpcService::Clients | RpcService::Regions => CertificatesRequired::All,
                 };
                 let is_refused = self.refuses_plain_text || required >= limit;
                 is_refused.then(|| "this cluster accepts no connections in plain text: run a newer orch".to_owned())
@@ -87,7 +97,9 @@ impl AccessControl {
 
     /// Whether `peer` may use any service.
     pub fn admits(&self, peer: &Peer) -> bool {
-        [RpcService::Servers, RpcService::Clients].into_iter().any(|service| self.refusal(service, peer).is_none())
+        [RpcService::Servers, RpcService::Clients, RpcService::Regions]
+            .into_iter()
+            .any(|service| self.refusal(service, peer).is_none())
     }
 
     /// Closes connections as soon as their agents may no longer connect, until `shutdown`.
@@ -106,7 +118,7 @@ impl AccessControl {
                 }
             };
             let state = self.store.snapshot();
-            let index = state.table_index(Table::Enrolment);
+            let index = state.table_index(Table::Enrolment).max(state.table_index(Table::Regions));
             if is_due || index != last {
                 // Streams in plain text that were opened before certificates were required would go on.
                 let is_stricter = state.certificates_required() > required;
@@ -162,6 +174,14 @@ where
             Some(_) | None => Either::Left(self.inner.call(request)),
         }
     }
+}
+
+/// The joined region to which `server` belongs.
+pub fn region_of<'a>(server: &ForeignServer, state: &'a State) -> Option<&'a Arc<Region>> {
+    state.regions().find(|region| {
+        let RegionDescription { name, roots, revoked_keys, .. } = &region.description;
+        server.is_of(name, roots) && !revoked_keys.contains(server.key())
+    })
 }
 
 /// The agent that a certificate names; `None` if an operator has made the certificate by hand.

@@ -16,6 +16,7 @@ pub use self::server_health::HealthHistory;
 pub use self::tasks::TaskRuns;
 use crate::config::Config;
 use crate::consensus::{Consensus, Leadership, Store};
+use crate::federation::Federation;
 use crate::keyring::Keyring;
 use crate::sessions::load::LoadReports;
 use crate::sessions::reports::SilenceReports;
@@ -27,6 +28,7 @@ pub mod pools;
 pub mod scheduling;
 
 mod autoscaling;
+mod regions;
 mod server_health;
 mod tasks;
 #[cfg(test)]
@@ -53,11 +55,16 @@ pub struct LeaderContext {
 }
 
 /// Runs the leader's services whenever this server leads, until `shutdown`.
-pub async fn run(context: LeaderContext, nodes: Arc<dyn Forwarding>, shutdown: CancellationToken) {
+pub async fn run(
+    context: LeaderContext,
+    nodes: Arc<dyn Forwarding>,
+    federation: Arc<Federation>,
+    shutdown: CancellationToken,
+) {
     let mut leadership = context.consensus.leadership();
     loop {
         let now = leadership.borrow_and_update().clone();
-        if now.is_self && lead(&context, &nodes, now.term, &mut leadership, &shutdown).await {
+        if now.is_self && lead(&context, &nodes, &federation, now.term, &mut leadership, &shutdown).await {
             continue;
         }
         tokio::select! {
@@ -71,6 +78,7 @@ pub async fn run(context: LeaderContext, nodes: Arc<dyn Forwarding>, shutdown: C
 async fn lead(
     context: &LeaderContext,
     nodes: &Arc<dyn Forwarding>,
+    federation: &Arc<Federation>,
     term: u64,
     leadership: &mut watch::Receiver<Leadership>,
     shutdown: &CancellationToken,
@@ -101,6 +109,7 @@ async fn lead(
         services.spawn(ended.clone().run_until_cancelled_owned(scale));
     }
     services.spawn(failure_detection::run(context.clone(), term, ended.clone()));
+    services.spawn(ended.clone().run_until_cancelled_owned(regions::run(Arc::clone(federation))));
     for task in tasks::all(Arc::clone(nodes)) {
         services.spawn(tasks::repeat(task, context.clone(), ended.clone()));
     }

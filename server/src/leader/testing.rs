@@ -41,6 +41,7 @@ pub(super) fn context(server: &Arc<SoleServer>, dir: &Path, change: impl FnOnce(
         acme: None,
         ingress_pools: Vec::new(),
         autoscaler: AutoscalerConfig::default(),
+        replication: None,
     };
     change(&mut config);
     LeaderContext {

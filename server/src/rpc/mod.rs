@@ -3,6 +3,7 @@
 pub mod clients_service;
 pub mod incoming;
 pub mod peers_service;
+pub mod regions_service;
 mod serving;
 
 pub use serving::serve;

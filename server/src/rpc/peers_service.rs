@@ -65,7 +65,7 @@ fn check_rules(member: &Member, rules: u16) -> Result<(), Status> {
 fn check_certificate<T>(request: &Request<T>) -> Result<(), Status> {
     match request.extensions().get() {
         Some(Peer::Member(_)) => Ok(()),
-        Some(Peer::Anyone | Peer::SecretHolder) | None => {
+        Some(Peer::Anyone | Peer::SecretHolder | Peer::Foreign(_)) | None => {
             Err(Status::unauthenticated("only servers with a certificate exchange the keys of the cluster"))
         }
     }

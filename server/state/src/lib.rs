@@ -6,7 +6,7 @@
 //!
 //! Modules in the order of their dependence, which is also a good order to read them: [`rules`], `table_list`, [`scope`], [`row`],
 //! `restore`, [`usage`], [`route_index`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`differences`], [`snapshot`],
-//! [`commands`], [`entry`], [`forwarded`], [`apply`](mod@apply), [`invariants`].
+//! [`commands`], [`region_rollout`], [`entry`], [`forwarded`], [`apply`](mod@apply), [`invariants`].
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 #![warn(clippy::wildcard_enum_match_arm)]
@@ -22,6 +22,7 @@ pub mod entry;
 pub mod fits;
 pub mod forwarded;
 pub mod invariants;
+pub mod region_rollout;
 pub mod route_index;
 pub mod row;
 pub mod rules;
@@ -47,8 +48,9 @@ pub use rules::{
     RULES_WITH_CERTIFICATES, RULES_WITH_CLIENT_LIMITS, RULES_WITH_DEPENDENCIES, RULES_WITH_DEVICES,
     RULES_WITH_DISPATCH, RULES_WITH_DRAINS, RULES_WITH_EXTENDED_CRON, RULES_WITH_FLEETS, RULES_WITH_HASHED_SECRETS,
     RULES_WITH_JOB_CHECKS, RULES_WITH_KEYRING, RULES_WITH_PARTITIONS, RULES_WITH_PERIODIC_JOBS, RULES_WITH_PREEMPTION,
-    RULES_WITH_PURGES, RULES_WITH_QUOTAS, RULES_WITH_RECOMMENDATIONS, RULES_WITH_RESTORE, RULES_WITH_SERVICE_DETAILS,
-    RULES_WITH_SERVICES, RULES_WITH_SUBMITTERS, RULES_WITH_SYSTEM_JOBS, RULES_WITH_VERSION_TAGS,
+    RULES_WITH_PURGES, RULES_WITH_QUOTAS, RULES_WITH_RECOMMENDATIONS, RULES_WITH_REGIONS, RULES_WITH_RESTORE,
+    RULES_WITH_SERVICE_DETAILS, RULES_WITH_SERVICES, RULES_WITH_SUBMITTERS, RULES_WITH_SYSTEM_JOBS,
+    RULES_WITH_VERSION_TAGS,
 };
 pub use scope::{Scope, Table};
 pub use state::{Meta, State};

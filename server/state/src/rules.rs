@@ -117,3 +117,6 @@ pub const RULES_WITH_RECOMMENDATIONS: u16 = 9;
 
 /// Staged rollouts, and progress deadlines that allow for nodes that are away, downloads and holds.
 pub const RULES_WITH_FLEETS: u16 = 9;
+
+/// Joined regions, replication between them, and rollouts over them.
+pub const RULES_WITH_REGIONS: u16 = 9;

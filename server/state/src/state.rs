@@ -13,6 +13,7 @@ use orch_model::namespace::NamespaceSpec;
 use orch_model::node_pool::NodePool;
 use orch_model::operator::SchedulerConfig;
 use orch_model::quota::{Quota, QuotaUsage};
+use orch_model::region::{Region, RegionToken};
 use orch_model::variable::{NamedItems, Variable};
 use orch_model::volume::VolumeClaim;
 use orch_model::{
@@ -22,6 +23,7 @@ use orch_model::{
 use orch_thread_safe::ThreadSafe;
 use serde::{Deserialize, Serialize};
 
+use crate::region_rollout::RegionRollout;
 use crate::restore::{PendingRestore, Restored};
 use crate::route_index::RouteIndex;
 use crate::row::{JobRow, RecommendationRow, ServiceRow, Submission};
@@ -99,6 +101,10 @@ pub struct State {
     pub(crate) variables: OrdMap<(Namespace, String), Arc<Variable>>,
     /// Items of variables that versions of jobs name.
     pub(crate) named_items: OrdMap<(Namespace, String, StateIndex), Arc<NamedItems>>,
+    pub(crate) regions: OrdMap<String, Arc<Region>>,
+    /// By the hash of their secret.
+    pub(crate) region_tokens: OrdMap<[u8; 32], RegionToken>,
+    pub(crate) region_rollouts: OrdMap<JobKey, Arc<RegionRollout>>,
     pub(crate) usage: UsageView,
     /// The received parts of a backup that is being restored.
     pub(crate) restore: Option<Arc<PendingRestore>>,

@@ -183,4 +183,14 @@ tables! {
         save: 18,
         check: [check],
     }
+    regions {
+        tables: [
+            /// Joined regions.
+            Regions = 70,
+            RegionRollouts = 71,
+        ],
+        digest: [Region = 70, RegionRollout = 71],
+        records: [Region = 70 => load, RegionToken = 72 => load_token, RegionRollout = 71 => load_rollout],
+        save: 19,
+    }
 }

@@ -57,6 +57,8 @@ pub(crate) fn config(name: &str, addr: SocketAddr, dir: &Path, expect: u32, join
         keyring: KeyringConfig::default(),
         acme: None,
         ingress_pools: Vec::new(),
+        replication: None,
+        initial_scheduler: None,
         autoscaler: AutoscalerConfig::default(),
     }
 }

@@ -125,7 +125,11 @@ pub(super) const SECTIONS: &[Section] = &[
             ),
             supported("policy_ttl", Kind::Duration, ACL_CACHE),
             supported("role_ttl", Kind::Duration, ACL_CACHE),
-            ignored("replication_token", Kind::Text, "regions are not joined, so no tokens are replicated"),
+            supported(
+                "replication_token",
+                Kind::Text,
+                "A management token of `server.authoritative_region`; default: none",
+            ),
             supported(
                 "token_min_expiration_ttl",
                 Kind::Duration,

@@ -21,7 +21,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 Kind::Int,
                 "Number of new servers that form a cluster; default `0`, to join an existing one, with `-dev` `1`",
             ),
-            ignored("authoritative_region", Kind::Text, "federation of regions is not supported yet"),
+            supported(
+                "authoritative_region",
+                Kind::Text,
+                "The joined region whose policies, global tokens and namespaces this one replicates, with `acl.replication_token`; default: none",
+            ),
             supported(
                 "data_dir",
                 Kind::Text,

@@ -65,7 +65,6 @@ const fn warned(block: &'static str, sentence: &'static str, uses: fn(&Job) -> V
 
 #[rustfmt::skip]
 const GATES: &[Gate] = &[
-    refused("multiregion", "is not supported: the job would run in one region only", |job| at_job(job.multiregion.is_some(), "multiregion")),
     refused("volume", "of type `csi` is not supported yet: it would not be mounted", |job| {
         in_groups(job, |group, out| {
             let csi = group.volumes.iter().filter(|(_, volume)| volume.r#type == "csi");
@@ -222,10 +221,6 @@ fn block(name: &'static str) -> Step {
 
 fn nth_or_only(name: &'static str, index: usize, len: usize) -> Step {
     if len == 1 { block(name) } else { Step::Nth(name, index) }
-}
-
-fn at_job(used: bool, name: &'static str) -> Vec<FieldPath> {
-    if used { vec![FieldPath(vec![block(name)])] } else { Vec::new() }
 }
 
 /// Calls `find` for every group; it pushes the path of each use, relative to the group.

@@ -26,6 +26,7 @@ mod ask;
 mod cores;
 mod kinds;
 mod names;
+mod regions;
 mod version;
 mod windows;
 

@@ -185,7 +185,7 @@ pub struct MultiregionStrategy {
 pub struct MultiregionRegion {
     /// Name of the region.
     pub name: String,
-    /// Count for groups that state none.
+    /// Count for groups whose own count is 0.
     #[json(default = 1)]
     pub count: i64,
     /// Datacenters in this region.

@@ -1,4 +1,6 @@
-//! `orch deployment fail`, `pause`, `resume` and `promote`.
+//! `orch deployment fail`, `pause`, `resume`, `promote` and `unblock`.
+
+use orch_api::client::QueryOptions;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
@@ -74,6 +76,18 @@ pub(super) async fn promote(context: &Context, args: DeploymentPromoteArgs) -> C
     let context = context.in_namespace(&found.namespace);
     let response = context.client.promote_deployment(&found.id, &args.groups).await?;
     follow(&context, &response.eval_id, args.detach, args.verbose).await
+}
+
+pub(super) async fn unblock(context: &Context, args: DeploymentChangeArgs) -> CommandResult {
+    let found = resolve::deployment(context, &args.deployment).await?;
+    let context = context.in_namespace(&found.namespace);
+    context.client.unblock_deployment(&found.id).await?;
+    terminal::line(format!("Deployment \"{}\" unblocked", args.verbose.id(&found.id)));
+    if args.detach {
+        return Ok(SUCCESS);
+    }
+    let (deployment, _) = context.client.deployment(&found.id, &QueryOptions::default()).await?;
+    monitor::region_changes(&context, &deployment.job_id).await
 }
 
 /// Monitors the evaluation `eval` and its deployment; with `detach`, only prints the ID. Does nothing if `eval` is

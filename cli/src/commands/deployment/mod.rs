@@ -24,6 +24,8 @@ pub(crate) enum DeploymentCommand {
     Resume(change::DeploymentChangeArgs),
     /// Promote the canaries of a deployment, which then replace the old allocations
     Promote(change::DeploymentPromoteArgs),
+    /// Let a multiregion job go on to its other regions, although this deployment has failed
+    Unblock(change::DeploymentChangeArgs),
 }
 
 pub(crate) async fn run(context: &Context, command: DeploymentCommand) -> CommandResult {
@@ -34,5 +36,6 @@ pub(crate) async fn run(context: &Context, command: DeploymentCommand) -> Comman
         DeploymentCommand::Pause(args) => change::pause(context, args).await,
         DeploymentCommand::Resume(args) => change::resume(context, args).await,
         DeploymentCommand::Promote(args) => change::promote(context, args).await,
+        DeploymentCommand::Unblock(args) => change::unblock(context, args).await,
     }
 }

@@ -7,7 +7,6 @@ use orch_api::job::{DesiredUpdates, JobPlanRequest, JobPlanResponse};
 use orch_model::diff::DiffType;
 
 use super::file::JobFileArgs;
-use super::run::namespace_of;
 use super::{diff, print_warnings};
 use crate::context::Context;
 use crate::exit::{CommandResult, PLAN_HAS_CHANGES, SUCCESS};
@@ -35,7 +34,7 @@ pub(crate) struct JobPlanArgs {
 pub(crate) async fn run(context: &Context, args: JobPlanArgs) -> CommandResult {
     let read = args.file.read()?;
     let job = Arc::new(read.job);
-    let context = context.in_namespace(namespace_of(&job));
+    let context = context.for_job(&job).await;
     let request = JobPlanRequest { job: Some(Arc::clone(&job)), diff: true, policy_override: false };
     let plan = context.client.plan_job(job.id.as_str(), &request).await.context("cannot plan the job")?;
     let code = if has_changes(&plan) { PLAN_HAS_CHANGES } else { SUCCESS };

@@ -12,7 +12,7 @@ use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
 use crate::output::{Verbose, from_now, now, time_nanos, to_json};
-use crate::{retry, terminal};
+use crate::{monitor, retry, terminal};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct JobRunArgs {
@@ -49,7 +49,7 @@ pub(crate) async fn run(context: &Context, args: JobRunArgs) -> CommandResult {
         terminal::out(to_json(&serde_json::json!({ "Job": *job }))?);
         return Ok(SUCCESS);
     }
-    let context = context.in_namespace(namespace_of(&job));
+    let context = context.for_job(&job).await;
     let request = JobRegisterRequest {
         job: Some(Arc::clone(&job)),
         submission: Some(read.submission),
@@ -77,6 +77,9 @@ pub(crate) async fn run(context: &Context, args: JobRunArgs) -> CommandResult {
     };
     print_warnings(context.style, &response.warnings);
     args.ui.open(&context, Page::Job(job.id.as_str()));
+    if job.multiregion.is_some() && !args.detach {
+        return monitor::regions(&context, &job, &response.eval_id, args.verbose).await;
+    }
     if args.detach || job.is_periodic() || job.is_parameterized() {
         terminal::line("Job registration successful");
         if let Some(next) = job.next_launch(now()) {
@@ -86,9 +89,4 @@ pub(crate) async fn run(context: &Context, args: JobRunArgs) -> CommandResult {
         return follow(&context, &response.eval_id, true, args.verbose).await;
     }
     follow(&context, &response.eval_id, false, args.verbose).await
-}
-
-/// The namespace in the job file; empty if there is none.
-pub(super) fn namespace_of(job: &orch_model::Job) -> &str {
-    job.namespace.as_str()
 }

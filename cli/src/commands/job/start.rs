@@ -39,12 +39,16 @@ pub(crate) async fn run(context: &Context, args: JobStartArgs) -> CommandResult 
             Err(error) if error.is_not_found() => None,
             Err(error) => return Err(error.into()),
         };
-        let request = JobRegisterRequest { job: Some(Arc::new(job)), submission, ..JobRegisterRequest::default() };
+        let job = Arc::new(job);
+        let request = JobRegisterRequest { job: Some(Arc::clone(&job)), submission, ..JobRegisterRequest::default() };
         let register = async || context.client.register_job(&request).await;
         let started = retry::idempotent_write(register).await;
         let response = started.with_context(|| format!("cannot start job {:?}", found.id))?;
         print_warnings(context.style, &response.warnings);
-        worst = worst.max(follow(&context, &response.eval_id, args.detach, args.verbose).await?);
+        worst = worst.max(match job.multiregion.is_some() && job.parent_id.is_empty() && !args.detach {
+            true => crate::monitor::regions(&context, &job, &response.eval_id, args.verbose).await?,
+            false => follow(&context, &response.eval_id, args.detach, args.verbose).await?,
+        });
     }
     Ok(worst)
 }

@@ -110,6 +110,16 @@ async fn detail(context: &Context, args: &JobStatusArgs, given: &str) -> Command
     if !args.short {
         terminal::out(sizes::hints(&context, &found.id).await);
     }
+    if job.multiregion.is_some()
+        && !args.short
+        && let Ok((regions, _)) = context.client.job_regions(&found.id, &options).await
+    {
+        terminal::out(format!(
+            "\n{}\n{}",
+            context.style.bold("Regions"),
+            jobs::regions(&regions).render(context.style)
+        ));
+    }
     if job.is_template() {
         let children = children::read(&context, &found.id).await?;
         terminal::out(children::sections(&job, &summary, &children, context.style));

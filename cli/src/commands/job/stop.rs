@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, IsTerminal as _};
 
 use anyhow::{Context as _, bail};
-use orch_api::client::DeregisterOptions;
+use orch_api::client::{DeregisterOptions, QueryOptions};
 
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
@@ -18,6 +18,9 @@ pub(crate) struct JobStopArgs {
     /// Remove the job completely, so that it cannot be reverted or started again
     #[arg(long)]
     purge: bool,
+    /// Stop a multiregion job in all its regions, not only in this one
+    #[arg(long)]
+    global: bool,
     /// Do not wait for the deployment; print the evaluation ID and exit
     #[arg(long)]
     detach: bool,
@@ -57,10 +60,18 @@ pub(crate) async fn run(context: &Context, args: JobStopArgs) -> CommandResult {
                 }
             }
         }
-        let stop = async || context.client.deregister_job(&found.id, options).await;
+        // The token need not be permitted to read the job.
+        let is_multiregion = context.client.job_regions(&found.id, &QueryOptions::default()).await.is_ok();
+        let stop = async || match args.global {
+            true => context.client.deregister_job_globally(&found.id, options).await,
+            false => context.client.deregister_job(&found.id, options).await,
+        };
         // If the first try purged the job, the second one would not find it.
         let stopped = if args.purge { retry::write(stop).await } else { retry::idempotent_write(stop).await };
         let response = stopped.with_context(|| format!("cannot stop job {:?}", found.id))?;
+        if is_multiregion && !args.global {
+            terminal::err("The job is stopped in this region only: -global stops it in all");
+        }
         if args.detach {
             if !response.eval_id.is_empty() {
                 terminal::line(&response.eval_id);
@@ -69,6 +80,9 @@ pub(crate) async fn run(context: &Context, args: JobStopArgs) -> CommandResult {
         }
         if !response.eval_id.is_empty() {
             worst = worst.max(monitor::evaluation(&context, &response.eval_id, args.verbose).await?);
+        }
+        if is_multiregion && args.global {
+            worst = worst.max(monitor::region_changes(&context, &found.id).await?);
         }
     }
     Ok(worst)

@@ -7,7 +7,6 @@ use orch_jobspec::{Diagnostic, Diagnostics, Severity};
 
 use super::file::JobFileArgs;
 use super::print_warnings;
-use super::run::namespace_of;
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
 use crate::terminal;
@@ -27,7 +26,7 @@ pub(crate) async fn run(context: &Context, args: JobValidateArgs) -> CommandResu
         }
         Err(error) => return Err(error),
     };
-    let context = context.in_namespace(namespace_of(&read.job));
+    let context = context.for_job(&read.job).await;
     let response = match context.client.validate_job(Arc::new(read.job)).await {
         Ok(response) => response,
         Err(Error::Unreachable { address, .. }) => {

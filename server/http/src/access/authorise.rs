@@ -16,6 +16,7 @@ use crate::call::{Call, Shared};
 use crate::control::Consistency;
 use crate::error::Error;
 use crate::params::Params;
+use crate::region_rollout::OfferedRollout;
 use crate::route::Route;
 use crate::{Request, body, ids};
 
@@ -37,7 +38,8 @@ pub(crate) async fn authorise(
     name: &str,
 ) -> Result<Verdict, Error> {
     let (agent, access) = (&shared.agent, route.access);
-    let found = shared.callers.caller(agent, door, access, request.headers()).await?;
+    let author = request.extensions().get::<OfferedRollout>().and_then(|offered| offered.order.author);
+    let found = shared.callers.caller(agent, door, access, request.headers(), author).await?;
     if let Some(known) = request.extensions().get::<KnownCaller>() {
         // A request is authorised once.
         drop(known.0.set(found.0.clone()));

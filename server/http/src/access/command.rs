@@ -22,6 +22,7 @@ pub(crate) fn target(command: &Command) -> Option<Target> {
         Command::LaunchJob(command) => &command.job.namespace,
         Command::RollOutVariables(command) => &command.key.namespace,
         Command::TagJobVersion(command) => &command.key.namespace,
+        Command::ChangeRollout(command) => &command.job_key()?.namespace,
         Command::PutNodePool(command) => return Some(Target { name: command.pool.name.clone(), ..Target::default() }),
         Command::ChangeVariable(command) => {
             return Some(Target { name: command.path.clone(), ..Target::in_namespace(&command.namespace) });
@@ -60,6 +61,8 @@ pub(crate) fn target(command: &Command) -> Option<Target> {
         | Command::ChangeAcl(_)
         | Command::ChangeLogin(_)
         | Command::ChangeQuota(_)
+        | Command::ChangeRegion(_)
+        | Command::Replicate(_)
         | Command::CreateAuthority(_)
         | Command::ChangeAuthority(_)
         | Command::CloseCluster(_)

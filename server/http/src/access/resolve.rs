@@ -118,12 +118,15 @@ impl Resolver {
     }
 
     /// The caller of a request to a route that requires `access`, and the credentials to check it again with.
+    ///
+    /// `author` takes the place of the token in `headers`, for a rollout that another region passes on.
     pub(crate) async fn caller(
         &self,
         agent: &Agent,
         door: Door,
         access: Access,
         headers: &HeaderMap,
+        author: Option<SecretHash>,
     ) -> Result<(Caller, Credentials), Error> {
         let is_checked_by_server = agent.control.is_none() || access == Access::Agents;
         if door == Door::Servers && is_checked_by_server {
@@ -132,7 +135,8 @@ impl Resolver {
         if !agent.requires_tokens() || access == Access::Anyone {
             return Ok((Caller::unchecked(), Credentials::Nothing));
         }
-        let credentials = Credentials::from_headers(headers)?;
+        let credentials =
+            author.map_or_else(|| Credentials::from_headers(headers), |hash| Ok(Credentials::Token(hash)))?;
         let caller = match (&agent.control, &agent.local) {
             (Some(control), _) => {
                 let view = control.view(Consistency::Stale).await?;

@@ -19,7 +19,7 @@ use crate::error::Error;
 use crate::lenient::field_names;
 use crate::list::{Key, Page, Rows, page, to_value};
 use crate::query;
-use crate::route::{Access, Route};
+use crate::route::{Access, Home, Route};
 
 const POLICIES: [Scope; 3] =
     [Scope::Table(Table::AclPolicies), Scope::Table(Table::AclRoles), Scope::Table(Table::AclTokens)];
@@ -43,8 +43,10 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .reads::<AclPolicy>(),
         Route::put("/v1/acl/policy/{policy_name}", Access::Management, "Create or update a policy", put)
+            .at_home(Home::Authority)
             .takes::<AclPolicy>(),
-        Route::delete("/v1/acl/policy/{policy_name}", Access::Management, "Delete a policy", delete),
+        Route::delete("/v1/acl/policy/{policy_name}", Access::Management, "Delete a policy", delete)
+            .at_home(Home::Authority),
         Route::get(
             "/v1/orch/acl/permissions",
             Access::Caller,

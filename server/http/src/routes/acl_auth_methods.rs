@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::lenient::{field_names, unknown_field};
 use crate::list::{Key, Rows, page, to_value};
 use crate::query;
-use crate::route::{Access, Route};
+use crate::route::{Access, Home, Route};
 use crate::{Response, body};
 
 const SCOPES: [Scope; 1] = [Scope::Table(Table::AuthMethods)];
@@ -28,11 +28,13 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/acl/auth-methods", Access::Anyone, "List auth methods", all).lists::<AclAuthMethodListStub>(),
         Route::put("/v1/acl/auth-method", Access::Management, "Create an auth method", |call| put(call, String::new()))
+            .at_home(Home::Authority)
             .takes::<AclAuthMethod>()
             .answers::<AclAuthMethod>(),
         Route::get("/v1/acl/auth-method/{method_name}", Access::Management, "Read an auth method", read_auth_method)
             .reads::<AclAuthMethod>(),
         Route::put("/v1/acl/auth-method/{method_name}", Access::Management, "Update an auth method", put)
+            .at_home(Home::Authority)
             .takes::<AclAuthMethod>()
             .answers::<AclAuthMethod>(),
         Route::delete(
@@ -40,7 +42,8 @@ pub(crate) fn routes() -> Vec<Route> {
             Access::Management,
             "Delete an auth method with its binding rules",
             delete,
-        ),
+        )
+        .at_home(Home::Authority),
     ]
 }
 

@@ -19,7 +19,7 @@ use crate::filter::Filter;
 use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
 use crate::query;
-use crate::route::{Access, Route};
+use crate::route::{Access, Home, Route};
 
 const SCOPES: [Scope; 1] = [Scope::Table(Table::BindingRules)];
 const MISSING: &str = "ACL binding rule not found";
@@ -30,14 +30,17 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::put("/v1/acl/binding-rule", Access::Management, "Create a binding rule", |call| {
             put(call, String::new())
         })
+        .at_home(Home::Authority)
         .takes::<AclBindingRule>()
         .answers::<AclBindingRule>(),
         Route::get("/v1/acl/binding-rule/{rule_id}", Access::Management, "Read a binding rule", read_binding_rule)
             .reads::<AclBindingRule>(),
         Route::put("/v1/acl/binding-rule/{rule_id}", Access::Management, "Update a binding rule", put)
+            .at_home(Home::Authority)
             .takes::<AclBindingRule>()
             .answers::<AclBindingRule>(),
-        Route::delete("/v1/acl/binding-rule/{rule_id}", Access::Management, "Delete a binding rule", delete),
+        Route::delete("/v1/acl/binding-rule/{rule_id}", Access::Management, "Delete a binding rule", delete)
+            .at_home(Home::Authority),
     ]
 }
 

@@ -30,7 +30,7 @@ use crate::control::{Consistency, ControlPlane};
 use crate::error::{Error, Kind};
 use crate::filter::Filter;
 use crate::list::to_value;
-use crate::route::{Access, Route};
+use crate::route::{Access, Home, Route};
 use crate::write::now;
 
 /// Time that a person has to log in.
@@ -43,12 +43,15 @@ const STATE_CONTEXT: &[u8] = b"pending login";
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::put("/v1/acl/login", Access::Anyone, "Log in with the token of a program", login)
+            .at_home(Home::OfLogin(AuthMethodKind::Jwt))
             .takes::<AclLoginRequest>()
             .answers::<orch_api::acl::AclToken>(),
         Route::put("/v1/acl/oidc/auth-url", Access::Anyone, "Begin the login of a person", begin)
+            .at_home(Home::OfLogin(AuthMethodKind::Oidc))
             .takes::<AclOidcAuthUrlRequest>()
             .answers::<AclOidcAuthUrlResponse>(),
         Route::put("/v1/acl/oidc/complete-auth", Access::Anyone, "Complete the login of a person", complete)
+            .at_home(Home::OfLogin(AuthMethodKind::Oidc))
             .takes::<AclOidcCompleteAuthRequest>()
             .answers::<orch_api::acl::AclToken>(),
         Route::put(

@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
 use crate::query;
-use crate::route::{Access, Route};
+use crate::route::{Access, Home, Route};
 
 const SCOPES: [Scope; 2] = [Scope::Table(Table::AclRoles), Scope::Table(Table::AclTokens)];
 const MISSING: &str = "ACL role not found";
@@ -29,6 +29,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/acl/roles", Access::Token, "List roles; without a management token, those of the token", all)
             .lists::<AclRole>(),
         Route::put("/v1/acl/role", Access::Management, "Create a role", |call| put(call, String::new()))
+            .at_home(Home::Authority)
             .takes::<AclRole>()
             .answers::<AclRole>(),
         Route::get("/v1/acl/role/{role_id}", Access::Token, READ, |call, id| {
@@ -40,9 +41,10 @@ pub(crate) fn routes() -> Vec<Route> {
         })
         .reads::<AclRole>(),
         Route::put("/v1/acl/role/{role_id}", Access::Management, "Update a role", put)
+            .at_home(Home::Authority)
             .takes::<AclRole>()
             .answers::<AclRole>(),
-        Route::delete("/v1/acl/role/{role_id}", Access::Management, "Delete a role", delete),
+        Route::delete("/v1/acl/role/{role_id}", Access::Management, "Delete a role", delete).at_home(Home::Authority),
     ]
 }
 

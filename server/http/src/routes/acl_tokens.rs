@@ -21,8 +21,9 @@ use crate::control::{AclBootstrapFiles, Consistency, ControlPlane, Scope, Table,
 use crate::error::{Error, Kind};
 use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
+use crate::other_region::authority;
 use crate::query;
-use crate::route::{Access, Route, flag};
+use crate::route::{Access, Home, Route, flag};
 use crate::write::now;
 
 const SCOPES: [Scope; 2] = [Scope::Table(Table::AclTokens), Scope::Table(Table::AclRoles)];
@@ -50,7 +51,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/acl/tokens", Access::Management, "List tokens", all)
             .lists::<AclTokenListStub>()
             .params(&[flag("global", "Only tokens that are valid in all regions, or only others")]),
-        Route::put("/v1/acl/token", Access::Management, "Create a token", create)
+        Route::put("/v1/acl/token", Access::Management, "Create a token", create).at_home(Home::OfToken)
             .takes::<AclToken>()
             .answers::<AclToken>(),
         Route::get("/v1/acl/token/self", Access::Token, "Read the token of the request", own).reads::<AclToken>(),
@@ -66,7 +67,7 @@ pub(crate) fn routes() -> Vec<Route> {
             Access::Management,
             "Update name, type, policies and roles of a token",
             update,
-        )
+        ).at_home(Home::OfToken)
         .takes::<AclToken>()
         .answers::<AclToken>(),
         Route::delete(
@@ -74,7 +75,7 @@ pub(crate) fn routes() -> Vec<Route> {
             Access::Token,
             "Delete a token; needs `management` unless it is that of the request",
             delete,
-        ),
+        ).at_home(Home::OfToken),
     ]
 }
 
@@ -357,7 +358,10 @@ async fn first_token(call: &Call, secret: Uuid) -> Result<StoredToken, Error> {
     call.agent.control()?.wait_for_keys().await;
     let new = NewToken { id: AclTokenId::from_uuid(Uuid::new_v4()), secret, created: now(), expires: None };
     let (name, kind) = ("Bootstrap Token".to_owned(), AclTokenKind::Management);
-    new.seal(call, Definition { name, kind, policies: Vec::new(), roles: Vec::new(), global: true })
+    let control = call.agent.control()?;
+    // The replication would delete a global token that the authoritative region lacks.
+    let global = authority(&**control, &*control.view(Consistency::Stale).await?).is_none();
+    new.seal(call, Definition { name, kind, policies: Vec::new(), roles: Vec::new(), global })
 }
 
 async fn close(mut call: Call) -> Result<Response, Error> {

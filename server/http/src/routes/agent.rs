@@ -7,7 +7,7 @@ use orch_api::{AgentHealth, AgentMembers, AgentSelf};
 use super::forward::{Answerer, for_server};
 use crate::Response;
 use crate::call::Call;
-use crate::control::Joined;
+use crate::control::{Consistency, Joined};
 use crate::error::{Error, Kind};
 use crate::route::{Access, Level, Route, flag, text};
 
@@ -26,8 +26,13 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/agent/servers", Access::Node(Level::Read), "Servers that a client knows", servers)
             .of_every_agent()
             .answers::<Vec<String>>(),
-        Route::get("/v1/agent/members", Access::Node(Level::Read), "Servers of the region", members)
-            .answers::<AgentMembers>(),
+        Route::get(
+            "/v1/agent/members",
+            Access::Node(Level::Read),
+            "Servers of this region and of the joined ones",
+            members,
+        )
+        .answers::<AgentMembers>(),
         Route::put("/v1/agent/join", WRITE, "Join other servers", join)
             .of_every_agent()
             .params(&[text("address", "RPC address of a server; may be repeated")])
@@ -63,12 +68,14 @@ async fn own(mut call: Call) -> Result<Response, Error> {
 }
 
 async fn members(call: Call) -> Result<Response, Error> {
-    let info = &call.agent.info;
+    let (info, control) = (&call.agent.info, call.agent.control()?);
+    let mut members = control.members().await?;
+    members.extend(super::regions::members(&*control.view(Consistency::Stale).await?));
     call.answer(&AgentMembers {
         server_name: info.name.clone(),
         server_region: info.region.clone(),
         server_dc: info.datacenter.clone(),
-        members: call.agent.control()?.members().await?,
+        members,
     })
 }
 

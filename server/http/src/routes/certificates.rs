@@ -156,9 +156,7 @@ async fn create_token(mut call: Call) -> Result<Response, Error> {
         "a new agent needs one, too (`orch tls cert create`), and a client perhaps a token of `orch node intro create`",
     )?;
     let request: JoinTokenRequest = call.json_if_any().await?.unwrap_or_default();
-    let ttl = if request.ttl.is_empty() { DEFAULT_TTL } else { &request.ttl };
-    let ttl = ttl.parse::<Nanos>().ok().filter(|ttl| (1..=MAX_TTL).contains(&ttl.0));
-    let ttl = ttl.ok_or_else(|| Error::invalid("TTL must be a duration between 1ns and 720h, such as 1h"))?;
+    let ttl = token_lifetime(&request.ttl)?;
     if request.server && !request.node_pool.is_empty() {
         return Err(Error::invalid("servers belong to no node pool: leave NodePool out"));
     }
@@ -167,6 +165,13 @@ async fn create_token(mut call: Call) -> Result<Response, Error> {
     }
     let (token, expires_at, index) = issue(&call, request, ttl).await?;
     call.written(&JoinTokenCreated { token, expiration_time: Time(expires_at) }, index)
+}
+
+/// Parses the `TTL` of a request for a join token.
+pub(super) fn token_lifetime(text: &str) -> Result<Nanos, Error> {
+    let ttl = if text.is_empty() { DEFAULT_TTL } else { text }.parse::<Nanos>().ok();
+    let ttl = ttl.filter(|ttl| (1..=MAX_TTL).contains(&ttl.0));
+    ttl.ok_or_else(|| Error::invalid("TTL must be a duration between 1ns and 720h, such as 1h"))
 }
 
 /// Admits the client whose secret has the hash `code`, by a join token with that secret.

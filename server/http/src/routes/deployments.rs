@@ -7,14 +7,14 @@ use orch_api::deployment::{
 };
 use orch_api::{AllocListStub, Deployment as DeploymentShape};
 use orch_model::{AllocId, Deployment, DeploymentId, JobKey};
-use orch_state::Command;
 use orch_state::commands::{self, DeploymentChange, DeploymentFailure};
+use orch_state::{Command, RULES_WITH_REGIONS};
 
 use super::allocations;
 use crate::Response;
 use crate::call::Call;
 use crate::control::{Scope, Table, View};
-use crate::error::{Error, Kind};
+use crate::error::Error;
 use crate::ids;
 use crate::lenient::field_names;
 use crate::list::{Order, Page, Rows, created_range, page, sorted, to_value};
@@ -66,9 +66,10 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::put(
             "/v1/deployment/unblock/{deployment_id}",
             UNBLOCK,
-            "Unblock a multiregion deployment; not supported yet",
+            "Let a multiregion rollout go on, although this deployment has failed",
             unblock,
-        ),
+        )
+        .answers::<DeploymentUpdateResponse>(),
     ]
 }
 
@@ -130,8 +131,10 @@ async fn fail(call: Call, id: String) -> Result<Response, Error> {
     change(&call, parse(&id)?, DeploymentChange::Fail(DeploymentFailure::ByUser)).await
 }
 
-async fn unblock(_: Call) -> Result<Response, Error> {
-    Err(Error::new(Kind::NotImplemented, "there are no deployments over several regions to unblock"))
+async fn unblock(call: Call, id: String) -> Result<Response, Error> {
+    call.need_rules(RULES_WITH_REGIONS).await?;
+    let command = commands::ChangeRollout::Unblock { deployment: parse(&id)? };
+    updated(&call, &call.write_deployment(Command::ChangeRollout(command)).await?)
 }
 
 async fn allocations_of(call: Call, id: String) -> Result<Response, Error> {

@@ -18,9 +18,9 @@ use crate::call::Call;
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::{Error, Kind};
 use crate::list::Order;
-use crate::query;
-use crate::route::{Access, Capability, Param, Route, flag, number};
+use crate::route::{Access, Capability, Home, Param, Route, flag, number};
 use crate::write::{new_eval_id, now};
+use crate::{query, region_rollout};
 
 pub(crate) fn routes() -> Vec<Route> {
     const PLAN: Access = Access::Body(&[Capability::SubmitJob, Capability::PlanJob]);
@@ -31,11 +31,13 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/job/{job_id*}", Access::READ_JOB, "Read a job", get).reads::<Arc<Job>>(),
         Route::put("/v1/job/{job_id*}", jobs::REGISTER, "Register a new version of a job", jobs::register_one)
+            .at_home(Home::OfJob)
             .takes::<JobRegisterRequest>()
             .answers::<JobRegisterResponse>(),
         Route::delete("/v1/job/{job_id*}", PURGE, "Stop a job", deregister)
             .params(&[
                 flag("purge", "Remove the job, too, instead of keeping it as stopped"),
+                flag("global", "Stop a multiregion job in all its regions"),
                 flag("no_shutdown_delay", "Skip the shutdown delays of its groups and tasks"),
                 number("eval_priority", "Priority of the evaluation, from 1 to 100; default: the job's"),
             ])
@@ -62,6 +64,7 @@ pub(crate) fn routes() -> Vec<Route> {
         .reads::<JobSubmission>()
         .params(&[number("version", "Version of the job")]),
         Route::put("/v1/job/{job_id*}/plan", PLAN, "Show what registering a job would change", plan)
+            .at_home(Home::OfJob)
             .takes::<JobPlanRequest>()
             .answers::<JobPlanResponse>(),
         Route::put("/v1/job/{job_id*}/evaluate", EVALUATE, "Create an evaluation of a job", evaluate)
@@ -82,7 +85,7 @@ async fn get(call: Call, id: String) -> Result<Response, Error> {
     .await
 }
 
-async fn deregister(call: Call, id: String) -> Result<Response, Error> {
+async fn deregister(mut call: Call, id: String) -> Result<Response, Error> {
     jobs::must_be_named(&id)?;
     let purge = call.params.flag("purge")?.unwrap_or(false);
     let namespace = call.params.namespace();
@@ -98,7 +101,18 @@ async fn deregister(call: Call, id: String) -> Result<Response, Error> {
         no_shutdown_delay: call.params.flag("no_shutdown_delay")?.unwrap_or(false),
         submitter: call.submitter().await?,
     };
-    let written = match call.write_job(Command::DeregisterJob(command)).await {
+    let everywhere = match call.params.flag("global")? {
+        Some(true) => region_rollout::stop(&mut call, &command).await?,
+        Some(false) | None => None,
+    };
+    let written = match everywhere {
+        Some(written) => Ok(written),
+        None => {
+            region_rollout::withdraw(&call, command.job.clone()).await?;
+            call.write_job(Command::DeregisterJob(command)).await
+        }
+    };
+    let written = match written {
         // The job is gone, as the caller wants. So a request may be repeated.
         Err(error) if error.kind() == Kind::NotFound => return call.answer(&JobDeregisterResponse::default()),
         written => written?,

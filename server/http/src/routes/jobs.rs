@@ -25,9 +25,9 @@ use crate::error::Error;
 use crate::lenient::field_names;
 use crate::list::{Key, Page, Rows, page, to_value};
 use crate::params::{Read, eval_priority};
-use crate::query;
-use crate::route::{Access, Capability, Param, Route, flag};
+use crate::route::{Access, Capability, Home, Param, Route, flag};
 use crate::write::{JobWritten, new_eval_id, now};
+use crate::{query, region_rollout};
 
 /// Capabilities for registering a job.
 pub(crate) const REGISTER: Access = Access::Body(&[Capability::SubmitJob, Capability::RegisterJob]);
@@ -42,12 +42,14 @@ pub(crate) fn routes() -> Vec<Route> {
             .lists::<JobListStub>()
             .params(&[META]),
         Route::put("/v1/jobs", REGISTER, "Register a job", |call| register(call, None))
+            .at_home(Home::OfJob)
             .takes::<JobRegisterRequest>()
             .answers::<JobRegisterResponse>(),
         Route::put("/v1/jobs/parse", PARSE, "Convert an HCL specification to JSON", parse)
             .takes::<JobParseRequest>()
             .answers::<Job>(),
         Route::put("/v1/validate/job", Access::Body(&[Capability::ReadJob]), "Validate a job", validate)
+            .at_home(Home::OfJob)
             .takes::<JobValidateRequest>()
             .answers::<JobValidateResponse>(),
     ]
@@ -140,8 +142,11 @@ pub(crate) async fn register_one(call: Call, id: String) -> Result<Response, Err
 }
 
 async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error> {
-    let request: JobRegisterRequest = call.json().await?;
-    let mut job = given(&call, request.job, id.as_deref())?;
+    let mut request: JobRegisterRequest = call.json().await?;
+    let mut job = given(&call, request.job.take(), id.as_deref())?;
+    // Before admission fills in the values of this region.
+    let for_regions =
+        job.multiregion.is_some().then(|| JobRegisterRequest { job: Some(Arc::new(job.clone())), ..request.clone() });
     if job.id.as_str().is_empty() && job.name.is_empty() {
         return Err(Error::invalid("Job ID hasn't been provided"));
     }
@@ -171,7 +176,15 @@ async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error>
         command.preserve_early(view.job(&command.job.key()).map(Arc::as_ref));
     }
     drop(view);
+    // A child has the block of its parent, but belongs to one region.
+    if let Some(request) = for_regions.filter(|_| command.job.parent_id.is_empty()) {
+        let written =
+            Box::pin(region_rollout::register(&mut call, request, command)).await.map_err(Error::about_job)?;
+        return registered(&call, &written, report.warnings_text());
+    }
+    let key = command.job.key();
     let written = call.write_job(Command::RegisterJob(Box::new(command))).await.map_err(Error::about_job)?;
+    region_rollout::withdraw(&call, key).await?;
     registered(&call, &written, report.warnings_text())
 }
 
@@ -276,10 +289,12 @@ fn keep_stored_parent(job: &mut Job, view: &View) {
 
 fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
     let mut context = call.agent.info.admission_context();
+    let region_errors = region_rollout::specialise(job, context.region, view);
     admission::canonicalize(job, &context);
     keep_stored_parent(job, view);
     context.memory_oversubscription = view.oversubscribes_memory(&job.node_pool);
     let mut report = admission::validate(job, view.job(&job.key()).map(Arc::as_ref), &context);
+    report.errors.extend(region_errors);
     report.errors.extend(partition_errors(view, job));
     if let Some(namespace) = view.namespace(&job.namespace) {
         report.warnings.extend(namespace.unknown_claims(job));

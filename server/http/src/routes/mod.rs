@@ -44,6 +44,7 @@ mod overview;
 mod pools;
 mod quotas;
 mod recommendations;
+mod regions;
 mod scaling;
 mod scaling_policies;
 mod search;
@@ -111,6 +112,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Events", vec![events::routes()]),
         section("Volumes", vec![volumes::routes()]),
         section("Agents and servers", vec![agent::routes(), monitor::routes(), metrics::routes(), status::routes()]),
+        section("Regions", vec![regions::routes()]),
         section(
             "Operation",
             vec![

@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
 use crate::query;
-use crate::route::{Access, Route};
+use crate::route::{Access, Home, Route};
 
 const SCOPES: [Scope; 1] = [Scope::Table(Table::Namespaces)];
 
@@ -21,11 +21,14 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::put("/v1/namespace", Access::Management, "Create or update a namespace", |call| {
             put(call, String::new())
         })
+        .at_home(Home::Authority)
         .takes::<Namespace>(),
         Route::get("/v1/namespace/{namespace}", ANY, "Read a namespace", read_namespace).reads::<Namespace>(),
         Route::put("/v1/namespace/{namespace}", Access::Management, "Create or update a namespace", put)
+            .at_home(Home::Authority)
             .takes::<Namespace>(),
-        Route::delete("/v1/namespace/{namespace}", Access::Management, "Delete a namespace without jobs", delete),
+        Route::delete("/v1/namespace/{namespace}", Access::Management, "Delete a namespace without jobs", delete)
+            .at_home(Home::Authority),
     ]
 }
 

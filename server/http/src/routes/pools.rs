@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
 use crate::query;
-use crate::route::{Access, Capability, Level, NodePoolCapability, Route};
+use crate::route::{Access, Capability, Home, Level, NodePoolCapability, Route};
 
 const SCOPES: [Scope; 1] = [Scope::Table(Table::NodePools)];
 
@@ -24,15 +24,19 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/node/pools", READ, "List node pools", all).lists::<NodePool>(),
         Route::put("/v1/node/pools", WRITE, "Create or update a node pool", |call| put(call, String::new()))
+            .at_home(Home::Authority)
             .takes::<NodePool>(),
         Route::get("/v1/node/pool/{node_pool}", READ, "Read a node pool", read_pool).reads::<NodePool>(),
-        Route::put("/v1/node/pool/{node_pool}", WRITE, "Create or update a node pool", put).takes::<NodePool>(),
+        Route::put("/v1/node/pool/{node_pool}", WRITE, "Create or update a node pool", put)
+            .at_home(Home::Authority)
+            .takes::<NodePool>(),
         Route::delete(
             "/v1/node/pool/{node_pool}",
             Access::NodePool(NodePoolCapability::Delete),
             "Delete a node pool without nodes and jobs",
             delete,
-        ),
+        )
+        .at_home(Home::Authority),
         Route::get(
             "/v1/node/pool/{node_pool}/nodes",
             Access::All(&[Access::Node(Level::Read), Access::NodePool(NodePoolCapability::Read)]),

@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
 use crate::query;
-use crate::route::{Access, Route};
+use crate::route::{Access, Home, Route};
 
 const SCOPES: [Scope; 1] = [Scope::Table(Table::Quotas)];
 
@@ -24,10 +24,14 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/quotas", read, "List quotas", all).lists::<QuotaSpec>(),
         Route::put("/v1/quota", write, "Create or update a quota", |call| put(call, String::new()))
+            .at_home(Home::Authority)
             .takes::<QuotaSpec>(),
         Route::get("/v1/quota/{quota}", read, "Read a quota", read_quota).reads::<QuotaSpec>(),
-        Route::put("/v1/quota/{quota}", write, "Create or update a quota", put).takes::<QuotaSpec>(),
-        Route::delete("/v1/quota/{quota}", write, "Delete a quota that no namespace uses", delete),
+        Route::put("/v1/quota/{quota}", write, "Create or update a quota", put)
+            .at_home(Home::Authority)
+            .takes::<QuotaSpec>(),
+        Route::delete("/v1/quota/{quota}", write, "Delete a quota that no namespace uses", delete)
+            .at_home(Home::Authority),
         Route::get("/v1/quota-usages", read, "List what the quotas' namespaces use", usages).lists::<QuotaUsage>(),
         Route::get("/v1/quota/usage/{quota}", read, "Read what the namespaces of a quota use", usage)
             .reads::<QuotaUsage>(),

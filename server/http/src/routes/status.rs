@@ -1,4 +1,4 @@
-//! Leader, peers and regions; garbage collection.
+//! Leader and peers; garbage collection.
 
 use crate::Response;
 use crate::call::Call;
@@ -11,7 +11,6 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/status/leader", Access::Anyone, "RPC address of the leader; \"\" if there is none", leader)
             .answers::<String>(),
         Route::get("/v1/status/peers", Access::Anyone, "RPC addresses of the servers", peers).answers::<Vec<String>>(),
-        Route::get("/v1/regions", Access::Anyone, "List regions", regions).answers::<Vec<String>>(),
         Route::put("/v1/system/gc", Access::Management, "Remove ended jobs, allocations and evaluations now", gc),
         Route::put(
             "/v1/system/reconcile/summaries",
@@ -30,10 +29,6 @@ async fn leader(call: Call) -> Result<Response, Error> {
 async fn peers(call: Call) -> Result<Response, Error> {
     let peers = call.agent.control()?.peers().await?;
     call.answer(&peers)
-}
-
-async fn regions(call: Call) -> Result<Response, Error> {
-    call.answer(&vec![call.agent.info.region.clone()])
 }
 
 async fn gc(call: Call) -> Result<Response, Error> {

@@ -178,7 +178,7 @@ async fn invalid_changes_of_a_deployment_are_refused_with_the_reason() {
         ("fail", other, String::new(), 404, "deployment not found".into()),
         ("promote", other, "{}".into(), 404, "deployment not found".into()),
         ("promote", id, r#"{"Groups":["x"]}"#.into(), 400, "the deployment has no group \"x\"".into()),
-        ("unblock", id, "{}".into(), 501, "there are no deployments over several regions to unblock".into()),
+        ("unblock", id, "{}".into(), 400, "the deployment is not part of the job's newest rollout over regions".into()),
         (
             "allocation-health",
             id,

@@ -22,6 +22,7 @@ use orch_model::ids::{PlanId, Secret};
 use orch_model::keyring::{RootKeyState, Sealed};
 use orch_model::node::NodeDescription;
 use orch_model::plan::{Placement, Plan, PlanResult};
+use orch_model::region::RegionDescription;
 use orch_model::seed::Seed;
 use orch_model::volume::VolumeState;
 use orch_model::{
@@ -204,6 +205,22 @@ pub fn placement(number: u32) -> Placement {
 }
 
 impl ControlPlane for Servers {}
+
+#[async_trait]
+impl orch_http::control::RegionAccess for Servers {
+    fn authoritative_region(&self) -> Option<&str> {
+        None
+    }
+    fn region_root(&self) -> Option<[u8; 32]> {
+        Some([7; 32])
+    }
+    async fn join_region(&self, _: Vec<String>, _: orch_tls::JoinToken) -> Result<String, Error> {
+        Ok("east".into())
+    }
+    async fn region_http(&self, region: &RegionDescription, request: Request) -> Result<Response, Error> {
+        Ok(Response::new(format!("{} answers {}", region.name, request.uri()).into()))
+    }
+}
 
 #[async_trait]
 impl StateAccess for Servers {

@@ -10,6 +10,7 @@ mod garbage;
 mod inspection;
 mod launches;
 mod members;
+mod region_rollouts;
 mod resealing;
 mod root_keys;
 mod service_certificates;
@@ -47,6 +48,7 @@ pub(super) fn all(nodes: Arc<dyn Forwarding>) -> Vec<Box<dyn Task>> {
         Box::new(drains::DrainNodes::default()),
         Box::new(launches::LaunchJobs::default()),
         Box::new(dependencies::AdvanceJobs::default()),
+        Box::new(region_rollouts::AdvanceRegionRollouts::default()),
         Box::new(sizes::RecommendSizes::new(nodes)),
         Box::new(garbage::CollectGarbage),
         Box::new(certificates::MaintainCertificates::default()),

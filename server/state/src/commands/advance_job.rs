@@ -71,7 +71,8 @@ impl AdvanceJob {
         });
         match tx.state.deployment(&id).cloned() {
             Some(deployment) if row.progress.has_skipped() => {
-                fail(tx, &deployment, DeploymentReason::FailedDependency(Rollback::None))
+                fail(tx, &deployment, DeploymentReason::FailedDependency(Rollback::None));
+                Ok(())
             }
             Some(_) | None => Ok(()),
         }

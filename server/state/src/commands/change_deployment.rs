@@ -103,7 +103,10 @@ impl ChangeDeployment {
             DeploymentChange::Pause => pause(tx, &deployment),
             DeploymentChange::Resume => resume(tx, &deployment),
             DeploymentChange::Promote { groups } => promote(tx, &deployment, groups),
-            DeploymentChange::Fail(failure) => fail(tx, &deployment, failure.reason()),
+            DeploymentChange::Fail(failure) => {
+                fail(tx, &deployment, failure.reason());
+                Ok(())
+            }
             DeploymentChange::BeginAnalysisStep { group, step } => begin_step(tx, &deployment, group, *step),
             DeploymentChange::FailAnalysis { group, figures } => fail_analysis(tx, &deployment, group, figures),
             DeploymentChange::Succeed => mark_successful(tx, &deployment),
@@ -224,13 +227,19 @@ fn begin_step(tx: &mut Tx<'_>, deployment: &Deployment, group: &str, step: usize
 
 fn fail_analysis(tx: &mut Tx<'_>, deployment: &Deployment, group: &str, figures: &str) -> Result<(), Reply> {
     update_analysis(tx, deployment, group, |analysis| figures.clone_into(&mut analysis.failure))?;
-    fail(tx, deployment, DeploymentReason::FailedAnalysis(Rollback::None))
+    fail(tx, deployment, DeploymentReason::FailedAnalysis(Rollback::None));
+    Ok(())
 }
 
-pub(super) fn fail(tx: &mut Tx<'_>, deployment: &Deployment, reason: DeploymentReason) -> Result<(), Reply> {
-    let (stable, rollback) = (newest_other_stable(tx.state, deployment), tx.state.rollback_of(deployment));
+pub(super) fn fail(tx: &mut Tx<'_>, deployment: &Deployment, reason: DeploymentReason) {
+    let rollback = tx.state.rollback_of(deployment);
     tx.set_deployment_status(deployment.id, DeploymentStatus::Failed, reason.with_rollback(rollback));
-    if let (Rollback::To(_), Some(stable)) = (rollback, stable) {
+    revert(tx, deployment, rollback);
+}
+
+/// Writes the stable version before `deployment` as the job's newest, if `rollback` says so.
+pub(super) fn revert(tx: &mut Tx<'_>, deployment: &Deployment, rollback: Rollback) {
+    if let (Rollback::To(_), Some(stable)) = (rollback, newest_other_stable(tx.state, deployment)) {
         let submission = super::resubmission(tx, &stable, None);
         let reverted = reverted_spec(tx.state, &stable);
         let written = write_version(tx, reverted, submission);
@@ -238,7 +247,6 @@ pub(super) fn fail(tx: &mut Tx<'_>, deployment: &Deployment, reason: DeploymentR
             tx.update_progress(deployment.job_key(), |progress| progress.resume(stable.version, written.version));
         }
     }
-    Ok(())
 }
 
 impl State {

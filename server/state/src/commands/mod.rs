@@ -36,8 +36,11 @@ mod quotas;
 mod reap;
 mod reclaim;
 mod recommendations;
+mod region_rollouts;
+mod regions;
 mod register_job;
 mod register_node;
+mod replicate;
 mod restore_state;
 mod roll_out_variables;
 mod root_keys;
@@ -76,8 +79,11 @@ pub use nodes::{EvaluateNode, NodeTransition, NodeTransitions, PurgeNode, SetEli
 pub use quotas::ChangeQuota;
 pub use reap::Reap;
 pub use recommendations::ChangeRecommendations;
+pub use region_rollouts::ChangeRollout;
+pub use regions::ChangeRegion;
 pub use register_job::RegisterJob;
 pub use register_node::{DescribeNode, RegisterNode};
+pub use replicate::{Replicate, ReplicatedChange};
 pub(crate) use restore_state::discard_stalled_restore;
 pub use roll_out_variables::RollOutVariables;
 pub use root_keys::{ChangeRootKeys, FormerKey, Resealed};
@@ -203,6 +209,12 @@ commands! {
     RetryJob(RetryJob) = "retry_job",
     /// Make, dismiss or withdraw recommendations for the resources of tasks.
     ChangeRecommendations(ChangeRecommendations) = "change_recommendations",
+    /// Join, describe or remove another region.
+    ChangeRegion(Box<ChangeRegion>) = "change_region",
+    /// Begin or advance the rollout of a job over regions.
+    ChangeRollout(ChangeRollout) = "change_rollout",
+    /// Write records of the authoritative region.
+    Replicate(Replicate) = "replicate",
 }
 
 /// The reply to a command.

@@ -6,6 +6,7 @@ use orch_model::{Job, Namespace};
 use serde::{Deserialize, Serialize};
 
 use super::{Reply, no_node_pool};
+use crate::state::State;
 use crate::tx::Tx;
 
 /// Create or update a namespace.
@@ -34,34 +35,37 @@ pub struct DeleteNamespace {
 
 impl DeleteNamespace {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
+        self.rejection(tx.state).unwrap_or_else(|| {
+            tx.remove_namespace(&self.name);
+            Reply::Done
+        })
+    }
+
+    /// The reply if the namespace cannot be deleted.
+    pub fn rejection(&self, state: &State) -> Option<Reply> {
         let name = &self.name;
-        if tx.state.namespace(name).is_none() {
-            return Reply::not_found(format!("namespace not found: {:?}", name.as_str()));
+        if state.namespace(name).is_none() {
+            return Some(Reply::not_found(format!("namespace not found: {:?}", name.as_str())));
         }
         if name.as_str() == Namespace::DEFAULT {
-            return Reply::invalid("can not delete default namespace");
+            return Some(Reply::invalid("can not delete default namespace"));
         }
-        if let Some(job) = live_job(tx, |job| job.namespace == *name) {
-            return Reply::conflict(format!("namespace {:?} has non-terminal jobs, such as {job:?}", name.as_str()));
+        let has = |kind, example: &str| {
+            Reply::conflict(format!("namespace {:?} has {kind}, such as {example:?}", name.as_str()))
+        };
+        if let Some(job) = live_job(state, |job| job.namespace == *name) {
+            return Some(has("non-terminal jobs", &job));
         }
-        if let Some(volume) = tx.state.host_volumes().find(|volume| volume.namespace == *name) {
-            return Reply::conflict(format!("namespace {:?} has volumes, such as {:?}", name.as_str(), volume.name));
+        if let Some(volume) = state.host_volumes().find(|volume| volume.namespace == *name) {
+            return Some(has("volumes", &volume.name));
         }
-        if let Some(variable) = tx.state.variables_below(name, "").next() {
-            return Reply::conflict(format!(
-                "namespace {:?} has variables, such as {:?}",
-                name.as_str(),
-                variable.path
-            ));
-        }
-        tx.remove_namespace(name);
-        Reply::Done
+        state.variables_below(name, "").next().map(|variable| has("variables", &variable.path))
     }
 }
 
 /// The ID of a job that matches and is not dead.
-pub(super) fn live_job(tx: &Tx<'_>, matches: impl Fn(&Job) -> bool) -> Option<String> {
-    let mut rows = tx.state.jobs();
+pub(super) fn live_job(state: &State, matches: impl Fn(&Job) -> bool) -> Option<String> {
+    let mut rows = state.jobs();
     rows.find(|row| row.status != JobStatus::Dead && matches(&row.job)).map(|row| row.job.id.to_string())
 }
 

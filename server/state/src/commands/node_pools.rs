@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Reply;
 use super::namespaces::live_job;
+use crate::state::State;
 use crate::tx::Tx;
 
 /// Create or update a node pool.
@@ -33,21 +34,26 @@ pub struct DeleteNodePool {
 
 impl DeleteNodePool {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
+        self.rejection(tx.state).unwrap_or_else(|| {
+            tx.remove_node_pool(&self.name);
+            Reply::Done
+        })
+    }
+
+    /// The reply if the pool cannot be deleted.
+    pub fn rejection(&self, state: &State) -> Option<Reply> {
         let name = &self.name;
-        if tx.state.node_pool(name).is_none() {
-            return Reply::not_found("node pool not found");
+        if state.node_pool(name).is_none() {
+            return Some(Reply::not_found("node pool not found"));
         }
         if NodePool::is_built_in(name) {
-            return Reply::invalid(format!("deleting node pool {name:?} is not allowed: it is built in"));
+            return Some(Reply::invalid(format!("deleting node pool {name:?} is not allowed: it is built in")));
         }
-        if let Some(node) = tx.state.nodes().find(|node| node.described.node_pool == *name) {
-            return Reply::conflict(format!("node pool {name:?} has nodes, such as {:?}", node.described.name));
+        if let Some(node) = state.nodes().find(|node| node.described.node_pool == *name) {
+            return Some(Reply::conflict(format!("node pool {name:?} has nodes, such as {:?}", node.described.name)));
         }
-        if let Some(job) = live_job(tx, |job| job.node_pool == *name) {
-            return Reply::conflict(format!("node pool {name:?} has non-terminal jobs, such as {job:?}"));
-        }
-        tx.remove_node_pool(name);
-        Reply::Done
+        let job = live_job(state, |job| job.node_pool == *name)?;
+        Some(Reply::conflict(format!("node pool {name:?} has non-terminal jobs, such as {job:?}")))
     }
 }
 

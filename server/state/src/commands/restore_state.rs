@@ -106,6 +106,12 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         tx.state.enrolled.entry(id).or_insert_with(agent);
     }
     tx.state.join_tokens = replaced.join_tokens;
+    // A region that was removed since the backup is not trusted again, and the present CAs of the others stay.
+    let their_regions = std::mem::replace(&mut tx.state.regions, replaced.regions);
+    for (name, region) in their_regions.into_iter().filter(|_| is_other) {
+        tx.state.regions.entry(name).or_insert(region);
+    }
+    tx.state.region_tokens = replaced.region_tokens;
     // This cluster's CA stays, and its key is encrypted with one of this cluster's root keys.
     let has_active = tx.state.active_root_key().is_some();
     for (id, key) in replaced.root_keys {

@@ -32,6 +32,7 @@ pub(crate) mod progress;
 pub(crate) mod purges;
 pub(crate) mod quotas;
 pub(crate) mod recommendations;
+pub(crate) mod regions;
 pub(crate) mod root_keys;
 pub(crate) mod services;
 pub(crate) mod signing_keys;

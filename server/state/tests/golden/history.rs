@@ -38,6 +38,8 @@ use orch_state::commands::*;
 use orch_state::{Command, Entry, RULES, Submission};
 use uuid::Uuid;
 
+#[path = "regions.rs"]
+mod regions;
 #[path = "security.rs"]
 mod security;
 #[path = "services.rs"]
@@ -146,7 +148,7 @@ pub(crate) fn history() -> Vec<Entry> {
         commands_of_rules_7(),
         security::commands_of_rules_8(),
         services::commands(131),
-        [services::commands_of_rules_9(), steering::commands(136)].concat(),
+        [services::commands_of_rules_9(), steering::commands(136), regions::commands()].concat(),
     ];
     let commands = [first_commands()].into_iter().chain(later);
     let stamped = (1..).zip(commands.flatten());

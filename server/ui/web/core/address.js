@@ -11,15 +11,23 @@ import { signal } from "../lib/core.js";
 
 /** @type {Settings} */
 export const settings = JSON.parse(document.querySelector("meta[name=orch-settings]")?.getAttribute("content") ?? "");
-const ROOT = `${settings.base}/ui/`;
+export const ROOT = `${settings.base}/ui/`;
 const SCRIPT = /** @type {HTMLScriptElement} */ (document.querySelector("script[src]")).src;
 
 /** @type {(file: string) => string} The address of a file below `web`. `import.meta.url` would change when modules are joined. */
 export const asset = (file) => new URL(file, SCRIPT).href;
 
+/** The region that the address names before its page, as in `/ui/@east/jobs`; empty for the agent's own. */
+export const region = signal("");
+
+/** @param {string} name */
+const rootOf = (name) => (name ? `${ROOT}@${encodeURIComponent(name)}/` : ROOT);
+
+/** Reads the address, and sets `region`. */
 function current() {
   // Split before decoding: the ID of a job may contain slashes.
   const parts = location.pathname.slice(ROOT.length).split("/").filter(Boolean).map(decode);
+  region.value = (parts[0]?.startsWith("@") && parts.shift()?.slice(1)) || "";
   return { parts, query: new URLSearchParams(location.search) };
 }
 
@@ -30,6 +38,14 @@ function decode(part) {
   } catch {
     return part;
   }
+}
+
+// Nomad's links name the region in a parameter.
+const linked = new URLSearchParams(location.search);
+if (linked.get("region") && !location.pathname.startsWith(`${ROOT}@`)) {
+  const path = rootOf(linked.get("region") ?? "") + location.pathname.slice(ROOT.length);
+  linked.delete("region");
+  history.replaceState(null, "", linked.size ? `${path}?${linked}` : path);
 }
 
 export const address = signal(current());
@@ -48,7 +64,7 @@ export function queryOf(params) {
  * @param {Params} [params]
  */
 export function link(parts, params = {}) {
-  return ROOT + parts.map((part) => encodeURIComponent(part).replaceAll("%40", "@")).join("/") + queryOf(params);
+  return rootOf(region.value) + parts.map((part) => encodeURIComponent(part).replaceAll("%40", "@")).join("/") + queryOf(params);
 }
 
 /** @typedef {{ID: string, Namespace: string}} JobKey */
@@ -124,6 +140,12 @@ export function chooseNamespace(name) {
   remembered.value = name;
   setParams({ namespace: name === "*" ? "" : name, nextToken: "" });
 }
+
+/**
+ * @param {string} name Empty for the agent's own.
+ * @param {string} page The first part of a page's path.
+ */
+export const chooseRegion = (name, page) => navigate(rootOf(name) + page);
 
 addEventListener("popstate", () => (address.value = current()));
 addEventListener("click", (event) => {

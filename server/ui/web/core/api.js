@@ -1,5 +1,5 @@
 // Requests to the agent.
-import { queryOf, settings } from "./address.js";
+import { queryOf, region, settings } from "./address.js";
 import { token } from "./session.js";
 
 /** @import {Params} from "./address.js" */
@@ -32,7 +32,7 @@ export const path = (texts, ...values) => String.raw({ raw: texts }, ...values.m
 export const quote = (text) => JSON.stringify(text);
 
 /** @type {(route: string, params?: Params) => string} */
-export const apiUrl = (route, params = {}) => `${settings.base}/v1${route}${queryOf(params)}`;
+export const apiUrl = (route, params = {}) => `${settings.base}/v1${route}${queryOf({ region: region.value, ...params })}`;
 
 /**
  * Sends a request to a route below `/v1`. Throws an `ApiError` unless it succeeds.

@@ -1,6 +1,6 @@
 // What surrounds every page: navigation, namespace, who is signed in, and the state of the connection.
 import { effect, html, useEffect, useState } from "../lib/core.js";
-import { address, asset, chooseNamespace, externalLink, link, namespace, preference, settings } from "./address.js";
+import { address, asset, chooseNamespace, chooseRegion, externalLink, link, namespace, preference, region, settings } from "./address.js";
 import { needsServer } from "./api.js";
 import { Dialogs } from "./dialog.js";
 import { duration } from "./format.js";
@@ -30,6 +30,24 @@ function Navigation() {
     })}
     ${settings.links.map(([name, href]) => html`<a href=${externalLink(href)} target="_blank" rel="noopener noreferrer">${name} ↗</a>`)}
   </nav>`;
+}
+
+/** The agent's own region answers, so that one can leave a region that is away. */
+function RegionChoice() {
+  /** @type {Read<string[]>} */
+  const { data: names = [] } = useRead(afterToken("/regions"), { params: { region: "" }, every: 60_000 });
+  /** @type {Read<{ServerRegion: string}>} */
+  const members = useRead(names.length > 1 ? "/agent/members" : null, { params: { region: "" } });
+  if (names.length < 2 && !region.value) return null;
+  const own = members.data?.ServerRegion;
+  const here = address.value.parts[0] ?? "";
+  // What a page below a destination shows is of one region only.
+  const page = DESTINATIONS.find((it) => it.path === here || it.also?.includes(here))?.path ?? "";
+  const chosen = region.value === own ? "" : region.value;
+  const others = new Set([...names, chosen].filter((name) => name && name !== own));
+  return html`<select aria-label="Region" value=${chosen} onChange=${(/** @type {any} */ event) => chooseRegion(event.target.value, page)}>
+    <option value="">${own ?? "This region"}</option>${[...others].map((name) => html`<option value=${name}>${name}</option>`)}
+  </select>`;
 }
 
 function NamespaceChoice() {
@@ -94,6 +112,7 @@ export function Frame({ children }) {
       <button type="button" class="find" aria-label="Find anything Ctrl K" onClick=${() => (isPaletteOpen.value = true)}>
         <${Icon} name="search" /><span>Find anything </span><kbd>Ctrl K</kbd>
       </button>
+      <${RegionChoice} />
       <${NamespaceChoice} />
       <${Account} />
     </header>

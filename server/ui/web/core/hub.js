@@ -1,9 +1,9 @@
-// Holds the token and the event stream for all tabs, because a browser opens only six connections to one host.
+// Holds the token and the event stream of each region for all tabs, because a browser opens only six connections to one host.
 import { jsonLines } from "./lines.js";
 
 /**
  * @typedef {{Topic: string, Key: string, Namespace: string, FilterKeys: string[] | null}} Change
- * @typedef {{base?: string, token?: string, visible?: boolean, leaves?: boolean}} ToHub
+ * @typedef {{base?: string, token?: string, visible?: boolean, region?: string, leaves?: boolean}} ToHub
  * @typedef {{token?: string, connected?: boolean, changes?: Change[], gap?: boolean}} FromHub After a gap, anything may have changed.
  */
 
@@ -12,80 +12,98 @@ const SILENCE_MS = 45_000;
 const MAX_PAUSE_MS = 10_000;
 
 export class Hub {
-  /** @type {Map<MessagePort, boolean>} Each tab, and whether it is visible. */
+  /** @type {Map<MessagePort, {isVisible: boolean, region: string}>} */
   #tabs = new Map();
   #base = "";
   #token = "";
-  #isConnected = true;
-  /** @type {AbortController | null} */
-  #following = null;
+  /** @type {Set<string>} Regions whose stream cannot be opened. */
+  #lost = new Set();
+  /** @type {Map<string, AbortController>} The stream of each region that a visible tab shows. */
+  #following = new Map();
 
   /** @param {MessagePort} tab */
   add(tab) {
     tab.onmessage = (/** @type {MessageEvent<ToHub>} */ { data }) => {
-      const isNew = !this.#tabs.has(tab);
+      const last = this.#tabs.get(tab);
+      const region = data.region ?? last?.region ?? "";
       this.#base = data.base ?? this.#base;
       if (data.leaves) this.#tabs.delete(tab);
-      else this.#tabs.set(tab, data.visible ?? this.#tabs.get(tab) ?? false);
+      else this.#tabs.set(tab, { isVisible: data.visible ?? last?.isVisible ?? false, region });
       if (data.token !== undefined && data.token !== this.#token) {
         this.#token = data.token;
         for (const other of this.#tabs.keys()) other.postMessage({ token: this.#token });
-        this.#stop();
-      } else if (isNew) {
+        this.#followOnly([]);
+      } else if (!last) {
         tab.postMessage({ token: this.#token });
       }
-      tab.postMessage({ connected: this.#isConnected });
-      if (![...this.#tabs.values()].includes(true)) this.#stop();
-      else if (!this.#following) void this.#follow((this.#following = new AbortController()).signal);
+      tab.postMessage({ connected: !this.#lost.has(region) });
+      this.#followOnly([...this.#tabs.values()].filter((it) => it.isVisible).map((it) => it.region));
     };
   }
 
-  #stop() {
-    this.#following?.abort();
-    this.#following = null;
+  /** @param {string[]} regions */
+  #followOnly(regions) {
+    for (const [region, stream] of this.#following) {
+      if (regions.includes(region)) continue;
+      stream.abort();
+      this.#following.delete(region);
+    }
+    for (const region of regions) {
+      if (this.#following.has(region)) continue;
+      const stream = new AbortController();
+      this.#following.set(region, stream);
+      void this.#follow(region, stream.signal);
+    }
   }
 
-  /** @param {FromHub} message */
-  #tell(message) {
-    this.#isConnected = message.connected ?? this.#isConnected;
-    for (const [tab, isVisible] of this.#tabs) if (isVisible) tab.postMessage(message);
+  /**
+   * @param {string} region
+   * @param {FromHub} message
+   */
+  #tell(region, message) {
+    if (message.connected !== undefined) this.#lost[message.connected ? "delete" : "add"](region);
+    for (const [tab, it] of this.#tabs) if (it.isVisible && it.region === region) tab.postMessage(message);
   }
 
-  /** @param {AbortSignal} stopped */
-  async #follow(stopped) {
+  /**
+   * @param {string} region
+   * @param {AbortSignal} stopped
+   */
+  async #follow(region, stopped) {
     for (let failures = 0; !stopped.aborted; failures++) {
       try {
-        await this.#read(stopped, () => (failures = 0));
+        await this.#read(region, stopped, () => (failures = 0));
       } catch {
         // A proxy may cut a stream at any time. Only a failure to open the next one is news.
-        if (!stopped.aborted && failures > 0) this.#tell({ connected: false });
+        if (!stopped.aborted && failures > 0) this.#tell(region, { connected: false });
       }
       await new Promise((done) => setTimeout(done, Math.min(250 * 2 ** failures, MAX_PAUSE_MS) * (0.5 + Math.random() / 2)));
     }
   }
 
   /**
+   * @param {string} region
    * @param {AbortSignal} stopped
    * @param {() => void} onOpen
    */
-  async #read(stopped, onOpen) {
+  async #read(region, stopped, onOpen) {
     const attempt = new AbortController();
     const abort = () => attempt.abort();
     stopped.addEventListener("abort", abort, { signal: attempt.signal });
     let watchdog = setTimeout(abort, SILENCE_MS);
     try {
       const headers = new Headers(this.#token ? { "X-Nomad-Token": this.#token } : {});
-      const url = `${this.#base}/v1/event/stream?namespace=*&payload=false&every=1s`;
+      const url = `${this.#base}/v1/event/stream?namespace=*&payload=false&every=1s${region && `&region=${encodeURIComponent(region)}`}`;
       const response = await fetch(url, { headers, signal: attempt.signal });
       // Without the right to events, or without a leader, pages read again after each attempt instead.
-      this.#tell({ connected: response.status <= 500, gap: true });
+      this.#tell(region, { connected: response.status <= 500, gap: true });
       if (!response.ok) return;
       onOpen();
       for await (const lines of jsonLines(response)) {
         clearTimeout(watchdog);
         watchdog = setTimeout(abort, SILENCE_MS);
         const changes = lines.flatMap((line) => line.Events ?? []);
-        if (changes.length) this.#tell({ changes });
+        if (changes.length) this.#tell(region, { changes });
       }
     } finally {
       clearTimeout(watchdog);

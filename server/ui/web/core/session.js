@@ -1,6 +1,6 @@
 // This tab's side of the hub: the token, the state of the connection, and changes in the cluster.
 import { signal } from "../lib/core.js";
-import { asset, settings } from "./address.js";
+import { asset, region, settings } from "./address.js";
 
 /** @import {Change, FromHub, ToHub} from "./hub.js" */
 
@@ -53,7 +53,8 @@ hub.onmessage = (/** @type {MessageEvent<FromHub>} */ { data }) => receive(data)
 /** @type {(message: ToHub) => void} */
 const send = (message) => hub.postMessage(message);
 
-send({ base: settings.base, visible: !document.hidden, token: token.value || undefined });
+send({ base: settings.base, visible: !document.hidden, region: region.value, token: token.value || undefined });
+region.subscribe((name) => send({ region: name }));
 document.addEventListener("visibilitychange", () => {
   send({ visible: !document.hidden });
   if (!document.hidden) receive({ gap: true });

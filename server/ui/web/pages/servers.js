@@ -8,12 +8,12 @@ import { Action, Empty, Facts, loaded, Notice, Page, Section, State, Time } from
 import { useRead } from "../core/read.js";
 import { html } from "../lib/core.js";
 import { AgentLog } from "./cluster/agent_log.js";
-import { byId, DiskBar, none, Pairs } from "./cluster/parts.js";
+import { byId, DiskBar, none, Pairs, serversOf } from "./cluster/parts.js";
 import { useServerHealth } from "./cluster/server_health.js";
 
 /** @import {Column} from "../core/list.js" */
 /** @import {Read} from "../core/read.js" */
-/** @import {AutopilotHealth, Brake, HeldNode, Member, ServerHealth} from "./cluster/types.js" */
+/** @import {AutopilotHealth, Brake, HeldNode, Member, Members, ServerHealth} from "./cluster/types.js" */
 
 /** @typedef {Member & {address: string, isLeader: boolean, health?: ServerHealth, lag: number}} Server */
 
@@ -22,13 +22,13 @@ const POLLED = { every: 2000 };
 
 /** Any server lists the members, also without a leader. Only the leader knows their health. */
 function useServers() {
-  /** @type {Read<{Members: Member[]}>} */
+  /** @type {Read<Members>} */
   const members = useRead("/agent/members", POLLED);
   /** @type {Read<string>} */
   const leader = useRead("/status/leader", POLLED);
   const { cluster, error } = useServerHealth(POLLED.every);
   const newest = cluster?.Servers.find((it) => it.Leader)?.LastIndex ?? 0;
-  const servers = (members.data?.Members ?? []).toSorted((a, b) => a.Name.localeCompare(b.Name)).map((member) => {
+  const servers = serversOf(members.data).toSorted((a, b) => a.Name.localeCompare(b.Name)).map((member) => {
     const address = `${member.Addr.includes(":") ? `[${member.Addr}]` : member.Addr}:${member.Tags?.port ?? member.Port}`;
     const health = cluster?.Servers.find((it) => it.Name === member.Name);
     return { ...member, address, health, isLeader: health?.Leader ?? leader.data === address, lag: Math.max(newest - (health?.LastIndex ?? 0), 0) };

@@ -1,7 +1,7 @@
 //! Rules about the job as a whole.
 
 use super::text::{invalid_name, is_identifier};
-use super::{Checks, group, placement};
+use super::{Checks, group, multiregion, placement};
 use crate::admission::canonicalize::is_unset;
 use crate::admission::{FieldError, FieldPath, Report, Step};
 use crate::job::{Job, JobType, MAX_JOB_NAME, ParameterizedJobConfig, PeriodicConfig, Schedule, ScheduleError};
@@ -29,6 +29,9 @@ pub(super) fn check(checks: &mut Checks<'_>, existing: Option<&Job>) {
     }
     if let Some(parameterized) = &job.parameterized_job {
         checks.block("parameterized", "", |checks| self::parameterized(checks, parameterized));
+    }
+    if let Some(regions) = &job.multiregion {
+        checks.block("multiregion", "", |checks| multiregion::check(checks, regions));
     }
     if let Some(ui) = &job.ui {
         let too_long = ui.description.chars().count() > 1000;

@@ -5,6 +5,7 @@ mod dependencies;
 mod group;
 mod host_volume;
 mod job;
+mod multiregion;
 mod network;
 mod placement;
 mod policies;

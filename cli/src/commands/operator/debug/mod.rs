@@ -12,6 +12,7 @@ use anyhow::{Context as _, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::future::join_all;
+use orch_api::AgentMembers;
 use orch_api::client::QueryOptions;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -111,8 +112,9 @@ impl OperatorDebugArgs {
         if self.server_id != "all" {
             return items(&self.server_id).map(|name| Target::Server(name.to_owned())).collect();
         }
-        let members = context.client.agent_members().await.unwrap_or_default().members;
-        members.into_iter().map(|member| Target::Server(member.name)).collect()
+        let AgentMembers { members, server_region, .. } = context.client.agent_members().await.unwrap_or_default();
+        let own = members.into_iter().filter(|member| member.tags.get("region") == Some(&server_region));
+        own.map(|member| Target::Server(member.name)).collect()
     }
 
     /// Fails only for a node that the user has named.

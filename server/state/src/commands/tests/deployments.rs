@@ -7,14 +7,14 @@ use orch_model::plan::{DeploymentUpdate, FollowUp, InPlaceUpdate, Stop};
 
 use super::*;
 
-fn rolling(count: i64, version: u32) -> Job {
+pub(super) fn rolling(count: i64, version: u32) -> Job {
     let mut job = testing::job("web", count);
     job.task_groups[0].update = Some(UpdateStrategy { max_parallel: Some(1), ..UpdateStrategy::default() });
     job.task_groups[0].tasks[0].env.insert("VERSION".into(), version.to_string());
     job
 }
 
-fn rollout(count: u32) -> GroupRollout {
+pub(super) fn rollout(count: u32) -> GroupRollout {
     GroupRollout {
         auto_revert: true,
         progress_deadline: Nanos::from_secs(600),
@@ -23,7 +23,7 @@ fn rollout(count: u32) -> GroupRollout {
     }
 }
 
-fn deploying(log: &Log, id: u128, groups: &[(&str, GroupRollout)]) -> Plan {
+pub(super) fn deploying(log: &Log, id: u128, groups: &[(&str, GroupRollout)]) -> Plan {
     let mut plan = log.plan("web", id);
     let groups = groups.iter().map(|(name, group)| ((*name).to_owned(), group.clone())).collect();
     plan.deployment = Some(Deployment::new(deployment_id(id), plan.job.clone(), StateIndex(0), 50, groups));
@@ -31,7 +31,7 @@ fn deploying(log: &Log, id: u128, groups: &[(&str, GroupRollout)]) -> Plan {
 }
 
 /// `web` with as many allocations as nodes, numbered from 1, all part of deployment 1.
-fn deployed(count: u32) -> Log {
+pub(super) fn deployed(count: u32) -> Log {
     let mut log = Log::with_nodes(count);
     log.register(rolling(i64::from(count), 0), 1);
     let mut plan = deploying(&log, 1, &[("web", rollout(count)), ("none", rollout(1))]);
@@ -46,7 +46,7 @@ fn deployed(count: u32) -> Log {
     log
 }
 
-fn change(log: &mut Log, id: u128, change: DeploymentChange, eval: u128) -> Applied {
+pub(super) fn change(log: &mut Log, id: u128, change: DeploymentChange, eval: u128) -> Applied {
     log.apply(Command::ChangeDeployment(ChangeDeployment { id: deployment_id(id), change, eval_id: eval_id(eval) }))
 }
 

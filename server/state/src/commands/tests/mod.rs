@@ -34,6 +34,7 @@ mod plans;
 mod quotas;
 mod reap;
 mod recommendations;
+mod regions;
 mod restore;
 mod rollouts;
 mod root_keys;

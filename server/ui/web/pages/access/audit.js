@@ -5,9 +5,10 @@ import { FilterLine, Table } from "../../core/list.js";
 import { Empty, loaded, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
-import { isSearched, namespaceTag, pageOf } from "../cluster/parts.js";
+import { isSearched, namespaceTag, pageOf, serversOf } from "../cluster/parts.js";
 
 /** @import {Read} from "../../core/read.js" */
+/** @import {Members} from "../cluster/types.js" */
 
 /** @typedef {Record<"Time" | "Operation" | "Endpoint" | "Namespace" | "Token" | "Accessor" | "Address", string>} Request */
 /** @typedef {Request & {Status: number, Allowed: boolean, By: string, times?: number}} Entry `By` is what decided about it. */
@@ -46,7 +47,7 @@ const COLUMNS = [
 
 export function AuditLog() {
   const [server, hasReads] = [param("server"), param("reads") === "true"];
-  /** @type {Read<{Members: {Name: string}[]}>} */
+  /** @type {Read<Members>} */
   const names = useRead("/agent/members");
   /** @type {Read<Entry[] | null>} */
   const read = useRead("/orch/audit", { params: { tail: TAIL, server_id: server, writes: !hasReads }, every: 5000 });
@@ -60,7 +61,7 @@ export function AuditLog() {
     : html`<${Empty} title="No requests"><p>The end of this agent's audit file has no ${hasReads ? "request" : "change and no refusal"}.</p><//>`;
   return html`<${FilterLine} label="Filter requests" hint="Filter by token, path, address or outcome">
       <select aria-label="Agent" value=${server} onChange=${choose}>
-        <option value="">This agent</option>${names.data?.Members.map((it) => html`<option value=${it.Name}>${it.Name}</option>`)}
+        <option value="">This agent</option>${serversOf(names.data).map((it) => html`<option value=${it.Name}>${it.Name}</option>`)}
       </select>
       <label class="choice">
         <input type="checkbox" checked=${hasReads} onChange=${() => setParams({ reads: !hasReads, nextToken: "" })} />Every read

@@ -1,5 +1,5 @@
 // Signing in with a token, a JWT or OpenID Connect, and what the token permits.
-import { externalLink, link, navigate, param, setParams } from "../../core/address.js";
+import { externalLink, navigate, param, region, ROOT, setParams } from "../../core/address.js";
 import { json, needsServer, request } from "../../core/api.js";
 import { millis } from "../../core/format.js";
 import { Command, Facts, Id, loaded, Notice, Page, Section, Time } from "../../core/parts.js";
@@ -14,14 +14,14 @@ import { Rights } from "./rights.js";
 /** @import {AuthMethod, Policy, Token} from "../cluster/types.js" */
 
 const BEGUN_LOGIN = "orch.oidc";
-const RedirectURI = location.origin + link(["settings", "tokens"]);
+const RedirectURI = `${location.origin}${ROOT}settings/tokens`;
 const attempt = signal(/** @type {{isBusy?: boolean, error?: Error}} */ ({}));
 
 /**
  * A request without the present token, which may have expired.
- * @type {(route: string, body: object) => Promise<any>}
+ * @type {(route: string, body: object, params?: {region: string}) => Promise<any>}
  */
-const anonymously = (route, body) => request(route, { method: "PUT", body, secret: "" }).then(json);
+const anonymously = (route, body, params) => request(route, { method: "PUT", body, params, secret: "" }).then(json);
 
 /** @param {() => Promise<unknown>} steps */
 async function signIn(steps) {
@@ -33,8 +33,8 @@ async function signIn(steps) {
 function enter(secret, remember, back) {
   setToken(secret, { remember });
   // Parsing resolves `..`, which could lead out of the UI.
-  const to = back.startsWith(link([])) && new URL(back, location.origin);
-  if (to && to.pathname.startsWith(link([]))) navigate(to.pathname + to.search);
+  const to = back.startsWith(ROOT) && new URL(back, location.origin);
+  if (to && to.pathname.startsWith(ROOT)) navigate(to.pathname + to.search);
 }
 
 /** @type {(AuthMethodName: string, remember: boolean) => Promise<void>} */
@@ -43,7 +43,7 @@ async function leaveForProvider(AuthMethodName, remember) {
   const ClientNonce = crypto.getRandomValues(new Uint32Array(6)).join("-");
   const { AuthURL } = await anonymously("/acl/oidc/auth-url", { AuthMethodName, ClientNonce, RedirectURI });
   if (!externalLink(AuthURL)) throw new Error("The provider's address is not one of HTTP");
-  tabStorage.setItem(BEGUN_LOGIN, JSON.stringify({ AuthMethodName, ClientNonce, remember, back: param("back") }));
+  tabStorage.setItem(BEGUN_LOGIN, JSON.stringify({ AuthMethodName, ClientNonce, remember, back: param("back"), region: region.value }));
   location.assign(AuthURL);
 }
 
@@ -58,7 +58,7 @@ async function returnFromProvider() {
     throw new Error(`The provider says: ${refusal}`);
   }
   const { AuthMethodName, ClientNonce, remember, back } = begun;
-  const granted = await anonymously("/acl/oidc/complete-auth", { AuthMethodName, ClientNonce, RedirectURI, Code, State, Iss });
+  const granted = await anonymously("/acl/oidc/complete-auth", { AuthMethodName, ClientNonce, RedirectURI, Code, State, Iss }, { region: begun.region });
   enter(granted.SecretID, remember, back);
 }
 

@@ -116,3 +116,6 @@ export const byId = (row) => row.ID;
 export const DiskBar = ({ size, free }) => html`<${Bar} value=${size - free} max=${size} tone=${free < 0.1 * size ? "warn" : undefined}>
   <span title="of ${bytes(size)}">${bytes(free)} free</span>
 <//>`;
+
+/** @param {import("./types.js").Members | undefined} answer It also lists the servers of other regions. */
+export const serversOf = (answer) => answer?.Members.filter((it) => (it.Tags?.region ?? answer.ServerRegion) === answer.ServerRegion) ?? [];

@@ -43,6 +43,7 @@ export interface Fleet {
 }
 
 export interface Member { Name: string; Addr: string; Port: number; Status: string; Tags: Texts | null }
+export interface Members { ServerRegion: string; Members: Member[] }
 export interface ServerHealth {
   ID: string; Name: string; Version: string; Leader: boolean; Voter: boolean; Healthy: boolean; LastContact: string; LastIndex: number;
 }

@@ -1,0 +1,179 @@
+//! A rollout over regions as one of them knows it, and the decision about this region's next step.
+//!
+//! No region coordinates. Each has the whole order, asks the others for their phases, and decides only about itself. So
+//! the loss of any region, also of the one that received the job, holds up no other.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use orch_model::deployment::DeploymentStatus;
+use orch_model::region::{OnFailure, OrderedRequest, RegionPhase, RolloutOrder};
+use orch_model::{Deployment, Nanos};
+use serde::{Deserialize, Serialize};
+
+use crate::commands::{DeregisterJob, RegisterJob};
+use crate::state::State;
+
+/// Age up to which an order is sent again to a region that had it, and has lost it by a restore.
+pub const REPAIR_AGE: Nanos = Nanos::from_secs(30 * 24 * 3600);
+
+/// Age at which the rollout of a removed job is forgotten. It exceeds [`REPAIR_AGE`], or the job would come back.
+const FORGET_AGE: Nanos = Nanos::from_secs(60 * 24 * 3600);
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RegionRollout {
+    pub order: Arc<RolloutOrder>,
+    /// The name of this region.
+    pub region: String,
+    /// The last known phase of each region. A missing one is waiting.
+    pub phases: BTreeMap<String, RegionPhase>,
+    /// The admitted change of the job, until it is this region's turn.
+    pub pending: Option<RegionalChange>,
+    /// The version of the job that this region deploys.
+    pub version: Option<u64>,
+    /// Whether the rollout has written that version. Only then may another region's failure revert it.
+    pub is_new_version: bool,
+    /// If the order is a stop: the registration before it, and its version here. `job start` repeats it.
+    pub stopped: Option<(OrderedRequest, u64)>,
+}
+
+/// The change of a job in one region.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RegionalChange {
+    Register(Arc<RegisterJob>),
+    Stop(DeregisterJob),
+}
+
+/// The reason why a region does not start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RolloutHold<'a> {
+    /// The version has failed in the named region, or was refused or superseded there.
+    Failure(&'a str),
+    /// The named region has its turn first.
+    Turn(&'a str),
+}
+
+/// What is due in this region.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RolloutStep {
+    Start,
+    Finish(RegionPhase),
+    /// Fail or revert the deployment, because of the failure in the named region.
+    Abort(String),
+    /// Remove the record.
+    Forget,
+}
+
+impl RegionRollout {
+    /// A rollout that has not started in this region.
+    pub fn new(order: RolloutOrder, region: String, change: RegionalChange) -> Self {
+        let (order, phases) = (Arc::new(order), BTreeMap::new());
+        Self { order, region, phases, pending: Some(change), version: None, is_new_version: false, stopped: None }
+    }
+
+    /// The last registration that this region has carried out, and the version that it has made.
+    pub fn registration(&self) -> Option<(&OrderedRequest, u64)> {
+        match &self.order.request {
+            OrderedRequest::Register { .. } => Some((&self.order.request, self.version?)),
+            OrderedRequest::Stop { .. } => self.stopped.as_ref().map(|(request, version)| (request, *version)),
+        }
+    }
+
+    pub fn phase_of(&self, region: &str) -> &RegionPhase {
+        const WAITING: &RegionPhase = &RegionPhase::Waiting;
+        self.phases.get(region).unwrap_or(WAITING)
+    }
+
+    pub fn own_phase(&self) -> &RegionPhase {
+        self.phase_of(&self.region)
+    }
+
+    pub(crate) fn set_own_phase(&mut self, phase: RegionPhase) {
+        self.phases.insert(self.region.clone(), phase);
+    }
+
+    /// Whether `region` takes part, and this region has to ask it for its phase.
+    pub fn needs_phase_of(&self, region: &str) -> bool {
+        self.includes(region) && (self.own_phase().is_unfinished() || !self.phase_of(region).is_settled())
+    }
+
+    pub fn includes(&self, region: &str) -> bool {
+        self.order.regions.iter().any(|other| other == region)
+    }
+
+    /// Whether another region is out of reach, or no longer joined.
+    pub fn is_away(&self, region: &str, state: &State) -> bool {
+        region != self.region && state.region(region).is_none_or(|known| known.absence.is_some())
+    }
+
+    fn regions_before<'a>(&'a self, region: &'a str) -> impl Iterator<Item = &'a str> {
+        self.order.regions.iter().map(String::as_str).take_while(move |other| *other != region)
+    }
+
+    /// The first other region whose failure applies to `region`, too.
+    fn failure_for<'a>(&'a self, region: &'a str) -> Option<&'a str> {
+        let has_failed = |other: &&str| *other != region && matches!(self.phase_of(other), RegionPhase::Failed(_));
+        match self.order.on_failure {
+            OnFailure::FailLater => self.regions_before(region).find(has_failed),
+            OnFailure::FailAll => self.order.regions.iter().map(String::as_str).find(has_failed),
+            OnFailure::FailLocal => None,
+        }
+    }
+
+    /// Why `region` may not start, as far as this region knows.
+    pub fn hold_of<'a>(&'a self, region: &'a str, state: &State) -> Option<RolloutHold<'a>> {
+        // An operator who stops or replaces a version halfway does not want it in the next region.
+        let has_given_up = |other: &&str| {
+            self.order.on_failure != OnFailure::FailLocal
+                && matches!(self.phase_of(other), RegionPhase::Refused(_) | RegionPhase::Superseded)
+        };
+        if let Some(failed) = self.failure_for(region).or_else(|| self.regions_before(region).find(has_given_up)) {
+            return Some(RolloutHold::Failure(failed));
+        }
+        let is_busy = |other: &&str| self.phase_of(other).is_unfinished() && !self.is_away(other, state);
+        let last_slot = self.order.max_parallel.checked_sub(1)?;
+        self.regions_before(region).filter(is_busy).nth(last_slot).map(RolloutHold::Turn)
+    }
+
+    /// The deployment of the version that the rollout has brought to this region.
+    pub fn deployment<'a>(&self, state: &'a State) -> Option<&'a Arc<Deployment>> {
+        let created = state.job(&self.order.job)?.create_index;
+        let is_own = |it: &&Arc<Deployment>| Some(it.job.version) == self.version && it.job.created == created;
+        state.deployments_of_job(&self.order.job).filter(is_own).max_by_key(|deployment| deployment.create_index)
+    }
+
+    pub fn next_step(&self, state: &State) -> Option<RolloutStep> {
+        let abort = || self.failure_for(&self.region).map(|failed| RolloutStep::Abort(failed.to_owned()));
+        match self.own_phase() {
+            RegionPhase::Waiting => return self.hold_of(&self.region, state).is_none().then_some(RolloutStep::Start),
+            RegionPhase::Running => return self.outcome(state).map(RolloutStep::Finish).or_else(abort),
+            RegionPhase::Done if self.order.on_failure == OnFailure::FailAll && abort().is_some() => return abort(),
+            RegionPhase::Done
+            | RegionPhase::Failed(_)
+            | RegionPhase::Unblocked(_)
+            | RegionPhase::Aborted(_)
+            | RegionPhase::Refused(_)
+            | RegionPhase::Superseded => {}
+        }
+        let is_old = state.now().since(self.order.id.stamp) > FORGET_AGE;
+        (is_old && state.job(&self.order.job).is_none()).then_some(RolloutStep::Forget)
+    }
+
+    /// The phase with which this region's deployment has ended; `None` while it goes on.
+    fn outcome(&self, state: &State) -> Option<RegionPhase> {
+        if let Some(deployment) = self.deployment(state) {
+            return match deployment.status {
+                DeploymentStatus::Running | DeploymentStatus::Paused => None,
+                DeploymentStatus::Successful => Some(RegionPhase::Done),
+                DeploymentStatus::Failed => Some(RegionPhase::Failed(deployment.description())),
+                DeploymentStatus::Cancelled => Some(RegionPhase::Superseded),
+            };
+        }
+        let Some(row) = state.job_row(&self.order.job).filter(|row| Some(row.job.version) == self.version) else {
+            return Some(RegionPhase::Superseded);
+        };
+        // A job without room has no deployment yet, but a blocked evaluation.
+        (row.job.is_batch() || row.live_evals == 0).then_some(RegionPhase::Done)
+    }
+}
