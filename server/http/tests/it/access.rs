@@ -179,6 +179,9 @@ async fn without_a_token_only_the_listed_routes_answer() {
     for asked in Asked::ALL {
         let router = asked.router(&servers).await;
         for body in ["", "x", "{}"] {
+            let mut open = open.clone();
+            // A well-formed request with an unknown one-time secret is refused for that.
+            open.retain(|route| body != "{}" || route != "PUT /v1/acl/token/onetime/exchange");
             assert_eq!(permitted(&router, &table, "", body).await, open, "{body:?} {asked:?}");
         }
     }
@@ -493,7 +496,7 @@ async fn lists_over_all_namespaces_show_what_the_token_may_read() {
         let body = format!(r#"{{"Prefix":"","Context":"all","Namespace":"{namespace}"}}"#);
         let found = ask(&router, "PUT", "/v1/search", &token, body).await;
         assert!(!found.body.contains("hidden") && !found.body.contains("other"), "{namespace}: {}", found.body);
-        assert!(found.json()["Matches"]["nodes"].is_null(), "{}", found.body);
+        assert_eq!(found.json()["Matches"]["nodes"], Value::Array(Vec::new()), "{}", found.body);
     }
 }
 

@@ -224,7 +224,7 @@ async fn a_query_for_allocations_of_a_deployment_wakes_when_their_health_changes
         json!({ "Healthy": true, "Timestamp": "2030-01-01T00:00:07Z", "Canary": false, "ModifyIndex": 8 })
     );
     let none = get(&router, &format!("/v1/deployment/allocations/{}", uuid(9))).await;
-    assert_eq!((none.status.as_u16(), none.body.as_str()), (404, "deployment not found"));
+    assert_eq!((none.status.as_u16(), none.body.as_str()), (200, "[]"));
 }
 
 #[tokio::test(start_paused = true)]

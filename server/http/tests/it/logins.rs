@@ -102,7 +102,7 @@ async fn a_one_time_token_is_exchanged_for_the_token_once() {
     let once = json!({"OneTimeSecretID": created["OneTimeToken"]["OneTimeSecretID"]}).to_string();
     let exchanged = ask(&router, "PUT", "/v1/acl/token/onetime/exchange", "", once.clone()).await;
     assert_eq!(exchanged.json()["Token"]["SecretID"], secret);
-    assert_eq!(ask(&router, "PUT", "/v1/acl/token/onetime/exchange", "", once).await.status, StatusCode::BAD_REQUEST);
+    assert_eq!(ask(&router, "PUT", "/v1/acl/token/onetime/exchange", "", once).await.status, StatusCode::FORBIDDEN);
 }
 
 #[tokio::test]

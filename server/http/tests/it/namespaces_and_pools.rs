@@ -57,7 +57,7 @@ async fn invalid_changes_of_namespaces_and_pools_are_refused_with_the_reason() {
         (Method::PUT, "namespace", r#"{"Name":"a_b"}"#, 400, "namespace names need"),
         (Method::PUT, "namespace/apps", r#"{"Name":"other"}"#, 400, "does not match"),
         (Method::PUT, "namespace", r#"{"Name":"x","Quota":"small"}"#, 400, "quota \"small\" does not exist"),
-        (Method::DELETE, "namespace/default", "", 400, "cannot be deleted"),
+        (Method::DELETE, "namespace/default", "", 400, "can not delete default namespace"),
         (Method::DELETE, "namespace/none", "", 404, "not found"),
         (Method::DELETE, "namespace/apps", "", 409, "non-terminal jobs, such as \"web\""),
         (Method::PUT, "node/pools", r#"{"Name":"all"}"#, 400, "built in"),

@@ -24,6 +24,9 @@ async fn an_allocation_shows_its_job_and_resources_and_omits_empty_fields() {
     shown.as_object_mut().unwrap().remove("Job");
     let metrics = shown.as_object_mut().unwrap().remove("Metrics").unwrap();
     assert_eq!(metrics["NodesEvaluated"], 0);
+    let [all, shared, tasks] = ["Resources", "SharedResources", "TaskResources"]
+        .map(|old| shown.as_object_mut().unwrap().remove(old).unwrap());
+    assert_eq!([&all["CPU"], &all["DiskMB"], &shared["DiskMB"], &tasks["app"]["MemoryMB"]], [100, 300, 300, 100]);
     assert_eq!(
         shown,
         json!({
@@ -237,7 +240,7 @@ async fn pretty_answers_are_indented_and_end_with_a_line_end() {
 async fn a_search_finds_the_beginnings_of_ids() {
     let router = router(Some(small_cluster()), None);
     let found = put(&router, "/v1/search", r#"{"Prefix":"we","Context":"all"}"#).await.json();
-    assert_eq!(found["Matches"], json!({ "jobs": ["web"] }));
+    assert_eq!((&found["Matches"]["jobs"], &found["Matches"]["nodes"]), (&json!(["web"]), &json!([])));
     assert_eq!(found["Truncations"]["allocs"], false);
     let found = put(&router, "/v1/search", r#"{"Prefix":"0000","Context":"nodes"}"#).await.json();
     assert_eq!(found["Matches"]["nodes"], json!([uuid(2)]));
@@ -252,7 +255,7 @@ async fn leader_regions_namespaces_pools_and_health_are_shown() {
     assert_eq!(get(&router, "/v1/namespaces").await.json()[0]["Name"], "default");
     assert_eq!(get(&router, "/v1/namespace/none").await.status, 404);
     assert_eq!(get(&router, "/v1/node/pool/default/nodes").await.json().as_array().unwrap().len(), 1);
-    assert_eq!(get(&router, "/v1/node/pool/none/nodes").await.body, "node pool not found");
+    assert_eq!(get(&router, "/v1/node/pool/none/nodes").await.body, "[]");
     let own = get(&router, "/v1/agent/self").await.json();
     assert_eq!((&own["member"]["Name"], &own["stats"]["raft"]["state"]), (&json!("one.global"), &json!("Leader")));
     assert_eq!(get(&router, "/v1/agent/health").await.json(), json!({ "server": { "ok": true, "message": "ok" } }));

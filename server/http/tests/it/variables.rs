@@ -31,7 +31,7 @@ async fn a_variable_is_written_with_check_and_set() {
     assert_eq!(created.header("x-nomad-index"), index.to_string());
     let conflict = put(&router, "/v1/var/app/db?cas=0", body).await;
     assert_eq!((conflict.status, conflict.json()["ModifyIndex"].as_u64()), (StatusCode::CONFLICT, Some(index)));
-    assert!(conflict.json().get("Items").is_none(), "a writer may lack the permission to read");
+    assert_eq!(conflict.json()["Items"], json!({ "user": "app" }));
     let updated = put(&router, &format!("/v1/var/app/db?cas={index}"), r#"{"Items":{"user":"b"}}"#).await;
     assert_eq!(updated.status, StatusCode::OK, "{}", updated.body);
     assert_eq!(get(&router, "/v1/var/app/db").await.json()["Items"]["user"], "b");
@@ -262,9 +262,9 @@ async fn a_closed_cluster_shows_tasks_only_the_variables_of_their_job() {
     assert_eq!(denied().await, json!(["shared@default"]));
 }
 
-/// A token that may write but not read learns nothing from the answer to a lock.
+/// A token that may write but not read learns nothing from the answer to a lock or from a conflict.
 #[tokio::test]
-async fn a_lock_shows_the_items_only_to_readers() {
+async fn a_lock_or_a_conflict_shows_the_items_only_to_readers() {
     let servers = Servers::new();
     let router = super::access::router(&servers);
     let token = |capabilities: &str| {
@@ -279,6 +279,8 @@ async fn a_lock_shows_the_items_only_to_readers() {
     assert_eq!(put(&management, "", r#"{"Items":{"k":"marker"}}"#).await.status, StatusCode::OK);
     for (capabilities, is_shown) in [("\"write\"", false), ("\"write\", \"read\"", true)] {
         let token = token(capabilities);
+        let conflict = put(&token, "?cas=0", r#"{"Items":{"k":"other"}}"#).await;
+        assert_eq!((conflict.status, conflict.body.contains("marker")), (StatusCode::CONFLICT, is_shown));
         let locked = put(&token, "?lock-acquire", r#"{"Lock":{"TTL":"15s"}}"#).await;
         assert_eq!((locked.status, locked.body.contains("marker")), (StatusCode::OK, is_shown), "{}", locked.body);
         let id = locked.json()["Lock"]["ID"].as_str().unwrap().to_owned();
