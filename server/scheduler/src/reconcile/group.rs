@@ -144,7 +144,8 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         counts.has_failed |=
             this.group.update.as_ref().is_some_and(|it| !it.tolerates(counts.tolerated, counts.current));
         // A version that has run nowhere must not become the stable one.
-        let is_unproven = counts.healthy == 0 && (has_member_away || counts.tolerated > 0);
+        let may_end_with_failures = self.job.stable && !counts.has_failed;
+        let is_unproven = counts.healthy == 0 && (has_member_away || counts.tolerated > 0 && !may_end_with_failures);
         let is_new = !counts.outdated.is_empty()
             || !decisions.in_place.is_empty()
             || counts.waits_for_return

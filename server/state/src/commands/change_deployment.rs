@@ -10,7 +10,7 @@ use orch_model::{Allocation, Deployment, DeploymentId, EvalId, Job};
 use serde::{Deserialize, Serialize};
 
 use super::{Reply, requested_eval, write_version};
-use crate::rules::RULES_WITH_AUTOSCALING;
+use crate::rules::{RULES_WITH_AUTOSCALING, RULES_WITH_FLEETS};
 use crate::state::State;
 use crate::tables::deployments::restart_deadline;
 use crate::tx::Tx;
@@ -252,8 +252,13 @@ pub(super) fn revert(tx: &mut Tx<'_>, deployment: &Deployment, rollback: Rollbac
 impl State {
     /// What happens to the job if its deployment fails now.
     pub fn rollback_of(&self, deployment: &Deployment) -> Rollback {
+        // Nodes that return late get further deployments, which must not take a proven version from all the others.
+        let is_proven = |job: &Job| job.stable && job.version == deployment.job.version && deployment.is_active();
         match (self.job(deployment.job_key()), newest_other_stable(self, deployment)) {
             _ if !deployment.auto_revert() => Rollback::None,
+            (Some(current), _) if self.rules() >= RULES_WITH_FLEETS && is_proven(current) => {
+                Rollback::SameSpec(current.version)
+            }
             (_, None) | (None, _) => Rollback::NoStable,
             (Some(current), Some(stable)) if same_spec(current, &reverted_spec(self, &stable)) => {
                 Rollback::SameSpec(stable.version)

@@ -225,6 +225,20 @@ fn a_failed_deployment_reverts_its_job_to_the_newest_stable_version() {
 }
 
 #[test]
+fn a_later_deployment_of_a_stable_version_does_not_revert_it() {
+    let mut log = deployed(1);
+    log.apply(Command::RaiseVersion(RaiseVersion { version: RULES }));
+    second_version(&mut log);
+    log.reports(11, ClientStatus::Running, true);
+    change(&mut log, 2, DeploymentChange::Succeed, 30);
+    let late = deploying(&log, 3, &[("web", rollout(1))]);
+    log.commit(late);
+    change(&mut log, 3, DeploymentChange::Fail(DeploymentFailure::UnhealthyAllocs), 31);
+    assert_eq!(log.deployment(3).reason, DeploymentReason::UnhealthyAllocs(Rollback::SameSpec(1)));
+    assert_eq!(log.row("web").job.version, 1);
+}
+
+#[test]
 fn a_failed_deployment_does_not_revert_to_a_missing_or_equal_stable_version() {
     let mut log = deployed(1);
     change(&mut log, 1, DeploymentChange::Fail(DeploymentFailure::ProgressDeadline), 5);
