@@ -102,6 +102,15 @@ fn a_join_token_admits_one_node_and_a_revoked_node_is_cut_off() {
         Ok(())
     });
 
+    clients[0].kill();
+    std::fs::write(clients[0].data_dir().join("client/tls/certificate.pem"), "").unwrap();
+    clients[0].start();
+    wait_for("a known node gets a new key despite its spent token", SOON, || {
+        ensure!(cluster.servers[0].log().contains("secret of the node"), "{}", clients[0].log());
+        Ok(())
+    });
+    api.wait_nodes(2, SOON);
+
     let node = clients[0].node_id(&api);
     cluster.cli().ok(["node", "revoke", &clients[0].name]);
     wait_for("the revoked node is refused", SOON, || {

@@ -239,15 +239,20 @@ impl EnrolmentService {
             modify_index: StateIndex(0),
         };
         let join_token = has_token.then(|| if is_approved { approval } else { secret_hash(&request.join_token) });
+        // A node that has proven who it is may still have the token with which it once joined.
+        let is_proven_node = matches!(id, AgentId::Client(_)) && replaces_key;
+        let admits = |secret: &_| state.join_token(secret).is_some_and(|it| it.refuses(&agent, state.now()).is_none());
+        let join_token = join_token.filter(|secret| !is_proven_node || admits(secret));
         let is_new_client = matches!(id, AgentId::Client(_)) && state.enrolled_agent(id).is_none();
         match self.record(EnrolAgent { agent, replaces_key, join_token }).await {
             // The token in a disk image expires, or is used up.
             Err(Refusal::ForGood(reason)) if is_new_client => return Err(refusal(&reason)),
             recorded => recorded?,
         }
-        let trust = match (is_approved, has_token) {
+        let trust = match (is_approved, join_token.is_some()) {
             (true, _) => "approval",
             (false, true) => "join token",
+            (false, false) if is_proven_node => "secret of the node",
             (false, false) => proof.name(),
         };
         info!(%id, name = request.name, trust, "agent enrolled");
