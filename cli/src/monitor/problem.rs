@@ -67,6 +67,9 @@ impl Problem {
 
     async fn of_newest_failure(context: &Context, deployment: &str, known: Option<&Self>) -> Option<Self> {
         let (allocs, _) = context.client.deployment_allocations(deployment, &QueryOptions::default()).await.ok()?;
+        // While the deployment ran, the job's problem may have been that of an earlier version.
+        let seen = known.and_then(|known| known.cause.clone());
+        let seen = seen.filter(|cause| allocs.iter().any(|alloc| alloc.id == cause.allocation));
         let failed = allocs.into_iter().filter(|alloc| {
             alloc.client_status == ClientStatus::Failed
                 || alloc.deployment_status.as_ref().is_none_or(|status| status.healthy != Some(true))
@@ -74,7 +77,6 @@ impl Problem {
         let newest = failed.max_by_key(|alloc| (alloc.client_status == ClientStatus::Failed, alloc.create_index))?;
         let stored = context.client.allocation_reasons(&newest.id).await.ok()?.cause;
         // The result of a check is gone once its allocation has stopped.
-        let seen = known.and_then(|known| known.cause.clone());
         let cause = if stored.as_ref().is_some_and(|cause| cause.has_exited) { stored } else { seen.or(stored) }?;
         let reason = Reason { text: cause.text.clone(), command: cause.command.clone(), ..Reason::default() };
         Some(Self { reason, output: last_output(context, &cause).await, cause: Some(cause), outlook: None })
