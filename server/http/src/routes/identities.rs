@@ -1,5 +1,6 @@
 //! Tokens of tasks, and the public keys with which others verify them.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use orch_api::identity::IdentityToken;
@@ -153,7 +154,10 @@ async fn keys(call: Call) -> Result<Response, Error> {
         call.signers.signer(&**control, algorithm).await?;
     }
     let view = control.view(Consistency::Stale).await?;
-    let keys = key_set(view.signing_keys().map(Arc::as_ref)).map_err(|error| Error::internal(error.to_string()))?;
+    let mut keys: Vec<_> = view.signing_keys().map(Arc::as_ref).collect();
+    // Some verifiers try only the first key, and know only RSA.
+    keys.sort_by_key(|key| (key.algorithm != SigningAlgorithm::Rs256, Reverse(key.create_index)));
+    let keys = key_set(keys).map_err(|error| Error::internal(error.to_string()))?;
     call.answer(&keys)
 }
 
