@@ -136,6 +136,25 @@ pub struct EvalCountResponse {
     pub next_token: String,
 }
 
+/// Request to delete evaluations. It has either IDs or a filter.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct EvalDeleteRequest {
+    /// Their complete IDs.
+    #[json(rename = "EvalIDs")]
+    pub eval_ids: Vec<String>,
+    /// An expression that selects evaluations of all namespaces.
+    pub filter: String,
+}
+
+/// Evaluations were deleted.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct EvalDeleteResponse {
+    /// Their number.
+    pub count: u64,
+    /// Index of the write.
+    pub index: u64,
+}
+
 fn text<T: ToString>(id: Option<T>) -> String {
     id.map(|id| id.to_string()).unwrap_or_default()
 }

@@ -110,3 +110,18 @@ fn a_debug_archive_has_the_state_and_logs_but_no_secrets() {
     assert!(content.contains(&allocs[0].id) && content.contains("https://<redacted>@mirror"), "{content}");
     assert!(!content.contains("hunter2"), "{content}");
 }
+
+#[test]
+fn a_deleted_evaluation_is_never_processed() {
+    let cluster = Cluster::empty();
+    let dev = cluster.dev();
+    let (api, cli) = (dev.api(), dev.cli());
+    cli.ok(["operator", "scheduler", "set-config", "-pause-eval-broker=true"]);
+    let [first, ..] = ["by-id", "by-filter", "kept"].map(|id| api.register(&jobs::sleeper(id)).unwrap());
+    assert_eq!(cli.ok(["eval", "delete", &first[..8]]), "Successfully deleted 1 evaluation\n");
+    cli.ok(["eval", "delete", "-yes", "-filter", "JobID == \"by-filter\""]);
+    cli.ok(["operator", "scheduler", "set-config", "-pause-eval-broker=false"]);
+    api.wait_running("kept", 1, SOON);
+    assert_eq!(api.get("/v1/allocations").unwrap().as_array().unwrap().len(), 1);
+    assert_eq!(api.get("/v1/evaluations?job=by-id").unwrap(), json!([]));
+}

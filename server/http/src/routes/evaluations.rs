@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
-use orch_api::evaluation::{EvalCountResponse, EvaluationStub};
+use orch_api::evaluation::{EvalCountResponse, EvalDeleteRequest, EvalDeleteResponse, EvaluationStub};
 use orch_api::{AllocListStub, AllocMetric, Evaluation as EvaluationShape};
 use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::{EvalId, Evaluation};
+use orch_state::Command;
+use orch_state::commands::{PutEvals, Reap};
 
 use super::allocations;
 use crate::Response;
 use crate::call::Call;
-use crate::control::{Scope, Table, View};
+use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
 use crate::ids;
 use crate::lenient::field_names;
@@ -21,6 +23,9 @@ use crate::route::{Access, Capability, FILTER, Object, PREFIX, Param, Route, fla
 
 const MISSING: &str = "eval not found";
 
+/// The most evaluations that one log entry deletes.
+const DELETED_AT_ONCE: usize = 500;
+
 pub(crate) fn routes() -> Vec<Route> {
     const READ: Access = Access::Object(Object::Eval, &[Capability::ReadJob]);
     const FILTERS: [Param; 2] =
@@ -29,6 +34,9 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/evaluations", Access::READ_JOB, "List evaluations", all)
             .lists::<EvaluationShape>()
             .params(&FILTERS),
+        Route::delete("/v1/evaluations", Access::Management, "Delete evaluations, while the broker is paused", delete)
+            .takes::<EvalDeleteRequest>()
+            .answers::<EvalDeleteResponse>(),
         Route::get("/v1/evaluations/count", Access::READ_JOB, "Count evaluations", count)
             .reads::<EvalCountResponse>()
             .params(&FILTERS)
@@ -67,6 +75,36 @@ async fn count(call: Call) -> Result<Response, Error> {
         })
     })
     .await
+}
+
+async fn delete(mut call: Call) -> Result<Response, Error> {
+    let EvalDeleteRequest { eval_ids, filter } = call.json().await?;
+    if eval_ids.is_empty() == filter.is_empty() {
+        return Err(Error::invalid("evals must be deleted by either ID or filter"));
+    }
+    let view = call.agent.control()?.view(Consistency::Linearizable).await?;
+    if !view.meta().scheduler.pause_eval_broker {
+        return Err(Error::invalid("eval broker is enabled; eval broker must be paused to delete evals"));
+    }
+    let mut wanted = eval_ids;
+    if wanted.is_empty() {
+        let read = Read { filter, namespace: None, per_page: 0, next_token: String::new(), ..call.read()? };
+        let found = rows(&view, &read, Order::Id, view.evals().cloned().collect::<Vec<_>>())?;
+        wanted = found.items.into_iter().map(|eval| eval.id).collect();
+    }
+    let find = |id: &String| view.eval(&ids::parse(id, MISSING)?).cloned().ok_or_else(|| Error::not_found(MISSING));
+    let evals = wanted.iter().map(find).collect::<Result<Vec<_>, _>>()?;
+    let mut index = view.last_index();
+    drop(view);
+    for batch in evals.chunks(DELETED_AT_ONCE) {
+        // The leader's broker learns of an evaluation's end, not of its removal.
+        let live = batch.iter().filter(|eval| !eval.status.is_terminal());
+        let canceled = live.map(|eval| Evaluation { status: EvalStatus::Canceled, ..Evaluation::clone(eval) });
+        call.propose(Command::PutEvals(PutEvals { evals: canceled.collect() })).await?;
+        let reap = Reap { evals: batch.iter().map(|eval| eval.id).collect(), ..Reap::default() };
+        index = call.propose(Command::Reap(reap)).await?.index;
+    }
+    call.written(&EvalDeleteResponse { count: evals.len() as u64, index: index.0 }, index)
 }
 
 fn scope(read: &Read) -> Scope {
