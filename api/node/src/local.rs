@@ -176,6 +176,9 @@ pub trait LocalNode: Send + Sync + 'static {
     /// RPC addresses of the known servers.
     fn servers(&self) -> Vec<String>;
 
+    /// Replaces the servers that the client has learned. The configured ones stay.
+    async fn set_servers(&self, addresses: Vec<String>) -> Result<(), Error>;
+
     /// Forwards a request to a server over the client's session. Bodies are streamed.
     ///
     /// Errors: `Unavailable` without a session.

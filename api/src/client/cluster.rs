@@ -99,6 +99,12 @@ impl Client {
         self.get("/v1/agent/servers", &QueryOptions::default()).await.map(|(servers, _)| servers)
     }
 
+    /// Replaces the servers that a client agent has learned.
+    pub async fn set_agent_servers(&self, addresses: &[String]) -> Result<(), Error> {
+        let params: Vec<_> = addresses.iter().map(|address| ("address", address.as_str())).collect();
+        self.write_bytes(Method::PUT, "/v1/agent/servers", &params, NO_BODY).await.map(drop)
+    }
+
     /// Joins the agent to the servers with these RPC addresses.
     pub async fn join(&self, addresses: &[String]) -> Result<JoinResponse, Error> {
         let params: Vec<_> = addresses.iter().map(|address| ("address", address.as_str())).collect();

@@ -52,6 +52,8 @@ pub(crate) enum LoopRequest {
     AwaitEmpty { drain: ShutdownDrain, reply: oneshot::Sender<()> },
     /// Removes the directory of a terminal allocation, or those of all.
     Collect { alloc: Option<AllocId>, reply: oneshot::Sender<CollectOutcome> },
+    /// Replaces the learned servers, until one of them announces its own list.
+    SetServers { addresses: Vec<String>, reply: oneshot::Sender<()> },
 }
 
 /// Result of collecting a single allocation.
@@ -374,6 +376,10 @@ impl EventLoop {
             LoopRequest::AwaitEmpty { drain, reply } => self.await_empty(drain, reply),
             LoopRequest::Collect { alloc, reply } => {
                 let _requester_gone = reply.send(self.collect(alloc));
+            }
+            LoopRequest::SetServers { addresses, reply } => {
+                self.update_servers(addresses);
+                let _requester_gone = reply.send(());
             }
         }
     }

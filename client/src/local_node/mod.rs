@@ -304,6 +304,10 @@ impl LocalNode for Handle {
         self.channels.servers.borrow().clone()
     }
 
+    async fn set_servers(&self, addresses: Vec<String>) -> Result<(), Error> {
+        Ok(self.request(|reply| LoopRequest::SetServers { addresses, reply }).await?)
+    }
+
     async fn tunnel(&self, request: Request) -> Result<Response, Error> {
         Ok(self.forward(request).await?)
     }

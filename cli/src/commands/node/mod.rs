@@ -23,7 +23,7 @@ use crate::exit::CommandResult;
 pub(crate) enum NodeCommand {
     /// List nodes, or show the status of one
     Status(status::NodeStatusArgs),
-    /// Show the servers that a client knows
+    /// Show or change the servers that a client knows
     Config(config::NodeConfigArgs),
     /// Allow or forbid new allocations on a node
     Eligibility(eligibility::NodeEligibilityArgs),
@@ -61,7 +61,7 @@ pub(crate) enum NodeCommand {
 pub(crate) async fn run(context: &Context, command: NodeCommand) -> CommandResult {
     match command {
         NodeCommand::Status(args) => status::run(context, args).await,
-        NodeCommand::Config(_) => config::run(context).await,
+        NodeCommand::Config(args) => config::run(context, &args).await,
         NodeCommand::Eligibility(args) => eligibility::run(context, args).await,
         NodeCommand::Drain(args) => drain::run(context, args).await,
         NodeCommand::Meta { command } => meta::run(context, command).await,

@@ -1,6 +1,9 @@
 //! Information about the agent, and its membership.
 
+use std::net::{IpAddr, SocketAddr};
+
 use http::StatusCode;
+use http::uri::Authority;
 use orch_api::agent::JoinResponse;
 use orch_api::{AgentHealth, AgentMembers, AgentSelf};
 
@@ -10,6 +13,9 @@ use crate::call::Call;
 use crate::control::{Consistency, Joined};
 use crate::error::{Error, Kind};
 use crate::route::{Access, Level, Route, flag, text};
+
+const RPC_PORT: u16 = 4647;
+const MAX_SERVERS: usize = 64;
 
 pub(crate) fn routes() -> Vec<Route> {
     const READ: Access = Access::Agent(Level::Read);
@@ -26,6 +32,9 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/agent/servers", Access::Node(Level::Read), "Servers that a client knows", servers)
             .of_every_agent()
             .answers::<Vec<String>>(),
+        Route::put("/v1/agent/servers", WRITE, "Replace the servers that a client has learned", set_servers)
+            .of_every_agent()
+            .params(&[text("address", "RPC address of a server; may be repeated")]),
         Route::get(
             "/v1/agent/members",
             Access::Node(Level::Read),
@@ -103,6 +112,33 @@ async fn servers(call: Call) -> Result<Response, Error> {
     match &call.agent.local {
         Some(local) => call.answer(&local.servers()),
         None => Err(Error::new(Kind::NotImplemented, "this agent is not a client")),
+    }
+}
+
+async fn set_servers(call: Call) -> Result<Response, Error> {
+    let addresses: Vec<String> = call.params.all("address").map(rpc_address).collect::<Result<_, _>>()?;
+    if addresses.is_empty() {
+        return Err(Error::invalid("missing server address"));
+    }
+    if addresses.len() > MAX_SERVERS {
+        return Err(Error::invalid(format!("at most {MAX_SERVERS} servers can be named")));
+    }
+    let Some(local) = &call.agent.local else {
+        return Err(Error::new(Kind::NotImplemented, "this agent is not a client"));
+    };
+    local.set_servers(addresses).await?;
+    Ok(call.done())
+}
+
+/// `host:port` for a host with or without a port.
+fn rpc_address(text: &str) -> Result<String, Error> {
+    if let Ok(ip) = text.parse::<IpAddr>() {
+        return Ok(SocketAddr::new(ip, RPC_PORT).to_string());
+    }
+    match text.parse::<Authority>().ok().filter(|address| !address.host().is_empty() && !text.contains('@')) {
+        Some(address) if address.port().is_some() => Ok(text.to_owned()),
+        Some(address) if address.host() == text => Ok(format!("{text}:{RPC_PORT}")),
+        _ => Err(Error::invalid(format!("address must be host or host:port, not {text:?}"))),
     }
 }
 

@@ -188,6 +188,9 @@ impl LocalNode for FakeNode {
     fn servers(&self) -> Vec<String> {
         vec!["127.0.0.1:4647".into()]
     }
+    async fn set_servers(&self, _addresses: Vec<String>) -> Result<(), Error> {
+        Ok(())
+    }
     async fn tunnel(&self, request: Request) -> Result<Response, Error> {
         match self.server {
             Some(server) => ask(server, request).await,
