@@ -9,6 +9,7 @@ use std::time::Duration;
 use orch_kms::KmsSettings;
 use orch_model::Nanos;
 use orch_model::ids::Secret;
+use orch_model::operator::SchedulerConfig;
 use orch_prometheus::Prometheus;
 use orch_thread_safe::ThreadSafe;
 use orch_tls::{ApiCertificate, JoinToken, OperatorCertificate};
@@ -64,6 +65,8 @@ pub struct Config {
     pub autoscaler: AutoscalerConfig,
     /// Set if this region replicates the records of an authoritative one.
     pub replication: Option<ReplicationConfig>,
+    /// The scheduler settings with which a new cluster begins.
+    pub initial_scheduler: Option<SchedulerConfig>,
 }
 
 #[derive(Debug, Clone)]

@@ -10,7 +10,7 @@ use orch_http_client::TlsSettings;
 use orch_tests::api::HTTP_PORT;
 use orch_tests::cli::{binary, output};
 use orch_tests::{Cluster, Role, address, http, wait_for};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::SOON;
 
@@ -126,4 +126,48 @@ fn each_tls_setting_for_other_programs_decides_whether_a_connection_succeeds() {
     ] {
         assert_eq!(connect(&tls).is_ok(), expected, "{tls:?}");
     }
+}
+
+#[test]
+fn the_default_scheduler_config_counts_only_for_a_new_cluster() {
+    let block = "default_scheduler_config {\nscheduler_algorithm = \"spread\"\nmemory_oversubscription_enabled = true\n\
+                 reject_job_registration = true\npause_eval_broker = true\npreemption_config {\n\
+                 system_scheduler_enabled = false\nsysbatch_scheduler_enabled = true\nbatch_scheduler_enabled = true\n\
+                 service_scheduler_enabled = true\n}\n}";
+    const PATH: &str = "/v1/operator/scheduler/configuration";
+    let mut cluster = Cluster::builder().servers(1).server_hcl(block).start();
+    let config = wait_for("the cluster is formed", SOON, || {
+        let config = cluster.api().get(PATH)?["SchedulerConfig"].clone();
+        ensure!(config["SchedulerAlgorithm"] == "spread", "{config}");
+        Ok(config)
+    });
+    let preempts = ["System", "SysBatch", "Batch", "Service"]
+        .map(|it| &config["PreemptionConfig"][format!("{it}SchedulerEnabled")]);
+    assert_eq!(json!(preempts), json!([false, true, true, true]));
+    let switches = ["MemoryOversubscriptionEnabled", "RejectJobRegistration", "PauseEvalBroker"].map(|it| &config[it]);
+    assert_eq!(json!(switches), json!([true, true, true]));
+
+    wait_for("the cluster is formed", SOON, || cluster.api().get("/v1/namespace/default"));
+    cluster.api().put(PATH, &json!({"SchedulerAlgorithm": "binpack"})).unwrap();
+    cluster.servers[0].kill();
+    cluster.servers[0].start();
+    let config = wait_for("an answer", SOON, || cluster.api().get(PATH));
+    assert_eq!(config["SchedulerConfig"]["SchedulerAlgorithm"], "binpack");
+}
+
+#[test]
+fn a_client_is_told_where_its_servers_are_and_remembers_them() {
+    let cluster = Cluster::builder().servers(1).clients(0).start();
+    let (nowhere, server) = (address::claim(), cluster.servers[0].ip);
+    let mut client = cluster.agent("moved", address::claim(), Role::Client { servers: vec![nowhere] }, "");
+    client.start();
+    for wrong in ["http://a", "a:b", "a:70000", "user@a:1", ":1"] {
+        let refused = client.cli().run(["node", "config", "-update-servers", wrong]);
+        assert!(refused.stderr.contains("must be host or host:port"), "{refused:?}");
+    }
+    client.cli().ok(["node", "config", "-update-servers", &server.to_string()]);
+    cluster.api().wait_nodes(1, SOON);
+    client.terminate();
+    client.start();
+    assert_eq!(client.cli().ok(["node", "config", "-servers"]), format!("{nowhere}:4647\n{server}:4647\n"));
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use orch_model::ids::Secret;
+use orch_model::operator::{Preemption, SchedulerConfig};
 use orch_server::Config;
 use orch_server::config::{AutopilotConfig, DetectionConfig, GcConfig, RaftOptions, ReplicationConfig, RpcLimits};
 use orch_tls::{InvalidJoinToken, JoinToken};
@@ -82,7 +83,34 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
         ingress_pools: merged.list("server.ingress_pools"),
         autoscaler: crate::autoscaler::build(merged),
         replication: replication(merged, region),
+        initial_scheduler: initial_scheduler(merged),
     }
+}
+
+fn initial_scheduler(merged: &mut MergedSettings) -> Option<SchedulerConfig> {
+    const BLOCK: &str = "server.default_scheduler_config";
+    const ALGORITHM: &str = "server.default_scheduler_config.scheduler_algorithm";
+    let algorithm = merged.text(ALGORITHM).filter(|text| !text.is_empty()).map(str::parse).transpose();
+    let algorithm = algorithm.unwrap_or_else(|_| {
+        merged.reject(ALGORITHM, "must be binpack or spread");
+        None
+    });
+    let is_on = |key: &str| merged.bool(&format!("{BLOCK}.{key}"));
+    let preempts = |kind: &str| is_on(&format!("preemption_config.{kind}_scheduler_enabled"));
+    let config = SchedulerConfig {
+        algorithm: algorithm.unwrap_or_default(),
+        memory_oversubscription: is_on("memory_oversubscription_enabled").unwrap_or(false),
+        reject_job_registration: is_on("reject_job_registration").unwrap_or(false),
+        pause_eval_broker: is_on("pause_eval_broker").unwrap_or(false),
+        preemption: Preemption {
+            system: preempts("system").unwrap_or(true),
+            sysbatch: preempts("sysbatch").unwrap_or(false),
+            batch: preempts("batch").unwrap_or(false),
+            service: preempts("service").unwrap_or(false),
+        },
+        ..SchedulerConfig::default()
+    };
+    (config != SchedulerConfig::default()).then_some(config)
 }
 
 fn replication(merged: &mut MergedSettings, own_region: &str) -> Option<ReplicationConfig> {

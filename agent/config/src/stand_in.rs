@@ -6,7 +6,7 @@
 use crate::value::SettingValue;
 
 /// Keys, or the start of their paths, whose `false` or 0 counts in Nomad too, or which Nomad does not have.
-const EXPLICIT: [&str; 16] = [
+const EXPLICIT: [&str; 17] = [
     "audit.",
     "autopilot.cleanup_dead_servers",
     "autoscaler.",
@@ -19,6 +19,7 @@ const EXPLICIT: [&str; 16] = [
     "ingress.",
     "keyring.",
     "limits.",
+    "server.default_scheduler_config.",
     "server.job_max_count",
     "server.search.fuzzy_enabled",
     "ui.",

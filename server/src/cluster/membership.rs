@@ -12,8 +12,8 @@ use orch_model::document;
 use orch_model::ids::ClusterId;
 use orch_proto::v1::peers_client::PeersClient;
 use orch_proto::v1::{BlankPeer, JoinRequest, PromiseRequest, StatusReply, StatusRequest};
-use orch_state::commands::FormCluster;
-use orch_state::{Command, OLDEST_RULES};
+use orch_state::commands::{FormCluster, SetSchedulerConfig};
+use orch_state::{Command, OLDEST_RULES, RULES_WITH_PREEMPTION};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
@@ -161,8 +161,18 @@ impl ClusterMembership {
         let is_formed = self.node.store().snapshot().meta().cluster_id.is_some();
         if leads && !is_formed {
             let supported = self.node.members().iter().map(|status| status.member.supported_rules()).min();
-            let command = Command::FormCluster(FormCluster { cluster_id, version: supported.unwrap_or(OLDEST_RULES) });
-            if let Err(error) = self.node.propose(command).await {
+            let version = supported.unwrap_or(OLDEST_RULES);
+            let form = async {
+                // First, so that no cluster is ever without them.
+                if let Some(config) = self.config.initial_scheduler.clone().filter(|_| version >= RULES_WITH_PREEMPTION)
+                {
+                    self.node
+                        .propose(Command::SetSchedulerConfig(SetSchedulerConfig { config, check_index: None }))
+                        .await?;
+                }
+                self.node.propose(Command::FormCluster(FormCluster { cluster_id, version })).await
+            };
+            if let Err(error) = form.await {
                 debug!(%error, "cannot commit the first entry of the cluster yet");
             }
         }

@@ -42,6 +42,7 @@ pub(super) fn context(server: &Arc<SoleServer>, dir: &Path, change: impl FnOnce(
         ingress_pools: Vec::new(),
         autoscaler: AutoscalerConfig::default(),
         replication: None,
+        initial_scheduler: None,
     };
     change(&mut config);
     LeaderContext {

@@ -10,14 +10,6 @@ const RPC: &[&str] = &[
     "stream_close_timeout",
     "dial_timeout",
 ];
-const SCHEDULER: &[&str] = &[
-    "scheduler_algorithm",
-    "memory_oversubscription_enabled",
-    "reject_job_registration",
-    "pause_eval_broker",
-    "preemption_config",
-    "node_limit_for_feasibility_checks",
-];
 const REPORTING: &[&str] =
     &["license", "address", "export_interval", "snapshot_retention_time", "disable_product_usage_reporting"];
 
@@ -32,12 +24,6 @@ pub(super) const SECTIONS: &[Section] = &[
     unbuilt("rpc", BlockLabel::None, "the timeouts of connections between agents are fixed", RPC),
     unbuilt("reporting", BlockLabel::None, "no usage data is reported", REPORTING),
     unbuilt("eventlog", BlockLabel::None, "the Windows event log is not supported", &["enabled", "level"]),
-    unbuilt(
-        "server.default_scheduler_config",
-        BlockLabel::None,
-        "set it in the running cluster with `orch operator scheduler set-config`",
-        SCHEDULER,
-    ),
     unbuilt(
         "server.plan_rejection_tracker",
         BlockLabel::None,

@@ -199,6 +199,34 @@ pub(super) const SECTIONS: &[Section] = &[
         ],
     ),
     keys(
+        "server.default_scheduler_config",
+        &[
+            supported(
+                "scheduler_algorithm",
+                Kind::Text,
+                "`binpack` or `spread`; default `binpack`. This block counts only when a cluster is formed: later, use \
+                 `orch operator scheduler set-config`",
+            ),
+            supported(
+                "memory_oversubscription_enabled",
+                Kind::Bool,
+                "Let tasks use memory up to their `memory_max`; default `false`",
+            ),
+            supported("reject_job_registration", Kind::Bool, "Refuse jobs; default `false`"),
+            supported("pause_eval_broker", Kind::Bool, "Let evaluations wait; default `false`"),
+            ignored("node_limit_for_feasibility_checks", Kind::Int, "the scheduler checks every node"),
+        ],
+    ),
+    keys(
+        "server.default_scheduler_config.preemption_config",
+        &[
+            supported("system_scheduler_enabled", Kind::Bool, "Let `system` jobs evict others; default `true`"),
+            supported("sysbatch_scheduler_enabled", Kind::Bool, "The same for `sysbatch` jobs; default `false`"),
+            supported("batch_scheduler_enabled", Kind::Bool, "The same for `batch` jobs; default `false`"),
+            supported("service_scheduler_enabled", Kind::Bool, "The same for `service` jobs; default `false`"),
+        ],
+    ),
+    keys(
         "server.client_introduction",
         &[
             supported(
