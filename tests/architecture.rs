@@ -199,6 +199,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-kms",
             // Settings of the authority for certificates of services.
             "orch-acme",
+            // Checks the URLs of other programs.
+            "orch-http-client",
             // The settings of its file.
             "orch-audit",
         ],

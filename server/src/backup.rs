@@ -2,6 +2,14 @@
 //!
 //! An archive is a gzipped tar of `meta.json` (the [`Manifest`]), `state.bin` (the state, encoded as in a Raft
 //! snapshot) and `SHA256SUMS` of both. Unknown files are verified and skipped.
+//!
+//! `rotation` saves archives on a schedule, to a `store`. `preview` compares one with the present state.
+
+mod bucket;
+mod directory;
+mod preview;
+mod rotation;
+mod store;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,6 +24,10 @@ use orch_model::{StateIndex, Timestamp};
 use orch_state::{State, snapshot};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+
+pub use self::preview::{JobEffect, JobRevision, preview};
+pub(crate) use self::rotation::Rotation;
+pub(crate) use self::store::open as open_store;
 
 /// The newest archive format that this build reads. Additional files in the archive do not change the format.
 const FORMAT: u32 = 1;
@@ -157,6 +169,12 @@ pub fn read(archive: impl Read, dir: &Path) -> Result<(Manifest, File), BackupEr
     Ok((manifest.ok_or_else(|| missing(META))?, state))
 }
 
+/// Reads a backup, and builds the state from it. Blocks.
+pub fn load(archive: &[u8], dir: &Path) -> Result<(Manifest, State), BackupError> {
+    let (manifest, state) = read(archive, dir)?;
+    Ok((manifest, snapshot::read(&mut BufReader::new(state))?))
+}
+
 /// Number and total bytes of the records of each kind in `state`. Blocks.
 pub fn contents(state: File) -> Result<BTreeMap<String, (u64, u64)>, BackupError> {
     Ok(snapshot::contents(&mut BufReader::new(state))?)
@@ -250,8 +268,7 @@ mod tests {
     }
 
     fn opened(bytes: &[u8]) -> Result<(Manifest, State), BackupError> {
-        let (manifest, mut state) = read(bytes, &std::env::temp_dir())?;
-        Ok((manifest, snapshot::read(&mut state)?))
+        load(bytes, &std::env::temp_dir())
     }
 
     /// CVE-2026-54250: names in a snapshot led out of the directory in which it was unpacked.

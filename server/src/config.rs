@@ -62,6 +62,8 @@ pub struct Config {
     pub acme: Option<orch_acme::Settings>,
     /// Node pools whose nodes get the certificates for services; all if it is empty.
     pub ingress_pools: Vec<String>,
+    /// The schedule of backups; `None` saves none.
+    pub backup: Option<BackupConfig>,
     pub autoscaler: AutoscalerConfig,
     /// Set if this region replicates the records of an authoritative one.
     pub replication: Option<ReplicationConfig>,
@@ -260,4 +262,35 @@ impl Default for DetectionConfig {
             braked: Duration::from_secs(300),
         }
     }
+}
+
+/// The backups that the leader saves.
+#[derive(Debug, Clone)]
+pub struct BackupConfig {
+    pub interval: Duration,
+    /// Number of backups that are kept; at least 1.
+    pub retain: usize,
+    pub destination: BackupDestination,
+}
+
+#[derive(Debug, Clone)]
+pub enum BackupDestination {
+    Directory(PathBuf),
+    S3(Box<S3Settings>),
+}
+
+/// A folder in a bucket of S3 or a compatible service.
+#[derive(Debug, Clone)]
+pub struct S3Settings {
+    pub bucket: String,
+    /// Without leading and trailing slashes; may be empty.
+    pub prefix: String,
+    pub region: String,
+    /// `None` for Amazon.
+    pub endpoint: Option<String>,
+    /// `None` trusts the CAs of the system.
+    pub ca_file: Option<PathBuf>,
+    pub access_key_id: String,
+    pub secret_access_key: Secret<String>,
+    pub session_token: Option<Secret<String>>,
 }

@@ -6,8 +6,10 @@
 use std::time::Duration;
 
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
+use orch_model::Timestamp;
 
-const COUNTERS: [(&str, &str); 15] = [
+const COUNTERS: [(&str, &str); 16] = [
+    ("nomad.backup.failed", "Failed attempts to save, verify or delete scheduled backups; each is retried"),
     ("nomad.nomad.autoscaler.changes", "Changes of counts that the autoscaler has proposed, by result"),
     ("nomad.fsm.applied", "Applied log entries, by command"),
     ("nomad.fsm.panics", "Log entries whose application panicked; each is a bug"),
@@ -25,7 +27,8 @@ const COUNTERS: [(&str, &str); 15] = [
     ("nomad.nomad.state.diverged", "Times that this server's state differed from the leader's; each is a bug"),
 ];
 
-const GAUGES: [(&str, &str); 20] = [
+const GAUGES: [(&str, &str); 21] = [
+    ("nomad.backup.needs_recovery_key", "1 while the secrets in backups would be lost with the servers, otherwise 0"),
     ("nomad.nomad.autoscaler.policies", "Policies that the autoscaler follows"),
     ("nomad.rpc.plain_text", "1 for each connected node without a certificate, 0 once it has one, by node"),
     ("nomad.raft.apply_lag", "Log entries of this server that are not applied yet"),
@@ -70,6 +73,13 @@ pub(crate) fn describe() {
     COUNTERS.iter().for_each(|(name, meaning)| describe_counter!(*name, Unit::Count, *meaning));
     GAUGES.iter().for_each(|(name, meaning)| describe_gauge!(*name, Unit::Count, *meaning));
     HISTOGRAMS.iter().for_each(|(name, unit, meaning)| describe_histogram!(*name, *unit, *meaning));
+    describe_gauge!("nomad.backup.last_saved", Unit::Seconds, "Date of the newest verified backup, as Unix time");
+    describe_gauge!(
+        "nomad.backup.last_verified",
+        Unit::Seconds,
+        "When that backup was restored in memory, as Unix time"
+    );
+    describe_gauge!("nomad.backup.size", Unit::Bytes, "Size of that backup");
 }
 
 // Connections
@@ -227,6 +237,23 @@ pub(crate) fn brake(held: usize, tokens: f64) {
     gauge!("nomad.nomad.brake.tokens").set(tokens);
 }
 
+// Backups
+
+#[expect(clippy::cast_precision_loss, reason = "seconds and bytes stay far below 2^52")]
+pub(crate) fn backup_verified(saved: Timestamp, now: Timestamp, size: u64) {
+    gauge!("nomad.backup.last_saved").set((saved.0 / 1_000_000_000) as f64);
+    gauge!("nomad.backup.last_verified").set((now.0 / 1_000_000_000) as f64);
+    gauge!("nomad.backup.size").set(size as f64);
+}
+
+pub(crate) fn backup_failed() {
+    counter!("nomad.backup.failed").increment(1);
+}
+
+pub(crate) fn backup_needs_key(is_missing: bool) {
+    gauge!("nomad.backup.needs_recovery_key").set(u8::from(is_missing));
+}
+
 // Housekeeping
 
 pub(crate) fn leader_task(task: &'static str, took: Duration, failed: bool) {
@@ -267,8 +294,14 @@ mod tests {
     #[test]
     fn every_metric_of_this_file_is_described_once() {
         let described = COUNTERS.iter().chain(&GAUGES).map(|(name, _)| *name);
-        let described: Vec<&str> = described.chain(HISTOGRAMS.iter().map(|(name, _, _)| *name)).collect();
-        let recorded = include_str!("metrics.rs").split("!(\"").skip(1).filter_map(|rest| rest.split('"').next());
+        let names_after = |start| {
+            let calls = include_str!("metrics.rs").split(start).skip(1);
+            calls.filter_map(|rest: &'static str| rest.trim_start().strip_prefix('"')?.split('"').next())
+        };
+        let with_units = names_after("describe_gauge!(").filter(|name| name.starts_with("nomad."));
+        let described: Vec<&str> =
+            described.chain(HISTOGRAMS.iter().map(|(name, _, _)| *name)).chain(with_units).collect();
+        let recorded = names_after("!(");
         let recorded: BTreeSet<&str> = recorded.filter(|name| name.starts_with("nomad.")).collect();
         assert_eq!(described.iter().copied().collect::<BTreeSet<_>>(), recorded);
         assert_eq!(described.len(), recorded.len());

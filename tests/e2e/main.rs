@@ -6,6 +6,7 @@
 
 mod access;
 mod autoscaling;
+mod backups;
 mod browser;
 mod causes;
 mod certificates;

@@ -20,6 +20,13 @@ server {
   enabled          = true
   bootstrap_expect = 1
   acme {}
+  backup {
+    s3 {
+      bucket            = "b"
+      access_key_id     = "id"
+      secret_access_key = "secret"
+    }
+  }
 }
 
 client {

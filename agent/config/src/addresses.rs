@@ -126,3 +126,9 @@ pub(crate) fn with_port(text: &str, port: u16) -> Result<String, String> {
 pub(crate) fn format_host_port((host, port): &(String, u16)) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
+
+/// Whether `text` is an HTTP URL that can be shown: credentials would be in its user or its query.
+pub(crate) fn is_plain_url(text: &str) -> bool {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic() && !b"@?#\"<>\\^`{|}".contains(&byte));
+    is_plain && orch_http_client::parse_url(text).is_ok()
+}

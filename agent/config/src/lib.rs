@@ -19,6 +19,7 @@ mod agent;
 mod artifacts_and_templates;
 mod audit;
 mod autoscaler;
+mod backup;
 mod client;
 mod common;
 mod consul;

@@ -81,6 +81,7 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
         keyring: keyring::build(merged, host),
         acme: acme::build(merged),
         ingress_pools: merged.list("server.ingress_pools"),
+        backup: crate::backup::build(merged, host),
         autoscaler: crate::autoscaler::build(merged),
         replication: replication(merged, region),
         initial_scheduler: initial_scheduler(merged),

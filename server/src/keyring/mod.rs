@@ -30,6 +30,8 @@ mod key_encryption_key;
 mod key_files;
 mod kms;
 mod recovery;
+
+pub(crate) use self::recovery::lacks_recovery_key;
 #[cfg(test)]
 mod tests;
 

@@ -3,6 +3,7 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use orch_model::Timestamp;
 use orch_model::keyring::{RecoverableKey, RootKey};
+use orch_state::State;
 use tracing::info;
 use zeroize::Zeroizing;
 
@@ -14,6 +15,14 @@ const PREFIX: &str = "orch-recovery-";
 
 /// Hexadecimal digits at its end that reveal typing errors.
 const CHECK_DIGITS: usize = 8;
+
+/// Whether only the files of the servers open the active root key, so that a backup alone loses all secrets.
+///
+/// Unlike [`State::unrecoverable_key`], it does not wait for the first variable: clients need the key of the CA to return.
+pub(crate) fn lacks_recovery_key(state: &State) -> bool {
+    let is_recoverable = |id: &str| !is_file_key(id) || state.meta().recoverable.iter().any(|key| key.id == id);
+    state.active_root_key().is_some_and(|key| !key.wrapped.iter().any(|wrapped| is_recoverable(&wrapped.wrapped_by)))
+}
 
 impl Keyring {
     /// Encrypts the key-encryption key of the active root key with a new recovery key, which is returned as text and

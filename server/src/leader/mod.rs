@@ -110,7 +110,7 @@ async fn lead(
     }
     services.spawn(failure_detection::run(context.clone(), term, ended.clone()));
     services.spawn(ended.clone().run_until_cancelled_owned(regions::run(Arc::clone(federation))));
-    for task in tasks::all(Arc::clone(nodes)) {
+    for task in tasks::all(Arc::clone(nodes)).into_iter().chain(tasks::configured(&context.config)) {
         services.spawn(tasks::repeat(task, context.clone(), ended.clone()));
     }
     services.close();

@@ -40,6 +40,7 @@ pub(super) fn context(server: &Arc<SoleServer>, dir: &Path, change: impl FnOnce(
         keyring: KeyringConfig::default(),
         acme: None,
         ingress_pools: Vec::new(),
+        backup: None,
         autoscaler: AutoscalerConfig::default(),
         replication: None,
         initial_scheduler: None,

@@ -59,6 +59,7 @@ pub(crate) fn config(name: &str, addr: SocketAddr, dir: &Path, expect: u32, join
         ingress_pools: Vec::new(),
         replication: None,
         initial_scheduler: None,
+        backup: None,
         autoscaler: AutoscalerConfig::default(),
     }
 }

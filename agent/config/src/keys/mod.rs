@@ -4,6 +4,7 @@ mod agent;
 mod artifacts_and_templates;
 mod audit;
 mod autoscaler;
+mod backup;
 mod client;
 mod consul;
 mod ignored;
@@ -98,6 +99,7 @@ pub fn sections() -> impl Iterator<Item = &'static Section> {
     agent::SECTIONS
         .iter()
         .chain(server::SECTIONS)
+        .chain(backup::SECTIONS)
         .chain(autoscaler::SECTIONS)
         .chain(keyring::SECTIONS)
         .chain(vault::SECTIONS)

@@ -7,6 +7,7 @@ pub(super) mod debug;
 mod gossip;
 mod keyring;
 mod metrics;
+mod restore_preview;
 mod scheduler;
 mod secure;
 mod snapshot;

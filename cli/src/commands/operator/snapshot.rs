@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{DataFormat, Pairs, Table};
+use crate::output::{DataFormat, Pairs, Table, to_json};
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -23,11 +23,17 @@ pub(crate) enum SnapshotCommand {
         /// Read from this server even if it has no leader
         #[arg(long)]
         stale: bool,
+        /// Accepted for Nomad's scripts: a backup never has a key in plain text
+        #[arg(long)]
+        redact: bool,
         /// File to write [default: orch-state-DATE-SECONDS.snap]
         file: Option<PathBuf>,
     },
     /// Replace the cluster state with a backup
     Restore {
+        /// Show which allocations would start and stop, and change nothing
+        #[arg(long)]
+        dry_run: bool,
         /// Backup file
         file: PathBuf,
     },
@@ -38,13 +44,23 @@ pub(crate) enum SnapshotCommand {
         /// Backup file
         file: PathBuf,
     },
+    /// Print the jobs, nodes, allocations, evaluations and deployments of a backup as JSON
+    State {
+        /// Backup file
+        file: PathBuf,
+    },
+    /// Verify a backup; it needs no redaction, because it never has a key in plain text
+    Redact {
+        /// Backup file
+        file: PathBuf,
+    },
 }
 
 pub(super) async fn run(context: &Context, command: SnapshotCommand) -> CommandResult {
     // Reading a backup takes the code of all tables.
     anyhow::ensure!(cfg!(feature = "server"), "this binary is only a client: backups need the full one");
     match command {
-        SnapshotCommand::Save { stale, file } => {
+        SnapshotCommand::Save { stale, redact: _, file } => {
             let backup = context.client.save_snapshot(stale).await?;
             let (manifest, _) = backup::read(&backup[..], &std::env::temp_dir())
                 .context("the agent sent an incomplete or damaged backup")?;
@@ -61,17 +77,54 @@ pub(super) async fn run(context: &Context, command: SnapshotCommand) -> CommandR
                 ));
             }
         }
-        SnapshotCommand::Restore { file } => {
-            let backup = fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
-            context.client.restore_snapshot(backup.into()).await?;
+        SnapshotCommand::Restore { dry_run: true, file } => {
+            super::restore_preview::show(context, &read(&file)?).await?
+        }
+        SnapshotCommand::Restore { dry_run: false, file } => {
+            context.client.restore_snapshot(read(&file)?.into()).await?;
             terminal::line("Snapshot Restored");
         }
         SnapshotCommand::Inspect { format, file } => {
             let summary = inspect(&file).with_context(|| format!("cannot read the backup {}", file.display()))?;
             terminal::out(if format.is_requested() { format.render(&summary)? } else { summary.render(context) });
         }
+        SnapshotCommand::State { file } => terminal::out(state_as_json(&read(&file)?)?),
+        SnapshotCommand::Redact { file } => {
+            inspect(&file).with_context(|| format!("cannot read the backup {}", file.display()))?;
+            terminal::line("The backup has no key in plain text, and was not changed. Its job files may hold secrets.");
+        }
     }
     Ok(SUCCESS)
+}
+
+fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
+    fs::read(file).with_context(|| format!("cannot read {}", file.display()))
+}
+
+/// The records of a backup as the API shows them, under the names that Nomad's command has for its tables.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SnapshotState {
+    allocs: Vec<orch_api::Allocation>,
+    deployments: Vec<orch_api::Deployment>,
+    evals: Vec<orch_api::Evaluation>,
+    jobs: Vec<orch_model::Job>,
+    nodes: Vec<orch_api::Node>,
+}
+
+fn state_as_json(archive: &[u8]) -> anyhow::Result<String> {
+    let (_, state) = backup::load(archive, &std::env::temp_dir())?;
+    let allocs = state.allocs().map(|alloc| {
+        let node_name = state.node(&alloc.node_id).map_or("", |node| &node.described.name);
+        orch_api::Allocation::of(alloc, node_name, state.eval(&alloc.placing_eval()).map(AsRef::as_ref))
+    });
+    to_json(&SnapshotState {
+        allocs: allocs.collect(),
+        deployments: state.deployments().map(|deployment| orch_api::Deployment::of(deployment)).collect(),
+        evals: state.evals().map(|eval| orch_api::Evaluation::of(eval)).collect(),
+        jobs: state.jobs().map(|row| row.to_job()).collect(),
+        nodes: state.nodes().map(|node| orch_api::Node::of(node)).collect(),
+    })
 }
 
 fn default_name(now: &Zoned) -> String {

@@ -1,6 +1,7 @@
-//! Repeated tasks of the leader: one file per task, listed in [`all`].
+//! Repeated tasks of the leader: one file per task, listed in [`all`] or [`configured`].
 
 mod acl_tokens;
+mod backups;
 mod certificates;
 mod dead_servers;
 mod dependencies;
@@ -33,6 +34,7 @@ use tracing::{info, warn};
 
 use super::LeaderContext;
 use crate::clock::wall_clock;
+use crate::config::Config;
 use crate::consensus::{ConsensusError, Store};
 use crate::metrics;
 
@@ -63,6 +65,11 @@ pub(super) fn all(nodes: Arc<dyn Forwarding>) -> Vec<Box<dyn Task>> {
         Box::new(digest::CompareDigests::default()),
         Box::new(inspection::InspectState::default()),
     ]
+}
+
+/// Creates the tasks that exist only if they are configured.
+pub(super) fn configured(config: &Config) -> impl Iterator<Item = Box<dyn Task>> + use<> {
+    config.backup.clone().map(|backup| Box::new(backups::SaveBackups::new(backup)) as _).into_iter()
 }
 
 /// A task that runs after changes of the state, and at an interval. It is dropped when leadership is lost.

@@ -1,0 +1,102 @@
+//! Saves backups on the schedule of `server.backup`.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use orch_failure::Backoff;
+use orch_model::Timestamp;
+use orch_state::{State, Table};
+use tracing::{info, warn};
+
+use super::{BUSY, IDLE, Task};
+use crate::backup::{Rotation, open_store};
+use crate::clock::wall_clock;
+use crate::config::BackupConfig;
+use crate::consensus::ConsensusError;
+use crate::leader::LeaderContext;
+use crate::metrics;
+
+const FIRST_RETRY: Duration = Duration::from_secs(5);
+const LONGEST_RETRY: Duration = Duration::from_secs(300);
+
+pub(super) struct SaveBackups {
+    config: BackupConfig,
+    /// `None` until the store was opened.
+    rotation: Option<Rotation>,
+    /// `None` until this leader knows a verified backup.
+    due: Option<Timestamp>,
+    /// The pause after the last run, if that has failed.
+    retry: Option<Duration>,
+    backoff: Backoff,
+    has_warned: bool,
+}
+
+impl SaveBackups {
+    pub(super) fn new(config: BackupConfig) -> Self {
+        let backoff = Backoff::new(FIRST_RETRY.min(config.interval), LONGEST_RETRY.min(config.interval));
+        Self { config, rotation: None, due: None, retry: None, backoff, has_warned: false }
+    }
+
+    async fn advance(&mut self, context: &LeaderContext) -> Result<(), String> {
+        let (state, now) = (context.store.snapshot(), wall_clock());
+        // Names need the ID, which a new cluster gets in a moment.
+        let Some(cluster) = state.meta().cluster_id else { return Ok(()) };
+        let BackupConfig { interval, retain, destination } = &self.config;
+        // A due time beyond the interval means that the clock was set back.
+        if self.due.is_some_and(|due| now < due && due.since(now).to_std() <= *interval) {
+            return Ok(());
+        }
+        let rotation = match &mut self.rotation {
+            Some(rotation) => rotation,
+            unopened => {
+                let store = open_store(destination, &context.config.data_dir)?;
+                unopened.insert(Rotation::new(store, *interval, *retain, context.config.version.clone()))
+            }
+        };
+        self.due = Some(rotation.advance(state, cluster, now).await?);
+        Ok(())
+    }
+
+    fn warn_without_recovery_key(&mut self, state: &State) {
+        let is_missing = crate::keyring::lacks_recovery_key(state);
+        metrics::backup_needs_key(is_missing);
+        match (self.has_warned, is_missing) {
+            (false, true) => warn!(
+                "no recovery key: secrets in backups are lost with the servers; run `orch operator keyring recovery-key`"
+            ),
+            (true, false) => info!("the next backup can be opened with the recovery key"),
+            (false, false) | (true, true) => {}
+        }
+        self.has_warned = is_missing;
+    }
+}
+
+#[async_trait]
+impl Task for SaveBackups {
+    fn name(&self) -> &'static str {
+        "save_backups"
+    }
+
+    fn interval(&self, _: &LeaderContext) -> Duration {
+        let until_due = self.due.map_or(BUSY, |due| due.since(wall_clock()).to_std());
+        // Wakes in between, because the wall clock can be adjusted.
+        self.retry.unwrap_or(until_due.min(IDLE))
+    }
+
+    fn wakes_on(&self, _: &LeaderContext) -> &'static [Table] {
+        // With tables, a failed run would be repeated each second.
+        if self.retry.is_some() { &[] } else { &[Table::RootKeys] }
+    }
+
+    async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
+        self.warn_without_recovery_key(&context.store.snapshot());
+        let result = self.advance(context).await;
+        if result.is_ok() {
+            self.backoff.reset();
+        } else {
+            metrics::backup_failed();
+        }
+        self.retry = result.is_err().then(|| self.backoff.next_delay());
+        result.map_err(ConsensusError::Internal)
+    }
+}
