@@ -47,6 +47,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-autoscaler", &["orch-model", "orch-state"]),
     // An HTTP client of Prometheus. It does not depend on scaling policies.
     ("orch-prometheus", &["orch-http-client", "orch-model"]),
+    // The formats of metrics and traces. It names evaluations and jobs, and knows neither the state nor a node.
+    ("orch-telemetry", &["orch-failure", "orch-http-client", "orch-model"]),
     // Policies are text that users write; what they permit does not depend on the state.
     ("orch-acl", &["orch-hcl"]),
     // Tokens depend on keys and the clock only; the servers store the keys.
@@ -76,6 +78,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-tls",
             // Whether another job has the same route.
             "orch-ingress-tags",
+            // A trace begins with its request.
+            "orch-telemetry",
             // Requests are recorded where they arrive.
             "orch-audit",
         ],
@@ -100,6 +104,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-http-client",
             "orch-kms",
             "orch-acme",
+            "orch-telemetry",
             // Which host names services ask for.
             "orch-ingress-tags",
             "orch-model",
@@ -160,6 +165,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-network",
             "orch-relay",
             "orch-tls",
+            "orch-telemetry",
             // Tasks log in to Vault with their identities.
             "orch-vault",
             // Services are registered in Consul, too.
@@ -199,6 +205,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-kms",
             // Settings of the authority for certificates of services.
             "orch-acme",
+            // The settings of sinks and traces.
+            "orch-telemetry",
             // Checks the URLs of other programs.
             "orch-http-client",
             // The settings of its file.
@@ -283,6 +291,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "server/identity",
     "integrations/kms",
     "integrations/oidc",
+    "integrations/telemetry",
     "server/scheduler",
     "server/state",
 ];

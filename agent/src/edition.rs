@@ -10,9 +10,14 @@ use orch_driver::Driver;
 use orch_driver_wasm::{WasmDriver, WasmPaths};
 use orch_http::{ControlPlane, Routers};
 use orch_server::Server;
+use orch_server::control_plane::JobSummaries;
 use orch_server::server::StartError;
+use orch_telemetry::Readings;
 
 type ServerStart = Pin<Box<dyn Future<Output = Result<Server, StartError>>>>;
+
+/// Adds the gauges of a server.
+pub(crate) type ServerMetrics = Arc<dyn Fn(JobSummaries, &mut Readings) + Send + Sync>;
 
 /// The optional parts that a binary has.
 #[derive(Debug, Clone, Copy)]
@@ -27,11 +32,19 @@ pub struct ServerPart {
     pub(crate) start: fn(orch_server::Config) -> ServerStart,
     pub(crate) control: fn(&Server) -> Arc<dyn ControlPlane>,
     pub(crate) routers: fn(orch_http::Agent) -> Routers,
+    pub(crate) metrics: fn(&Server) -> ServerMetrics,
 }
 
 impl ServerPart {
-    pub const LINKED: Self =
-        Self { start: |config| Box::pin(Server::start(config)), control: Server::handle, routers: orch_http::routers };
+    pub const LINKED: Self = Self {
+        start: |config| Box::pin(Server::start(config)),
+        control: Server::handle,
+        routers: orch_http::routers,
+        metrics: |server| {
+            let plane = server.control_plane();
+            Arc::new(move |summaries, readings| plane.read_metrics(summaries, readings))
+        },
+    };
 }
 
 /// The driver `wasm`, with its compiler.

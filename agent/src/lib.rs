@@ -30,8 +30,10 @@ mod proxies;
 mod refusal;
 mod rpc_certificate;
 mod run;
+mod runtime_metrics;
 mod signals;
 mod systemd;
+mod telemetry;
 mod watchdog;
 
 pub use drivers::{NAMES as DRIVERS, OPTIONS as DRIVER_OPTIONS};

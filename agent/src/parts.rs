@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use ::http::{HeaderName, HeaderValue};
 use anyhow::Context as _;
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use orch_audit::AuditLog;
 use orch_client::Client;
 use orch_config::{AuditConfig, VaultConfig};
@@ -28,6 +27,7 @@ use super::https::Https;
 use super::openness::warn_if_open;
 use super::ports;
 use super::rpc_certificate::RpcCertificate;
+use super::telemetry::{MetricSources, Telemetry};
 use super::{consul_api, proxies};
 use crate::process::{Process, Restart};
 use crate::{ServerPart, VERSION};
@@ -36,8 +36,6 @@ use crate::{ServerPart, VERSION};
 const TASK_STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time that the supervisor has to close its connection after the tasks have stopped.
 const SUPERVISOR_STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval at which the recorder of metrics drops old samples.
-const METRICS_UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) const ONLY_CLIENT: &str = "this binary is only a client: a server needs the full one";
 
@@ -51,6 +49,7 @@ pub(super) struct AgentParts {
     https: Option<Arc<Https>>,
     rpc_certificate: Option<Arc<RpcCertificate>>,
     consul: Option<ConsulLink>,
+    telemetry: Telemetry,
     /// Tasks that repeat something until the agent stops.
     upkeep: JoinSet<()>,
 }
@@ -80,7 +79,7 @@ impl AgentParts {
         let listeners = config.http.listen.iter().map(|addr| ports::bind(*addr)).collect::<anyhow::Result<Vec<_>>>()?;
         let http_addrs = http::addresses(&listeners).context("cannot read the address of an HTTP listener")?;
         let advertised = advertised(&config.http.advertise, &http_addrs);
-        let metrics = install_metrics(config)?;
+        let mut telemetry = Telemetry::install(config)?;
         let (server, drivers) = tokio::try_join!(
             start_server(
                 config,
@@ -104,11 +103,16 @@ impl AgentParts {
             None => None,
         };
         let control = server.as_ref().zip(process.edition.server).map(|(server, part)| (part.control)(server));
+        let server_metrics = server.as_ref().zip(process.edition.server).map(|(server, part)| (part.metrics)(server));
+        let sources = MetricSources {
+            server: server_metrics.zip(control.clone()),
+            client: client.as_ref().map(|client| client.handle.clone()),
+        };
         let agent = orch_http::Agent {
             control: control.clone(),
             local: client.as_ref().map(|client| Arc::new(client.handle.clone()) as Arc<dyn LocalNode>),
             info: agent_info(config),
-            metrics: Some(metrics.clone()),
+            metrics: Some(telemetry.start(config, sources)),
             log: Some(log),
             audit: open_audit_log(config, &advertised)?,
             parse_job: Arc::new(parse_job),
@@ -143,7 +147,6 @@ impl AgentParts {
             config.http.connections,
             config.audit.is_some(),
         );
-        upkeep.spawn(run_metrics_upkeep(metrics));
         if let Some(https) = https.clone() {
             upkeep.spawn(async move { https.watch_dates().await });
         }
@@ -164,7 +167,7 @@ impl AgentParts {
                 consul.add_client(client.handle.clone(), &http);
             }
         }
-        Ok(Self { server, client, http, http_addrs, https, rpc_certificate, consul, upkeep })
+        Ok(Self { server, client, http, http_addrs, https, rpc_certificate, consul, telemetry, upkeep })
     }
 
     pub(super) fn rpc_addr(&self) -> Option<SocketAddr> {
@@ -229,7 +232,8 @@ impl AgentParts {
 
     /// Stops all parts. Tasks keep running, except those of a copy, and of a development agent without a data directory.
     pub(super) async fn stop(self, config: &orch_config::Agent, mode: StopMode, restart: Option<Restart>) {
-        let Self { server, client, http, http_addrs: _, https: _, rpc_certificate: _, consul, upkeep } = self;
+        let Self { server, client, http, http_addrs: _, https: _, rpc_certificate: _, consul, telemetry, upkeep } =
+            self;
         match (&client, mode) {
             // This may take long, so the API is still available.
             (Some(client), StopMode::Leave) => client.handle.leave().await,
@@ -247,7 +251,7 @@ impl AgentParts {
         if let Some(server) = server {
             server.stop(mode).await;
         }
-        http.finish().await;
+        tokio::join!(http.finish(), telemetry.stop());
     }
 }
 
@@ -271,31 +275,10 @@ fn advertised((host, port): &(String, u16), bound: &[SocketAddr]) -> String {
     ports::host_port(host, port)
 }
 
-/// Installs the recorder of metrics.
-fn install_metrics(config: &orch_config::Agent) -> anyhow::Result<PrometheusHandle> {
-    let mut builder = PrometheusBuilder::new();
-    if !config.http.prometheus {
-        // JSON has no quantiles, whose sketches take megabytes. These bounds double from a microsecond to 18 hours.
-        let bounds: Vec<f64> = (-20..=16).map(|exponent| 2_f64.powi(exponent)).collect();
-        builder = builder.set_buckets(&bounds).context("cannot set the buckets of histograms")?;
-    }
-    let recorder = builder.install_recorder().context("cannot install the recorder of metrics")?;
-    super::metrics::describe();
-    Ok(recorder)
-}
-
 fn open_audit_log(config: &orch_config::Agent, address: &str) -> anyhow::Result<Option<Arc<AuditTrail>>> {
     let Some(AuditConfig { file, filters }) = config.audit.clone() else { return Ok(None) };
     let log = AuditLog::open(file).context("the audit log is enabled, but cannot be used")?;
     Ok(Some(Arc::new(AuditTrail { log, filters, address: address.to_owned() })))
-}
-
-async fn run_metrics_upkeep(metrics: PrometheusHandle) {
-    let mut ticks = tokio::time::interval(METRICS_UPKEEP_INTERVAL);
-    loop {
-        ticks.tick().await;
-        metrics.run_upkeep();
-    }
 }
 
 async fn start_server(

@@ -117,10 +117,10 @@ impl Client {
         let offline_limit = watch::Sender::new(None);
         let router = Arc::new(OnceLock::new());
         let leaving = Arc::<AtomicBool>::default();
-        let task_metrics = watch::Sender::new(Arc::from(""));
         let registry = Registry::default();
         let networks = Networks::open(&config, state.clone(), &stored, rebooted);
         let context = Arc::new(Context {
+            metrics: Arc::default(),
             consul: ConsulWorkloads::new(state.clone(), std::mem::take(&mut stored.consul_tokens)),
             node_id: identity.node_id,
             clock,
@@ -194,10 +194,9 @@ impl Client {
             servers: servers_receiver,
             discovered_servers,
             description: description.clone(),
-            task_metrics: task_metrics.subscribe(),
         };
         let handle = Handle::new(Arc::clone(&context), registry.clone(), channels, router, leaving);
-        Ok((handle, Service { context, event_loop, session, registry, description, task_metrics }))
+        Ok((handle, Service { context, event_loop, session, registry, description }))
     }
 }
 
@@ -209,14 +208,13 @@ pub struct Service {
     session: Session,
     registry: Registry,
     description: watch::Sender<Arc<NodeDescription>>,
-    task_metrics: watch::Sender<Arc<str>>,
 }
 
 impl Service {
     /// Runs the agent until `shutdown`. Then it leaves the tasks running, tells the server whether it will return, and
     /// syncs its state.
     pub async fn run(self, shutdown: CancellationToken) {
-        let Self { context, event_loop, session, registry, description, task_metrics } = self;
+        let Self { context, event_loop, session, registry, description } = self;
         let config = &context.config;
         // Each part stops only after those that depend on it: the event loop, then the session and the others, then
         // the local state.
@@ -225,12 +223,12 @@ impl Service {
         others.spawn(session.run(stop_others.clone()));
         if config.telemetry.node {
             let meter = HostMeter::new(context.clock, config.alloc_dir.clone(), context.description.clone());
-            others.spawn(meter.publish(config.telemetry.interval, stop_others.clone()));
+            others.spawn(meter.publish(config.telemetry.interval, Arc::clone(&context.metrics), stop_others.clone()));
         }
         if config.telemetry.allocations {
             let meter = TaskMeter::new(Arc::clone(&context), registry.clone());
-            let interval = config.telemetry.interval;
-            others.spawn(telemetry::publish(meter, registry.clone(), interval, task_metrics, stop_others.clone()));
+            let (interval, output) = (config.telemetry.interval, Arc::clone(&context.metrics));
+            others.spawn(telemetry::publish(meter, registry.clone(), interval, output, stop_others.clone()));
         }
         let interval = config.devices.nvidia.fingerprint_period;
         let (devices, publisher) = (context.devices.clone(), description.clone());

@@ -26,6 +26,7 @@ use crate::node::foreign_ports::ForeignPorts;
 use crate::node::metadata::Metadata;
 use crate::node::vaults::VaultClusters;
 use crate::node::volumes::HostVolumes;
+use crate::node_metrics::NodeMetrics;
 use crate::probe::Probes;
 use crate::state::LocalState;
 use crate::usage_history::UsageHistory;
@@ -33,6 +34,7 @@ use crate::usage_history::UsageHistory;
 /// Shared resources of the agent's parts.
 #[derive(Debug, ThreadSafe)]
 pub(crate) struct Context {
+    pub(crate) metrics: Arc<NodeMetrics>,
     pub(crate) config: Config,
     pub(crate) node_id: NodeId,
     pub(crate) clock: Clock,

@@ -25,6 +25,7 @@ mod log_files;
 mod metrics;
 mod networks;
 mod node;
+mod node_metrics;
 mod probe;
 mod sealed;
 mod server_request;

@@ -1,11 +1,9 @@
-//! The client's metrics: names, units and descriptions.
+//! The client's metrics: names, units and descriptions. The gauges of the node are in `node_metrics`.
 
 use std::time::Duration;
 
-use metrics::{Label, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
-use orch_api::HostStats;
+use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 use orch_model::allocation::ClientStatus;
-use orch_model::units::Usage;
 
 const SESSIONS_OPENED: &str = "nomad.client.session.opened";
 const SESSIONS_LOST: &str = "nomad.client.session.lost";
@@ -22,9 +20,6 @@ const COMPLETE: &str = "nomad.client.allocs.complete";
 const FAILED: &str = "nomad.client.allocs.failed";
 const RESTARTS: &str = "nomad.client.allocs.restart";
 const OOM_KILLED: &str = "nomad.client.allocs.oom_killed";
-const PENDING_NOW: &str = "nomad.client.allocations.pending";
-const RUNNING_NOW: &str = "nomad.client.allocations.running";
-const TERMINAL_NOW: &str = "nomad.client.allocations.terminal";
 const COLLECTED: &str = "nomad.client.gc.collected";
 const ENDED: &str = "nomad.client.gc.ended";
 const DISK_USED: &str = "nomad.client.gc.disk_used_percent";
@@ -32,31 +27,6 @@ const INODES_USED: &str = "nomad.client.gc.inodes_used_percent";
 const DISK_EXCEEDED: &str = "nomad.client.allocs.disk_exceeded";
 const VAULT_ERRORS: &str = "nomad.client.vault.renew_token_error";
 const DIR_REMOVED: &str = "nomad.client.gc.dir_removed";
-
-/// Gauges of the machine and its resources: name, unit, description.
-const GAUGES: [(&str, Unit, &str); 21] = [
-    ("nomad.client.host.cpu.user", Unit::Percent, "CPU time of a core in user mode, by cpu"),
-    ("nomad.client.host.cpu.system", Unit::Percent, "CPU time of a core in kernel mode, by cpu"),
-    ("nomad.client.host.cpu.idle", Unit::Percent, "Idle time of a core, by cpu"),
-    ("nomad.client.host.cpu.total_percent", Unit::Percent, "CPU time of a core in user and kernel mode, by cpu"),
-    ("nomad.client.host.cpu.total_ticks", Unit::Count, "Used capacity of a core, in MHz, by cpu"),
-    ("nomad.client.host.memory.total", Unit::Bytes, "Total memory"),
-    ("nomad.client.host.memory.available", Unit::Bytes, "Memory available to processes, reclaimable caches included"),
-    ("nomad.client.host.memory.used", Unit::Bytes, "Memory that is not available"),
-    ("nomad.client.host.memory.free", Unit::Bytes, "Unused memory, without reclaimable caches"),
-    ("nomad.client.host.disk.size", Unit::Bytes, "Size of a file system, by disk"),
-    ("nomad.client.host.disk.used", Unit::Bytes, "Used space of a file system, by disk"),
-    ("nomad.client.host.disk.available", Unit::Bytes, "Free space of a file system for unprivileged users, by disk"),
-    ("nomad.client.host.disk.used_percent", Unit::Percent, "Used space of a file system, by disk"),
-    ("nomad.client.host.disk.inodes_percent", Unit::Percent, "Used inodes of a file system, by disk"),
-    ("nomad.client.host.uptime", Unit::Seconds, "Time since the machine booted"),
-    ("nomad.client.allocated.cpu", Unit::Count, "CPU reserved by allocations, in MHz"),
-    ("nomad.client.allocated.memory", Unit::Mebibytes, "Memory reserved by allocations"),
-    ("nomad.client.allocated.disk", Unit::Mebibytes, "Disk space reserved by allocations"),
-    ("nomad.client.unallocated.cpu", Unit::Count, "CPU left for further allocations, in MHz"),
-    ("nomad.client.unallocated.memory", Unit::Mebibytes, "Memory left for further allocations"),
-    ("nomad.client.unallocated.disk", Unit::Mebibytes, "Disk space left for further allocations"),
-];
 
 /// Registers the descriptions of all metrics. The recorder must be installed before.
 pub(crate) fn describe(task_hooks: impl Iterator<Item = &'static str>) {
@@ -79,9 +49,6 @@ pub(crate) fn describe(task_hooks: impl Iterator<Item = &'static str>) {
     describe_counter!(FAILED, Unit::Count, "Allocations that failed");
     describe_counter!(RESTARTS, Unit::Count, "Restarts of tasks");
     describe_counter!(OOM_KILLED, Unit::Count, "Tasks killed because they ran out of memory");
-    describe_gauge!(PENDING_NOW, Unit::Count, "Pending allocations of this node");
-    describe_gauge!(RUNNING_NOW, Unit::Count, "Running allocations of this node");
-    describe_gauge!(TERMINAL_NOW, Unit::Count, "Terminal allocations of this node");
     describe_counter!(COLLECTED, Unit::Count, "Allocations whose directory was garbage collected, by reason");
     describe_gauge!(ENDED, Unit::Count, "Terminal allocations that still have their directory");
     describe_gauge!(DISK_USED, Unit::Percent, "Used space of the file system of the allocation directories");
@@ -97,9 +64,6 @@ pub(crate) fn describe(task_hooks: impl Iterator<Item = &'static str>) {
             "Successful runs of a task hook"
         );
         describe_counter!(format!("nomad.client.task_hook.{hook}.failed"), Unit::Count, "Failed runs of a task hook");
-    }
-    for (name, unit, meaning) in GAUGES {
-        describe_gauge!(name, unit, meaning);
     }
 }
 
@@ -148,32 +112,6 @@ pub(crate) fn task_oom_killed() {
 
 pub(crate) fn disk_exceeded() {
     counter!(DISK_EXCEEDED).increment(1);
-}
-
-/// Number of allocations on this node, by status.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct AllocCounts {
-    pub(crate) pending: u32,
-    pub(crate) running: u32,
-    pub(crate) terminal: u32,
-}
-
-impl AllocCounts {
-    pub(crate) fn publish(self) {
-        gauge!(PENDING_NOW).set(self.pending);
-        gauge!(RUNNING_NOW).set(self.running);
-        gauge!(TERMINAL_NOW).set(self.terminal);
-    }
-}
-
-/// Sets the resources that are allocated and that are free for further allocations.
-pub(crate) fn resources(allocated: Usage, unallocated: Usage) {
-    gauge!("nomad.client.allocated.cpu").set(allocated.cpu.0);
-    gauge!("nomad.client.allocated.memory").set(float(allocated.memory.0));
-    gauge!("nomad.client.allocated.disk").set(float(allocated.disk.0));
-    gauge!("nomad.client.unallocated.cpu").set(unallocated.cpu.0);
-    gauge!("nomad.client.unallocated.memory").set(float(unallocated.memory.0));
-    gauge!("nomad.client.unallocated.disk").set(float(unallocated.disk.0));
 }
 
 /// Lengths of the queues to and from the agent's loop.
@@ -236,42 +174,6 @@ pub(crate) fn gc_collected(reason: &'static str) {
 
 pub(crate) fn dir_removed(took: Duration) {
     histogram!(DIR_REMOVED).record(took);
-}
-
-pub(crate) fn host(stats: &HostStats) {
-    let set = |name: &'static str, labels: Vec<Label>, value: f64| {
-        gauge!(name, labels).set(value);
-    };
-    for core in &stats.cpu {
-        let figures = [
-            ("nomad.client.host.cpu.user", core.user),
-            ("nomad.client.host.cpu.system", core.system),
-            ("nomad.client.host.cpu.idle", core.idle),
-            ("nomad.client.host.cpu.total_percent", core.total_percent),
-            ("nomad.client.host.cpu.total_ticks", core.total_ticks),
-        ];
-        for (name, value) in figures {
-            set(name, vec![Label::new("cpu", core.cpu.clone())], value);
-        }
-    }
-    let memory = &stats.memory;
-    set("nomad.client.host.memory.total", Vec::new(), float(memory.total));
-    set("nomad.client.host.memory.available", Vec::new(), float(memory.available));
-    set("nomad.client.host.memory.used", Vec::new(), float(memory.used));
-    set("nomad.client.host.memory.free", Vec::new(), float(memory.free));
-    for disk in &stats.disk_stats {
-        let figures = [
-            ("nomad.client.host.disk.size", float(disk.size)),
-            ("nomad.client.host.disk.used", float(disk.used)),
-            ("nomad.client.host.disk.available", float(disk.available)),
-            ("nomad.client.host.disk.used_percent", disk.used_percent),
-            ("nomad.client.host.disk.inodes_percent", disk.inodes_used_percent),
-        ];
-        for (name, value) in figures {
-            set(name, vec![Label::new("disk", disk.device.clone())], value);
-        }
-    }
-    set("nomad.client.host.uptime", Vec::new(), float(stats.uptime));
 }
 
 /// Converts a measured value. Precision is lost beyond 2⁵³, which doesn't matter in measurements.

@@ -7,8 +7,12 @@ use std::time::Duration;
 
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 use orch_model::Timestamp;
+use orch_model::job::JobType;
 
-const COUNTERS: [(&str, &str); 16] = [
+const COUNTERS: [(&str, &str); 19] = [
+    ("nomad.raft.apply", "Commands that this server has committed as the leader"),
+    ("nomad.raft.state.candidate", "Elections that this server has started"),
+    ("nomad.raft.state.leader", "Elections that this server has won"),
     ("nomad.backup.failed", "Failed attempts to save, verify or delete scheduled backups; each is retried"),
     ("nomad.nomad.autoscaler.changes", "Changes of counts that the autoscaler has proposed, by result"),
     ("nomad.fsm.applied", "Applied log entries, by command"),
@@ -51,7 +55,17 @@ const GAUGES: [(&str, &str); 21] = [
     ("nomad.nomad.region.replicating", "1 while the replication from the authoritative region works, otherwise 0"),
 ];
 
-const HISTOGRAMS: [(&str, Unit, &str); 14] = [
+const HISTOGRAMS: [(&str, Unit, &str); 20] = [
+    ("nomad.raft.commitTime", Unit::Milliseconds, "Time until a command that the leader has logged is applied"),
+    (
+        "nomad.raft.leader.lastContact",
+        Unit::Milliseconds,
+        "Time since each follower answered, whenever metrics are read",
+    ),
+    ("nomad.nomad.worker.invoke_scheduler.service", Unit::Milliseconds, "Time in the scheduler for service jobs"),
+    ("nomad.nomad.worker.invoke_scheduler.batch", Unit::Milliseconds, "Time in the scheduler for batch jobs"),
+    ("nomad.nomad.worker.invoke_scheduler.system", Unit::Milliseconds, "Time in the scheduler for system jobs"),
+    ("nomad.nomad.worker.invoke_scheduler.sysbatch", Unit::Milliseconds, "Time in the scheduler for sysbatch jobs"),
     ("nomad.raft.propose", Unit::Seconds, "Time from a proposal on this server to its result, by command"),
     ("nomad.raft.log_sync", Unit::Seconds, "Time until appended log entries are durable"),
     ("nomad.raft.snapshot", Unit::Seconds, "Time to write a snapshot"),
@@ -115,6 +129,23 @@ pub(crate) fn proposed(command: &'static str, took: Duration, failed: bool) {
     }
 }
 
+pub(crate) fn committed(took: Duration) {
+    counter!("nomad.raft.apply").increment(1);
+    histogram!("nomad.raft.commitTime").record(millis(took));
+}
+
+pub(crate) fn election_started() {
+    counter!("nomad.raft.state.candidate").increment(1);
+}
+
+pub(crate) fn election_won() {
+    counter!("nomad.raft.state.leader").increment(1);
+}
+
+pub(crate) fn follower_contact(silence: Duration) {
+    histogram!("nomad.raft.leader.lastContact").record(millis(silence));
+}
+
 pub(crate) fn log_synced(took: Duration) {
     histogram!("nomad.raft.log_sync").record(took);
 }
@@ -154,8 +185,15 @@ pub(crate) fn waited_in_broker(job_type: &'static str, waited: Duration) {
     histogram!("nomad.nomad.broker.wait_time", "type" => job_type).record(waited);
 }
 
-pub(crate) fn scheduled(job_type: &'static str, took: Duration) {
-    histogram!("nomad.nomad.worker.invoke_scheduler", "type" => job_type).record(took);
+pub(crate) fn scheduled(job_type: JobType, took: Duration) {
+    histogram!("nomad.nomad.worker.invoke_scheduler", "type" => job_type.as_str()).record(took);
+    let of_type = match job_type {
+        JobType::Service => histogram!("nomad.nomad.worker.invoke_scheduler.service"),
+        JobType::Batch => histogram!("nomad.nomad.worker.invoke_scheduler.batch"),
+        JobType::System => histogram!("nomad.nomad.worker.invoke_scheduler.system"),
+        JobType::Sysbatch => histogram!("nomad.nomad.worker.invoke_scheduler.sysbatch"),
+    };
+    of_type.record(millis(took));
 }
 
 pub(crate) fn evaluated(job_type: &'static str, took: Duration) {
@@ -279,6 +317,11 @@ pub(crate) fn diverged() {
 #[expect(clippy::cast_precision_loss, reason = "gauges are floats; counts stay far below 2^52")]
 const fn count(n: usize) -> f64 {
     n as f64
+}
+
+/// Timers that were added under Nomad's names have its unit.
+fn millis(time: Duration) -> f64 {
+    time.as_secs_f64() * 1000.0
 }
 
 fn number(n: usize) -> u64 {

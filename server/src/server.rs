@@ -382,6 +382,11 @@ impl Server {
         Arc::clone(&self.control_plane) as Arc<dyn ControlPlane>
     }
 
+    /// The control plane as its own type, which also has the gauges of this server.
+    pub fn control_plane(&self) -> Arc<ServerControlPlane> {
+        Arc::clone(&self.control_plane)
+    }
+
     /// Takes the RPC addresses of other servers that a registry lists. They are used like those of `retry_join`.
     pub fn discovered_servers(&self) -> tokio::sync::watch::Sender<Vec<String>> {
         self.control_plane.discovery.discovered_addrs()

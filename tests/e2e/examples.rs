@@ -51,7 +51,9 @@ fn every_example_file_is_tested() {
     assert_eq!(files(&directory()), known.map(str::to_owned).into());
     assert_eq!(
         files(&directory().join("agent")),
-        ["backup.hcl", "client.hcl", "dev.json", "ingress.hcl", "server.hcl"].map(str::to_owned).into()
+        ["backup.hcl", "client.hcl", "dev.json", "ingress.hcl", "server.hcl", "telemetry.hcl"]
+            .map(str::to_owned)
+            .into()
     );
     let pool = ["job.hcl", "local-nodes.sh", "server.hcl", "workers.hcl"];
     assert_eq!(files(&directory().join("pool")), pool.map(str::to_owned).into());

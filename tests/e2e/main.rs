@@ -56,6 +56,7 @@ mod services;
 mod sizing;
 mod stand_in;
 mod tasks;
+mod telemetry;
 mod top;
 mod ui;
 mod updates;

@@ -1,3 +1,4 @@
+name               = "n1"
 data_dir           = "/data"
 bind_addr          = "10.0.0.7"
 log_file           = "/log/"
@@ -68,4 +69,9 @@ keyring "transit" {
 
 vault {
   enabled = true
+}
+
+telemetry {
+  datadog_address = "10.0.0.8:8125"
+  traces { endpoint = "http://10.0.0.8:4318" }
 }

@@ -20,6 +20,7 @@ pub mod outpost;
 pub mod api;
 pub mod file_server;
 pub mod http;
+pub mod metric_sink;
 
 pub mod cli;
 

@@ -16,6 +16,7 @@ use crate::http::{self, HttpConfig};
 use crate::logging::{self, LoggingConfig};
 use crate::merged::MergedSettings;
 use crate::source::{self, Sources};
+use crate::telemetry::{self, TelemetryConfig};
 use crate::vault::VaultConfig;
 use crate::{audit, client, https, ingress, server, sockaddr, vault};
 
@@ -48,6 +49,8 @@ pub struct Agent {
     pub rpc_files: Option<RpcFiles>,
     /// Configuration of logs.
     pub logging: LoggingConfig,
+    /// Where metrics and traces go.
+    pub telemetry: TelemetryConfig,
     /// Configuration of the audit log; `None` if it is off.
     pub audit: Option<AuditConfig>,
     /// The proxy for requests from outside; `None` if this node has none.
@@ -115,6 +118,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
     let scratch_dir = (keeps_nothing && merged.text("data_dir").is_none()).then(|| host.scratch_dir.clone());
     let common = CommonSettings::read(merged, host, dev, scratch_dir.as_deref());
     let logging = logging::build(merged);
+    let telemetry = telemetry::build(merged, &common);
     let audit = audit::build(merged, &common.data_dir);
     let http = http::build(merged, &common);
     let rpc_files = https::build_rpc(merged, http.https.as_ref());
@@ -180,6 +184,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
         http,
         rpc_files,
         logging,
+        telemetry,
         audit,
         ingress,
         consul_addresses: common.addresses.consul,

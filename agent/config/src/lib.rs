@@ -40,6 +40,7 @@ mod server;
 mod sockaddr;
 mod source;
 mod stand_in;
+mod telemetry;
 mod ui;
 mod value;
 mod vault;
@@ -52,6 +53,7 @@ pub use http::{ConnectionLimit, HttpConfig};
 pub use https::HttpsConfig;
 pub use logging::{LogFile, LogFormat, LogLevel, LoggingConfig};
 pub use source::{Flag, Sources};
+pub use telemetry::TelemetryConfig;
 pub use value::parse_size;
 pub use vault::VaultConfig;
 

@@ -53,7 +53,7 @@ impl SettingValue {
         }
     }
 
-    /// Like [`Self::to_json`], but texts whose name says that they are secret are replaced.
+    /// Like [`Self::to_json`], but texts whose name says that they are secret are replaced, and all headers of requests.
     pub(crate) fn to_json_without_secrets(&self, path: &str) -> serde_json::Value {
         const REDACTED: &str = "<redacted>";
         let is_secret = |name: &str| {
@@ -66,7 +66,8 @@ impl SettingValue {
             Self::Text(text) if !text.is_empty() && is_secret(path) => REDACTED.into(),
             Self::Map(map) => {
                 let shown = |(key, value): (&String, &String)| {
-                    let value = if is_secret(key) { REDACTED.to_owned() } else { value.clone() };
+                    let value =
+                        if is_secret(key) || path.ends_with(".headers") { REDACTED.to_owned() } else { value.clone() };
                     (key.clone(), serde_json::Value::from(value))
                 };
                 map.iter().map(shown).collect()

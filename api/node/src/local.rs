@@ -189,9 +189,6 @@ pub trait LocalNode: Send + Sync + 'static {
 
     /// Counters for `agent info`, by group and name.
     fn stats(&self) -> BTreeMap<String, BTreeMap<String, String>>;
-
-    /// Metrics of all running tasks in Prometheus' text format; empty if they are not collected.
-    fn task_metrics(&self) -> Arc<str>;
 }
 
 fn no_host_volumes(which: &str) -> Error {

@@ -25,6 +25,7 @@ mod removal;
 mod reporting;
 mod restore;
 mod runners;
+mod traces;
 
 use self::collection::Collection;
 use self::departure::Departure;

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use orch_model::AllocId;
-use orch_model::allocation::{AllocUpdate, ClientStatus};
+use orch_model::allocation::{AllocUpdate, ClientStatus, TaskRunState};
 use orch_model::units::Usage;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 use tracing::debug;
 
-use super::{EventLoop, LoopChannels};
-use crate::metrics::{self, AllocCounts, Queues};
+use super::{AllocEntry, EventLoop, LoopChannels, traces};
+use crate::metrics::{self, Queues};
+use crate::node_metrics::AllocFigures;
 use crate::session::ClientMessage;
 
 /// Minimum time between two updates of the gauges. They cover all allocations, so updating them for each change would
@@ -48,6 +49,7 @@ impl EventLoop {
     pub(super) fn take_update(&mut self, update: AllocUpdate) {
         let id = update.id;
         let Some(entry) = self.allocs.get_mut(&id) else { return };
+        traces::record_starts(entry, &update, self.context.clock);
         if entry.status() != update.client_status || entry.update.is_none() {
             debug!(alloc_id = %id, status = %update.client_status, "allocation status changed");
             metrics::alloc_became(update.client_status);
@@ -123,19 +125,10 @@ impl EventLoop {
 
     pub(super) fn set_gauges(&mut self) {
         self.gauges.outdated = false;
-        let mut counts = AllocCounts::default();
-        let mut allocated = Usage::default();
-        for entry in self.allocs.values() {
-            if !entry.status().is_terminal() {
-                allocated = allocated.saturating_add(entry.alloc.usage);
-            }
-            match entry.status() {
-                ClientStatus::Pending | ClientStatus::Unknown => counts.pending += 1,
-                ClientStatus::Running => counts.running += 1,
-                ClientStatus::Complete | ClientStatus::Failed | ClientStatus::Lost => counts.terminal += 1,
-            }
+        let mut counts = AllocFigures::default();
+        for (id, entry) in &self.allocs {
+            count(&mut counts, entry, self.waiting.contains(id));
         }
-        counts.publish();
         metrics::updates_waiting(self.outbox.len());
         let LoopChannels { events, messages, requests, .. } = &self.channels;
         let queues = Queues {
@@ -149,11 +142,39 @@ impl EventLoop {
         let (resources, reserved) = (&node.resources, &node.reserved);
         let total = Usage { cpu: resources.cpu, memory: resources.memory, disk: resources.disk };
         let reserved = Usage { cpu: reserved.cpu, memory: reserved.memory, disk: reserved.disk };
-        metrics::resources(allocated, total.saturating_sub(reserved).saturating_sub(allocated));
+        counts.unallocated = total.saturating_sub(reserved).saturating_sub(counts.allocated);
+        *self.context.metrics.allocs.lock() = counts;
         self.channels.status.send_if_modified(|status| {
             status.running = counts.running;
             // The session reads it with the next heartbeat.
             false
         });
+    }
+}
+
+/// Adds an allocation to the figures. `is_waiting` says whether it waits for its predecessor.
+fn count(counts: &mut AllocFigures, entry: &AllocEntry, is_waiting: bool) {
+    let (alloc, group) = (&entry.alloc, entry.alloc.task_group());
+    if !entry.status().is_terminal() {
+        counts.allocated = counts.allocated.saturating_add(alloc.usage);
+        let limit = group.filter(|_| alloc.oversubscribed).and_then(|group| group.ask().ok()?.memory_max);
+        counts.max_memory = counts.max_memory.saturating_add(limit.unwrap_or(alloc.usage.memory).0);
+    }
+    match entry.status() {
+        ClientStatus::Pending | ClientStatus::Unknown => {
+            let migrates = group.and_then(|group| group.ephemeral_disk.as_ref()).is_some_and(|disk| disk.migrate);
+            counts.pending += 1;
+            counts.blocked += u32::from(is_waiting);
+            counts.migrating += u32::from(!is_waiting && migrates && alloc.previous.is_some());
+        }
+        ClientStatus::Running => counts.running += 1,
+        ClientStatus::Complete | ClientStatus::Failed | ClientStatus::Lost => counts.terminal += 1,
+    }
+    for task in entry.update.as_ref().map_or(&alloc.tasks, |update| &update.tasks).iter() {
+        match task.state {
+            TaskRunState::Pending => counts.tasks_pending += 1,
+            TaskRunState::Running => counts.tasks_running += 1,
+            TaskRunState::Dead => counts.tasks_dead += 1,
+        }
     }
 }

@@ -12,6 +12,7 @@ use orch_catalog::Catalog;
 use orch_model::load::Load;
 use orch_model::node::NodeDescription;
 use orch_model::{AllocId, NodeId};
+use orch_telemetry::Readings;
 use orch_thread_safe::ThreadSafe;
 use orch_vault::VaultSettings;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -54,7 +55,6 @@ pub(crate) struct HandleChannels {
     pub(crate) servers: watch::Receiver<Vec<String>>,
     pub(crate) discovered_servers: watch::Sender<Vec<String>>,
     pub(crate) description: watch::Sender<Arc<NodeDescription>>,
-    pub(crate) task_metrics: watch::Receiver<Arc<str>>,
 }
 
 impl Handle {
@@ -136,9 +136,10 @@ impl Handle {
         self.context.vaults.replace(vaults)
     }
 
-    /// Metrics of all running tasks in Prometheus' text format; empty unless `telemetry.allocations` is on.
-    pub fn allocation_metrics(&self) -> Arc<str> {
-        Arc::clone(&self.channels.task_metrics.borrow())
+    /// The gauges of the node, and those of its machine and its tasks if `telemetry` has them measured.
+    pub fn readings(&self) -> Readings {
+        let status = if self.is_connected() { "ready" } else { "disconnected" };
+        self.context.metrics.read(self.id(), &self.description(), status)
     }
 
     /// Takes the RPC addresses of servers that a registry lists. They are tried beside the configured ones.

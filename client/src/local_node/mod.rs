@@ -316,10 +316,6 @@ impl LocalNode for Handle {
         if self.is_connected() { PartHealth::well() } else { PartHealth::unwell("no connection to a server") }
     }
 
-    fn task_metrics(&self) -> Arc<str> {
-        self.allocation_metrics()
-    }
-
     fn stats(&self) -> BTreeMap<String, BTreeMap<String, String>> {
         let counts = self.registry.counts();
         let total: u32 = counts.values().sum();

@@ -17,8 +17,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::error;
 
 use crate::clock::Clock;
-use crate::metrics::{self, float};
+use crate::metrics::float;
 use crate::node::fingerprint::machine::{Filesystem, filesystem, memory};
+use crate::node_metrics::NodeMetrics;
 
 /// Measures the machine.
 ///
@@ -79,7 +80,7 @@ impl HostMeter {
     }
 
     /// Publishes measurements as metrics every `period`, until `shutdown`.
-    pub(crate) async fn publish(self, period: Duration, shutdown: CancellationToken) {
+    pub(crate) async fn publish(self, period: Duration, output: Arc<NodeMetrics>, shutdown: CancellationToken) {
         let meter = Arc::new(self);
         let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -90,7 +91,7 @@ impl HostMeter {
             }
             let meter = Arc::clone(&meter);
             match spawn_blocking(move || meter.measure()).await {
-                Ok(stats) => metrics::host(&stats),
+                Ok(stats) => *output.host.lock() = Some(stats),
                 Err(error) => {
                     error!(%error, "measuring the machine panicked: host metrics stop");
                     return;

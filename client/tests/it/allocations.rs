@@ -133,7 +133,7 @@ async fn tasks_are_measured_at_the_configured_interval() {
     };
     let (_machine, hourly) = start(Duration::from_secs(3600)).await;
     let (machine, frequent) = start(Duration::from_millis(20)).await;
-    let is_measured = |node: &Node| node.handle.allocation_metrics().contains(&alloc_id(1).to_string());
+    let is_measured = |node: &Node| node.handle.readings().to_prometheus(None).contains(&alloc_id(1).to_string());
     machine.wait("the metrics of the task", async || is_measured(&frequent)).await;
     assert!(!is_measured(&hourly), "its only measurement was before the task started");
     hourly.stop().await;

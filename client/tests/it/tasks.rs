@@ -214,7 +214,7 @@ async fn commands_run_inside_tasks_unless_the_node_disables_them() {
     session.stdout.read_to_string(&mut text).await.unwrap();
     assert_eq!((text.as_str(), session.control.wait().await.unwrap()), ("from inside", 7));
     let measured = format!("nomad_client_allocs_processes{{alloc_id=\"{}\",", alloc_id(1));
-    machine.wait("its metrics", async || node.handle.allocation_metrics().contains(&measured)).await;
+    machine.wait("its metrics", async || node.handle.readings().to_prometheus(None).contains(&measured)).await;
     let refused = node.handle.exec(alloc_id(1), request("other")).await.unwrap_err();
     assert_eq!(refused.kind(), Kind::NotFound);
     node.stop().await;

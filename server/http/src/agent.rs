@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue};
-use metrics_exporter_prometheus::PrometheusHandle;
 use orch_api::job::JobParseRequest;
 use orch_model::Job;
 use orch_model::admission::{AdmissionContext, VaultCluster};
@@ -24,6 +23,9 @@ use crate::ui::UiSettings;
 /// Parses an HCL job specification.
 pub type ParseJob = Arc<dyn Fn(&JobParseRequest) -> Result<Job, String> + Send + Sync>;
 
+/// Renders all metrics of the process in the text format of Prometheus.
+pub type RenderMetrics = Arc<dyn Fn() -> String + Send + Sync>;
+
 /// One agent.
 ///
 /// Servers have `control`, clients have `local`, dev agents have both.
@@ -36,7 +38,7 @@ pub struct Agent {
     /// Facts about the agent.
     pub info: AgentInfo,
     /// Renders the metrics of this process, if it has a recorder.
-    pub metrics: Option<PrometheusHandle>,
+    pub metrics: Option<RenderMetrics>,
     /// The log of this process, if it has one.
     pub log: Option<Arc<dyn AgentLog>>,
     /// Records the requests of users, if that is configured.

@@ -158,6 +158,16 @@ impl Call {
         Sha256::digest(request.headers().get(name).map_or(&[][..], HeaderValue::as_bytes)).into()
     }
 
+    /// Reads from the head of the request.
+    pub(crate) fn inspect_request<T>(&self, read: impl FnOnce(&Request) -> T) -> T {
+        read(&self.request.lock())
+    }
+
+    /// The pattern of the route, such as `/v1/job/{job_id}`.
+    pub(crate) const fn route_path(&self) -> &'static str {
+        self.route.path
+    }
+
     /// The request as it came, to be forwarded.
     pub(crate) fn into_request(self) -> Request {
         self.request.into_inner()

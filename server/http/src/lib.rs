@@ -54,13 +54,14 @@ mod signing;
 mod table;
 mod task_variables;
 mod telemetry;
+mod traces;
 mod ui;
 mod unread_body;
 mod upgrade;
 mod usage_survey;
 mod write;
 
-pub use agent::{AclSettings, Admission, Agent, AgentInfo, ParseJob, SearchSettings};
+pub use agent::{AclSettings, Admission, Agent, AgentInfo, ParseJob, RenderMetrics, SearchSettings};
 pub use audit::{AuditFilter, AuditStage, AuditTrail};
 pub use control::{Consistency, ControlPlane, Scope, Table, View};
 pub use cross_site::AllowedHosts;

@@ -186,6 +186,9 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     let is_upgrade = request.headers().contains_key(header::UPGRADE);
     let changes = verb != Verb::Get || is_upgrade || route.is_some_and(|route| route.changes_on_get);
     shared.agent.info.allowed_hosts.check(&mut request, changes)?;
+    if changes && orch_telemetry::traces::is_enabled() {
+        request.extensions_mut().insert(crate::traces::Arrival(crate::write::now()));
+    }
     if state.audience == Audience::Users && ui::serves(&path) {
         return ui::answer(&shared.agent.info.ui, &request, &path);
     }

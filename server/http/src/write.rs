@@ -65,7 +65,11 @@ impl Call {
     /// Proposes a command.
     pub(crate) async fn propose(&self, command: Command) -> Result<Committed, Error> {
         self.permit_command(&command)?;
-        self.agent.control()?.propose(command).await
+        let committed = self.agent.control()?.propose(command).await?;
+        if orch_telemetry::traces::is_enabled() {
+            Box::pin(crate::traces::record_request(self, &committed.reply, now())).await;
+        }
+        Ok(committed)
     }
 
     /// Fails while some server is too old for commands of `rules`.

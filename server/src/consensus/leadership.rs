@@ -37,6 +37,7 @@ impl RaftNode {
     /// cannot be restarted.
     pub async fn run(&self, shutdown: CancellationToken) {
         let mut metrics = self.raft.metrics();
+        let mut role = None;
         loop {
             let now = metrics.borrow_watched().clone();
             if let Err(reason) = &now.running_state {
@@ -47,6 +48,14 @@ impl RaftNode {
                 return;
             }
             self.observe(&now);
+            if role != Some((now.state, now.current_term)) {
+                role = Some((now.state, now.current_term));
+                match now.state {
+                    ServerState::Candidate => crate::metrics::election_started(),
+                    ServerState::Leader => crate::metrics::election_won(),
+                    ServerState::Follower | ServerState::Learner | ServerState::Shutdown => {}
+                }
+            }
             let is_alone = is_only_member(&now);
             tokio::select! {
                 () = shutdown.cancelled() => return,

@@ -210,10 +210,14 @@ impl RaftNode {
             }
             write = write.with_leader(leader.to_committed_leader_id());
         }
+        let began = Instant::now();
         write.await.map_err(|error| stopped(&error))?;
         // Without a quorum, openraft keeps the write pending for as long as this server leads.
         match tokio::time::timeout_at(deadline.into(), response).await {
-            Ok(Ok(Ok(response))) => Ok(response.data),
+            Ok(Ok(Ok(response))) => {
+                metrics::committed(began.elapsed());
+                Ok(response.data)
+            }
             Ok(Ok(Err(ClientWriteError::ForwardToLeader(_)))) => Err(ProposeError::NotLeader),
             Ok(Ok(Err(error))) => {
                 debug!(%error, "lost leadership during a proposal");

@@ -28,12 +28,14 @@ mod forwarding;
 mod keyring;
 mod membership;
 mod operations;
+mod readings;
 mod regions;
 mod state_access;
 mod unplaced_cache;
 mod volumes;
 mod write_limit;
 
+pub use self::readings::JobSummaries;
 use self::unplaced_cache::UnplacedCache;
 pub use self::write_limit::WriteLimit;
 

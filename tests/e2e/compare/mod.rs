@@ -16,6 +16,7 @@ mod nomad_agent;
 mod proxy_client;
 mod services;
 mod shape;
+mod telemetry;
 mod traefik;
 mod vault;
 

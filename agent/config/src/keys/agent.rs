@@ -195,60 +195,6 @@ pub(super) const SECTIONS: &[Section] = &[
         ],
     ),
     keys(
-        "telemetry",
-        &[
-            supported(
-                "prometheus_metrics",
-                Kind::Bool,
-                "Serve `/v1/metrics` in the format of Prometheus, too; default `false`, with `-dev` `true`",
-            ),
-            ignored("in_memory_collection_interval", Kind::Duration, TELEMETRY),
-            ignored("in_memory_retention_period", Kind::Duration, TELEMETRY),
-            supported(
-                "collection_interval",
-                Kind::Duration,
-                "Interval at which a client measures its node and tasks; default `1s`",
-            ),
-            ignored("statsite_address", Kind::Text, TELEMETRY),
-            ignored("statsd_address", Kind::Text, TELEMETRY),
-            ignored("datadog_address", Kind::Text, TELEMETRY),
-            ignored("datadog_tags", Kind::List, TELEMETRY),
-            ignored("disable_hostname", Kind::Bool, TELEMETRY),
-            ignored("use_node_name", Kind::Bool, TELEMETRY),
-            supported(
-                "publish_allocation_metrics",
-                Kind::Bool,
-                "Measure CPU, memory and I/O of each task; default `false`, with `-dev` `true`",
-            ),
-            supported(
-                "publish_node_metrics",
-                Kind::Bool,
-                "Measure CPU, memory and disks of the node; default `false`, with `-dev` `true`",
-            ),
-            ignored("include_alloc_metadata_in_metrics", Kind::Bool, TELEMETRY),
-            ignored("allowed_metadata_keys_in_metrics", Kind::List, TELEMETRY),
-            ignored("prefix_filter", Kind::List, TELEMETRY),
-            ignored("filter_default", Kind::Bool, TELEMETRY),
-            ignored("disable_dispatched_job_summary_metrics", Kind::Bool, TELEMETRY),
-            ignored("disable_rpc_rate_metrics_labels", Kind::Bool, TELEMETRY),
-            ignored("disable_quota_utilization_metrics", Kind::Bool, TELEMETRY),
-            ignored("disable_allocation_hook_metrics", Kind::Bool, TELEMETRY),
-            ignored("circonus_api_token", Kind::Text, TELEMETRY),
-            ignored("circonus_api_app", Kind::Text, TELEMETRY),
-            ignored("circonus_api_url", Kind::Text, TELEMETRY),
-            ignored("circonus_submission_interval", Kind::Text, TELEMETRY),
-            ignored("circonus_submission_url", Kind::Text, TELEMETRY),
-            ignored("circonus_check_id", Kind::Text, TELEMETRY),
-            ignored("circonus_check_force_metric_activation", Kind::Text, TELEMETRY),
-            ignored("circonus_check_instance_id", Kind::Text, TELEMETRY),
-            ignored("circonus_check_search_tag", Kind::Text, TELEMETRY),
-            ignored("circonus_check_tags", Kind::Text, TELEMETRY),
-            ignored("circonus_check_display_name", Kind::Text, TELEMETRY),
-            ignored("circonus_broker_id", Kind::Text, TELEMETRY),
-            ignored("circonus_broker_select_tag", Kind::Text, TELEMETRY),
-        ],
-    ),
-    keys(
         "limits",
         &[
             supported(
@@ -275,5 +221,3 @@ pub(super) const SECTIONS: &[Section] = &[
     ),
     Section { path: "plugin", label: BlockLabel::Name, contents: SectionContents::Plugin },
 ];
-
-const TELEMETRY: &str = "metrics are not pushed: read them at /v1/metrics, as JSON or with ?format=prometheus";

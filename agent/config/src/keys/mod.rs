@@ -11,6 +11,7 @@ mod ignored;
 mod ingress;
 mod keyring;
 mod server;
+mod telemetry;
 mod ui;
 mod vault;
 
@@ -98,6 +99,7 @@ pub struct Section {
 pub fn sections() -> impl Iterator<Item = &'static Section> {
     agent::SECTIONS
         .iter()
+        .chain(telemetry::SECTIONS)
         .chain(server::SECTIONS)
         .chain(backup::SECTIONS)
         .chain(autoscaler::SECTIONS)

@@ -84,6 +84,7 @@ impl Machine {
         let driver: Arc<dyn Driver> = Arc::new(self.driver.clone());
         let (sender, description) = watch::channel(Arc::new(NodeDescription::default()));
         let context = Arc::new(Context {
+            metrics: Arc::default(),
             usage_history: crate::usage_history::UsageHistory::open(&config.state_dir).into(),
             consul: ConsulWorkloads::new(state.clone(), std::mem::take(&mut stored.consul_tokens)),
             node_id: NodeId::default(),

@@ -1,12 +1,11 @@
 //! Metrics in Prometheus' format and as JSON.
 //!
-//! The recorder renders Prometheus' text format; the JSON is converted from it.
+//! The agent renders Prometheus' text format; the JSON is converted from it.
 
 use std::collections::BTreeMap;
 
 use axum::response::IntoResponse as _;
 use http::{HeaderValue, header};
-use metrics_exporter_prometheus::PrometheusHandle;
 use orch_api::MetricsSummary;
 use orch_api::metrics::{GaugeValue, SampledValue};
 use orch_model::Timestamp;
@@ -44,13 +43,8 @@ async fn all(call: Call) -> Result<Response, Error> {
     }
 }
 
-/// All metrics in Prometheus' format. Those of tasks are added here, as they come and go with the tasks.
 fn rendered(call: &Call) -> String {
-    let mut text = call.agent.metrics.as_ref().map(PrometheusHandle::render).unwrap_or_default();
-    if let Some(local) = &call.agent.local {
-        text.push_str(&local.task_metrics());
-    }
-    text
+    call.agent.metrics.as_ref().map(|render| render()).unwrap_or_default()
 }
 
 /// Converts Prometheus' text format to JSON; `seconds` is the agent's uptime, for rates.

@@ -200,9 +200,6 @@ impl LocalNode for FakeNode {
     async fn health(&self) -> PartHealth {
         if self.healthy { PartHealth::well() } else { PartHealth::unwell("no known servers") }
     }
-    fn task_metrics(&self) -> Arc<str> {
-        "# TYPE nomad_client_allocs_memory_rss gauge\nnomad_client_allocs_memory_rss{task=\"app\"} 4096\n".into()
-    }
 
     fn stats(&self) -> BTreeMap<String, BTreeMap<String, String>> {
         BTreeMap::new()

@@ -112,7 +112,7 @@ fn agent(control: Option<Arc<Servers>>, local: Option<Arc<FakeNode>>, metrics: O
         control: control.map(|control| control as Arc<dyn ControlPlane>),
         local: local.map(|local| local as Arc<dyn LocalNode>),
         info,
-        metrics,
+        metrics: metrics.map(|recorded| Arc::new(move || recorded.render()) as _),
         log: None,
         audit: None,
         parse_job: Arc::new(|request| match request.job_hcl.as_str() {

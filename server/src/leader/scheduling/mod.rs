@@ -21,6 +21,7 @@ pub mod blocked;
 pub mod broker;
 mod eval_writer;
 pub mod plan_applier;
+mod traces;
 
 use self::blocked::BlockedEvals;
 use self::broker::{Broker, FailedAttempt, Lease};
@@ -187,6 +188,7 @@ impl Scheduling {
     fn take_changes(&mut self, change: &Changes) {
         let now = wall_clock();
         for eval in &change.evals {
+            traces::record_evaluation(eval);
             self.blocked.forget(&eval.job_key(), &eval.id);
             match eval.status {
                 EvalStatus::Blocked => {
@@ -279,6 +281,7 @@ impl WorkerContext {
     async fn process(&self, lease: Lease) -> Finished {
         let (id, token) = (lease.eval.id, lease.token);
         metrics::waited_in_broker(lease.eval.kind.as_str(), wall_clock().since(lease.eval.due()).to_std());
+        traces::end_step(id, "wait in broker", Some(lease.eval.due()));
         let began = Instant::now();
         let result = self.attempt(&lease).await;
         metrics::evaluated(lease.eval.kind.as_str(), began.elapsed());
@@ -296,10 +299,14 @@ impl WorkerContext {
         let mut cost = Duration::ZERO;
         while fruitless < limit {
             round += 1;
+            let (id, start) = (lease.eval.id, traces::begin_step(lease.eval.id));
             let Some((decision, took)) = self.decide(lease, lease.seed(round)).await? else { return Ok(cost) };
+            traces::end_step(id, "schedule", start);
             cost += took;
             let placements = decision.plan.placements.len();
+            let start = traces::begin_step(id);
             let (result, _) = self.plans.submit(decision.plan).await?;
+            traces::end_step(id, "commit plan", start);
             self.overlay.lock().remove(orch_scheduler::Lease(lease.token));
             match result {
                 PlanResult::Committed { refused, .. } if refused.is_empty() => return Ok(cost),
@@ -335,7 +342,7 @@ impl WorkerContext {
             (decision, memo, began.elapsed())
         });
         let (decision, memo, took) = task.await.map_err(|error| stopped(&error))?;
-        metrics::scheduled(lease.eval.kind.as_str(), took);
+        metrics::scheduled(lease.eval.kind, took);
         self.memos.lock().push(memo);
         self.overlay.lock().add(orch_scheduler::Lease(lease.token), &decision.plan);
         drop(permit);
