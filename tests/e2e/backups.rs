@@ -19,7 +19,7 @@ fn metric(agent: &Agent, name: &str) -> Result<f64> {
     found["Value"].as_f64().or(found["Sum"].as_f64()).context("it has no value")
 }
 
-fn backups_in(directory: &Path) -> Vec<String> {
+pub(crate) fn backups_in(directory: &Path) -> Vec<String> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut names: Vec<_> = entries.map(|entry| entry.file_name().into_string().unwrap()).collect();
     names.retain(|name| name.starts_with("orch-"));

@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
+use anyhow::Context as _;
 use orch_tests::api::text;
 use serde_json::json;
 
 use super::*;
+use crate::backups::backups_in;
 
 /// One version of the job `shop`, which runs once in the west and twice in the east.
 #[derive(Default)]
@@ -143,11 +145,18 @@ fn a_failure_halts_later_regions_until_it_is_unblocked_or_reverts_all() {
 
 #[test]
 fn a_region_that_is_lost_in_a_rollout_holds_up_only_itself_and_catches_up_from_its_backup() {
-    let mut cluster = two_regions("");
+    let backups = tempfile::tempdir().unwrap();
+    let directory = backups.path().display();
+    let mut cluster = two_regions(&format!(
+        "server {{\nbackup {{\ninterval = \"1s\"\nretain = 999\ndirectory = \"{directory}\"\n}}\n}}"
+    ));
     let key = cluster.servers[0].api().put("/v1/orch/keyring/recovery-key", &json!({})).unwrap();
     assert_eq!(Shop::default().run(&cluster, 0, "").0, 0);
-    let backup = cluster.dir().join("west.snap");
-    ok(&cluster.servers[0].cli(), &format!("operator snapshot save {}", backup.display()));
+    // The next one may have begun already.
+    let next_but_one = backups_in(backups.path()).len() + 1;
+    let backup = wait_for("a scheduled backup with the job", SOON, || {
+        Ok(backups.path().join(backups_in(backups.path()).get(next_but_one).context("it is not due yet")?))
+    });
     let restore = |cluster: &mut Cluster, name: &str, ip| {
         let mut new = server(cluster, name, "west", ip, "", "");
         new.start();
