@@ -21,7 +21,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("jsonencode", 1, 1, |call| Ok(json_text(&call.take(0)).into())),
     function("urlencode", 1, 1, urlencode),
     function("yamldecode", 1, 1, yamldecode),
-    function("yamlencode", 1, 1, yamlencode),
+    function("yamlencode", 1, 1, super::yaml::yamlencode),
 ];
 
 fn base64decode(call: &mut Call<'_>) -> Outcome {
@@ -148,10 +148,4 @@ fn from_yaml(call: &Call<'_>, yaml: serde_yaml_ng::Value) -> Outcome {
         }
         serde_yaml_ng::Value::Tagged(tagged) => from_yaml(call, tagged.value)?,
     })
-}
-
-fn yamlencode(call: &mut Call<'_>) -> Outcome {
-    let json = call.take(0).to_json();
-    let text = serde_yaml_ng::to_string(&json).map_err(|error| format!("cannot be written as YAML: {error}"))?;
-    Ok(text.into())
 }

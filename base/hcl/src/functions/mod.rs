@@ -12,6 +12,7 @@ mod network;
 mod numeric;
 mod sets;
 mod string;
+mod yaml;
 
 use std::collections::BTreeMap;
 

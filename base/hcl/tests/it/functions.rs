@@ -233,3 +233,10 @@ fn files_are_read_relative_to_the_base_directory_if_allowed() {
         json!(["b.c", "/", ".", "/a/b", ".", "/"]),
     )]);
 }
+
+/// The file has what Nomad 1.11.3 makes of each expression.
+#[test]
+fn yamlencode_writes_the_text_of_nomad() {
+    let recorded: serde_json::Map<_, _> = serde_json::from_str(include_str!("yamlencode.json")).unwrap();
+    check(&recorded.iter().map(|(source, text)| (source.as_str(), text.clone())).collect::<Vec<_>>());
+}
