@@ -191,6 +191,11 @@ fn policies_are_accepted_or_refused_as_specified() {
             restart(json!({"Attempts": 10, "Delay": "1m", "Interval": "5m"})),
             Refused("do not fit into 5m0s"),
         ),
+        (
+            "restarts of a task do not fit",
+            with("service", &[("t/RestartPolicy", json!({"Attempts": 100, "Delay": "30s"}))]),
+            Warned("do not fit into 30m0s"),
+        ),
         ("restart attempts 0, delay", restart(json!({"Attempts": 0, "Mode": "delay"})), Refused("restart.attempts")),
         ("unknown restart mode", restart(json!({"Mode": "never"})), Refused("\"never\" is not one of fail, delay")),
         (
@@ -328,6 +333,11 @@ fn networks_and_services_are_accepted_or_refused_as_specified() {
     )]);
     let mixed = json!([service(json!({})), service(json!({"Name": "s2", "Provider": "consul"}))]);
     judge(vec![
+        (
+            "mode in a task's network",
+            with("service", &[("t/Resources", json!({"Networks": [{"Mode": "bridge"}]}))]),
+            Warned("nothing else in it has an effect"),
+        ),
         (
             "same label twice",
             ports(json!([{"Label": "a", "Value": 1}, {"Label": "a", "Value": 2}])),
@@ -566,4 +576,11 @@ fn an_unknown_hook_is_the_only_error() {
     let errors = validate(&job, None, &ctx()).errors;
     assert_eq!(errors.len(), 1, "{errors:?}");
     assert!(errors[0].to_string().contains("lifecycle.hook: \"preestart\" is not one of prestart"), "{errors:?}");
+}
+
+#[test]
+fn what_nomad_stores_or_implies_makes_the_same_job() {
+    let job = |vault, volume| canonical(with("service", &[("t/Vault", vault), ("g/Volumes", json!({"v": volume}))]));
+    let exported = job(json!({"ChangeMode": "restart", "ChangeSignal": "SIGHUP"}), json!({"Source": "v"}));
+    assert_eq!(exported, job(json!({}), json!({"Source": "v", "Type": "host"})));
 }

@@ -119,6 +119,10 @@ fn fill_vault(vault: &mut Vault) {
     default_text(&mut vault.change_mode, "restart");
     if vault.change_mode == "signal" {
         default_text(&mut vault.change_signal, "SIGHUP");
+        vault.change_signal.make_ascii_uppercase();
+    } else {
+        // Nomad stores a signal with every mode, so its exported jobs have one.
+        vault.change_signal.clear();
     }
 }
 

@@ -18,7 +18,12 @@ pub(super) fn of_group(checks: &mut Checks<'_>, group: &TaskGroup) {
         checks.block("migrate", "", |checks| self::migrate(checks, migrate));
     }
     if let Some(policy) = &group.restart_policy {
-        checks.block("restart", "", |checks| restart(checks, policy));
+        checks.block("restart", "", |checks| {
+            restart(checks, policy);
+            if let Some(message) = endless_restarts(policy) {
+                checks.refuse("interval", message);
+            }
+        });
     }
     if let Some(policy) = &group.reschedule_policy {
         checks.block("reschedule", "", |checks| reschedule(checks, policy));
@@ -169,16 +174,14 @@ pub(super) fn restart(checks: &mut Checks<'_>, policy: &RestartPolicy) {
         "0 is only possible in mode fail",
     );
     checks.refuse_if(policy.interval() < FIVE_SECONDS, "interval", "must be at least 5s");
-    let needed = i128::from(policy.attempts()) * i128::from(policy.delay().0);
-    if needed > i128::from(policy.interval().0) {
-        let message = format!(
-            "{} restarts with a delay of {} do not fit into {}: lengthen interval or lower attempts",
-            policy.attempts(),
-            policy.delay(),
-            policy.interval()
-        );
-        checks.refuse("interval", message);
-    }
+}
+
+/// Says so if the attempts can never be used up.
+pub(super) fn endless_restarts(policy: &RestartPolicy) -> Option<String> {
+    let (attempts, delay, interval) = (policy.attempts(), policy.delay(), policy.interval());
+    (i128::from(attempts) * i128::from(delay.0) > i128::from(interval.0)).then(|| {
+        format!("{attempts} restarts with a delay of {delay} do not fit into {interval}: lengthen interval or lower attempts")
+    })
 }
 
 fn reschedule(checks: &mut Checks<'_>, policy: &ReschedulePolicy) {

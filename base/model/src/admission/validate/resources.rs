@@ -1,7 +1,7 @@
 //! Rules about the resources of tasks.
 
 use super::{Checks, network, placement};
-use crate::job::{NetworkMode, RequestedDevice, Resources};
+use crate::job::{RequestedDevice, Resources};
 
 pub(super) fn check(checks: &mut Checks<'_>, resources: &Resources) {
     processor(checks, resources);
@@ -20,8 +20,6 @@ pub(super) fn check(checks: &mut Checks<'_>, resources: &Resources) {
         for port in network.ports() {
             checks.refuse_block(format!("another task of the group has a port {:?} too: rename one", port.label));
         }
-        let is_host = network.mode().is_none_or(|mode| mode == NetworkMode::Host);
-        checks.refuse_if(!is_host, "mode", "is only possible in a network block of the group");
         network::check_network(checks, network);
     });
     for device in &resources.devices {

@@ -25,7 +25,14 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
         checks.block("resources", "", |checks| resources::check(checks, asked));
     }
     if let Some(policy) = &task.restart_policy {
-        checks.block("restart", "", |checks| policies::restart(checks, policy));
+        checks.block("restart", "", |checks| {
+            policies::restart(checks, policy);
+            // Nomad refuses this only in a group.
+            let is_own = group.restart_policy.as_ref() != Some(policy);
+            if let Some(message) = policies::endless_restarts(policy).filter(|_| is_own) {
+                checks.warn(&message);
+            }
+        });
     }
     if let Some(lifecycle) = &task.lifecycle {
         checks.block("lifecycle", "", |checks| {
