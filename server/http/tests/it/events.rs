@@ -67,6 +67,18 @@ async fn a_stream_sends_what_changes_and_what_was_missed() {
     assert_eq!(lines(&mut quiet).await, [serde_json::json!({})]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_change_of_a_jobs_status_is_an_event_of_the_job() {
+    let servers = small_cluster();
+    let mut stream = open(&router(Some(servers.clone()), None), "topic=Job", "").await;
+    servers.report(1, ClientStatus::Complete, None);
+    assert!(lines(&mut stream).await.is_empty(), "the other allocation is left");
+    servers.report(2, ClientStatus::Complete, None);
+    let found = lines(&mut stream).await;
+    assert_eq!(events(&found), ["Job EvaluationUpdated web"]);
+    assert_eq!(found[0]["Events"][0]["Payload"]["Job"]["Status"], "pending", "it has an open evaluation");
+}
+
 #[tokio::test]
 async fn topics_need_their_permission() {
     let servers = small_cluster();

@@ -9,6 +9,7 @@ use orch_api::acl::{AclPolicy, AclRole, AclToken};
 use orch_api::event::Event;
 use orch_api::{Allocation, Deployment, Evaluation, HostVolume, Node, Variable};
 use orch_model::allocation::ServiceInstance;
+use orch_model::job::JobStatus;
 use orch_state::{State, Table};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -90,15 +91,22 @@ fn with_deleted(mut payload: Value, is_deleted: bool) -> Value {
 
 fn jobs(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
     for difference in new.changed_jobs(old) {
-        let (before, now) = (difference.old.map(|row| &row.job), difference.new.map(|row| &row.job));
-        // The row also has the status and counts, which change with allocations.
-        if before.zip(now).is_some_and(|(before, now)| Arc::ptr_eq(before, now)) {
+        let unedited = difference.old.zip(difference.new).filter(|(before, now)| Arc::ptr_eq(&before.job, &now.job));
+        // The row also has counts, which change with allocations.
+        if unedited.is_some_and(|(before, now)| before.status == now.status) {
             continue;
         }
         let Some(row) = difference.new.or(difference.old) else { continue };
         let (job, is_deleted) = (&row.job, difference.new.is_none());
         if acl.allows(job.namespace.as_str(), READ_JOB) {
-            let happened = if is_deleted || job.stop { "JobDeregistered" } else { "JobRegistered" };
+            // Nomad names a change of the status after the write that has caused it. These are the usual ones.
+            let happened = match unedited.map(|(_, now)| now.status) {
+                Some(JobStatus::Pending) => "EvaluationUpdated",
+                Some(JobStatus::Running) => "PlanResult",
+                Some(JobStatus::Dead) => "AllocationUpdated",
+                None if is_deleted || job.stop => "JobDeregistered",
+                None => "JobRegistered",
+            };
             let index = if is_deleted { new.table_index(Table::Jobs) } else { row.modify_index };
             let event = event_in(job.namespace.as_str(), happened, job.id.to_string(), &[]);
             found.add(index, event, &|| with_deleted(payload("Job", row.to_job()), is_deleted))?;
