@@ -4,6 +4,7 @@
 //! programs, as in `make compare`, the peers are asked again. `UPDATE_GOLDEN=1` then records what they answer.
 
 mod api;
+mod clients;
 mod commands;
 mod consul;
 mod cron;
@@ -14,6 +15,7 @@ mod instance;
 mod nomad;
 mod nomad_agent;
 mod proxy_client;
+mod scrapers;
 mod services;
 mod shape;
 mod telemetry;

@@ -1,0 +1,14 @@
+job "example" {
+  type = "service"
+
+  group "cache" {
+    task "redis" {
+      driver = "raw_exec"
+
+      config {
+        command = "/bin/sleep"
+        args    = ["1000"]
+      }
+    }
+  }
+}
