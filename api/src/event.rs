@@ -1,6 +1,7 @@
 //! Events: changes of the cluster, as `/v1/event/stream` sends them.
 
 use schemars::JsonSchema;
+use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -33,6 +34,14 @@ pub struct Event {
     /// The object as it is now, under the name of its kind. Left out with `payload=false`.
     #[serde(skip_serializing_if = "Value::is_null")]
     pub payload: Value,
+}
+
+impl Event {
+    /// Decodes the object in the payload, such as a [`Job`](orch_model::Job) for the topic `Job`.
+    pub fn object<T: DeserializeOwned>(&self) -> serde_json::Result<T> {
+        let object = self.payload.as_object().and_then(|payload| payload.values().find(|value| value.is_object()));
+        T::deserialize(object.ok_or_else(|| serde_json::Error::custom("the event has no payload"))?)
+    }
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "the signature that serde expects")]

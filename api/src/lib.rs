@@ -1,5 +1,22 @@
 //! Requests and responses of the HTTP API, and a typed client.
 //!
+//! ```no_run
+//! use futures::TryStreamExt as _;
+//! use orch_api::{Client, Config, QueryOptions};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let client = Client::new(Config { address: "http://127.0.0.1:4646".parse()?, ..Config::default() });
+//! let mut lists = client.watch(QueryOptions::default(), |client, options| async move { client.jobs(&options).await });
+//! while let Some((jobs, meta)) = lists.try_next().await? {
+//!     println!("{} jobs at index {}", jobs.len(), meta.index);
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Programs begin at [`Client`]. The manual is `docs/sdk.md`, and `api/examples` has whole programs. Structs gain fields
+//! in new releases, so build them with `..Default::default()`.
+//!
 //! Types differ from the model only where the dialect's JSON does: an allocation contains its job and its resources by
 //! task, and a list row is shorter than its object. They are built from references to model values; there is no second
 //! `Job`. Servers, routers and rules about jobs do not belong here.
@@ -68,6 +85,8 @@ pub use namespace::{Namespace, NodePool};
 pub use node::{Node, NodeListStub};
 pub use node_view::NodeListParts;
 pub use operator::{BrakeStatus, RaftConfiguration, RaftServer, SchedulerConfiguration, TransferLeadership};
+/// Jobs, and the other types of the model that requests and responses contain.
+pub use orch_model as model;
 pub use scaling::{JobScaleStatus, ScalingEvent, ScalingPolicyListStub};
 pub use stats::{AllocResourceUsage, HostStats, NodeMetadata};
 pub use variable::Variable;

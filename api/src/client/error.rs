@@ -5,6 +5,55 @@ use http::StatusCode;
 use super::Address;
 use super::tls::HttpsFailure;
 
+/// The class of an [`Error`], which decides what a program can do about it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// No connection could be made. Nothing was sent.
+    Unreachable,
+    /// A check of TLS failed, such as that of a certificate.
+    Tls,
+    /// The connection broke or timed out. A write may have been applied.
+    Interrupted,
+    /// The token is missing, unknown or lacks a capability, or a quota forbids the write.
+    PermissionDenied,
+    /// The object or the endpoint does not exist.
+    NotFound,
+    /// The object is not in the state that the request expects.
+    Conflict,
+    /// The request is wrong, and fails again if it is repeated.
+    Invalid,
+    /// The agent has too many requests or connections. Nothing was changed.
+    RateLimited,
+    /// The cluster has no leader. Nothing was changed.
+    NoLeader,
+    /// The leader was lost before it could respond. A write may have been applied.
+    OutcomeUnknown,
+    /// Any other failure that the agent reports.
+    Server,
+    /// The response does not match the endpoint's type.
+    Decode,
+}
+
+impl ErrorKind {
+    /// Whether the same request may succeed later.
+    pub const fn is_temporary(self) -> bool {
+        match self {
+            Self::Unreachable
+            | Self::Interrupted
+            | Self::RateLimited
+            | Self::NoLeader
+            | Self::OutcomeUnknown
+            | Self::Server => true,
+            Self::Tls | Self::PermissionDenied | Self::NotFound | Self::Conflict | Self::Invalid | Self::Decode => {
+                false
+            }
+        }
+    }
+}
+
+/// A failed request. [`Self::kind`] classifies it.
+// Released programs match on all variants, so new cases go into `ErrorKind`.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No connection could be made, or a check of TLS failed: see [`Self::is_tls`].
@@ -62,6 +111,32 @@ impl Error {
         Self::Status { status, message }
     }
 
+    /// The class of the error.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Unreachable { .. } if self.is_tls() => ErrorKind::Tls,
+            Self::Unreachable { .. } => ErrorKind::Unreachable,
+            Self::Broken { .. } | Self::Timeout { .. } | Self::Lost { .. } => ErrorKind::Interrupted,
+            Self::Status { .. } if self.is_no_leader() => ErrorKind::NoLeader,
+            // As in Nomad, a refused job has status 500.
+            Self::Status { message, .. } if message.starts_with("Enforcing job modify index") => ErrorKind::Conflict,
+            Self::Status { message, .. } if is_list_of_problems(message) => ErrorKind::Invalid,
+            Self::Status { status, .. } => match *status {
+                StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ErrorKind::PermissionDenied,
+                StatusCode::NOT_FOUND => ErrorKind::NotFound,
+                StatusCode::CONFLICT => ErrorKind::Conflict,
+                StatusCode::TOO_MANY_REQUESTS => ErrorKind::RateLimited,
+                StatusCode::SERVICE_UNAVAILABLE => ErrorKind::OutcomeUnknown,
+                StatusCode::NOT_IMPLEMENTED => ErrorKind::Invalid,
+                status if status.is_server_error() => ErrorKind::Server,
+                _ => ErrorKind::Invalid,
+            },
+            Self::Ended { .. } => ErrorKind::Server,
+            Self::Decode { .. } => ErrorKind::Decode,
+            Self::Encode(_) | Self::Request { .. } => ErrorKind::Invalid,
+        }
+    }
+
     /// Whether a check of TLS failed, such as that of a certificate. Another attempt would fail as well.
     pub fn is_tls(&self) -> bool {
         matches!(self, Self::Unreachable { source, .. } if HttpsFailure::of(source).is_some_and(HttpsFailure::is_tls))
@@ -88,9 +163,39 @@ impl Error {
     }
 }
 
+/// Whether the message begins like `2 error(s) occurred:`, as that of a failed validation does.
+fn is_list_of_problems(message: &str) -> bool {
+    message.lines().next().is_some_and(|line| line.starts_with(char::is_numeric) && line.ends_with(" occurred:"))
+}
+
 fn unreachable(address: &Address, source: &std::io::Error) -> String {
     match HttpsFailure::of(source) {
         Some(failure) => failure.to_string(),
         None => format!("cannot reach an agent at {address}: {source} (is it running? set ORCH_ADDR or -address)"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn statuses_are_classified_by_their_remedy() {
+        for (status, message, kind, is_temporary) in [
+            (400, "Job must be specified", ErrorKind::Invalid, false),
+            (403, "Permission denied", ErrorKind::PermissionDenied, false),
+            (404, "job not found", ErrorKind::NotFound, false),
+            (409, "job already exists", ErrorKind::Conflict, false),
+            (429, "retry later", ErrorKind::RateLimited, true),
+            (500, "No cluster leader", ErrorKind::NoLeader, true),
+            (500, "the disk is full", ErrorKind::Server, true),
+            (500, "1 error(s) occurred:\n\n* priority: too high", ErrorKind::Invalid, false),
+            (500, "Enforcing job modify index 0: job already exists", ErrorKind::Conflict, false),
+            (501, "not supported", ErrorKind::Invalid, false),
+            (503, "the outcome is unknown", ErrorKind::OutcomeUnknown, true),
+        ] {
+            let found = Error::status(StatusCode::from_u16(status).unwrap(), message.as_bytes()).kind();
+            assert_eq!((found, found.is_temporary()), (kind, is_temporary), "{status} {message}");
+        }
     }
 }

@@ -3,6 +3,8 @@
 //! Reads return the value and a [`QueryMeta`], writes the endpoint's response. Connections are reused. Every call has a
 //! deadline. Only reads, and writes whose documentation says so, are safe to repeat.
 //!
+//! [`Client::watch`] repeats a read as a blocking query, and [`Client::events`] follows the event stream.
+//!
 //! The pool of connections is our own, because [`Error::Broken`] contains an error of `hyper`, which the pool of
 //! `hyper-util` does not return.
 
@@ -14,6 +16,7 @@ mod query;
 mod snapshots;
 mod tls;
 mod unset_fields;
+mod watch;
 
 mod acl;
 mod allocations;
@@ -21,6 +24,7 @@ mod certificates;
 mod cluster;
 mod deployments;
 mod evaluations;
+mod events;
 mod interactive;
 mod job_logs;
 mod jobs;
@@ -49,7 +53,8 @@ use serde::de::DeserializeOwned;
 pub use address::{Address, InvalidAddress};
 pub use allocations::LogOptions;
 pub use cluster::MonitorRequest;
-pub use error::Error;
+pub use error::{Error, ErrorKind};
+pub use events::EventOptions;
 pub use frames::Frames;
 pub use interactive::{ActionOptions, Exec, ExecOptions, ExecReader, ExecWriter, PortConnection};
 pub use job_logs::{JobLogLines, JobLogOptions};
@@ -70,6 +75,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of idle connections.
 const MAX_IDLE: usize = 64;
 
+/// The agent that a [`Client`] talks to, and the defaults of its requests.
 #[derive(Clone, Default)]
 pub struct Config {
     /// `http://host:port` or `unix:///path`; the port is 4646 if none is given.
