@@ -49,6 +49,7 @@ mod regions;
 mod released;
 mod rollouts;
 mod scripting;
+mod sdk;
 mod secrets;
 mod service_certificates;
 mod service_variables;
