@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use orch_api::Client;
 use orch_api::client::{Address, Config};
 
-use crate::env::{env, env_flag};
+use crate::env::{EnvLookup, env, env_flag};
 use crate::https_options::HttpsOptions;
 use crate::output::Style;
 
@@ -34,6 +34,13 @@ pub(crate) struct GeneralOptions {
     https: HttpsOptions,
 }
 
+impl GeneralOptions {
+    /// These options without a token, also if the environment has one.
+    pub(crate) fn anonymous(&self) -> Self {
+        Self { token: Some(String::new()), ..self.clone() }
+    }
+}
+
 /// The client for requests to the agent, and the style of the output.
 #[derive(Debug, Clone)]
 pub(crate) struct Context {
@@ -46,11 +53,16 @@ pub(crate) struct Context {
 impl Context {
     /// Flags take precedence over environment variables.
     pub(crate) fn new(options: &GeneralOptions) -> anyhow::Result<Self> {
+        Self::with_env(options, env)
+    }
+
+    /// [`Self::new`] with another source of environment variables.
+    pub(crate) fn with_env(options: &GeneralOptions, env: EnvLookup) -> anyhow::Result<Self> {
         let or = |flag: &Option<String>, name: &str| flag.clone().or_else(|| env(name));
         let text = or(&options.address, "ADDR");
         let https = text.as_deref().and_then(Address::of_https);
         let tls = if https.is_some() {
-            Some(options.https.load()?)
+            Some(options.https.load(env)?)
         } else {
             options.https.reject()?;
             None

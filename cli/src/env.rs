@@ -1,21 +1,34 @@
 //! Environment variables of the commands.
 
+/// [`env()`] or [`orch_env`].
+pub(crate) type EnvLookup = fn(&str) -> Option<String>;
+
 /// The environment variable `ORCH_<name>`, else `NOMAD_<name>`; `None` if both are unset or empty.
-#[expect(clippy::disallowed_methods, reason = "the one place where commands read their environment variables")]
 pub(crate) fn env(name: &str) -> Option<String> {
-    let read = |prefix: &str| std::env::var(format!("{prefix}_{name}")).ok().filter(|value| !value.is_empty());
-    read("ORCH").or_else(|| read("NOMAD"))
+    orch_env(name).or_else(|| read("NOMAD", name))
+}
+
+/// The environment variable `ORCH_<name>` alone, for commands that talk to Nomad as well.
+pub(crate) fn orch_env(name: &str) -> Option<String> {
+    read("ORCH", name)
 }
 
 /// The environment variable `VAULT_<name>`, else `BAO_<name>`, which the tools of Vault and OpenBao read.
-#[expect(clippy::disallowed_methods, reason = "the one place where commands read their environment variables")]
 pub(crate) fn vault_env(name: &str) -> Option<String> {
-    let read = |prefix: &str| std::env::var(format!("{prefix}_{name}")).ok().filter(|value| !value.is_empty());
-    read("VAULT").or_else(|| read("BAO"))
+    read("VAULT", name).or_else(|| read("BAO", name))
+}
+
+#[expect(clippy::disallowed_methods, reason = "the one place where commands read their environment variables")]
+fn read(prefix: &str, name: &str) -> Option<String> {
+    std::env::var(format!("{prefix}_{name}")).ok().filter(|value| !value.is_empty())
 }
 
 pub(crate) fn env_flag(name: &str) -> bool {
-    env(name).is_some_and(|value| !matches!(value.as_str(), "0" | "false"))
+    is_true(env(name))
+}
+
+pub(crate) fn is_true(variable: Option<String>) -> bool {
+    variable.is_some_and(|value| !matches!(value.as_str(), "0" | "false"))
 }
 
 /// Whether the program was started under the name `nomad`, to stand in for it.

@@ -6,7 +6,7 @@ use anyhow::bail;
 use orch_api::client::Tls;
 use orch_tls::ClientFiles;
 
-use crate::env::{env, env_flag};
+use crate::env::{EnvLookup, is_true};
 
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct HttpsOptions {
@@ -34,7 +34,7 @@ pub(crate) struct HttpsOptions {
 
 impl HttpsOptions {
     /// Reads the files that the flags, or else the environment variables, name.
-    pub(crate) fn load(&self) -> anyhow::Result<Tls> {
+    pub(crate) fn load(&self, env: EnvLookup) -> anyhow::Result<Tls> {
         let or = |flag: &Option<PathBuf>, name: &str| flag.clone().or_else(|| env(name).map(PathBuf::from));
         let identity = match (or(&self.client_cert, "CLIENT_CERT"), or(&self.client_key, "CLIENT_KEY")) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
@@ -48,7 +48,7 @@ impl HttpsOptions {
             authorities: or(&self.ca_cert, "CACERT"),
             authority_dir: or(&self.ca_path, "CAPATH"),
             identity,
-            skip_verify: self.tls_skip_verify || env_flag("SKIP_VERIFY"),
+            skip_verify: self.tls_skip_verify || is_true(env("SKIP_VERIFY")),
         };
         let tls = Tls::new(files.load()?);
         Ok(match self.tls_server_name.clone().or_else(|| env("TLS_SERVER_NAME")) {

@@ -22,6 +22,7 @@ const EXPECTED: &[&str] = &[
     "node eligibility",
     "node meta apply",
     "node pool apply",
+    "migrate",
     "monitor",
     "operator autopilot health",
     "namespace apply",

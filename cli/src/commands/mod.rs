@@ -16,6 +16,7 @@ mod fmt;
 mod job;
 mod kv;
 mod login;
+mod migrate;
 mod monitor;
 mod namespace;
 mod node;
@@ -108,6 +109,8 @@ enum Command {
         #[command(subcommand)]
         command: kv::KvCommand,
     },
+    /// Copy namespaces, node pools, policies, roles, variables and jobs from Nomad; exits with 2 if something is left behind
+    Migrate(Box<migrate::MigrateArgs>),
     /// Follow the log of an agent, at any level
     Monitor(monitor::MonitorArgs),
     /// Manage namespaces
@@ -245,6 +248,7 @@ pub(crate) fn run(cli: Cli, failure: u8) -> u8 {
         Command::Fmt(args) => fmt::run(&args),
         Command::Tls { command } => tls::run(*command, &general),
         Command::Dns { command } => dns::run(&command),
+        Command::Migrate(args) => migrate::run(&general, &args),
         command => with_context(&general, async |context| dispatch(context, command).await),
     };
     result.unwrap_or_else(|error| {
@@ -333,6 +337,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         | Command::Completion(_)
         | Command::Config { .. }
         | Command::Fmt(_)
+        | Command::Migrate(_)
         | Command::Tls { .. }
         | Command::Dns { .. } => {
             unreachable!("`run` handles these")

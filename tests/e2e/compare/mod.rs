@@ -12,6 +12,7 @@ mod differences;
 mod drains;
 mod fmt;
 mod instance;
+mod migrate;
 mod nomad;
 mod nomad_agent;
 mod proxy_client;
