@@ -310,7 +310,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
         report.warnings.extend(crate::kill_timeouts::warnings(view, job));
         report.warnings.extend(crate::denied_variables::warnings(call, view, job));
     }
-    if job.is_periodic() && job.next_launch(now()).is_none() {
+    if job.is_periodic() && !job.is_parameterized() && job.next_launch(now()).is_none() {
         report.warnings.push("the schedule of the job has no launch ahead".to_owned());
     }
     let runs_per_node = matches!(job.kind(), Some(JobType::System | JobType::Sysbatch));
