@@ -177,6 +177,18 @@ impl<'a> ConfigReader<'a> {
         map
     }
 
+    /// A map of port numbers by label; empty if it is absent.
+    pub fn port_map(&mut self, key: &str) -> BTreeMap<String, u16> {
+        let mut ports = BTreeMap::new();
+        for (label, port) in self.text_map(key) {
+            match port.parse::<u16>() {
+                Ok(port) if port > 0 => drop(ports.insert(label, port)),
+                _ => self.refuse(key, format_args!("{label} must be a port number, not {port:?}")),
+            }
+        }
+        ports
+    }
+
     /// A whole number; `3.0` is one.
     pub fn integer(&mut self, key: &str) -> Option<i64> {
         let value = self.value(key)?;
