@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use orch_driver::conformance::{Config, Program};
-use orch_driver::{Driver, LogSpec, TaskDirs, TaskHandle, TaskId, TaskLimits, TaskSpec};
+use orch_driver::{Driver, Fingerprint, Health, LogSpec, TaskDirs, TaskHandle, TaskId, TaskLimits, TaskSpec};
 use orch_host::ProcessId;
 use orch_host::limits::OriginalLimits;
 use orch_model::{AllocId, MebiBytes, Mhz};
@@ -142,6 +142,28 @@ pub fn conformance_config(program: &Program, unstartable: &Path) -> Config {
         Program::Unstartable => json!({"command": unstartable}),
     };
     serde_json::from_value(config).unwrap()
+}
+
+/// Creates or replaces the shell script `name` in `dir`, and returns its path.
+pub fn install_script(dir: &Path, name: &str, script: &str) -> PathBuf {
+    let path = dir.canonicalize().unwrap().join(name);
+    // Another process writes it: a fork of this one could hold the file open, and so keep it from being run.
+    let write = r#"rm -f "$1"; printf '#!/bin/sh\n%s\n' "$2" >"$1"; chmod 755 "$1""#;
+    let written = std::process::Command::new("sh").args(["-c", write, "sh"]).arg(&path).arg(script).status();
+    assert!(written.unwrap().success());
+    path
+}
+
+/// Waits until the driver has found the version of its program.
+pub async fn wait_healthy(driver: &dyn Driver) -> Fingerprint {
+    let began = Instant::now();
+    loop {
+        let fingerprint = driver.fingerprint().await;
+        if fingerprint.health == Health::Healthy {
+            return fingerprint;
+        }
+        assert!(began.elapsed() < DEADLINE, "{fingerprint:?}");
+    }
 }
 
 /// The first file that a task's stdout goes to.

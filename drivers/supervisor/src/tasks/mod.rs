@@ -3,6 +3,7 @@
 mod driver;
 mod key;
 mod limits;
+mod programs;
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use tracing::warn;
 
 pub use driver::{PlannedTask, SupervisedDriver, TaskPlanner};
 pub use limits::{limits_of, quota_of};
+pub use programs::HostPrograms;
 
 use crate::client::Handle;
 use crate::error::StartError;
