@@ -41,6 +41,6 @@ pub use spec::{
     TaskUsage,
 };
 pub use tasks::{
-    DriverTasks, HostPrograms, PlannedTask, SupervisedDriver, TaskPlanner, id_ranges_of, limits_of, oom_score_of,
-    quota_of,
+    DriverTasks, HostPrograms, PlannedTask, ShutdownRequest, SupervisedDriver, TaskPlanner, id_ranges_of, limits_of,
+    oom_score_of, quota_of,
 };

@@ -10,7 +10,7 @@ use orch_driver::{
 };
 use tokio::task::spawn_blocking;
 
-use super::DriverTasks;
+use super::{DriverTasks, ShutdownRequest};
 use crate::client::Handle;
 use crate::sandbox::Privileges;
 use crate::spec::SpawnSpec;
@@ -21,6 +21,9 @@ use crate::spec::SpawnSpec;
 pub trait TaskPlanner: fmt::Debug + Send + Sync + 'static {
     /// The driver's name in job files. The keys of its tasks begin with it, so it must never change.
     const NAME: &'static str;
+
+    /// The message that asks a task to shut down before it gets its stop signal.
+    const SHUTDOWN: Option<ShutdownRequest> = None;
 
     /// The features that the driver supports.
     fn capabilities(&self) -> Capabilities;
@@ -111,14 +114,24 @@ impl<P: TaskPlanner> Driver for SupervisedDriver<P> {
     }
 
     async fn stop(&self, task: &TaskId, signal: Option<&str>, timeout: Duration) -> Result<(), Error> {
+        let timeout = match P::SHUTDOWN {
+            Some(request) => self.tasks.request_shutdown(task, request, timeout).await,
+            None => timeout,
+        };
         self.tasks.stop(task, signal, timeout).await
     }
 
     async fn signal(&self, task: &TaskId, signal: &str) -> Result<(), Error> {
+        if !self.capabilities().signals {
+            return Err(Error::Unsupported { driver: P::NAME, operation: "signals" });
+        }
         self.tasks.signal(task, signal).await
     }
 
     async fn exec(&self, task: &TaskId, spec: ExecSpec) -> Result<ExecSession, Error> {
+        if !self.capabilities().exec {
+            return Err(Error::Unsupported { driver: P::NAME, operation: "commands inside tasks" });
+        }
         self.tasks.exec(task, spec, |privileges| self.planner.exec_filter(privileges)).await
     }
 

@@ -4,7 +4,9 @@ mod driver;
 mod key;
 mod limits;
 mod programs;
+mod shutdown;
 
+use std::io;
 use std::time::Duration;
 
 use orch_driver::{ConfigReader, Error, ExecSession, ExecSpec, ExitStatus, TaskHandle, TaskId, TaskStats};
@@ -17,6 +19,7 @@ use tracing::warn;
 pub use driver::{PlannedTask, SupervisedDriver, TaskPlanner};
 pub use limits::{limits_of, quota_of};
 pub use programs::HostPrograms;
+pub use shutdown::ShutdownRequest;
 
 use crate::client::Handle;
 use crate::error::StartError;
@@ -126,6 +129,25 @@ impl DriverTasks {
         // Even if the task ended in time, because it may have left daemons.
         self.supervisor.kill(&key).await.map_err(|error| about(task, "killing", error))?;
         self.supervisor.wait(&key).await.map(drop).map_err(|error| about(task, "waiting for", error))
+    }
+
+    /// Sends `request`, and waits for the task's end for nine tenths of `timeout`. Returns the time that is left for
+    /// [`Self::stop`], in which a signal lets the task save its data.
+    async fn request_shutdown(&self, task: &TaskId, request: ShutdownRequest, timeout: Duration) -> Duration {
+        let key = self.key_of(task);
+        // `stop` reports the errors of the supervisor.
+        let Ok(Some(entry @ TaskEntry { exit: None, .. })) = self.supervisor.find(&key).await else { return timeout };
+        let began = tokio::time::Instant::now();
+        let ended = tokio::time::timeout(timeout - timeout / 10, async {
+            let _connection = request.send(&entry).await?;
+            self.supervisor.wait(&key).await.map_err(io::Error::other)
+        });
+        if let Ok(Err(error)) = ended.await
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            warn!(alloc_id = %task.alloc_id, task = task.task, %error, "cannot request a graceful shutdown, sending a signal");
+        }
+        timeout.saturating_sub(began.elapsed())
     }
 
     /// Sends a signal by name.
