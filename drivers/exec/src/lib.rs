@@ -8,6 +8,7 @@
 //! The sandbox is planned as data (`sandbox`), which tests can inspect; the supervisor's child carries it out.
 //!
 //! Read in this order: `config`, `capabilities`, `filter`, `sandbox`, `mountpoints`, `plan`, `host`, `driver`.
+//! `java` is the driver of that name, which runs the host's JVM in the same sandbox.
 //!
 //! The supervisor forks, mounts and waits for processes; this crate never does.
 #![allow(unsafe_code, reason = "asks the kernel whether it has a system call")]
@@ -20,6 +21,7 @@ mod filter;
 mod host;
 mod host_path;
 mod image;
+mod java;
 mod merge;
 mod mountpoints;
 mod plan;
@@ -30,3 +32,4 @@ mod upper;
 pub use capabilities::{CapabilitySet, UnknownCapability};
 pub use config::{Config, NamespaceMode, OPTIONS, default_chroot_env};
 pub use driver::Exec;
+pub use java::{JAVA_OPTIONS, Java, JavaConfig};

@@ -9,6 +9,7 @@ mod needs_root {
     mod escapes;
     mod files;
     mod images;
+    mod java;
     mod limits;
     mod running;
     mod sessions;
