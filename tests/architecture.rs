@@ -179,6 +179,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-host", &[]),
     ("orch-supervisor", &["orch-failure", "orch-driver", "orch-model", "orch-host"]),
     ("orch-driver-raw-exec", &["orch-failure", "orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
+    ("orch-driver-qemu", &["orch-failure", "orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
     ("orch-driver-mock", &["orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
     ("orch-driver-exec", &["orch-failure", "orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
     ("orch-driver-docker", &["orch-failure", "orch-driver", "orch-model", "orch-host"]),
@@ -186,7 +187,6 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-driver-wasm", &["orch-driver", "orch-http-server", "orch-model", "orch-host", "orch-supervisor"]),
     (
         "orch-config",
-        // The last one has the names of TLS versions and cipher suites.
         &[
             "orch-go-syntax",
             "orch-hcl",
@@ -196,7 +196,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-ingress",
             "orch-template",
             "orch-http",
-            "orch-tls",
+            "orch-tls", // The names of TLS versions and cipher suites.
             // The keys of the `consul` block.
             "orch-consul",
             // The keys of `apm` blocks.
@@ -279,6 +279,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "base/host",
     "drivers/mock",
     "drivers/upgrade",
+    "drivers/qemu",
     "drivers/raw_exec",
     "drivers/supervisor",
     "drivers/wasm",
