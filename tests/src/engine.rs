@@ -1,13 +1,15 @@
 //! A Docker engine and a registry for tests, in their own PID, network and mount namespaces.
 //!
 //! They disappear with the test process, even if it is killed: the first process of the namespaces exits when the test
-//! closes a pipe, and then the kernel kills all others.
+//! closes a pipe, and then the kernel kills all others. Podman, which can take the place of Docker, ends at the same
+//! moment.
 
 #![allow(clippy::unwrap_used, reason = "a test without its engine fails")]
 
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::OnceLock;
@@ -59,6 +61,38 @@ find /sys/fs/cgroup -depth -type d -path "*/$group*" -exec rmdir {} + 2>/dev/nul
 rm -rf "$dir"
 "#;
 
+/// Podman shares the PID namespace of the agents, because it finds their networks below `/proc`. So this script ends
+/// each of its processes itself.
+const PODMAN_INIT: &str = r#"
+dir=$1
+ip link set lo up
+for path in /run /dev/shm /var/lib; do mount -t tmpfs none $path; done
+export CONTAINERS_CONF=$dir/containers.conf
+# The default ulimits are higher than a host without CAP_SYS_RESOURCE can set.
+cat >"$CONTAINERS_CONF" <<END
+[containers]
+default_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]
+[engine]
+cgroup_manager = "cgroupfs"
+events_logger = "none"
+runtime = "runc"
+[network]
+network_backend = "cni"
+network_config_dir = "/run/cni"
+END
+docker-registry serve "$dir/registry.yml" >"$dir/registry.log" 2>&1 &
+registry=$!
+podman --root "$dir/data" system service --time 0 "unix://$dir/docker.sock" >"$dir/engine.log" 2>&1 &
+engine=$!
+read -r end
+kill -KILL $registry $engine
+wait
+podman --root "$dir/data" rm --all --force --depend --time 0
+# The monitor of a command in a container stays for minutes.
+while left=$(grep -ls "$dir/dat[a]" /proc/[0-9]*/cmdline | cut -d/ -f3); [ -n "$left" ]; do kill -KILL $left; done
+find /sys/fs/cgroup -depth -type d -path '*/libpod_parent*' -exec rmdir {} +
+"#;
+
 /// Packs files and the libraries that they need. Leaves out LLVM, which PostgreSQL needs only for its JIT compiler.
 const PACK: &str = r#"
 archive=$1 root=$2
@@ -75,6 +109,8 @@ printf '%s\n' "$@" $libraries | sed 's|^/||' |
 pub struct Engine {
     /// The files of both.
     pub dir: PathBuf,
+    /// The name of the driver for this engine.
+    pub driver: &'static str,
     init: Mutex<(Child, Option<ChildStdin>)>,
 }
 
@@ -87,13 +123,26 @@ pub fn shared() -> &'static Engine {
 impl Engine {
     /// Starts an engine with [`IMAGE`], and an empty registry.
     pub fn start() -> Self {
+        let mut init = Command::new("unshare");
+        init.args(["--pid", "--fork", "--mount-proc", "--net", "--mount", "--kill-child", "sh", "-c", INIT, "init"]);
+        Self::start_with("docker", init)
+    }
+
+    /// The same with Podman, which cannot be stopped or frozen, and has no [`Self::push`].
+    pub fn podman() -> Self {
+        let mut init = Command::new("unshare");
+        // In a process group of its own, so that it outlives a test that is killed.
+        init.args(["--net", "--mount", "sh", "-c", PODMAN_INIT, "init"]).process_group(0);
+        Self::start_with("podman", init)
+    }
+
+    fn start_with(driver: &'static str, mut init: Command) -> Self {
         clear_leftovers();
         let name = format!("{PREFIX}{}-{}", std::process::id(), uuid::Uuid::new_v4().simple());
         let dir = std::env::temp_dir().join(&name);
         std::fs::create_dir(&dir).unwrap();
         write_registry_config(&dir);
-        let mut init = Command::new("unshare")
-            .args(["--pid", "--fork", "--mount-proc", "--net", "--mount", "--kill-child", "sh", "-c", INIT, "init"])
+        let mut init = init
             .args([dir.as_os_str(), name.as_ref()])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -101,7 +150,7 @@ impl Engine {
             .spawn()
             .expect("unshare starts");
         let commands = init.stdin.take();
-        let engine = Self { dir, init: Mutex::new((init, commands)) };
+        let engine = Self { dir, driver, init: Mutex::new((init, commands)) };
         engine.wait_up();
         engine.import();
         engine
@@ -118,7 +167,9 @@ impl Engine {
 
     /// Configuration of an agent that uses this engine.
     pub fn agent_hcl(&self) -> String {
-        format!("plugin \"docker\" {{\n  config {{\n    endpoint = \"{}\"\n  }}\n}}\n", self.endpoint())
+        let (plugin, key) =
+            if self.driver == "podman" { ("nomad-driver-podman", "socket_path") } else { ("docker", "endpoint") };
+        format!("plugin \"{plugin}\" {{\n  config {{\n    {key} = \"{}\"\n  }}\n}}\n", self.endpoint())
     }
 
     /// Runs the `docker` command, which must succeed. Returns its standard output.
