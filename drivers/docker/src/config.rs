@@ -6,6 +6,8 @@ use orch_driver::{ConfigReader, Error};
 use orch_host::capabilities;
 use serde_json::Value;
 
+use crate::dialect::Dialect;
+
 /// Names that the patterns of `extra_labels` can match.
 const LABEL_NAMES: [&str; 8] =
     ["job_name", "job_id", "parent_job_id", "task_group_name", "task_name", "namespace", "node_name", "node_id"];
@@ -35,9 +37,14 @@ const KEYS: [&str; 22] = [
     "engine_timeout",
 ];
 
-/// The node's settings for this driver: the `config` of `plugin "docker"` in the agent's configuration.
+/// The node's settings for this driver: the `config` of `plugin "docker"` or `plugin "podman"`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
+    pub dialect: Dialect,
+    /// The name by which tasks of `podman` select the endpoint.
+    pub socket_name: String,
+    /// Default name servers of the containers of `podman`.
+    pub dns_servers: Vec<String>,
     /// Address of the engine: `unix:///path`, `tcp://host:port`, `http://…` or `https://…`.
     pub endpoint: String,
     /// Certificates for an engine that requires TLS.
@@ -160,6 +167,9 @@ impl Default for Gc {
 impl Default for Config {
     fn default() -> Self {
         Self {
+            dialect: Dialect::Docker,
+            socket_name: String::new(),
+            dns_servers: Vec::new(),
             endpoint: "unix:///var/run/docker.sock".to_owned(),
             tls: None,
             auth: Auth::default(),
@@ -224,12 +234,7 @@ fn read(reader: &mut ConfigReader<'_>, default: Config) -> Config {
     Config {
         tls: tls(reader, &endpoint),
         endpoint,
-        auth: reader
-            .block("auth", &["config", "helper"], |auth| Auth {
-                config: path(auth, "config"),
-                helper: auth.text("helper").filter(|helper| !helper.is_empty()),
-            })
-            .unwrap_or_default(),
+        auth: auth(reader),
         extra_labels: extra_labels(reader),
         logging: logging(reader, default.logging),
         gc: gc(reader),
@@ -255,7 +260,16 @@ fn read(reader: &mut ConfigReader<'_>, default: Config) -> Config {
             })
             .unwrap_or_default(),
         engine_timeout: positive(reader, "engine_timeout", default.engine_timeout),
+        ..default
     }
+}
+
+pub(crate) fn auth(reader: &mut ConfigReader<'_>) -> Auth {
+    let read = reader.block("auth", &["config", "helper"], |auth| Auth {
+        config: path(auth, "config"),
+        helper: auth.text("helper").filter(|helper| !helper.is_empty()),
+    });
+    read.unwrap_or_default()
 }
 
 fn tls(reader: &mut ConfigReader<'_>, endpoint: &str) -> Option<Tls> {
@@ -279,7 +293,7 @@ fn tls(reader: &mut ConfigReader<'_>, endpoint: &str) -> Option<Tls> {
     files
 }
 
-fn extra_labels(reader: &mut ConfigReader<'_>) -> Vec<String> {
+pub(crate) fn extra_labels(reader: &mut ConfigReader<'_>) -> Vec<String> {
     let globs = reader.texts("extra_labels");
     for glob in &globs {
         if !LABEL_NAMES.iter().any(|name| matches(glob, name)) {
@@ -351,7 +365,7 @@ pub(crate) fn oom_score(reader: &mut ConfigReader<'_>) -> Option<i64> {
     Some(i64::from(score))
 }
 
-fn positive(reader: &mut ConfigReader<'_>, key: &str, default: Duration) -> Duration {
+pub(crate) fn positive(reader: &mut ConfigReader<'_>, key: &str, default: Duration) -> Duration {
     let duration = reader.duration(key).unwrap_or(default);
     if duration.is_zero() {
         reader.refuse(key, "must be longer than 0");

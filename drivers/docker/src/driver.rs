@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bollard::Docker;
 use bollard::errors::Error as EngineError;
-use bollard::models::{ContainerSummary, ContainerSummaryStateEnum, ContainerUpdateBody};
+use bollard::models::ContainerUpdateBody;
 use bollard::query_parameters::{
     InspectContainerOptions, KillContainerOptions, ListContainersOptions, RenameContainerOptions, StatsOptions,
 };
@@ -26,17 +26,18 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
 use crate::config::Config;
+use crate::dialect::Dialect;
 use crate::engine::{self, Engine};
 use crate::images::Images;
 use crate::launch::{force_removal, launch};
+use crate::listing::{FORGOTTEN_PREFIX, ListedContainer};
 use crate::logs::LogFileWatcher;
-use crate::plan::{self, NODE_ID_LABEL, NodeContext, task_label};
+use crate::plan::{self, NODE_ID_LABEL, NodeContext};
 use crate::table::TaskTable;
 use crate::task::{Task, TaskContainer};
 use crate::task_config::TaskConfig;
-use crate::{NodeIdentity, exec, fingerprint, network, pin, prepare, stats, time};
+use crate::{NodeIdentity, exec, fingerprint, libpod, network, pin, podman, prepare, stats, time};
 
-const NAME: &str = "docker";
 /// Stop signal if neither the request nor the image specifies one.
 const DEFAULT_STOP_SIGNAL: &str = "SIGTERM";
 /// First API version with the MAC address in the endpoint's settings. Older ones take it in a field that bollard no
@@ -44,10 +45,8 @@ const DEFAULT_STOP_SIGNAL: &str = "SIGTERM";
 const MAC_ADDRESS_SINCE: (u32, u32) = (1, 44);
 /// Timeout for a container to exit after SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Name prefix of containers that are kept after their task was destroyed (`gc { container = false }`).
-const FORGOTTEN_PREFIX: &str = "forgotten-";
 
-/// The `docker` driver. Cheap to clone; clones share their tasks.
+/// The driver `docker` or `podman`, as its [`Config::dialect`] says. Cheap to clone; clones share their tasks.
 #[derive(Debug, Clone)]
 pub struct DockerDriver(Arc<DriverCore>);
 
@@ -55,6 +54,8 @@ pub struct DockerDriver(Arc<DriverCore>);
 struct DriverCore {
     config: Arc<Config>,
     identity: NodeIdentity,
+    /// See [`Dialect::owner`].
+    owner: String,
     engine: Arc<Engine>,
     log_watcher: Arc<LogFileWatcher>,
     images: Images,
@@ -73,6 +74,7 @@ impl DockerDriver {
         let config = Arc::new(config);
         let images = Images::new(Arc::clone(&engine), Arc::clone(&config));
         Self(Arc::new(DriverCore {
+            owner: config.dialect.owner(&identity.node_id),
             config,
             identity,
             engine,
@@ -90,6 +92,13 @@ impl DriverCore {
     /// The engine's client; an error names the `operation` that needs it.
     fn docker(&self, operation: &str) -> Result<Docker, Error> {
         self.engine.client().map_err(|error| engine::failed(operation, &error))
+    }
+
+    fn read_task(&self, config: &BTreeMap<String, serde_json::Value>) -> Result<TaskConfig, Error> {
+        match self.config.dialect {
+            Dialect::Docker => TaskConfig::read(config),
+            Dialect::Podman => podman::read_task(config, &self.config),
+        }
     }
 
     /// Whether this host has no engine, which is not an error: most nodes need none.
@@ -118,13 +127,14 @@ impl DriverCore {
     /// Lists this node's containers, or those of the allocation of `task`. Omits containers that are kept after their
     /// task was destroyed.
     async fn containers(&self, task: Option<&TaskId>) -> Result<Vec<ListedContainer>, Error> {
-        let mut labels = vec![format!("{NODE_ID_LABEL}={}", self.identity.node_id)];
+        let mut labels = vec![format!("{NODE_ID_LABEL}={}", self.owner)];
         labels.extend(task.map(|id| format!("com.hashicorp.nomad.alloc_id={}", id.alloc_id)));
         let filters = HashMap::from([("label".to_owned(), labels)]);
         let options = ListContainersOptions { all: true, filters: Some(filters), ..ListContainersOptions::default() };
-        let listed = self.docker("listing containers")?.list_containers(Some(options)).await;
+        let docker = self.docker("listing containers")?;
+        let listed = engine::settled(|| docker.list_containers(Some(options.clone()))).await;
         let listed = listed.map_err(|error| engine::failed("listing containers", &error))?;
-        Ok(listed.into_iter().filter_map(|container| ListedContainer::of(container, &self.identity.node_id)).collect())
+        Ok(listed.into_iter().filter_map(|container| ListedContainer::of(container, &self.owner)).collect())
     }
 
     /// Sends a signal. Succeeds if the container has exited already.
@@ -187,16 +197,22 @@ impl DriverCore {
 
     /// Pulls the image, then creates and starts the container.
     async fn launch(&self, spec: TaskSpec) -> Result<TaskHandle, Error> {
-        let mut task = TaskConfig::read(&spec.config)?;
+        let mut task = self.read_task(&spec.config)?;
         let reservation = self.tasks.reserve(&spec.id)?;
         let config = Arc::clone(&self.config);
         let identity = self.identity.clone();
         let cores = Quota::processors();
         let prepared = spawn_blocking(move || {
             let refused = |message| Error::StartFailed { message, recoverable: false };
-            prepare::inline_seccomp_profiles(&mut task, &spec, &config).map_err(refused)?;
             prepare::check_devices(&task, &config).map_err(refused)?;
-            let mut plan = plan::container(&spec, &task, NodeContext { config: &config, identity: &identity, cores })?;
+            let node = NodeContext { config: &config, identity: &identity, cores };
+            let mut plan = match config.dialect {
+                Dialect::Docker => {
+                    prepare::inline_seccomp_profiles(&mut task, &spec, &config).map_err(refused)?;
+                    plan::container(&spec, &task, node)?
+                }
+                Dialect::Podman => podman::plan_container(&spec, &mut task, node)?,
+            };
             network::mount_names(&mut plan, &spec, &task.network)?;
             prepare::check_confined(&plan.confined_sources, &spec.dirs).map_err(refused)?;
             Ok::<_, Error>((spec, task, plan))
@@ -210,9 +226,12 @@ impl DriverCore {
             engine::require_api(&docker, MAC_ADDRESS_SINCE, "mac_address").await?;
         }
         if !self.config.allow_privileged {
-            network::check_joined(&docker, &spec, &task.network).await?;
+            network::check_joined(&docker, &spec, &task.network, self.config.dialect.name()).await?;
         }
         let image = self.images.ensure(&spec, &task).await?;
+        if task.image.is_empty() {
+            plan.body.image = Some(image.id().to_owned());
+        }
         // Checked again, because the other tasks of the group have run while the image was pulled.
         let dirs = spec.dirs.clone();
         let pinned = spawn_blocking(move || {
@@ -222,51 +241,21 @@ impl DriverCore {
         let pinned = pinned.await.map_err(|error| Error::failed("checking the task's mounts failed", error))?;
         let (plan, pinned) = pinned.map_err(Error::permanent)?;
         let attempts = task.container_exists_attempts.unwrap_or(self.config.container_exists_attempts);
-        let launched = launch(&docker, &spec.id, &self.identity.node_id, plan, attempts).await?;
+        let launched = launch(&docker, &spec.id, &self.owner, plan, attempts).await?;
         if let Some(pinned) = pinned {
             // It logs its own failure.
             drop(spawn_blocking(move || pinned.release()).await);
         }
-        let container = TaskContainer::of(&launched.container, &self.identity.node_id);
+        let container = TaskContainer::of(&launched.container, &self.owner);
         let container = container.ok_or_else(|| Error::Failed {
             message: format!("the engine reports no label or start time for the container of task {}", spec.id),
             source: None,
         })?;
         let task = Task::watch(&self.engine, &self.log_watcher, container, image);
-        let handle = handle(&task.container, launched.warnings)?;
+        let handle = self.handle(&task.container, launched.warnings)?;
         reservation.complete(task);
         Ok(handle)
     }
-}
-
-/// A container of this node as the engine lists it.
-struct ListedContainer {
-    name: String,
-    /// Its start time is that of its creation: the engine's list has no other.
-    container: TaskContainer,
-    state: Option<ContainerSummaryStateEnum>,
-}
-
-impl ListedContainer {
-    fn of(listed: ContainerSummary, node_id: &str) -> Option<Self> {
-        let label = task_label(listed.labels.as_ref(), node_id)?;
-        let name = listed.names?.into_iter().next()?.trim_start_matches('/').to_owned();
-        let started_at = Timestamp(listed.created.unwrap_or(0).saturating_mul(1_000_000_000));
-        let container = TaskContainer { id: listed.id?, image: listed.image_id.unwrap_or_default(), label, started_at };
-        (!name.starts_with(FORGOTTEN_PREFIX)).then_some(Self { name, container, state: listed.state })
-    }
-
-    /// Whether it was created and never started.
-    fn is_unstarted(&self) -> bool {
-        self.state == Some(ContainerSummaryStateEnum::CREATED)
-    }
-}
-
-fn handle(container: &TaskContainer, warnings: Vec<String>) -> Result<TaskHandle, Error> {
-    let id = container.label.id.clone();
-    let state = serde_json::to_vec(container)
-        .map_err(|error| Error::failed(format!("cannot encode the handle of task {id}"), error))?;
-    Ok(TaskHandle { id, driver: NAME.to_owned(), started_at: container.started_at, state, warnings })
 }
 
 /// Validates a signal's name. Returns its number, which every engine accepts.
@@ -281,7 +270,7 @@ fn signal_number(name: &str) -> Result<String, Error> {
 #[async_trait]
 impl Driver for DockerDriver {
     fn name(&self) -> &'static str {
-        NAME
+        self.0.config.dialect.name()
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -300,7 +289,7 @@ impl Driver for DockerDriver {
         let (engine, config, is_known) =
             (Arc::clone(engine), Arc::clone(config), was_available.load(Ordering::Relaxed));
         let query = async move { fingerprint::collect(&engine, &config, is_known).await };
-        let fingerprint = fingerprinter.current(query).await;
+        let fingerprint = fingerprinter.current(self.0.config.dialect, query).await;
         if fingerprint.health == Health::Healthy {
             was_available.store(true, Ordering::Relaxed);
         }
@@ -308,7 +297,7 @@ impl Driver for DockerDriver {
     }
 
     fn validate(&self, config: &BTreeMap<String, serde_json::Value>) -> Result<(), Error> {
-        TaskConfig::read(config).map(drop)
+        self.0.read_task(config).map(drop)
     }
 
     fn gives_up_starts(&self) -> bool {
@@ -320,7 +309,7 @@ impl Driver for DockerDriver {
     }
 
     async fn prefetch(&self, spec: &TaskSpec, from: FetchFrom) -> Result<Option<DownloadGuard>, Error> {
-        self.0.images.prefetch(spec, &TaskConfig::read(&spec.config)?, from).await
+        self.0.images.prefetch(spec, &self.0.read_task(&spec.config)?, from).await
     }
 
     fn set_cut_off(&self, is_cut_off: bool) {
@@ -342,12 +331,12 @@ impl Driver for DockerDriver {
             return Err(unknown());
         }
         let found = match self.0.engine.client() {
-            Ok(docker) => docker.inspect_container(&stored.id, None::<InspectContainerOptions>).await,
+            Ok(docker) => engine::inspect(&docker, &stored.id).await,
             Err(error) => Err(error),
         };
         match found {
             Ok(found) => {
-                let found = TaskContainer::of(&found, &self.0.identity.node_id);
+                let found = TaskContainer::of(&found, &self.0.owner);
                 self.0.watch(found.filter(|found| found.label.id == handle.id).ok_or_else(unknown)?);
                 Ok(())
             }
@@ -406,8 +395,15 @@ impl Driver for DockerDriver {
             return Ok(());
         }
         let docker = self.0.docker("changing the cpuset of a container")?;
-        let update = ContainerUpdateBody { cpuset_cpus: Some(plan::cpuset(cores)), ..ContainerUpdateBody::default() };
-        match docker.update_container(&task.container.id, update).await {
+        let (container, cpus) = (&task.container.id, plan::cpuset(cores));
+        let updated = match self.0.config.dialect {
+            Dialect::Docker => {
+                let update = ContainerUpdateBody { cpuset_cpus: Some(cpus), ..ContainerUpdateBody::default() };
+                docker.update_container(container, update).await
+            }
+            Dialect::Podman => libpod::set_cpuset(docker, container, cpus).await,
+        };
+        match updated {
             Ok(()) => Ok(()),
             Err(error) if engine::is_missing(&error) || engine::is_conflict(&error) => Ok(()),
             Err(error) => Err(engine::failed(format_args!("changing the cpuset of task {}", task.id()), &error)),
@@ -427,7 +423,7 @@ impl Driver for DockerDriver {
     async fn address(&self, task: &TaskId) -> Result<Option<IpAddr>, Error> {
         let task = self.0.task(task).await?;
         let docker = self.0.docker("inspecting a container")?;
-        let found = docker.inspect_container(&task.container.id, None::<InspectContainerOptions>).await;
+        let found = engine::inspect(&docker, &task.container.id).await;
         let found = found.map_err(|error| engine::failed(format_args!("inspecting task {}", task.id()), &error))?;
         let networks = found.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
         let mut addresses = networks.values().filter_map(|network| network.ip_address.as_deref()?.parse().ok());
@@ -437,7 +433,7 @@ impl Driver for DockerDriver {
     async fn health_command(&self, task: &TaskId) -> Result<Option<Vec<String>>, Error> {
         let task = self.0.task(task).await?;
         let docker = self.0.docker("inspecting a container")?;
-        let found = docker.inspect_container(&task.container.id, None::<InspectContainerOptions>).await;
+        let found = engine::inspect(&docker, &task.container.id).await;
         let found = found.map_err(|error| engine::failed(format_args!("inspecting task {}", task.id()), &error))?;
         let Some(config) = found.config else { return Ok(None) };
         let test = config.healthcheck.and_then(|check| check.test).unwrap_or_default();
@@ -450,12 +446,15 @@ impl Driver for DockerDriver {
     }
 
     async fn create_network(&self, alloc: AllocId, hostname: Option<&str>) -> Result<Option<PathBuf>, Error> {
+        if self.0.config.dialect == Dialect::Podman {
+            return Ok(None);
+        }
         let docker = self.0.docker("creating a network")?;
-        network::create(&docker, &self.0.identity.node_id, alloc, hostname).await.map(Some)
+        network::create(&docker, &self.0.owner, alloc, hostname).await.map(Some)
     }
 
     async fn remove_network(&self, alloc: AllocId) -> Result<(), Error> {
-        if self.0.has_no_engine() {
+        if self.0.config.dialect == Dialect::Podman || self.0.has_no_engine() {
             return Ok(());
         }
         network::remove(&self.0.docker("removing a network")?, alloc).await
@@ -464,10 +463,10 @@ impl Driver for DockerDriver {
     async fn disk_usage(&self, task: &TaskId) -> Result<u64, Error> {
         let task = self.0.task(task).await?;
         let docker = self.0.docker("measuring the size of a container")?;
-        let options = InspectContainerOptions { size: true };
+        let inspect = || docker.inspect_container(&task.container.id, Some(InspectContainerOptions { size: true }));
         let failed =
             |error: EngineError| engine::failed(format_args!("measuring the size of task {}", task.id()), &error);
-        let found = docker.inspect_container(&task.container.id, Some(options)).await.map_err(failed)?;
+        let found = engine::settled(inspect).await.map_err(failed)?;
         Ok(found.size_rw.and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0))
     }
 
@@ -498,8 +497,8 @@ impl Driver for DockerDriver {
         let started = found.into_iter().filter(|container| !container.is_unstarted());
         started
             .map(|found| match self.0.tasks.find(&found.container.label.id) {
-                Some(task) => handle(&task.container, Vec::new()),
-                None => handle(&found.container, Vec::new()),
+                Some(task) => self.0.handle(&task.container, Vec::new()),
+                None => self.0.handle(&found.container, Vec::new()),
             })
             .collect()
     }
@@ -523,20 +522,34 @@ async fn sweep_periodically(driver: std::sync::Weak<DriverCore>, period: Duratio
     loop {
         tokio::time::sleep(period).await;
         let Some(driver) = driver.upgrade() else { return };
+        let name = driver.config.dialect.name();
         match driver.remove_dangling(true).await {
             Ok(removed) => {
-                removed.into_iter().for_each(|what| warn!(driver = NAME, what, "removed a dangling container"))
+                removed.into_iter().for_each(|what| warn!(driver = name, what, "removed a dangling container"))
             }
-            Err(error) => warn!(driver = NAME, %error, "cannot remove dangling containers"),
+            Err(error) => warn!(driver = name, %error, "cannot remove dangling containers"),
         }
     }
 }
 
 impl DriverCore {
+    fn handle(&self, container: &TaskContainer, warnings: Vec<String>) -> Result<TaskHandle, Error> {
+        let id = container.label.id.clone();
+        let state = serde_json::to_vec(container)
+            .map_err(|error| Error::failed(format!("cannot encode the handle of task {id}"), error))?;
+        Ok(TaskHandle {
+            id,
+            driver: self.config.dialect.name().to_owned(),
+            started_at: container.started_at,
+            state,
+            warnings,
+        })
+    }
+
     /// The `STOPSIGNAL` of the task's image, or the default.
     async fn stop_signal(&self, task: &Task) -> Result<String, Error> {
         let docker = self.docker("inspecting a container")?;
-        let found = docker.inspect_container(&task.container.id, None::<InspectContainerOptions>).await;
+        let found = engine::inspect(&docker, &task.container.id).await;
         match found {
             Ok(found) => {
                 let signal = found.config.and_then(|config| config.stop_signal).filter(|signal| !signal.is_empty());

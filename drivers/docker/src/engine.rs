@@ -3,16 +3,24 @@
 use std::time::Duration;
 
 use bollard::errors::Error as EngineError;
-use bollard::{API_DEFAULT_VERSION, Docker};
+use bollard::models::ContainerInspectResponse;
+use bollard::query_parameters::InspectContainerOptions;
+use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker};
 use orch_driver::Error;
 use orch_failure::ErrorChain;
 use parking_lot::Mutex;
 
 use crate::config::{Config, Tls};
+use crate::dialect::Dialect;
+
+/// How often, and after which pause, a request is repeated while a container is in a state that only Podman has.
+const SETTLE_ATTEMPTS: u32 = 200;
+const SETTLE_DELAY: Duration = Duration::from_millis(50);
 
 /// Client of the engine, created on first use: the engine may be installed after the agent has started.
 #[derive(Debug)]
 pub(crate) struct Engine {
+    pub(crate) dialect: Dialect,
     endpoint: String,
     tls: Option<Tls>,
     timeout: Duration,
@@ -21,8 +29,14 @@ pub(crate) struct Engine {
 
 impl Engine {
     pub(crate) fn new(config: &Config) -> Self {
-        let Config { endpoint, tls, engine_timeout, .. } = config;
-        Self { endpoint: endpoint.clone(), tls: tls.clone(), timeout: *engine_timeout, client: Mutex::new(None) }
+        let Config { dialect, endpoint, tls, engine_timeout, .. } = config;
+        Self {
+            dialect: *dialect,
+            endpoint: endpoint.clone(),
+            tls: tls.clone(),
+            timeout: *engine_timeout,
+            client: Mutex::new(None),
+        }
     }
 
     /// # Errors
@@ -42,22 +56,23 @@ impl Engine {
             }
             (None, None) => Docker::connect_with_http(&self.endpoint, timeout, API_DEFAULT_VERSION)?,
         };
-        // bollard encodes credentials in standard base64. Engines expect the URL-safe alphabet, and treat undecodable
-        // credentials as absent.
-        let docker = docker.with_request_modifier(|mut request| {
-            let headers = request.headers_mut();
-            let standard = headers.get(AUTH_HEADER).and_then(|value| value.to_str().ok());
-            let url_safe = standard.map(|text| text.replace('+', "-").replace('/', "_"));
-            if let Some(url_safe) = url_safe.and_then(|text| text.parse().ok()) {
-                headers.insert(AUTH_HEADER, url_safe);
-            }
-            request
-        });
-        Ok(client.insert(docker).clone())
+        Ok(client.insert(docker.with_request_modifier(with_url_safe_credentials)).clone())
     }
 }
 
 const AUTH_HEADER: &str = "x-registry-auth";
+
+/// bollard encodes credentials in standard base64. Engines expect the URL-safe alphabet, and treat undecodable
+/// credentials as absent.
+pub(crate) fn with_url_safe_credentials(mut request: BollardRequest) -> BollardRequest {
+    let headers = request.headers_mut();
+    let standard = headers.get(AUTH_HEADER).and_then(|value| value.to_str().ok());
+    let url_safe = standard.map(|text| text.replace('+', "-").replace('/', "_"));
+    if let Some(url_safe) = url_safe.and_then(|text| text.parse().ok()) {
+        headers.insert(AUTH_HEADER, url_safe);
+    }
+    request
+}
 
 /// The HTTP status of an error response; `None` if there was no response.
 pub(crate) fn http_status(error: &EngineError) -> Option<u16> {
@@ -74,7 +89,31 @@ pub(crate) fn is_missing(error: &EngineError) -> bool {
 
 /// Whether the request conflicts with the state of the container, or with another one of the same name.
 pub(crate) fn is_conflict(error: &EngineError) -> bool {
-    http_status(error) == Some(409)
+    const OF_PODMAN: [&str; 3] = ["name is already in use", "container state improper", "has dependent containers"];
+    match http_status(error) {
+        Some(500) => OF_PODMAN.iter().any(|part| describe(error).contains(part)),
+        status => status == Some(409),
+    }
+}
+
+pub(crate) async fn inspect(docker: &Docker, container: &str) -> Result<ContainerInspectResponse, EngineError> {
+    settled(|| docker.inspect_container(container, None::<InspectContainerOptions>)).await
+}
+
+/// Repeats a request whose answer has a state that Docker's API does not know: for a moment, a container of Podman is
+/// `initialized` before it runs, and `stopped` before it has `exited`.
+pub(crate) async fn settled<T, F>(request: impl Fn() -> F) -> Result<T, EngineError>
+where
+    F: Future<Output = Result<T, EngineError>>,
+{
+    for _ in 1..SETTLE_ATTEMPTS {
+        match request().await {
+            Err(EngineError::JsonDataError { message, .. }) if message.contains("unknown variant") => {}
+            answer => return answer,
+        }
+        tokio::time::sleep(SETTLE_DELAY).await;
+    }
+    request().await
 }
 
 /// Fails the start of a task that uses `option` if the engine's API is older than `since`.

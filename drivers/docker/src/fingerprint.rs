@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::Config;
+use crate::dialect::Dialect;
 use crate::engine::{self, Engine};
 
 /// How long a caller waits for the engine.
@@ -30,7 +31,11 @@ struct State {
 
 impl Fingerprinter {
     /// Returns within [`WAIT`]. `query` is only run if no earlier one is still running.
-    pub(crate) async fn current(&self, query: impl Future<Output = Fingerprint> + Send + 'static) -> Fingerprint {
+    pub(crate) async fn current(
+        &self,
+        dialect: Dialect,
+        query: impl Future<Output = Fingerprint> + Send + 'static,
+    ) -> Fingerprint {
         let mut state = self.0.lock().await;
         if let Some(ended) = state.query.take_if(|query| query.is_finished()) {
             state.last = ended.await.ok();
@@ -39,12 +44,16 @@ impl Fingerprinter {
         if let Ok(ended) = timeout(WAIT, running).await {
             *state = State { query: None, last: ended.ok() };
         }
-        state.last.clone().unwrap_or_else(|| unanswered(WAIT))
+        state.last.clone().unwrap_or_else(|| unanswered(dialect, WAIT))
     }
 }
 
-fn unanswered(time: Duration) -> Fingerprint {
-    let description = format!("Failed to connect to docker daemon: no answer within {time:?}");
+fn unreachable(dialect: Dialect, reason: &str) -> String {
+    format!("Failed to connect to {} daemon: {reason}", dialect.name())
+}
+
+fn unanswered(dialect: Dialect, time: Duration) -> Fingerprint {
+    let description = unreachable(dialect, &format!("no answer within {time:?}"));
     Fingerprint { attributes: BTreeMap::new(), health: Health::Unhealthy, description }
 }
 
@@ -54,23 +63,31 @@ fn unanswered(time: Duration) -> Fingerprint {
 pub(crate) async fn collect(engine: &Engine, config: &Config, was_available: bool) -> Fingerprint {
     let (health, description) = match timeout(TIMEOUT, query(engine)).await {
         Ok(Ok((info, bridge))) => {
-            let attributes = attributes(&info, bridge.as_ref(), config);
+            let attributes = match config.dialect {
+                Dialect::Docker => attributes(&info, bridge.as_ref(), config),
+                Dialect::Podman => podman_attributes(&info),
+            };
             return Fingerprint { attributes, health: Health::Healthy, description: "Healthy".to_owned() };
         }
         Ok(Err(error)) => {
             let is_absent = matches!(error, EngineError::SocketNotFoundError(_)) && !was_available;
             let health = if is_absent { Health::Undetected } else { Health::Unhealthy };
-            let message = engine::describe(&error);
-            let is_complete = message.starts_with("Failed to connect");
-            (health, if is_complete { message } else { format!("Failed to connect to docker daemon: {message}") })
+            let reason = match &error {
+                EngineError::SocketNotFoundError(path) => format!("there is no {path}"),
+                other => engine::describe(other),
+            };
+            (health, unreachable(config.dialect, &reason))
         }
-        Err(_elapsed) => return unanswered(TIMEOUT),
+        Err(_elapsed) => return unanswered(config.dialect, TIMEOUT),
     };
     Fingerprint { attributes: BTreeMap::new(), health, description }
 }
 
 async fn query(engine: &Engine) -> Result<(SystemInfo, Option<NetworkInspect>), EngineError> {
     let docker = engine.client()?;
+    if engine.dialect == Dialect::Podman {
+        return Ok((docker.info().await?, None));
+    }
     let (info, bridge) = tokio::join!(docker.info(), docker.inspect_network("bridge", None::<InspectNetworkOptions>));
     // The bridge network can be disabled.
     Ok((info?, bridge.ok()))
@@ -92,6 +109,17 @@ fn attributes(info: &SystemInfo, bridge: Option<&NetworkInspect>, config: &Confi
     ];
     let present = attributes.into_iter().filter(|(_, value)| !value.is_empty());
     present.map(|(name, value)| (format!("driver.docker{name}"), value)).collect()
+}
+
+fn podman_attributes(info: &SystemInfo) -> BTreeMap<String, String> {
+    let is_rootless = info.security_options.iter().flatten().any(|option| option == "name=rootless");
+    let attributes = [
+        ("", Some("1".to_owned())),
+        (".version", info.server_version.clone()),
+        (".rootless", Some(is_rootless.to_string())),
+        (".cgroupVersion", info.cgroup_version.map(|version| format!("v{version}"))),
+    ];
+    attributes.into_iter().filter_map(|(name, value)| Some((format!("driver.podman{name}"), value?))).collect()
 }
 
 /// The host's address on the bridge: its gateway. A new bridge reports none yet; it will use the first address of the
@@ -176,7 +204,7 @@ mod tests {
             (TIMEOUT, Health::Unhealthy),
             (Duration::ZERO, Health::Healthy),
         ] {
-            seen.push(fingerprinter.current(after(time, health)).await.health == Health::Healthy);
+            seen.push(fingerprinter.current(Dialect::Docker, after(time, health)).await.health == Health::Healthy);
             tokio::time::sleep(TIMEOUT * 2).await;
         }
         assert_eq!(seen, [false, true, true, false, true]);

@@ -16,6 +16,7 @@ use tracing::{debug, info, warn};
 
 use crate::auth;
 use crate::config::Config;
+use crate::dialect::Dialect;
 use crate::engine::{self, Engine};
 use crate::platform::Platform;
 use crate::pull::{PullSpec, PullTimeouts, Pulls};
@@ -52,6 +53,12 @@ pub(crate) struct ImageGuard {
     task: TaskId,
 }
 
+impl ImageGuard {
+    pub(crate) fn id(&self) -> &str {
+        &self.image
+    }
+}
+
 impl Drop for ImageGuard {
     fn drop(&mut self) {
         self.images.release(&self.image, &self.task);
@@ -86,7 +93,7 @@ impl Images {
             return Ok(Some(Box::new(())));
         }
         let reference = Reference::parse(&task.image);
-        if task.force_pull || reference.is_mutable() || self.find(&reference, &task.platform).await?.is_none() {
+        if task.force_pull || self.is_mutable(&reference) || self.find(&reference, &task.platform).await?.is_none() {
             match from {
                 FetchFrom::Cache => return Ok(None),
                 FetchFrom::Network => self.pull(&reference, spec, task).await?,
@@ -96,6 +103,11 @@ impl Images {
         Ok(image.map(|image| Box::new(self.acquire(image, &prefetch_id(&spec.id))) as DownloadGuard))
     }
 
+    /// Whether each start pulls the image. Not with Podman, where `latest` often names an image that was built on the node.
+    fn is_mutable(&self, reference: &Reference) -> bool {
+        self.0.config.dialect == Dialect::Docker && reference.is_mutable()
+    }
+
     /// Pulls an image, unless the one on this node will do.
     async fn update(&self, reference: &Reference, spec: &TaskSpec, task: &TaskConfig) -> Result<(), Error> {
         let Some(cached) = self.find(reference, &task.platform).await? else {
@@ -103,7 +115,7 @@ impl Images {
         };
         let is_prefetched = spec.id.run == 0
             && matches!(self.lock().get(&cached), Some(ImageUse::Tasks(tasks)) if tasks.contains(&prefetch_id(&spec.id)));
-        if !task.force_pull && !reference.is_mutable() || is_prefetched || *self.0.is_cut_off.borrow() {
+        if !task.force_pull && !self.is_mutable(reference) || is_prefetched || *self.0.is_cut_off.borrow() {
             return Ok(());
         }
         match self.pull(reference, spec, task).await {
@@ -121,9 +133,13 @@ impl Images {
     /// # Errors
     /// [`Error::StartFailed`]. Failed pulls are recoverable, because a registry may only be unavailable for some time.
     pub(crate) async fn ensure(&self, spec: &TaskSpec, task: &TaskConfig) -> Result<ImageGuard, Error> {
-        let reference = Reference::parse(&task.image);
+        let mut reference = Reference::parse(&task.image);
         let mut existing = None;
-        if let Some(archive) = &task.load {
+        if let Some(archive) = task.load.as_ref().filter(|_| task.image.is_empty()) {
+            let name = self.load(&spec.dirs, archive).await?;
+            reference =
+                Reference::parse(&name.ok_or_else(|| Error::permanent(format!("there is no image in {archive}")))?);
+        } else if let Some(archive) = &task.load {
             existing = self.find(&reference, "").await?;
             self.load(&spec.dirs, archive).await?;
         } else {
@@ -198,7 +214,9 @@ impl Images {
                 return Err(Error::StartFailed { message: error.to_string(), recoverable: true });
             }
         };
-        let image = PullSpec { reference: reference.clone(), platform: task.platform.clone(), credentials };
+        let is_insecure = task.podman.is_registry_insecure;
+        let image =
+            PullSpec { reference: reference.clone(), platform: task.platform.clone(), credentials, is_insecure };
         let timeouts = PullTimeouts {
             total: task.image_pull_timeout.unwrap_or(config.image_pull_timeout),
             idle: config.pull_activity_timeout,
@@ -208,21 +226,26 @@ impl Images {
     }
 
     /// Loads an archive into the engine: from `local/`, where artifacts are downloaded to, else from the task's
-    /// directory.
-    async fn load(&self, dirs: &TaskDirs, archive: &str) -> Result<(), Error> {
+    /// directory. Returns the name of the first image in it.
+    async fn load(&self, dirs: &TaskDirs, archive: &str) -> Result<Option<String>, Error> {
         let refused =
             |why: String| Error::StartFailed { message: format!("load: {archive}: {why}"), recoverable: false };
         let in_local = dirs.local.join(archive);
         let named = if in_local.exists() { in_local } else { dirs.task.join(archive) };
-        let path = within(&dirs.task, named).await.map_err(refused)?;
+        // A task of Podman may name a file of the node if it could also mount it.
+        let reads_node = self.0.config.dialect == Dialect::Podman && self.0.config.volumes_enabled;
+        let path = within(if reads_node { Path::new("/") } else { &dirs.task }, named).await.map_err(refused)?;
         let file = tokio::fs::File::open(&path).await.map_err(|error| refused(error.to_string()))?;
         let docker = self.0.engine.client().map_err(|error| unreachable_engine(&error))?;
         let mut progress =
             Box::pin(docker.import_image_stream(ImportImageOptions::default(), ReaderStream::new(file), None));
+        let mut name = None;
         while let Some(step) = progress.next().await {
-            step.map_err(|error| refused(engine::describe(&error)))?;
+            let text = step.map_err(|error| refused(engine::describe(&error)))?.stream.unwrap_or_default();
+            let names = text.strip_prefix("Loaded image: ");
+            name = name.or_else(|| names?.split([',', '\n']).next().map(str::to_owned));
         }
-        Ok(())
+        Ok(name)
     }
 }
 

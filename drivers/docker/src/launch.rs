@@ -6,8 +6,7 @@ use bollard::Docker;
 use bollard::errors::Error as EngineError;
 use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::{
-    CreateContainerOptions, InspectContainerOptions, RemoveContainerOptions, RenameContainerOptions,
-    StartContainerOptions,
+    CreateContainerOptions, RemoveContainerOptions, RenameContainerOptions, StartContainerOptions,
 };
 use orch_driver::{Error, TaskId};
 use orch_failure::Backoff;
@@ -51,7 +50,7 @@ pub(crate) async fn launch(
         let guard = RemoveUnlessStarted { docker, name: Some(name.clone()) };
         match docker.start_container(&name, None::<StartContainerOptions>).await {
             Ok(()) => {
-                let container = docker.inspect_container(&name, None::<InspectContainerOptions>).await;
+                let container = engine::inspect(docker, &name).await;
                 let container = container.map_err(|error| start_failed("inspecting the container", &error))?;
                 guard.keep();
                 return Ok(Launched { container, warnings });
@@ -115,7 +114,7 @@ async fn free_name(
     node_id: &str,
     name: &str,
 ) -> Result<Option<ContainerInspectResponse>, Error> {
-    let found = match docker.inspect_container(name, None::<InspectContainerOptions>).await {
+    let found = match engine::inspect(docker, name).await {
         Ok(found) => found,
         Err(error) if engine::is_missing(&error) => return Ok(None),
         Err(error) => return Err(start_failed(&format!("inspecting the container {name}"), &error)),

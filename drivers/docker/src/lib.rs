@@ -5,26 +5,33 @@
 //!
 //! Suggested reading order: [`Config`], `task_config`, `plan` (the container's specification, built without I/O),
 //! `driver`, `launch`, `task`, `logs`; then `images`, `pull`, `auth`, `exec` and `clamp`.
+//!
+//! With the [`Config`] of [`podman_config`], the same code is the driver `podman`: see `dialect`, `podman` and `libpod`.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
 mod auth;
 mod clamp;
 mod config;
+mod dialect;
 mod driver;
 mod engine;
 mod exec;
 mod fingerprint;
 mod images;
 mod launch;
+mod libpod;
+mod listing;
 mod logs;
 mod network;
 mod pin;
 mod plan;
 mod platform;
+mod podman;
 mod prepare;
 mod pull;
 mod reference;
+mod size;
 mod stats;
 mod table;
 mod task;
@@ -32,7 +39,9 @@ mod task_config;
 mod time;
 
 pub use config::{AllowedModes, Auth, Config, Gc, Logging, Tls};
+pub use dialect::Dialect;
 pub use driver::DockerDriver;
+pub use podman::{PODMAN_OPTIONS, podman_config};
 pub use task_config::OPTIONS;
 
 /// The node that a driver runs on. Containers are labelled with it, and the driver only ever removes those of its own

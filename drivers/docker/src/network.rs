@@ -9,9 +9,7 @@ use std::path::PathBuf;
 use bollard::Docker;
 use bollard::errors::Error as EngineError;
 use bollard::models::{ContainerCreateBody, HostConfig, HostConfigLogConfig, Mount, MountType};
-use bollard::query_parameters::{
-    CreateContainerOptions, CreateImageOptions, InspectContainerOptions, StartContainerOptions,
-};
+use bollard::query_parameters::{CreateContainerOptions, CreateImageOptions, StartContainerOptions};
 use futures::TryStreamExt as _;
 use orch_driver::{Error, TaskNetwork, TaskSpec, resolver};
 use orch_model::AllocId;
@@ -84,7 +82,7 @@ fn holder(node_id: &str, hostname: String) -> ContainerCreateBody {
 
 /// The namespace of a running holder.
 async fn find(docker: &Docker, name: &str) -> Result<Option<PathBuf>, Error> {
-    let found = match docker.inspect_container(name, None::<InspectContainerOptions>).await {
+    let found = match engine::inspect(docker, name).await {
         Ok(found) => found,
         Err(error) if engine::is_missing(&error) => return Ok(None),
         Err(error) => return Err(engine::failed(format_args!("inspecting the container {name}"), &error)),
@@ -170,18 +168,19 @@ fn program() -> Option<Vec<u8>> {
 }
 
 /// Refuses a `network_mode` that joins a container of another allocation, whose loopback interface is private to it.
-pub(crate) async fn check_joined(docker: &Docker, spec: &TaskSpec, task: &Network) -> Result<(), Error> {
+pub(crate) async fn check_joined(docker: &Docker, spec: &TaskSpec, task: &Network, plugin: &str) -> Result<(), Error> {
     let Some(joined) = task.mode.as_deref().and_then(|mode| mode.strip_prefix("container:")) else { return Ok(()) };
     // One of its own allocation may not exist yet. The engine also takes the beginning of an ID, which has no `-`.
     if joined.ends_with(&format!("-{}", spec.id.alloc_id)) {
         return Ok(());
     }
-    let found = docker.inspect_container(joined, None::<InspectContainerOptions>).await.map_err(|error| {
-        Error::StartFailed { message: format!("network_mode: {}", engine::describe(&error)), recoverable: true }
+    let found = engine::inspect(docker, joined).await.map_err(|error| Error::StartFailed {
+        message: format!("network_mode: {}", engine::describe(&error)),
+        recoverable: true,
     })?;
     if found.config.and_then(|config| config.labels).is_some_and(|labels| labels.contains_key(NODE_ID_LABEL)) {
         return Err(Error::permanent(format_args!(
-            "network_mode: container {joined} belongs to another allocation: set allow_privileged in plugin \"docker\""
+            "network_mode: container {joined} belongs to another allocation: set allow_privileged in plugin {plugin:?}"
         )));
     }
     Ok(())

@@ -58,7 +58,7 @@ pub(crate) fn check_devices(task: &TaskConfig, node: &Config) -> Result<(), Stri
                 None => format!("brings the task's devices to more than {MAX_DEVICE_FILES} files"),
             }
         };
-        return Err(format!("devices: {path} {problem}: set allow_privileged in plugin \"docker\""));
+        return Err(format!("devices: {path} {problem}: set allow_privileged in plugin {:?}", node.dialect.name()));
     }
     Ok(())
 }

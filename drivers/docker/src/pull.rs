@@ -15,6 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::auth::Credentials;
 use crate::engine::{self, Engine};
+use crate::libpod;
 use crate::reference::Reference;
 
 /// Interval of progress events of a task.
@@ -27,6 +28,8 @@ pub(crate) struct PullSpec {
     /// Empty for the engine's own platform.
     pub(crate) platform: String,
     pub(crate) credentials: Option<Credentials>,
+    /// Whether Podman pulls without verifying the registry.
+    pub(crate) is_insecure: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -126,13 +129,19 @@ async fn download(
 ) -> Result<(), String> {
     let failed = |error| format!("Failed to pull {}: {}", image.reference, engine::describe(&error));
     // The engine sends no header before the registry has answered, so `engine_timeout` would cap the pull's own timeouts.
-    let docker = engine.client().map_err(failed)?.with_timeout(Duration::MAX);
-    let options = CreateImageOptions {
+    let mut docker = engine.client().map_err(failed)?.with_timeout(Duration::MAX);
+    let mut options = CreateImageOptions {
         from_image: Some(image.reference.repository.clone()),
         tag: Some(image.reference.version().to_owned()),
         platform: image.platform.clone(),
         ..CreateImageOptions::default()
     };
+    if image.is_insecure {
+        docker = libpod::insecure_puller(docker, &image.platform);
+        options.from_image = Some(image.reference.to_string());
+    }
+    // Podman 4.3 puts the error of such a pull in a field that bollard does not read. Only a success has an ID.
+    let mut is_confirmed = !image.is_insecure;
     let credentials = image.credentials.as_ref().map(Credentials::to_docker);
     let mut updates = docker.create_image(Some(options), None, credentials);
     let mut progress = PullProgress::default();
@@ -140,8 +149,12 @@ async fn download(
         let update = timeout(idle, updates.next()).await;
         let update =
             update.map_err(|_| format!("the pull of {} made no progress for {} s", image.reference, idle.as_secs()))?;
-        let Some(update) = update else { return Ok(()) };
-        progress.update(update.map_err(failed)?);
+        let Some(update) = update.transpose().map_err(failed)? else {
+            let unconfirmed = || format!("Failed to pull {}: `podman pull` shows the reason", image.reference);
+            return is_confirmed.then_some(()).ok_or_else(unconfirmed);
+        };
+        is_confirmed |= update.id.is_some();
+        progress.update(update);
         state.send_modify(|state| state.progress = progress.to_string());
     }
 }
@@ -238,7 +251,7 @@ mod tests {
 
         async fn pull(&self, pulls: &Pulls, platform: &str, total_ms: u64, idle_ms: u64) -> Result<(), String> {
             let reference = Reference::parse("redis:7");
-            let image = PullSpec { reference, platform: platform.to_owned(), credentials: None };
+            let image = PullSpec { reference, platform: platform.to_owned(), credentials: None, is_insecure: false };
             let timeouts =
                 PullTimeouts { total: Duration::from_millis(total_ms), idle: Duration::from_millis(idle_ms) };
             pulls.pull(&self.engine, image, timeouts, &Progress::default()).await

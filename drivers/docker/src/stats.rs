@@ -18,7 +18,8 @@ pub(crate) fn convert(stats: ContainerStatsResponse) -> TaskStats {
         cpu_system_nanos: usage.usage_in_kernelmode.unwrap_or(0),
         throttled_periods: throttled.throttled_periods.unwrap_or(0),
         throttled_nanos: throttled.throttled_time.unwrap_or(0),
-        memory_rss: memory_stat(["total_rss", "anon"]),
+        // Podman reports no details.
+        memory_rss: if detail.is_empty() { memory_usage } else { memory_stat(["total_rss", "anon"]) },
         memory_cache: memory_stat(["total_cache", "file"]),
         memory_mapped_file: memory_stat(["total_mapped_file", "file_mapped"]),
         memory_swap: memory_stat(["total_swap", "swap"]),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::models::{ContainerInspectResponse, ContainerState, ContainerStateStatusEnum};
-use bollard::query_parameters::{InspectContainerOptions, WaitContainerOptions};
+use bollard::query_parameters::WaitContainerOptions;
 use futures::StreamExt;
 use orch_driver::{ExitStatus, TaskId};
 use orch_failure::Backoff;
@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::dialect::Dialect;
 use crate::engine::{self, Engine};
 use crate::images::ImageGuard;
 use crate::logs::{LogCollector, LogFileWatcher};
@@ -133,8 +134,8 @@ async fn try_wait_for_exit(engine: &Engine, container: &str) -> Result<Option<Ex
     let options = WaitContainerOptions { condition: "not-running".to_owned() };
     // The result has only an exit code. Inspecting the container also returns the reason, or that it does not exist.
     let _code = docker.wait_container(container, Some(options)).next().await;
-    match docker.inspect_container(container, None::<InspectContainerOptions>).await {
-        Ok(found) => Ok(exit_status(&found)),
+    match engine::inspect(&docker, container).await {
+        Ok(found) => Ok(exit_status(&found, engine.dialect)),
         Err(error) if engine::is_missing(&error) => {
             Ok(Some(unknown_exit("its container was removed by another program")))
         }
@@ -147,7 +148,7 @@ fn unknown_exit(reason: &str) -> ExitStatus {
 }
 
 /// The exit status of a container; `None` if it has not exited.
-pub(crate) fn exit_status(container: &ContainerInspectResponse) -> Option<ExitStatus> {
+pub(crate) fn exit_status(container: &ContainerInspectResponse, dialect: Dialect) -> Option<ExitStatus> {
     let state = container.state.as_ref()?;
     if !has_exited(state) {
         return None;
@@ -158,7 +159,9 @@ pub(crate) fn exit_status(container: &ContainerInspectResponse) -> Option<ExitSt
     let message = match error {
         Some(error) => error.to_owned(),
         None if oom_killed => "OOM Killed".to_owned(),
-        None if code != 0 => format!("Docker container exited with non-zero exit code: {code}"),
+        None if code != 0 && dialect == Dialect::Docker => {
+            format!("Docker container exited with non-zero exit code: {code}")
+        }
         None => String::new(),
     };
     // The engine reports signals only as part of the exit code.
@@ -206,7 +209,10 @@ mod tests {
             oom_killed: Some(oom_killed),
             ..ContainerState::default()
         };
-        exit_status(&ContainerInspectResponse { state: Some(state), ..ContainerInspectResponse::default() })
+        exit_status(
+            &ContainerInspectResponse { state: Some(state), ..ContainerInspectResponse::default() },
+            Dialect::Docker,
+        )
     }
 
     #[test]

@@ -10,6 +10,7 @@ use orch_model::ids::Secret;
 use serde_json::Value;
 
 use crate::config::{Logging, caps, count, oom_score};
+use crate::dialect::PodmanOptions;
 
 /// Valid keys in the `config` block of a task.
 pub const OPTIONS: &[&str] = &[
@@ -77,6 +78,7 @@ pub const OPTIONS: &[&str] = &[
 /// The `config` block of a task.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct TaskConfig {
+    /// Empty for the one image in `load`.
     pub(crate) image: String,
     /// For example `linux/arm64`; empty for the engine's own platform.
     pub(crate) platform: String,
@@ -95,6 +97,7 @@ pub(crate) struct TaskConfig {
     pub(crate) logging: Option<Logging>,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) healthchecks_disabled: bool,
+    pub(crate) podman: PodmanOptions,
 }
 
 /// Registry credentials of a task.
@@ -231,6 +234,7 @@ fn read(reader: &mut ConfigReader<'_>) -> TaskConfig {
         healthchecks_disabled: reader
             .block("healthchecks", &["disable"], |checks| checks.boolean("disable"))
             .unwrap_or_default(),
+        podman: PodmanOptions::default(),
     }
 }
 
@@ -255,14 +259,18 @@ fn process(reader: &mut ConfigReader<'_>) -> Process {
     }
 }
 
-fn limits(reader: &mut ConfigReader<'_>) -> Limits {
+pub(crate) fn cfs_period(reader: &mut ConfigReader<'_>) -> Option<i64> {
     let period = reader.integer("cpu_cfs_period").filter(|period| *period != 0);
     if let Some(period) = period.filter(|period| !(1_000..=1_000_000).contains(period)) {
         reader.refuse("cpu_cfs_period", format_args!("must be from 1000 to 1000000 microseconds, not {period}"));
     }
+    period
+}
+
+fn limits(reader: &mut ConfigReader<'_>) -> Limits {
     Limits {
         cpu_hard_limit: reader.boolean("cpu_hard_limit"),
-        cpu_cfs_period: period,
+        cpu_cfs_period: cfs_period(reader),
         cpuset_cpus: text(reader, "cpuset_cpus"),
         memory_hard_limit: natural(reader, "memory_hard_limit").and_then(|mib| u64::try_from(mib).ok()),
         oom_score_adj: oom_score(reader),
@@ -274,7 +282,7 @@ fn limits(reader: &mut ConfigReader<'_>) -> Limits {
 }
 
 /// `nofile = "1024"` sets the soft and the hard limit, `"1024:4096"` sets them separately.
-fn ulimits(reader: &mut ConfigReader<'_>) -> Vec<ResourcesUlimits> {
+pub(crate) fn ulimits(reader: &mut ConfigReader<'_>) -> Vec<ResourcesUlimits> {
     let mut ulimits = Vec::new();
     for (name, value) in reader.text_map("ulimit") {
         let (soft, hard) = value.split_once(':').unwrap_or((&value, &value));
@@ -331,13 +339,6 @@ fn privileges(reader: &mut ConfigReader<'_>) -> Privileges {
 }
 
 fn network(reader: &mut ConfigReader<'_>) -> Network {
-    let mut port_map = BTreeMap::new();
-    for (label, port) in reader.text_map("port_map") {
-        match port.parse::<u16>() {
-            Ok(port) if port > 0 => drop(port_map.insert(label, port)),
-            _ => reader.refuse("port_map", format_args!("{label} must be a port number, not {port:?}")),
-        }
-    }
     let network = Network {
         mode: text(reader, "network_mode"),
         aliases: reader.texts("network_aliases"),
@@ -350,7 +351,7 @@ fn network(reader: &mut ConfigReader<'_>) -> Network {
         dns_options: reader.texts("dns_options"),
         extra_hosts: reader.texts("extra_hosts"),
         ports: reader.texts("ports"),
-        port_map,
+        port_map: reader.port_map("port_map"),
     };
     if !network.mode.as_deref().is_some_and(is_user_defined) {
         for (key, given) in [
@@ -464,12 +465,12 @@ fn logging(reader: &mut ConfigReader<'_>) -> Option<Logging> {
 }
 
 /// Reads a string; `None` if it is empty.
-fn text(reader: &mut ConfigReader<'_>, key: &str) -> Option<String> {
+pub(crate) fn text(reader: &mut ConfigReader<'_>, key: &str) -> Option<String> {
     reader.text(key).filter(|text| !text.is_empty())
 }
 
 /// Reads a number that must not be negative; `None` if it is 0.
-fn natural(reader: &mut ConfigReader<'_>, key: &str) -> Option<i64> {
+pub(crate) fn natural(reader: &mut ConfigReader<'_>, key: &str) -> Option<i64> {
     let number = reader.integer(key)?;
     if number < 0 {
         reader.refuse(key, format_args!("must not be negative: {number}"));

@@ -1,4 +1,4 @@
-//! Reads the log files of the engine's `json-file` log driver directly.
+//! Reads the log files of the engine's `json-file` log driver directly, or Podman's `k8s-file`.
 //!
 //! The engine's log API silently skips files that were rotated away before it delivered them. Here, every file is
 //! opened as soon as the engine creates it, and can then be read to its end even after the engine has removed it.
@@ -19,7 +19,9 @@ use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::io::Errno;
 use tokio::sync::Notify;
 
+use super::podman::PodmanRecords;
 use super::record::LogRecord;
+use crate::dialect::Dialect;
 
 /// Maximum number of bytes per read.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -59,6 +61,8 @@ pub(super) struct LogFiles {
     queue: Mutex<VecDeque<OpenLogFile>>,
     /// The incomplete line at the end of the last read.
     partial_line: Mutex<Vec<u8>>,
+    /// Set for Podman, which has its own format and no rotated files: it replaces a full file with an empty one.
+    podman: Option<Mutex<PodmanRecords>>,
     /// Notified when there may be more to read.
     pub(super) changed: Notify,
     watch: LogWatch,
@@ -90,39 +94,27 @@ pub(super) struct LogChunk {
     pub(super) is_last: bool,
 }
 
-/// Parses a size in the engine's log options: `10m` means 10 MiB.
-pub(super) fn size(text: &str) -> Option<u64> {
-    let text = text.trim().to_ascii_lowercase();
-    let digits = text.trim_end_matches(|letter: char| !letter.is_ascii_digit());
-    let unit = text.get(digits.len()..)?.trim().trim_end_matches('b').trim_end_matches('i');
-    let power = match unit {
-        "" => 0,
-        "k" => 1,
-        "m" => 2,
-        "g" => 3,
-        "t" => 4,
-        _ => return None,
-    };
-    let bytes = digits.parse::<f64>().ok()? * 1024_f64.powi(power);
-    format!("{bytes:.0}").parse().ok()
-}
-
 impl LogFileWatcher {
     /// Opens the log files of a container, of which `path` is the newest.
     ///
     /// # Errors
     /// The files are not accessible, for example because the engine is on another machine.
-    pub(super) fn open(&self, path: &Path, capacity: Option<u64>) -> io::Result<Arc<LogFiles>> {
+    pub(super) fn open(&self, path: &Path, capacity: Option<u64>, dialect: Dialect) -> io::Result<Arc<LogFiles>> {
         let (inotify, logs) = self.start()?;
         let directory = path.parent().unwrap_or(path);
         // Locked until the log is inserted, so that the thread cannot miss its first events.
         let mut watched = logs.lock();
-        let descriptor = inotify::add_watch(&inotify, directory, WatchFlags::CREATE | WatchFlags::MODIFY)?;
+        let events = match dialect {
+            Dialect::Docker => WatchFlags::CREATE | WatchFlags::MODIFY,
+            Dialect::Podman => WatchFlags::MOVED_TO | WatchFlags::MODIFY,
+        };
+        let descriptor = inotify::add_watch(&inotify, directory, events)?;
         let log = Arc::new(LogFiles {
             path: path.to_owned(),
             capacity,
             queue: Mutex::default(),
             partial_line: Mutex::default(),
+            podman: (dialect == Dialect::Podman).then(Mutex::default),
             changed: Notify::new(),
             watch: LogWatch { descriptor, inotify, logs: Arc::clone(&logs) },
         });
@@ -186,7 +178,8 @@ fn events(inotify: &OwnedFd) -> HashMap<i32, bool> {
     let mut reader = inotify::Reader::new(inotify, &mut buffer);
     let mut found = HashMap::new();
     while let Ok(event) = reader.next() {
-        let has_new_file = event.events().intersects(ReadFlags::CREATE | ReadFlags::QUEUE_OVERFLOW);
+        let has_new_file =
+            event.events().intersects(ReadFlags::CREATE | ReadFlags::MOVED_TO | ReadFlags::QUEUE_OVERFLOW);
         *found.entry(event.wd()).or_insert(false) |= has_new_file;
     }
     found
@@ -205,7 +198,7 @@ impl LogFiles {
             (found, is_complete) = self.newer_than(newest)?;
         }
         if let Some(oldest) = found.last_mut() {
-            oldest.after_gap = newest.is_some() && !is_complete;
+            oldest.after_gap = newest.is_some() && !is_complete && self.podman.is_none();
         }
         queue.extend(found.into_iter().rev());
         Ok(())
@@ -245,6 +238,11 @@ impl LogFiles {
 
     /// Reads the next chunk. Blocking.
     pub(super) fn read(&self) -> io::Result<LogChunk> {
+        // A container may exit before the watcher has seen its last file.
+        if self.podman.is_some() {
+            self.open_new_files()?;
+        }
+        let mut podman = self.podman.as_ref().map(Mutex::lock);
         let mut buffer = self.partial_line.lock();
         let (mut open, is_newest) = {
             let mut queue = self.queue.lock();
@@ -281,7 +279,7 @@ impl LogFiles {
         }
         let end = buffer.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         for line in buffer.get(..end).unwrap_or_default().split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-            match LogRecord::parse_json(line) {
+            match podman.as_mut().map_or_else(|| LogRecord::parse_json(line), |podman| podman.parse_line(line)) {
                 Some(record) => chunk.records.push(record),
                 None => chunk.lost = true,
             }
@@ -365,7 +363,7 @@ mod tests {
     async fn files_are_read_to_their_end_after_the_engine_has_removed_them() {
         let mut writer = LogWriter::new(2);
         writer.write(1);
-        let log = LogFileWatcher::default().open(&writer.path(), None).unwrap();
+        let log = LogFileWatcher::default().open(&writer.path(), None, Dialect::Docker).unwrap();
         for _ in 0..4 {
             writer.write(2);
             writer.rotate();
@@ -381,7 +379,7 @@ mod tests {
     async fn a_gap_is_reported_where_files_were_removed_before_they_were_opened() {
         let mut writer = LogWriter::new(3);
         writer.write(2);
-        let log = LogFileWatcher::default().open(&writer.path(), None).unwrap();
+        let log = LogFileWatcher::default().open(&writer.path(), None, Dialect::Docker).unwrap();
         // The watcher needs this lock to open files.
         let queue = log.queue.lock();
         for _ in 0..4 {
@@ -402,14 +400,14 @@ mod tests {
         }
         writer.write(2);
         let watcher = LogFileWatcher::default();
-        assert_eq!(read(&watcher.open(&writer.path(), None).unwrap()), "012345");
+        assert_eq!(read(&watcher.open(&writer.path(), None, Dialect::Docker).unwrap()), "012345");
     }
 
     #[tokio::test]
     async fn damaged_lines_and_a_truncated_file_are_a_gap() {
         let mut writer = LogWriter::new(2);
         writer.write(1);
-        let log = LogFileWatcher::default().open(&writer.path(), None).unwrap();
+        let log = LogFileWatcher::default().open(&writer.path(), None, Dialect::Docker).unwrap();
         File::options().append(true).open(writer.path()).unwrap().write_all(&[0, 0, b'\n']).unwrap();
         assert_eq!(read(&log), "!0");
         File::create(writer.path()).unwrap();
@@ -420,7 +418,7 @@ mod tests {
     #[tokio::test]
     async fn a_truncated_file_that_was_read_up_to_its_capacity_is_no_gap() {
         let mut writer = LogWriter::new(1);
-        let log = LogFileWatcher::default().open(&writer.path(), size("0.1k")).unwrap();
+        let log = LogFileWatcher::default().open(&writer.path(), crate::size::parse("0.1k"), Dialect::Docker).unwrap();
         writer.write(2);
         assert_eq!(read(&log), "01");
         File::create(writer.path()).unwrap();
@@ -430,26 +428,12 @@ mod tests {
         assert_eq!(read(&log), "!", "the engine would not truncate a file below its capacity");
     }
 
-    #[test]
-    fn sizes_are_parsed_like_by_the_engine() {
-        for (text, expected) in [
-            ("100", Some(100)),
-            ("2m", Some(2 << 20)),
-            ("1.5 KiB", Some(1536)),
-            ("1GB", Some(1 << 30)),
-            ("-1", None),
-            ("x", None),
-        ] {
-            assert_eq!(size(text), expected, "{text}");
-        }
-    }
-
     #[tokio::test]
     async fn readers_are_notified_and_new_files_are_opened() {
         let mut writer = LogWriter::new(2);
         let watcher = LogFileWatcher::default();
-        let log = watcher.open(&writer.path(), None).unwrap();
-        let second = watcher.open(&writer.path(), None).unwrap();
+        let log = watcher.open(&writer.path(), None, Dialect::Docker).unwrap();
+        let second = watcher.open(&writer.path(), None, Dialect::Docker).unwrap();
         drop(log);
         let mut text = String::new();
         for _ in 0..5 {

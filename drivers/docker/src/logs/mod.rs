@@ -6,6 +6,7 @@
 //! behind the saved position is cut off and copied again.
 
 mod files;
+mod podman;
 mod recent;
 mod record;
 mod sink;
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use bollard::container::LogOutput;
 use bollard::errors::Error as EngineError;
-use bollard::query_parameters::{InspectContainerOptions, LogsOptions};
+use bollard::query_parameters::LogsOptions;
 use futures::{Stream, StreamExt};
 use orch_failure::Backoff;
 use tokio::sync::watch;
@@ -25,8 +26,10 @@ use tracing::{info, warn};
 
 pub(crate) use self::files::LogFileWatcher;
 use self::files::{LogChunk, LogFiles};
+use self::podman::PodmanRecords;
 use self::record::LogRecord;
 use self::sink::LogSink;
+use crate::dialect::Dialect;
 use crate::engine::{self, Engine};
 use crate::plan::TaskLabel;
 
@@ -137,15 +140,15 @@ impl LogCollector {
     /// The log files of the container; `None` if only the engine can read them.
     async fn log_files(&self) -> Result<Option<Arc<LogFiles>>, CollectError> {
         let docker = self.engine.client().map_err(|error| classify(&error))?;
-        let found = docker.inspect_container(&self.container, None::<InspectContainerOptions>).await;
+        let found = engine::inspect(&docker, &self.container).await;
         let found = found.map_err(|error| classify(&error))?;
         let log = found.host_config.and_then(|host| host.log_config);
         let (driver, options) = log.map(|log| (log.typ, log.config.unwrap_or_default())).unwrap_or_default();
         let is_compressed = options.get("compress").is_some_and(|value| value == "true");
-        let is_plain = driver.as_deref() == Some("json-file") && !is_compressed;
-        let capacity = options.get("max-size").and_then(|size| files::size(size));
+        let is_plain = matches!(driver.as_deref(), Some("json-file" | "k8s-file")) && !is_compressed;
+        let capacity = options.get("max-size").and_then(|size| crate::size::parse(size));
         let path = found.log_path.filter(|path| is_plain && !path.is_empty());
-        Ok(path.and_then(|path| self.watcher.open(path.as_ref(), capacity).ok()))
+        Ok(path.and_then(|path| self.watcher.open(path.as_ref(), capacity, self.engine.dialect).ok()))
     }
 
     /// Copies the engine's log files until the container has exited.
@@ -210,10 +213,11 @@ impl LogCollector {
             ..LogsOptions::default()
         };
         let mut output = docker.logs(&self.container, Some(options));
+        let mut podman = (self.engine.dialect == Dialect::Podman).then(PodmanRecords::default);
         let mut saved = Instant::now();
         loop {
             let idle = if self.sink.as_ref().is_none_or(LogSink::is_saved) { IDLE } else { SAVE_INTERVAL };
-            let LogBatch { records, end } = next_batch(&mut output, idle).await;
+            let LogBatch { records, end } = next_batch(&mut output, idle, podman.as_mut()).await;
             if !records.is_empty() {
                 self.progress.send_replace(());
             }
@@ -278,6 +282,7 @@ struct LogBatch {
 async fn next_batch(
     output: &mut (impl Stream<Item = Result<LogOutput, EngineError>> + Unpin),
     idle: Duration,
+    mut podman: Option<&mut PodmanRecords>,
 ) -> LogBatch {
     let mut batch = LogBatch::default();
     let mut bytes = 0;
@@ -290,7 +295,11 @@ async fn next_batch(
                 }
                 // With the record's own size, so that empty lines count, too.
                 bytes += message.as_ref().len() + size_of::<LogRecord>();
-                match LogRecord::parse(message) {
+                let parsed = match &mut podman {
+                    Some(podman) => Ok(vec![podman.parse_message(message)]),
+                    None => LogRecord::parse(message),
+                };
+                match parsed {
                     Ok(records) => batch.records.extend(records),
                     Err(error) => {
                         batch.end = Some(Err(EngineError::DockerStreamError { error }));
@@ -350,7 +359,7 @@ mod tests {
         let mut lines = Box::pin(lines);
         let (mut batches, mut records) = (0, 0);
         loop {
-            let batch = next_batch(&mut lines, IDLE).await;
+            let batch = next_batch(&mut lines, IDLE, None).await;
             (batches, records) = (batches + 1, records + batch.records.len());
             if batch.end.is_some() {
                 break;

@@ -51,7 +51,7 @@ pub(super) fn labels(spec: &TaskSpec, task: &TaskConfig, node: NodeContext<'_>) 
         }
     }
     labels.insert(format!("{PREFIX}alloc_id"), spec.id.alloc_id.to_string());
-    labels.insert(NODE_ID_LABEL.to_owned(), node.identity.node_id.clone());
+    labels.insert(NODE_ID_LABEL.to_owned(), node.config.dialect.owner(&node.identity.node_id));
     let logs = LogSpec { disabled: spec.logs.disabled || node.config.disable_log_collection, ..spec.logs.clone() };
     let label = TaskLabel { id: spec.id.clone(), logs, pinned: task.limits.cpuset_cpus.is_some() };
     labels.insert(TASK_LABEL.to_owned(), serde_json::to_string(&label).unwrap_or_default());

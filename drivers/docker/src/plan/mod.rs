@@ -22,7 +22,7 @@ use crate::task_config::TaskConfig;
 
 pub(crate) use labels::{NODE_ID_LABEL, TaskLabel, task_label};
 pub(crate) use limits::cpuset;
-pub(crate) use storage::ENABLE_VOLUMES;
+pub(crate) use storage::{ENABLE_VOLUMES, enable_volumes};
 
 /// Log drivers that write rotated files.
 const FILE_LOG_DRIVERS: [&str; 2] = ["json-file", "local"];
@@ -124,6 +124,6 @@ fn some_of<T>(list: Vec<T>) -> Option<Vec<T>> {
     (!list.is_empty()).then_some(list)
 }
 
-fn some_map(map: &std::collections::BTreeMap<String, String>) -> Option<HashMap<String, String>> {
+pub(crate) fn some_map(map: &std::collections::BTreeMap<String, String>) -> Option<HashMap<String, String>> {
     (!map.is_empty()).then(|| map.clone().into_iter().collect())
 }

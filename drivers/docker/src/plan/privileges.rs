@@ -4,6 +4,7 @@ use orch_host::capabilities;
 
 use super::some_of;
 use crate::config::{Config, matches};
+use crate::dialect::Dialect;
 use crate::task_config::{CgroupNs, Privileges};
 
 /// Environment variable with the NVIDIA devices of a task.
@@ -15,10 +16,11 @@ pub(super) fn apply(
     task: &Privileges,
     node: &Config,
 ) -> Result<(), String> {
+    let plugin = node.dialect.name();
     if task.privileged && !node.allow_privileged {
-        return Err(
-            "privileged containers are not allowed on this node: set allow_privileged in plugin \"docker\"".to_owned()
-        );
+        return Err(format!(
+            "privileged containers are not allowed on this node: set allow_privileged in plugin {plugin:?}"
+        ));
     }
     let modes = [
         ("pid", &task.pid_mode, &node.allowed_modes.pid),
@@ -29,9 +31,11 @@ pub(super) fn apply(
     for (kind, mode, allowed) in modes {
         let Some(mode) = mode.as_deref().filter(|mode| is_shared(mode)) else { continue };
         if !node.allow_privileged && !allowed.iter().any(|glob| matches(glob, mode)) {
-            return Err(format!(
-                "{kind}_mode {mode:?} is not allowed on this node: set allow_privileged or allowed_modes.{kind} in plugin \"docker\""
-            ));
+            let keys = match node.dialect {
+                Dialect::Docker => format!("allow_privileged or allowed_modes.{kind}"),
+                Dialect::Podman => "allow_privileged".to_owned(),
+            };
+            return Err(format!("{kind}_mode {mode:?} is not allowed on this node: set {keys} in plugin {plugin:?}"));
         }
     }
     container.privileged = Some(task.privileged);
@@ -60,9 +64,9 @@ fn device(TaskDevice { host_path, task_path }: &TaskDevice) -> DeviceMapping {
     }
 }
 
-/// Whether a namespace mode shares the namespace of the host or of another container.
+/// Whether a namespace mode shares the namespace of the host, of another container, or one at a path.
 fn is_shared(mode: &str) -> bool {
-    mode == "host" || mode.starts_with("container:")
+    mode == "host" || mode.starts_with("container:") || mode.starts_with("ns:")
 }
 
 type CapabilityNames = Option<Vec<String>>;

@@ -12,7 +12,12 @@ use crate::config::Config;
 use crate::task_config::{MountKind, Storage, TaskMountConfig};
 
 /// Advice in errors about mounts that the node does not allow.
-pub(crate) const ENABLE_VOLUMES: &str = "set volumes { enabled = true } in the node's plugin \"docker\"";
+pub(crate) const ENABLE_VOLUMES: &str = "set volumes { enabled = true } in the node's plugin";
+
+/// [`ENABLE_VOLUMES`] with the name of the plugin.
+pub(crate) fn enable_volumes(node: &Config) -> String {
+    format!("{ENABLE_VOLUMES} {:?}", node.dialect.name())
+}
 
 /// What keeps the mounts of a task inside its own directories, on a node without `volumes { enabled = true }`.
 #[derive(Default)]
@@ -40,7 +45,7 @@ pub(super) fn apply(
         mounts.push(config_mount(mount, spec, node, &mut confined)?);
     }
     if task.volume_driver.is_some() && !node.volumes_enabled {
-        return Err(format!("volume_driver is not allowed on this node: {ENABLE_VOLUMES}"));
+        return Err(format!("volume_driver is not allowed on this node: {}", enable_volumes(node)));
     }
     container.binds = some_of(binds);
     mounts.extend(confined.covers);
@@ -111,7 +116,7 @@ fn resolve(
         return Ok(path);
     }
     if !path.starts_with(&spec.dirs.task) && !path.starts_with(&spec.dirs.shared) {
-        return Err(format!("{key}: {source:?} is outside the allocation's directories: {ENABLE_VOLUMES}"));
+        return Err(format!("{key}: {source:?} is outside the allocation's directories: {}", enable_volumes(node)));
     }
     if path == spec.dirs.task {
         let target = Some(format!("{}/private", target.trim_end_matches('/')));
@@ -163,7 +168,8 @@ fn config_mount(
         MountKind::Volume { no_copy, labels, driver } => {
             if driver.is_some() && !node.volumes_enabled {
                 return Err(format!(
-                    "mount: a volume with a driver_config is not allowed on this node: {ENABLE_VOLUMES}"
+                    "mount: a volume with a driver_config is not allowed on this node: {}",
+                    enable_volumes(node)
                 ));
             }
             let driver_config = driver.as_ref().map(|(name, options)| MountVolumeOptionsDriverConfig {

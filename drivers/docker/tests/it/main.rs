@@ -12,6 +12,7 @@ mod needs_docker {
     mod engine_loss;
     mod images;
     mod limits;
+    mod podman;
     mod running;
     mod sweeping;
 }

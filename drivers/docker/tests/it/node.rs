@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use orch_driver::conformance::Config as TaskConfig;
 use orch_driver::{Driver, ExitStatus, LogSpec, Progress, TaskDirs, TaskHandle, TaskId, TaskLimits, TaskSpec};
-use orch_driver_docker::{Config, DockerDriver, Gc, NodeIdentity};
+use orch_driver_docker::{Config, DockerDriver, Gc, NodeIdentity, podman_config};
 use orch_model::{AllocId, MebiBytes, Mhz};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -31,6 +31,9 @@ impl<'e> Node<'e> {
 
     /// The default configuration, except that images are kept, because tests share them.
     pub(crate) fn config(&self) -> Config {
+        if self.engine.driver == "podman" {
+            return podman_config(&config(json!({"socket_path": self.engine.endpoint()}))).unwrap();
+        }
         let gc = Gc { image: false, ..Gc::default() };
         Config { endpoint: self.engine.endpoint(), gc, ..Config::default() }
     }

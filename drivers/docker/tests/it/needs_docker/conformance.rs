@@ -1,21 +1,36 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use async_trait::async_trait;
 use orch_driver::conformance::{Config, Fixture, Program, check};
-use orch_driver::{Driver, TaskSpec};
+use orch_driver::{Driver, Health, TaskSpec};
 use serde_json::json;
 
 use crate::node::{Node, config, shell};
-use orch_tests::engine::{IMAGE, shared};
+use orch_tests::engine::{DEADLINE, Engine, IMAGE, shared};
 
-struct DockerFixture(Node<'static>);
+/// A node, and whether its driver was opened before.
+struct DockerFixture<'e>(Node<'e>, AtomicBool);
+
+impl DockerFixture<'_> {
+    fn is_podman(&self) -> bool {
+        self.0.engine.driver == "podman"
+    }
+}
 
 #[async_trait]
-impl Fixture for DockerFixture {
+impl Fixture for DockerFixture<'_> {
     async fn open(&self) -> Arc<dyn Driver> {
-        Arc::new(self.0.driver())
+        let driver = self.0.driver();
+        // The first check asks for the health, and a busy engine takes longer than a driver waits for its first answer.
+        if !self.1.swap(true, Ordering::Relaxed) {
+            let began = Instant::now();
+            while driver.fingerprint().await.health != Health::Healthy && began.elapsed() < DEADLINE {}
+        }
+        Arc::new(driver)
     }
 
     fn config(&self, program: &Program) -> Option<Config> {
@@ -30,7 +45,7 @@ impl Fixture for DockerFixture {
             Program::Prints { stdout, stderr } => shell(&format!("printf '{stdout}'; printf '{stderr}' >&2")),
             Program::ShowsSurroundings => {
                 let mut value = shell("echo \"$ORCH_CHECK\"; pwd");
-                value["work_dir"] = json!("/local");
+                value[if self.is_podman() { "working_dir" } else { "work_dir" }] = json!("/local");
                 value
             }
             Program::Unstartable => json!({"image": IMAGE, "command": "/no/such/program", "network_mode": "none"}),
@@ -43,7 +58,11 @@ impl Fixture for DockerFixture {
             (json!({}), "image"),
             (json!({"image": IMAGE, "args": "1"}), "args"),
             (json!({"image": IMAGE, "comand": "x"}), "did you mean command"),
-            (json!({"image": IMAGE, "mount": [{"type": "bind", "target": "/x"}]}), "mount[0].source"),
+            if self.is_podman() {
+                (json!({"image": IMAGE, "logging": {"driver": "syslog"}}), "logging.driver")
+            } else {
+                (json!({"image": IMAGE, "mount": [{"type": "bind", "target": "/x"}]}), "mount[0].source")
+            },
         ]
         .map(|(value, key)| (config(value), key))
         .into()
@@ -68,9 +87,19 @@ impl Fixture for DockerFixture {
 
 #[tokio::test]
 async fn docker_passes_the_conformance_suite() {
-    let fixture = DockerFixture(Node::new(shared()));
+    assert_conforms(shared()).await;
+}
+
+#[tokio::test]
+async fn podman_passes_the_conformance_suite() {
+    assert_conforms(&Engine::podman()).await;
+}
+
+async fn assert_conforms(engine: &Engine) {
+    let fixture = DockerFixture(Node::new(engine), AtomicBool::new(false));
     let report = check(&fixture).await;
     assert_eq!(report.skipped, [""; 0]);
-    let label = format!("label=io.orch.node_id={}", fixture.0.identity.node_id);
+    let prefix = if fixture.is_podman() { "podman/" } else { "" };
+    let label = format!("label=io.orch.node_id={prefix}{}", fixture.0.identity.node_id);
     assert_eq!(fixture.0.engine.docker(&["ps", "-aq", "--filter", &label]), "", "containers are left");
 }

@@ -1,0 +1,110 @@
+//! The container of a task of `podman`: the one that `docker` would create, and the differences. Without I/O.
+
+use bollard::models::{HostConfig, HostConfigLogConfig};
+use orch_driver::{Error, TaskId, TaskSpec};
+
+use super::plugin::FILE_LOG_DRIVER;
+use crate::config::{Config, Logging};
+use crate::plan::{self, ContainerPlan, NodeContext};
+use crate::task_config::TaskConfig;
+
+/// The names in `security_opt` that need no `allow_privileged`: those that Docker has too.
+const UNPRIVILEGED_SECURITY_OPTIONS: [&str; 4] = ["apparmor", "label", "no-new-privileges", "seccomp"];
+
+/// Plans the container, and completes `task` with what follows from the allocation and the node.
+pub(crate) fn plan_container(
+    spec: &TaskSpec,
+    task: &mut TaskConfig,
+    node: NodeContext<'_>,
+) -> Result<ContainerPlan, Error> {
+    check_restrictions(task, node.config).map_err(Error::permanent)?;
+    complete_network(spec, task, node.config).map_err(Error::permanent)?;
+    let mut plan = plan::container(spec, task, node)?;
+    let host = plan.body.host_config.get_or_insert_default();
+    if let Some(network) = spec.network.as_ref().filter(|_| task.network.mode.is_none()) {
+        // Unlike Docker, Podman enters a namespace that it has not created.
+        host.network_mode = Some(format!("ns:{}", network.namespace.display()));
+        let hostname = task.network.hostname.clone().or_else(|| network.hostname.clone());
+        plan.body.hostname = Some(hostname.unwrap_or_else(|| spec.id.alloc_id.short()));
+    }
+    // The name of the default network differs from its mode.
+    if let Some(endpoints) = plan.body.networking_config.as_mut().and_then(|it| it.endpoints_config.as_mut())
+        && let Some(settings) = endpoints.remove("bridge")
+    {
+        endpoints.insert("podman".to_owned(), settings);
+        host.network_mode = Some("podman".to_owned());
+    }
+    memory(host, task).map_err(Error::permanent)?;
+    host.tmpfs = plan::some_map(&task.podman.tmpfs);
+    host.log_config = Some(logging(spec, task, node.config));
+    Ok(plan)
+}
+
+/// Refuses the ways around `allow_privileged` and `volumes` that Docker does not have.
+fn check_restrictions(task: &TaskConfig, node: &Config) -> Result<(), String> {
+    if !node.volumes_enabled {
+        // `upperdir=` and `workdir=` of an overlay are paths of the host.
+        let has_path = |volume: &&String| volume.splitn(3, ':').nth(2).is_some_and(|options| options.contains('='));
+        if let Some(volume) = task.storage.volumes.iter().find(has_path) {
+            return Err(format!("volumes: the options of {volume:?} are not allowed: {}", plan::enable_volumes(node)));
+        }
+    }
+    if node.allow_privileged {
+        return Ok(());
+    }
+    let is_usual =
+        |option: &&String| UNPRIVILEGED_SECURITY_OPTIONS.contains(&option.split(['=', ':']).next().unwrap_or_default());
+    let option = task.privileges.security_opt.iter().find(|option| !is_usual(option));
+    // Options of slirp4netns and pasta can reach the host's loopback interface, and name its files.
+    let is_plain = |mode: &&String| mode.split_once(':').is_none_or(|(kind, _)| ["container", "task"].contains(&kind));
+    let mode = task.network.mode.iter().find(|mode| !is_plain(mode));
+    match option.map(|option| ("security_opt", option)).or(mode.map(|mode| ("network_mode", mode))) {
+        Some((key, value)) => {
+            Err(format!("{key} {value:?} is not allowed on this node: set allow_privileged in plugin \"podman\""))
+        }
+        None => Ok(()),
+    }
+}
+
+fn complete_network(spec: &TaskSpec, task: &mut TaskConfig, node: &Config) -> Result<(), String> {
+    let network = &mut task.network;
+    if let Some(name) = network.mode.as_deref().and_then(|mode| mode.strip_prefix("task:")) {
+        network.mode = Some(format!("container:{}", plan::name(&TaskId { task: name.to_owned(), ..spec.id.clone() })));
+    }
+    let mode = network.mode.as_deref();
+    let group = spec.network.as_ref().filter(|_| mode.is_none());
+    let has_no_resolver = mode.is_some_and(|mode| mode == "none" || mode.starts_with("container:"));
+    let is_foreign = |mode: &str| mode.contains(':') || ["none", "host", "slirp4netns", "pasta"].contains(&mode);
+    if (network.ipv4_address.is_some() || network.ipv6_address.is_some())
+        && (group.is_some() || mode.is_some_and(is_foreign))
+    {
+        return Err("ipv4_address and ipv6_address need a network of Podman: set network_mode to its name".to_owned());
+    }
+    if !has_no_resolver {
+        network.dns_servers.clone_from(&node.dns_servers);
+    }
+    if let Some((group, hostname)) = group.zip(network.hostname.as_ref()) {
+        network.extra_hosts.push(format!("{hostname}={}", group.own_address()));
+    }
+    Ok(())
+}
+
+fn memory(host: &mut HostConfig, task: &TaskConfig) -> Result<(), String> {
+    let (options, limit) = (&task.podman, host.memory.unwrap_or(0));
+    if options.memory_swap.is_some_and(|total| total < limit) {
+        return Err(format!("memory_swap counts memory and swap, so it must be at least {} MiB", limit >> 20));
+    }
+    host.memory_reservation = options.memory_reservation.or(host.memory_reservation);
+    host.memory_swap = options.memory_swap.or(host.memory_swap);
+    host.memory_swappiness = options.memory_swappiness;
+    Ok(())
+}
+
+fn logging(spec: &TaskSpec, task: &TaskConfig, node: &Config) -> HostConfigLogConfig {
+    let Logging { driver, mut options } = task.logging.as_ref().unwrap_or(&node.logging).clone();
+    if driver == FILE_LOG_DRIVER {
+        // Podman keeps one file, which has to hold the output that is written while the agent is down.
+        options.entry("max-size".to_owned()).or_insert_with(|| spec.logs.max_file_bytes.saturating_mul(2).to_string());
+    }
+    HostConfigLogConfig { typ: Some(driver), config: Some(options.into_iter().collect()) }
+}
