@@ -202,7 +202,9 @@ impl Assessment<'_> {
             (plus(peak, HEADROOM_PERCENT), format!("the peak over {period}, with page cache, is {peak} MiB"));
         let reason_to_keep = match self.task.driver.as_str() {
             "wasm" => "the limit of a Wasm task also counts memory that it has not touched".to_owned(),
-            "docker" if self.task.may_end(self.job) => "a peak at the end of a container cannot be measured".to_owned(),
+            "docker" | "podman" if self.task.may_end(self.job) => {
+                "a peak at the end of a container cannot be measured".to_owned()
+            }
             _ if value > self.reserved => seen,
             _ => return Some((value, format!("{seen}, plus {HEADROOM_PERCENT}%"))),
         };

@@ -174,7 +174,8 @@ fn parts_of_job(job: &Job, finder: &mut Finder<'_>) {
 
 fn program_of(task: &Task) -> Option<(&'static str, &str)> {
     let (kind, option) = match task.driver.as_str() {
-        "docker" => ("images", "image"),
+        "docker" | "podman" => ("images", "image"),
+        "qemu" => ("images", "image_path"),
         "exec" | "raw_exec" => ("commands", "command"),
         _ => return None,
     };
