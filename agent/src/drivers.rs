@@ -8,13 +8,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use orch_driver::Driver;
 use orch_driver_docker::{DockerDriver, NodeIdentity};
-use orch_driver_exec::Exec;
+use orch_driver_exec::{Exec, Java, JavaConfig};
 use orch_driver_mock::MockDriver;
+use orch_driver_qemu::Qemu;
 use orch_driver_raw_exec::RawExec;
 use orch_driver_wasm::WasmPaths;
 
 use orch_driver_upgrade::{Slots, UpgradeDriver};
-use orch_supervisor::{Handle, Lifetime, Options};
+use orch_supervisor::{Handle, HostPrograms, Lifetime, Options};
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -22,13 +23,17 @@ use tokio_util::sync::CancellationToken;
 use crate::process::Process;
 
 /// The names of all drivers, as in job files.
-pub const NAMES: &[&str] = &["agent_upgrade", "docker", "exec", "mock_driver", "raw_exec", "wasm"];
+pub const NAMES: &[&str] =
+    &["agent_upgrade", "docker", "exec", "java", "mock_driver", "podman", "qemu", "raw_exec", "wasm"];
 /// The keys that each driver accepts in the `config` block of a task.
 pub const OPTIONS: &[(&str, &[&str])] = &[
     ("agent_upgrade", orch_driver_upgrade::OPTIONS),
     ("docker", orch_driver_docker::OPTIONS),
     ("exec", orch_driver_exec::OPTIONS),
+    ("java", orch_driver_exec::JAVA_OPTIONS),
     ("mock_driver", orch_driver_mock::OPTIONS),
+    ("podman", orch_driver_docker::PODMAN_OPTIONS),
+    ("qemu", orch_driver_qemu::OPTIONS),
     ("raw_exec", orch_driver_raw_exec::OPTIONS),
     ("wasm", orch_driver_wasm::OPTIONS),
 ];
@@ -63,9 +68,9 @@ impl Drivers {
         {
             drivers.add(MockDriver::new());
         }
-        if let Some(docker) = docker_config(config)? {
+        for engine in docker_config(config)?.into_iter().chain(podman_config(config)?) {
             drivers.add(DockerDriver::new(
-                docker,
+                engine,
                 NodeIdentity { node_id: node_id.clone(), node_name: client.name.clone() },
             ));
         }
@@ -87,6 +92,7 @@ impl Drivers {
         process: &Process,
     ) -> anyhow::Result<()> {
         let (raw_exec, exec, wasm) = supervised_configs(config)?;
+        let (java, qemu) = (java_config(config, client)?, qemu_config(config, client)?);
         let socket = client.state_dir.join("supervisor.sock");
         // A driver that is no longer enabled may have tasks from before the restart.
         let has_supervisor = lock_file(&socket).exists();
@@ -114,6 +120,12 @@ impl Drivers {
         if let Some(exec) = exec {
             self.add(Exec::new(exec, handle.clone()));
         }
+        if let Some(java) = java {
+            self.add(Java::new(java, handle.clone()));
+        }
+        if let Some(qemu) = qemu {
+            self.add(Qemu::new(qemu, handle.clone()));
+        }
         if let Some((wasm, part)) = wasm.zip(process.edition.wasm) {
             let driver = (part.driver)(wasm, handle.clone(), WasmPaths { exe, dir: config.data_dir.join("wasm") });
             self.drivers.insert(driver.name().to_owned(), driver);
@@ -132,8 +144,11 @@ impl Drivers {
 /// Reads the settings of the drivers as [`Drivers::start`] does.
 pub(crate) fn validate(config: &orch_config::Agent) -> anyhow::Result<()> {
     upgrade_config(config)?;
-    if config.client.is_some() {
+    if let Some(client) = &config.client {
         docker_config(config)?;
+        podman_config(config)?;
+        java_config(config, client)?;
+        qemu_config(config, client)?;
         supervised_configs(config)?;
     }
     Ok(())
@@ -142,6 +157,32 @@ pub(crate) fn validate(config: &orch_config::Agent) -> anyhow::Result<()> {
 fn docker_config(config: &orch_config::Agent) -> anyhow::Result<Option<orch_driver_docker::Config>> {
     let read = || orch_driver_docker::Config::read(&settings(config, "docker")).context(invalid("docker"));
     is_allowed(config, "docker").then(read).transpose()
+}
+
+fn podman_config(config: &orch_config::Agent) -> anyhow::Result<Option<orch_driver_docker::Config>> {
+    let read = || orch_driver_docker::podman_config(&settings(config, "podman")).context(invalid("podman"));
+    is_requested(config, "podman").then(read).transpose()
+}
+
+fn java_config(config: &orch_config::Agent, client: &orch_client::Config) -> anyhow::Result<Option<JavaConfig>> {
+    let read = || {
+        let (java, exec) = (settings(config, "java"), settings(config, "exec"));
+        JavaConfig::read(&java, &exec, &config.chroot_env, host_programs(client, "java")).context(invalid("java"))
+    };
+    is_requested(config, "java").then(read).transpose()
+}
+
+fn qemu_config(
+    config: &orch_config::Agent,
+    client: &orch_client::Config,
+) -> anyhow::Result<Option<orch_driver_qemu::Config>> {
+    let read = || orch_driver_qemu::Config::read(&settings(config, "qemu"), host_programs(client, "qemu"));
+    is_requested(config, "qemu").then(read).transpose().context(invalid("qemu"))
+}
+
+fn host_programs(client: &orch_client::Config, driver: &str) -> HostPrograms {
+    let search_path = client.host_env.get("PATH").map_or(orch_host::programs::DEFAULT_PATH, String::as_str);
+    HostPrograms::new(search_path.to_owned(), client.state_dir.join(format!("{driver}-version.json")))
 }
 
 fn supervised_configs(
@@ -169,6 +210,13 @@ pub(crate) fn upgrade_config(config: &orch_config::Agent) -> anyhow::Result<Opti
 fn is_allowed(config: &orch_config::Agent, driver: &str) -> bool {
     config.driver_allowlist.as_ref().is_none_or(|allowed| allowed.contains(driver))
         && !config.driver_denylist.contains(driver)
+}
+
+/// Whether the configuration asks for a driver by its name: with a `plugin` block, or in the allowlist.
+///
+/// Denylists of nodes and namespaces that predate a driver do not name it, so an upgrade must not switch it on.
+fn is_requested(config: &orch_config::Agent, driver: &str) -> bool {
+    is_allowed(config, driver) && (config.plugins.contains_key(driver) || config.driver_allowlist.is_some())
 }
 
 fn settings(config: &orch_config::Agent, driver: &str) -> BTreeMap<String, Value> {
@@ -218,6 +266,9 @@ mod tests {
             ("agent_upgrade", orch_driver_upgrade::Config::read(&unknown).map(drop)),
             ("docker", orch_driver_docker::Config::read(&unknown).map(drop)),
             ("exec", orch_driver_exec::Config::read(&unknown, &BTreeMap::new()).map(drop)),
+            ("java", JavaConfig::read(&unknown, &BTreeMap::new(), &BTreeMap::new(), HostPrograms::default()).map(drop)),
+            ("podman", orch_driver_docker::podman_config(&unknown).map(drop)),
+            ("qemu", orch_driver_qemu::Config::read(&unknown, HostPrograms::default()).map(drop)),
             ("raw_exec", orch_driver_raw_exec::Config::read(&unknown).map(drop)),
             ("wasm", orch_driver_wasm::Config::read(&unknown).map(drop)),
         ] {

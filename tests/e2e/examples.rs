@@ -29,12 +29,15 @@ fn every_example_file_is_tested() {
         "broken.hcl",
         "clock.hcl",
         "container.hcl",
+        "java.hcl",
         "migration.hcl",
         "mixed.hcl",
         "multiregion.hcl",
         "nightly.hcl",
         "pipeline.hcl",
+        "podman.hcl",
         "postgres.hcl",
+        "qemu.hcl",
         "redis.hcl",
         "rolling.hcl",
         "secret.hcl",
@@ -60,7 +63,8 @@ fn every_example_file_is_tested() {
     assert_eq!(files(&directory().join("volumes")), ["dumps.hcl", "pgdata.hcl"].map(str::to_owned).into());
 }
 
-// `mixed.hcl` runs in `needs_docker`, `shop.hcl` in `ingress`, `autoscaled.hcl` in `autoscaling`, `broken.hcl` and
+// `mixed.hcl` and `podman.hcl` run in `needs_docker`, `java.hcl` and `qemu.hcl` in `needs_root`,
+// `shop.hcl` in `ingress`, `autoscaled.hcl` in `autoscaling`, `broken.hcl` and
 // `clock.hcl` in `ui`, `migration.hcl` and `pipeline.hcl` in `dependencies`, and those with commands in `README.md` in `manual`.
 #[test]
 fn every_example_job_runs() {

@@ -2,6 +2,7 @@
 
 mod checks;
 mod networks;
+mod podman;
 mod programs;
 
 use std::net::TcpListener;

@@ -5,14 +5,15 @@ use std::fs;
 
 use orch_driver::{ConfigReader, Driver as _, Error};
 use orch_driver_docker::{DockerDriver, NodeIdentity};
-use orch_supervisor::TaskPlanner as _;
+use orch_driver_exec::JavaConfig;
+use orch_supervisor::{HostPrograms, TaskPlanner as _};
 use serde_json::{Value, json};
 
 type Options = BTreeMap<String, Value>;
 pub(crate) type Parser = fn(&Options) -> Result<(), Error>;
 
 /// The parsers of a task's `config`, by driver.
-pub(crate) const TASKS: [(&str, Parser); 6] = [
+pub(crate) const TASKS: [(&str, Parser); 9] = [
     // Its parser checks the signature. It has no nested blocks.
     ("agent_upgrade", |options| ConfigReader::new(options, orch_driver_upgrade::OPTIONS).finish(())),
     ("docker", |options| {
@@ -21,17 +22,28 @@ pub(crate) const TASKS: [(&str, Parser); 6] = [
     }),
     ("exec", |options| orch_driver_exec::Config::default().validate(options)),
     ("mock_driver", |options| orch_driver_mock::MockDriver::new().validate(options)),
+    ("java", |options| JavaConfig::default().validate(options)),
+    ("podman", |options| {
+        DockerDriver::new(orch_driver_docker::podman_config(&Options::new())?, NodeIdentity::default())
+            .validate(options)
+    }),
+    ("qemu", |options| orch_driver_qemu::Config::default().validate(options)),
     ("raw_exec", |options| orch_driver_raw_exec::Config::default().validate(options)),
     // Its parser needs a supervisor. It has no nested blocks.
     ("wasm", |options| ConfigReader::new(options, orch_driver_wasm::OPTIONS).finish(())),
 ];
 
 /// The parsers of a plugin's `config`. The only option of `mock_driver` is read by the agent.
-pub(crate) const PLUGINS: [(&str, Parser); 6] = [
+pub(crate) const PLUGINS: [(&str, Parser); 9] = [
     ("plugin.agent_upgrade", |options| orch_driver_upgrade::Config::read(options).map(drop)),
     ("plugin.docker", |options| orch_driver_docker::Config::read(options).map(drop)),
     ("plugin.exec", |options| orch_driver_exec::Config::read(options, &BTreeMap::new()).map(drop)),
     ("plugin.nvidia-gpu", |options| orch_devices::NvidiaConfig::read(options).map(drop)),
+    ("plugin.java", |options| {
+        JavaConfig::read(options, &Options::new(), &BTreeMap::new(), HostPrograms::default()).map(drop)
+    }),
+    ("plugin.podman", |options| orch_driver_docker::podman_config(options).map(drop)),
+    ("plugin.qemu", |options| orch_driver_qemu::Config::read(options, HostPrograms::default()).map(drop)),
     ("plugin.raw_exec", |options| orch_driver_raw_exec::Config::read(options).map(drop)),
     ("plugin.wasm", |options| orch_driver_wasm::Config::read(options).map(drop)),
 ];

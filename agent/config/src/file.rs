@@ -153,6 +153,7 @@ impl FileReader<'_> {
         let name = match block.label(0) {
             // The plugin's program, by which Nomad names it.
             "nomad-device-nvidia" => "nvidia-gpu",
+            "nomad-driver-podman" => "podman",
             name => name,
         };
         if let Some(args) = body.opt_string_list("args")
@@ -185,8 +186,8 @@ fn cluster_name(block: &Block<'_>, body: &mut BodyReader<'_>) -> String {
 }
 
 /// Drivers that have a configuration, and the plugin for GPUs.
-const CONFIGURABLE_PLUGINS: [&str; 7] =
-    ["agent_upgrade", "docker", "exec", "mock_driver", "nvidia-gpu", "raw_exec", "wasm"];
+const CONFIGURABLE_PLUGINS: [&str; 10] =
+    ["agent_upgrade", "docker", "exec", "java", "mock_driver", "nvidia-gpu", "podman", "qemu", "raw_exec", "wasm"];
 
 /// The last component of `path`, if it is a direct child of `parent`.
 fn child_of(parent: &str, path: &'static str) -> Option<&'static str> {

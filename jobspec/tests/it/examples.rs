@@ -18,7 +18,7 @@ fn source(name: &str) -> Source {
 fn accepted(name: &str, files: Vec<Source>) -> (Job, Diagnostics) {
     let variables = Variables { files, ..Variables::default() };
     let options = ParseOptions { variables, file_access: FileAccess::Base(folder()) };
-    let drivers = AdmissionContext::new(&["docker", "exec", "raw_exec", "wasm"]);
+    let drivers = AdmissionContext::new(&["docker", "exec", "java", "podman", "qemu", "raw_exec", "wasm"]);
     let checked = check(source(name), &options, &drivers);
     assert!(!checked.diagnostics.has_errors(), "{}", checked.diagnostics);
     (checked.parsed.unwrap().job, checked.diagnostics)
