@@ -51,6 +51,7 @@ pub struct Agent {
     role: Role,
     child: Option<Child>,
     memory_limit: Option<u64>,
+    search_path: Option<String>,
 }
 
 impl Agent {
@@ -65,12 +66,26 @@ impl Agent {
             fs::write(dir.join("agent.hcl"), configuration(name, ip, &dir, &role, cgroup_parent, extra))
         });
         written.unwrap_or_else(|error| panic!("writing the configuration into {}: {error}", dir.display()));
-        Self { name: name.to_owned(), ip, dir, binary: binary(), role, child: None, memory_limit: None }
+        Self {
+            name: name.to_owned(),
+            ip,
+            dir,
+            binary: binary(),
+            role,
+            child: None,
+            memory_limit: None,
+            search_path: None,
+        }
     }
 
     /// Limits the writable memory that the agent may map, whether it uses it or not. Takes effect at the next start.
     pub fn limit_memory(&mut self, bytes: u64) {
         self.memory_limit = Some(bytes);
+    }
+
+    /// Sets the agent's `PATH`. Takes effect at the next start.
+    pub fn set_search_path(&mut self, path: String) {
+        self.search_path = Some(path);
     }
 
     /// Appends to the configuration. Takes effect at the next start.
@@ -119,6 +134,7 @@ impl Agent {
         command.arg(format!("-config={}", self.dir.join("agent.hcl").display()));
         // The data directory of a development agent is created here.
         command.env("TMPDIR", self.dir.join("tmp"));
+        command.envs(self.search_path.as_ref().map(|path| ("PATH", path)));
         command
     }
 

@@ -10,6 +10,7 @@ mod consul;
 mod cron;
 mod differences;
 mod drains;
+mod drivers;
 mod fmt;
 mod instance;
 mod migrate;

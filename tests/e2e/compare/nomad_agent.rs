@@ -74,9 +74,14 @@ client {{
         fs::write(&path, config).unwrap();
         let mut command = Command::new(program);
         command.args(["agent", "-log-level=error"]).args(flags).arg("-config").arg(path);
-        command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").stdin(Stdio::null());
+        command.env_clear().env("PATH", search_path(cluster)).stdin(Stdio::null());
         Some(Self { process: command.spawn().unwrap(), ip })
     }
+}
+
+/// A `PATH` in which the programs in the directory `bin` of the cluster come first.
+pub(super) fn search_path(cluster: &Cluster) -> String {
+    format!("{}/bin:/usr/sbin:/usr/bin:/sbin:/bin", cluster.dir().display())
 }
 
 impl Drop for Nomad {
