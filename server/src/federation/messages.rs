@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 /// Size limit of a description, and of the request to join, which comes from a server that is not trusted yet.
 pub const MAX_JOIN_MESSAGE: usize = 64 << 10;
 
+/// Metadata of each request of a joined region: the ID of its cluster. A copy from a backup has its CA, but another ID.
+pub const CLUSTER_ID: &str = "orch-cluster-id";
+
 /// The reply is a [`RegionDescription`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct JoinRequest {
@@ -21,12 +24,10 @@ pub struct JoinRequest {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RegionRequest {
-    /// Changes nothing. The reply is a [`RegionDescription`].
-    Describe,
     /// Updates the sender's description, and asks for the rollouts of these jobs. The reply is a [`PollReply`].
     Poll { description: RegionDescription, jobs: Vec<JobKey> },
     /// Passes on a rollout that the region lacks. The reply is the reason of a refusal, or nothing.
-    Offer { cluster_id: String, order: RolloutOrder, phases: BTreeMap<String, RegionPhase> },
+    Offer { order: RolloutOrder, phases: BTreeMap<String, RegionPhase> },
     /// Waits for [`SharedRecords`](super::SharedRecords) that are newer than `after`. The reply has them, or nothing.
     Replicate { token: Secret<String>, after: StateIndex },
 }

@@ -21,7 +21,7 @@ mod messages;
 mod outgoing;
 mod shared_records;
 
-pub use messages::{JoinRequest, MAX_JOIN_MESSAGE, PollReply, RegionRequest, check_description};
+pub use messages::{CLUSTER_ID, JoinRequest, MAX_JOIN_MESSAGE, PollReply, RegionRequest, check_description};
 pub use outgoing::{RegionChannels, RegionError};
 pub use shared_records::{SHARED_TABLES, SharedRecords};
 

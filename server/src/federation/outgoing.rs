@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use super::{Federation, JoinRequest, MAX_JOIN_MESSAGE, RegionRequest, check_description};
+use super::{CLUSTER_ID, Federation, JoinRequest, MAX_JOIN_MESSAGE, RegionRequest, check_description};
 use crate::transport::channels::MAX_MESSAGE;
 use crate::transport::{byte_stream, http_tunnel};
 
@@ -155,8 +155,8 @@ impl Federation {
     ) -> Result<Vec<u8>, RegionError> {
         let data = document::encode(request)?;
         let attempt = |mut client: RegionsClient<Channel>| {
-            let data = data.clone();
-            async move { client.exchange(Bytes { data }).await }.map_ok(|reply| reply.into_inner().data).boxed()
+            let request = self.request(Bytes { data: data.clone() });
+            async move { client.exchange(request).await }.map_ok(|reply| reply.into_inner().data).boxed()
         };
         Ok(self.try_servers(region, SERVER_TIMEOUT + wait, &attempt).await?.1)
     }
@@ -165,6 +165,7 @@ impl Federation {
     pub async fn forward(&self, region: &RegionDescription, request: Request) -> Result<Response, RegionError> {
         let open = |mut client: RegionsClient<Channel>| {
             let (sender, outbound) = byte_stream::channel();
+            let outbound = self.request(outbound);
             async move { Ok(byte_stream::connection(client.tunnel(outbound).await?.into_inner(), sender)) }.boxed()
         };
         let (position, connection) = self.try_servers(region, SERVER_TIMEOUT, &open).await?;
@@ -174,6 +175,14 @@ impl Federation {
             self.channels.prefer(&region.name, position + 1);
         }
         response.map_err(|error| RegionError::Interrupted(error.to_string()))
+    }
+
+    fn request<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        if let Some(id) = self.store.snapshot().meta().cluster_id.and_then(|id| id.to_string().parse().ok()) {
+            request.metadata_mut().insert(CLUSTER_ID, id);
+        }
+        request
     }
 
     /// Tries one server after the other. Returns the position of the one that has answered, and its answer.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use orch_model::acl::{AclTokenKind, SecretHash};
 use orch_model::region::{Region, RegionDescription, RegionPhase, RolloutOrder};
@@ -23,7 +23,7 @@ use crate::clock::wall_clock;
 use crate::consensus::ConsensusError;
 use crate::enrolment::region_of;
 use crate::federation::{
-    Federation, JoinRequest, PollReply, REPLICATION_WAIT, RegionRequest, SHARED_TABLES, SharedRecords,
+    CLUSTER_ID, Federation, JoinRequest, PollReply, REPLICATION_WAIT, RegionRequest, SHARED_TABLES, SharedRecords,
     check_description,
 };
 use crate::sessions::SessionContext;
@@ -44,6 +44,18 @@ fn sender<T>(request: &Request<T>) -> Result<Arc<ForeignServer>, Status> {
             Err(Status::unauthenticated("this service is for the servers of other regions"))
         }
     }
+}
+
+/// The joined region that has sent `request`. A backup that is restored for a trial must not act in its place.
+fn joined_sender<T>(request: &Request<T>, state: &State) -> Result<Arc<Region>, Status> {
+    let region = region_of(&*sender(request)?, state);
+    let region = region.ok_or_else(|| Status::unauthenticated("this region has just been removed there"))?;
+    if request.metadata().get(CLUSTER_ID).is_none_or(|id| *id != region.description.cluster_id) {
+        return Err(Status::failed_precondition(
+            "another cluster is joined under the name of this region: if this one replaces it, join with a new token",
+        ));
+    }
+    Ok(Arc::clone(region))
 }
 
 fn reply<T: Serialize>(value: &T) -> Result<Response<Bytes>, Status> {
@@ -94,19 +106,14 @@ impl Regions for RegionsService {
     type TunnelStream = ByteStream;
 
     async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Status> {
-        let (server, state) = (sender(&request)?, self.current_state().await?);
-        let region = region_of(&server, &state).cloned();
-        let region = region.ok_or_else(|| Status::unauthenticated("this region has just been removed there"))?;
+        let state = self.current_state().await?;
+        let region = joined_sender(&request, &state)?;
         match document::decode(&request.into_inner().data).map_err(unreadable)? {
-            RegionRequest::Describe => reply(&self.federation.describe(&state)),
             RegionRequest::Poll { description, jobs } => {
                 self.update(&region, description).await?;
                 reply(&self.poll(&state, &jobs))
             }
-            RegionRequest::Offer { cluster_id, .. } if cluster_id != region.description.cluster_id => {
-                Err(Status::failed_precondition("another cluster is joined under the name of this region"))
-            }
-            RegionRequest::Offer { order, phases, cluster_id: _ } => reply(&self.adopt(order, phases).await?),
+            RegionRequest::Offer { order, phases } => reply(&self.adopt(order, phases).await?),
             RegionRequest::Replicate { token, after } => {
                 // It would keep old versions of all records in memory during the wait.
                 drop(state);
@@ -116,6 +123,7 @@ impl Regions for RegionsService {
     }
 
     async fn tunnel(&self, request: Request<Streaming<Bytes>>) -> Result<Response<ByteStream>, Status> {
+        joined_sender(&request, &self.federation.store.snapshot())?;
         tunnel(&self.context, request, |routers| &routers.users)
     }
 }
@@ -138,18 +146,10 @@ impl RegionsService {
         if description == *known {
             return Ok(());
         }
-        if description.name != known.name {
+        if (&description.name, &description.cluster_id) != (&known.name, &known.cluster_id) {
             return Err(Status::permission_denied("the server's certificate is not one of the region that it names"));
         }
         check_description(&description, &self.federation.config.region).map_err(Status::invalid_argument)?;
-        if description.cluster_id != known.cluster_id {
-            // A backup that is restored for a trial has the region's CA, and must not take the region's place.
-            let probe = self.federation.ask::<RegionDescription>(known, &RegionRequest::Describe, Duration::ZERO);
-            if probe.await.is_ok_and(|answering| answering.cluster_id == known.cluster_id) {
-                return Err(Status::failed_precondition("another cluster is joined under the name of this region"));
-            }
-            info!(region = known.name, cluster_id = description.cluster_id, "region returns as a restored cluster");
-        }
         self.change(ChangeRegion::Describe(description)).await
     }
 

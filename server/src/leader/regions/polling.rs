@@ -107,7 +107,6 @@ impl<'a> RegionPoller<'a> {
         let rollouts: Vec<_> = state.region_rollouts().filter(is_due).cloned().collect();
         let description = self.federation.describe(&state);
         drop(state);
-        let cluster_id = description.cluster_id.clone();
         let request =
             RegionRequest::Poll { description, jobs: rollouts.iter().map(|it| it.order.job.clone()).collect() };
         let reply: PollReply = self.federation.ask(known, &request, Duration::ZERO).await?;
@@ -115,6 +114,10 @@ impl<'a> RegionPoller<'a> {
         let region = &reply.description;
         if region != known && region.name == known.name {
             check_description(region, &self.federation.config.region).map_err(RegionError::Refused)?;
+            // It has the region's CA and answers at its addresses, so it is no trial of a backup.
+            if region.cluster_id != known.cluster_id {
+                info!(region = self.name, cluster_id = region.cluster_id, "region returns as a restored cluster");
+            }
             self.change(ChangeRegion::Describe(region.clone())).await?;
         }
         let may_retry = self.next_retry <= self.last_contact;
@@ -122,7 +125,7 @@ impl<'a> RegionPoller<'a> {
         for (rollout, theirs) in rollouts.iter().zip(reply.rollouts) {
             let phase = match phase_in(rollout, theirs) {
                 Some(phase) => phase,
-                None if self.needs_offer(rollout, may_retry) => self.offer(known, &cluster_id, rollout).await?,
+                None if self.needs_offer(rollout, may_retry) => self.offer(known, rollout).await?,
                 None => continue,
             };
             is_busy |= phase.is_unfinished();
@@ -152,14 +155,9 @@ impl<'a> RegionPoller<'a> {
     }
 
     /// Returns the region's phase after the offer.
-    async fn offer(
-        &self,
-        region: &RegionDescription,
-        cluster_id: &str,
-        rollout: &RegionRollout,
-    ) -> Result<RegionPhase, RegionError> {
+    async fn offer(&self, region: &RegionDescription, rollout: &RegionRollout) -> Result<RegionPhase, RegionError> {
         let (order, phases) = (RolloutOrder::clone(&rollout.order), rollout.phases.clone());
-        let request = RegionRequest::Offer { cluster_id: cluster_id.to_owned(), order, phases };
+        let request = RegionRequest::Offer { order, phases };
         match self.federation.ask::<Option<String>>(region, &request, OFFER_TIME).await {
             Ok(None) => Ok(RegionPhase::Waiting),
             Ok(Some(reason)) | Err(RegionError::Refused(reason)) => Ok(RegionPhase::Refused(reason)),
