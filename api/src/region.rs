@@ -58,6 +58,8 @@ pub struct JobRegion {
     pub status: String,
     /// The reason for the status.
     pub description: String,
+    /// Identifies the rollout. Each run of the job begins another.
+    pub rollout: String,
 }
 
 impl AgentMember {

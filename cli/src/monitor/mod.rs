@@ -17,7 +17,7 @@ pub(crate) use deployment::deployment;
 pub(crate) use drain::drain;
 pub(crate) use evaluation::{evaluation, rollout};
 pub(crate) use problem::Problem;
-pub(crate) use regions::{region_changes, regions};
+pub(crate) use regions::{present_rollout, region_changes, regions};
 
 /// Longest time that the agent holds back the response to a blocking query.
 pub(crate) const WAIT: Duration = Duration::from_secs(2);

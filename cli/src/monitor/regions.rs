@@ -12,7 +12,8 @@ use crate::retry;
 /// Follows the evaluation `eval`, which a region has if its turn is first, and then all regions.
 pub(crate) async fn regions(context: &Context, job: &Job, eval: &str, verbose: Verbose) -> CommandResult {
     let mut context = context.clone();
-    if context.client.job_regions(job.id.as_str(), &QueryOptions::default()).await.is_err_and(|it| it.is_not_found()) {
+    let rollout = present_rollout(&context, job).await;
+    if rollout.is_none() {
         // The agent's region is not one of the job's, and has passed it on.
         let (joined, _) = context.client.joined_regions(&QueryOptions::default()).await.unwrap_or_default();
         let is_away = |name: &&str| joined.iter().any(|region| region.name == *name && region.status == "away");
@@ -22,15 +23,31 @@ pub(crate) async fn regions(context: &Context, job: &Job, eval: &str, verbose: V
     if !eval.is_empty() && super::rollout(&context, eval, verbose).await? == NOT_PLACED {
         return Ok(NOT_PLACED);
     }
-    region_changes(&context, job.id.as_str()).await
+    follow(&context, job.id.as_str(), rollout).await
+}
+
+/// The ID of the newest rollout of a multiregion job, if the agent's region tells one.
+pub(crate) async fn present_rollout(context: &Context, job: &Job) -> Option<String> {
+    job.multiregion.as_ref()?;
+    let read = async || context.client.job_regions(job.id.as_str(), &QueryOptions::default()).await;
+    retry::read(read).await.ok()?.0.into_iter().next().map(|region| region.rollout)
 }
 
 /// Prints each change until no reachable region deploys or waits for its turn. A region that is away is no failure.
 pub(crate) async fn region_changes(context: &Context, job: &str) -> CommandResult {
+    follow(context, job, None).await
+}
+
+/// Follows `rollout`, or else the present one.
+async fn follow(context: &Context, job: &str, mut rollout: Option<String>) -> CommandResult {
     let (mut shown, mut options) = (Vec::new(), QueryOptions::default());
     loop {
         let (regions, meta) = retry::read(async || context.client.job_regions(job, &options).await).await?;
-        for JobRegion { name, status, description } in regions.iter().filter(|region| !shown.contains(*region)) {
+        if regions.first().is_some_and(|it| *rollout.get_or_insert_with(|| it.rollout.clone()) != it.rollout) {
+            super::heading("Another run or stop of the job has taken the place of this one");
+            return Ok(FAILURE);
+        }
+        for JobRegion { name, status, description, .. } in regions.iter().filter(|region| !shown.contains(*region)) {
             let separator = if description.is_empty() { "" } else { ": " };
             super::heading(&printable(format!("Region {name:?} is {status}{separator}{description}")));
         }

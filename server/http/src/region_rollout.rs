@@ -70,12 +70,17 @@ pub(crate) async fn register(
     request: JobRegisterRequest,
     mut command: RegisterJob,
 ) -> Result<JobWritten, Error> {
-    let enforce_index = command.enforce_index.take();
     let job = &command.job;
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
     let is_read_back = request.job.as_ref().is_some_and(|sent| sent.create_index != StateIndex(0));
     let request = match view.region_rollout(&job.key()) {
         Some(last) if is_read_back && call.extension::<OfferedRollout>().is_none() => {
+            let is_stored = view.job_versions(&job.key()).any(|stored| same_spec(stored, job));
+            // As `job start` after a stop in this region alone.
+            if is_stored && matches!(last.order.request, OrderedRequest::Register { .. }) {
+                drop(view);
+                return call.write_job(Command::RegisterJob(Box::new(command))).await;
+            }
             original_request(job, last, &view)?
         }
         Some(_) | None => {
@@ -90,6 +95,7 @@ pub(crate) async fn register(
         ..new_order(call, job.key(), job.regions().map(str::to_owned).collect(), request, &view)
     };
     drop(view);
+    let enforce_index = command.enforce_index.take();
     begin(call, order, RegionalChange::Register(Arc::new(command)), enforce_index).await
 }
 

@@ -33,6 +33,9 @@ pub struct RegionRollout {
     pub version: Option<u64>,
     /// Whether the rollout has written that version. Only then may another region's failure revert it.
     pub is_new_version: bool,
+    /// The version of an earlier rollout that had not succeeded in all regions. If this one repeats it, it counts as new.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited: Option<u64>,
     /// If the order is a stop: the registration before it, and its version here. `job start` repeats it.
     pub stopped: Option<(OrderedRequest, u64)>,
 }
@@ -69,7 +72,16 @@ impl RegionRollout {
     /// A rollout that has not started in this region.
     pub fn new(order: RolloutOrder, region: String, change: RegionalChange) -> Self {
         let (order, phases) = (Arc::new(order), BTreeMap::new());
-        Self { order, region, phases, pending: Some(change), version: None, is_new_version: false, stopped: None }
+        Self {
+            order,
+            region,
+            phases,
+            pending: Some(change),
+            version: None,
+            is_new_version: false,
+            inherited: None,
+            stopped: None,
+        }
     }
 
     /// The last registration that this region has carried out, and the version that it has made.
@@ -78,6 +90,13 @@ impl RegionRollout {
             OrderedRequest::Register { .. } => Some((&self.order.request, self.version?)),
             OrderedRequest::Stop { .. } => self.stopped.as_ref().map(|(request, version)| (request, *version)),
         }
+    }
+
+    /// The version that a failure in another region could still revert.
+    pub(crate) fn revertible_version(&self) -> Option<u64> {
+        let is_over = |region: &String| matches!(self.phase_of(region), RegionPhase::Done | RegionPhase::Unblocked(_));
+        let version = self.version.filter(|_| self.is_new_version).or(self.inherited);
+        version.filter(|_| !self.order.regions.iter().all(is_over))
     }
 
     pub fn phase_of(&self, region: &str) -> &RegionPhase {
@@ -95,7 +114,11 @@ impl RegionRollout {
 
     /// Whether `region` takes part, and this region has to ask it for its phase.
     pub fn needs_phase_of(&self, region: &str) -> bool {
-        self.includes(region) && (self.own_phase().is_unfinished() || !self.phase_of(region).is_settled())
+        let has_failed = |phase: &RegionPhase| matches!(phase, RegionPhase::Failed(_) | RegionPhase::Unblocked(_));
+        let may_revert = *self.phase_of(region) == RegionPhase::Done
+            && self.order.on_failure == OnFailure::FailAll
+            && self.phases.values().any(has_failed);
+        self.includes(region) && (self.own_phase().is_unfinished() || !self.phase_of(region).is_settled() || may_revert)
     }
 
     pub fn includes(&self, region: &str) -> bool {

@@ -88,6 +88,12 @@ fn job_at(server: &Agent) -> Value {
     json!([job["Meta"]["version"], job["TaskGroups"][0]["Count"]])
 }
 
+fn east_knows_west_at(cluster: &Cluster) -> Ipv4Addr {
+    let members = cluster.servers[1].api().get("/v1/agent/members").unwrap();
+    let west = members["Members"].as_array().unwrap().iter().find(|it| it["Tags"]["region"] == "west").unwrap();
+    text(&west["Addr"]).parse().unwrap()
+}
+
 fn promote(server: &Agent) {
     wait_for("the canary is promoted", SOON, || {
         let deployment = server.api().get("/v1/job/shop/deployment")?;
@@ -120,6 +126,14 @@ fn a_job_goes_from_region_to_region_and_stops_and_starts_in_all() {
     west.api().wait_running("shop", 1, SOON);
     east.api().wait_running("shop", 2, SOON);
     assert_eq!(job_at(west), json!(["1", 1]), "the count of the east's copy stays there");
+
+    wait_for_regions(west, ["successful", "successful"]);
+    ok(&west.cli(), "job stop shop");
+    for command in ["scale -detach shop 3", "stop shop", "start shop"] {
+        ok(&east.cli(), &format!("job {command}"));
+    }
+    east.api().wait_running("shop", 3, SOON);
+    assert_eq!(west.api().get("/v1/job/shop").unwrap()["Stop"], true, "a start in one region stays there");
 }
 
 #[test]
@@ -132,6 +146,7 @@ fn a_failure_halts_later_regions_until_it_is_unblocked_or_reverts_all() {
         Shop { version: 1, on_failure: "fail_all", broken_in: "east", ..Shop::default() }.run(&cluster, 0, "");
     assert!(code == 1 && output.contains("Region \"east\" is failed"), "{output}");
     wait_for_regions(west, ["aborted", "failed"]);
+    wait_for_regions(east, ["aborted", "failed"]);
     assert_eq!([job_at(west), job_at(east)], [json!(["0", 1]), json!(["0", 2])]);
 
     let (code, output) = Shop { version: 2, broken_in: "west", ..Shop::default() }.run(&cluster, 1, "");
@@ -172,13 +187,16 @@ fn a_region_that_is_lost_in_a_rollout_holds_up_only_itself_and_catches_up_from_i
         ensure!(text(&regions[0]["Error"]).contains("another cluster is joined"), "{regions}");
         Ok(())
     });
-    cluster.servers.remove(2).kill();
+    assert!(refused(&cluster.servers[2].cli(), "job status -region=east").contains("another cluster is joined"));
 
     assert_eq!(Shop { version: 1, has_canary: true, ..Shop::default() }.run(&cluster, 0, "-detach").0, 0);
     wait_for_regions(&cluster.servers[1], ["running", "pending"]);
     cluster.servers[0].kill();
     promote(&cluster.servers[1]);
     wait_for_regions(&cluster.servers[1], ["away", "successful"]);
+
+    assert_eq!(east_knows_west_at(&cluster), cluster.servers[0].ip, "the copy has not taken over");
+    cluster.servers.remove(2).kill();
 
     let ip = cluster.servers[0].ip;
     restore(&mut cluster, "s-west-2", ip);
@@ -187,6 +205,16 @@ fn a_region_that_is_lost_in_a_rollout_holds_up_only_itself_and_catches_up_from_i
     wait_for_regions(east, ["successful", "successful"]);
     assert_eq!(job_at(west), json!(["1", 1]));
     assert_eq!(east.api().get("/v1/job/shop?region=west").unwrap()["Meta"]["version"], "1");
+
+    cluster.servers[2].kill();
+    restore(&mut cluster, "s-west-3", address::claim());
+    let (east, west) = (&cluster.servers[1], &cluster.servers[3]);
+    wait_for_list(&east.api(), "/v1/orch/regions", "Status", &["away"]);
+    join(west, "west", "", east, "");
+    wait_for("at another address, the west catches up after a new join", SOON, || {
+        ensure!(job_at(west) == json!(["1", 1]));
+        Ok(())
+    });
 }
 
 #[test]

@@ -41,11 +41,14 @@ pub(crate) async fn run(context: &Context, args: JobStartArgs) -> CommandResult 
         };
         let job = Arc::new(job);
         let request = JobRegisterRequest { job: Some(Arc::clone(&job)), submission, ..JobRegisterRequest::default() };
+        let earlier = crate::monitor::present_rollout(&context, &job).await;
         let register = async || context.client.register_job(&request).await;
         let started = retry::idempotent_write(register).await;
         let response = started.with_context(|| format!("cannot start job {:?}", found.id))?;
         print_warnings(context.style, &response.warnings);
-        worst = worst.max(match job.multiregion.is_some() && job.parent_id.is_empty() && !args.detach {
+        // Only the start after a stop in all regions begins a rollout.
+        let is_rollout = crate::monitor::present_rollout(&context, &job).await != earlier;
+        worst = worst.max(match is_rollout && !args.detach {
             true => crate::monitor::regions(&context, &job, &response.eval_id, args.verbose).await?,
             false => follow(&context, &response.eval_id, args.detach, args.verbose).await?,
         });

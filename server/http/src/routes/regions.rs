@@ -156,5 +156,10 @@ fn progress(rollout: &RegionRollout, region: &str, state: &State) -> JobRegion {
         RegionPhase::Refused(reason) => ("refused", reason.clone()),
         RegionPhase::Superseded => ("superseded", "The job was changed there meanwhile".to_owned()),
     };
-    JobRegion { name: region.to_owned(), status: status.to_owned(), description }
+    JobRegion {
+        name: region.to_owned(),
+        status: status.to_owned(),
+        description,
+        rollout: rollout.order.id.unique.to_string(),
+    }
 }

@@ -82,9 +82,12 @@ fn begin(tx: &mut Tx<'_>, rollout: &RegionRollout, enforce_index: Option<StateIn
         return Reply::conflict(message);
     }
     let mut rollout = rollout.clone();
+    let last = tx.state.region_rollout(key);
     if let Some(RegionalChange::Stop(_)) = rollout.pending {
-        let last = tx.state.region_rollout(key).and_then(|last| last.registration());
-        rollout.stopped = last.map(|(request, version)| (request.clone(), version));
+        let registration = last.and_then(|last| last.registration());
+        rollout.stopped = registration.map(|(request, version)| (request.clone(), version));
+    } else {
+        rollout.inherited = last.and_then(|last| last.revertible_version());
     }
     let has_turn = rollout.next_step(tx.state) == Some(RolloutStep::Start);
     let reply = if has_turn { start(tx, &mut rollout) } else { unchanged };
@@ -109,7 +112,8 @@ fn start(tx: &mut Tx<'_>, rollout: &mut RegionRollout) -> Reply {
     }
     let job = tx.state.job(&rollout.order.job);
     rollout.version = job.map(|job| job.version);
-    rollout.is_new_version = job.is_some_and(|job| job.job_modify_index == tx.index);
+    rollout.is_new_version =
+        job.is_some_and(|job| job.job_modify_index == tx.index || Some(job.version) == rollout.inherited);
     rollout.set_own_phase(phase);
     reply
 }

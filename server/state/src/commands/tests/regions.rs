@@ -171,6 +171,19 @@ fn only_fail_all_reverts_a_region_that_has_succeeded() {
 }
 
 #[test]
+fn fail_all_reverts_a_version_that_was_submitted_again_during_its_rollout() {
+    let mut log = federated();
+    begin(&mut log, 0, "own a", 1, OnFailure::FailAll);
+    deploy(&mut log);
+    log.reports(11, ClientStatus::Running, true);
+    change(&mut log, 2, DeploymentChange::Succeed, 40);
+    assert_eq!(advance(&mut log), RegionPhase::Done);
+    begin(&mut log, 1, "own a", 1, OnFailure::FailAll);
+    assert_eq!(advance(&mut log), RegionPhase::Done);
+    assert_eq!((hear(&mut log, "a", FAILED), version_in_job(&log)), (RegionPhase::Aborted("a".into()), "0"));
+}
+
+#[test]
 fn only_a_failed_deployment_can_be_unblocked() {
     let mut log = federated();
     begin(&mut log, 1, "own a", 1, OnFailure::FailLater);
