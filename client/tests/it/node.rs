@@ -59,6 +59,10 @@ impl Machine {
     }
 
     pub(crate) async fn start_with(&self, config: Config) -> Node {
+        // Unlike a killed process, an aborted task leaves its journal's thread behind for a moment.
+        if let Ok(lock) = std::fs::File::open(config.state_dir.join("LOCK")) {
+            tokio::task::spawn_blocking(move || lock.lock().and_then(|()| lock.unlock())).await.unwrap().unwrap();
+        }
         let driver: Arc<dyn Driver> = Arc::new(self.driver.clone());
         let drivers = BTreeMap::from([("mock_driver".to_owned(), driver)]);
         let (handle, service) = Client::start(config, drivers).await.unwrap();
