@@ -137,9 +137,10 @@ impl Peers for PeersService {
         check_rules(&member, self.node.store().snapshot().rules())?;
         info!(raft_id = %RaftId(request.raft_id), name = member.name, addr = member.rpc_addr, "server asks to join the cluster");
         // A member with the same address but another id has lost its log. It must not count as a voter that holds
-        // committed entries.
-        let members = self.node.members().into_iter();
-        let replaced = members.filter(|old| old.member.rpc_addr == member.rpc_addr && old.id.0 != request.raft_id);
+        // committed entries. But if the asking server is a member, the two may have swapped their addresses.
+        let members = self.node.members();
+        let is_new = members.iter().all(|known| known.id.0 != request.raft_id);
+        let replaced: Vec<_> = members.iter().filter(|old| is_new && old.member.rpc_addr == member.rpc_addr).collect();
         for old in replaced {
             info!(raft_id = %old.id, addr = member.rpc_addr, "removing the old id of a server that joins under a new one");
             self.node.remove(old.id).await.map_err(to_status)?;
