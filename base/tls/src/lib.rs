@@ -33,7 +33,7 @@ pub use authority::{Authority, AuthorityError, LEAF_LIFETIME};
 pub use connection::{
     Accepted, AgentStream, BlockingStream, Member, Peer, TLS_FIRST_BYTE, is_unknown_issuer, is_unreachable,
 };
-pub use connector::AgentConnector;
+pub use connector::{AgentConnector, RegionConnector};
 pub use der::{key_hash, public_key, validity};
 pub use enrolment::{Enrolled, Enrolment, EnrolmentReply, EnrolmentRequest, Trust};
 pub use files::{CertifiedIdentity, FileError};
@@ -42,7 +42,7 @@ pub use inspect::CertificateInfo;
 pub use join_token::{InvalidJoinToken, JoinToken, fingerprint, root_hash, secret_hash};
 pub use name::{AgentName, Role};
 pub use operator::{OperatorCertificate, RpcFiles};
-pub use region::{ExpectedRegion, ForeignServer, RegionConnector};
+pub use region::{ExpectedRegion, ForeignServer};
 pub use trust::ClientFiles;
 pub use trusted::KnownAuthorities;
 

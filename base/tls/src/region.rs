@@ -3,14 +3,9 @@
 //! Each side presents its whole chain, with the root. The handshake proves only the key: the accepting server compares
 //! the chain with the roots that it has stored for the region, at each request.
 
-use std::future::Future;
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
-use http::Uri;
-use hyper_util::rt::TokioIo;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -18,10 +13,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tower_service::Service;
+use tokio_rustls::client::TlsStream;
 
 use crate::agent::AgentTls;
-use crate::connection::AgentStream;
 use crate::der::{certificates, key_hash, public_key};
 use crate::enrolment::KeyVerifier;
 use crate::name::{AgentName, Role, host};
@@ -118,7 +112,11 @@ impl AgentTls {
         Ok(config)
     }
 
-    async fn connect_to_region(&self, address: &str, rules: ExpectedRegion) -> io::Result<AgentStream> {
+    pub(crate) async fn connect_to_region(
+        &self,
+        address: &str,
+        rules: ExpectedRegion,
+    ) -> io::Result<TlsStream<TcpStream>> {
         let provider = crate::provider();
         let verifier = ServerVerifier { rules, algorithms: provider.signature_verification_algorithms };
         let mut config = ClientConfig::builder_with_provider(provider)
@@ -130,8 +128,7 @@ impl AgentTls {
         config.alpn_protocols = vec![REGION.to_vec()];
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let stream = TlsConnector::from(Arc::new(config)).connect(self.server_name(), stream).await?;
-        Ok(AgentStream::Encrypted(Box::new(stream.into())))
+        TlsConnector::from(Arc::new(config)).connect(self.server_name(), stream).await
     }
 }
 
@@ -156,28 +153,6 @@ impl CheckServer for ExpectedRegion {
         let server = ForeignServer::of(chain).ok_or(CertificateError::NotValidForName)?;
         let is_expected = server.is_of(self.name.as_ref().unwrap_or(&server.name.region), &self.roots);
         if is_expected { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
-    }
-}
-
-/// Connects to a server of another region, at the host and port of a URI.
-#[derive(Debug, Clone)]
-pub struct RegionConnector(pub Arc<AgentTls>, pub ExpectedRegion);
-
-impl Service<Uri> for RegionConnector {
-    type Response = TokioIo<AgentStream>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<TokioIo<AgentStream>>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let Self(tls, expected) = self.clone();
-        Box::pin(async move {
-            let address = uri.authority().map_or("", |authority| authority.as_str());
-            tls.connect_to_region(address, expected).await.map(TokioIo::new)
-        })
     }
 }
 

@@ -5,8 +5,8 @@
 //! cannot honour gets the reply [`Reply::Rejected`]. Side effects are returned as data, in [`Changes`].
 //!
 //! Modules in the order of their dependence, which is also a good order to read them: [`rules`], `table_list`, [`scope`], [`row`],
-//! `restore`, [`usage`], [`route_index`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`differences`], [`snapshot`],
-//! [`commands`], [`region_rollout`], [`entry`], [`forwarded`], [`apply`](mod@apply), [`invariants`].
+//! `job_change`, [`region_rollout`], `restore`, [`usage`], [`route_index`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`differences`], [`snapshot`],
+//! `region_steps`, [`commands`], [`entry`], [`forwarded`], [`apply`](mod@apply), [`invariants`].
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 #![warn(clippy::wildcard_enum_match_arm)]
@@ -31,7 +31,9 @@ pub mod snapshot;
 pub mod state;
 pub mod usage;
 
+mod job_change;
 mod records;
+mod region_steps;
 mod restore;
 mod table_list;
 mod tables;

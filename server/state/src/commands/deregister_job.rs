@@ -1,31 +1,12 @@
 //! Stopping and purging jobs.
 
+use orch_model::StateIndex;
 use orch_model::evaluation::Trigger;
-use orch_model::{EvalId, JobKey, StateIndex};
-use serde::{Deserialize, Serialize};
 
 use super::{Reply, requested_eval, resubmission};
-use crate::row::Submitter;
+use crate::job_change::DeregisterJob;
 use crate::rules::{RULES_WITH_PURGES, RULES_WITH_SUBMITTERS};
 use crate::tx::Tx;
-
-/// Stop a job, and remove it with `purge`. The new evaluation stops its allocations.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeregisterJob {
-    pub job: JobKey,
-    pub purge: bool,
-    /// ID of the new evaluation.
-    pub eval_id: EvalId,
-    /// Priority of the evaluation; default: the job's.
-    #[serde(default)]
-    pub eval_priority: Option<u16>,
-    /// Skip the shutdown delay of its allocations.
-    #[serde(default)]
-    pub no_shutdown_delay: bool,
-    /// Needs [`RULES_WITH_SUBMITTERS`](crate::RULES_WITH_SUBMITTERS).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub submitter: Option<Submitter>,
-}
 
 impl DeregisterJob {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {

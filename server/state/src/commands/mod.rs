@@ -65,7 +65,6 @@ pub use change_deployment::{ChangeDeployment, DeploymentChange, DeploymentFailur
 pub use change_login::ChangeLogin;
 pub use check_digest::CheckDigest;
 pub use cluster::{FormCluster, RaiseVersion};
-pub use deregister_job::DeregisterJob;
 pub use dispatch_job::DispatchJob;
 pub use drain::{CompleteDrain, DrainRequest, MigrateAllocs, SetDrain};
 pub use enrolment::{ChangeAuthority, CreateAuthority, CreateJoinToken, EnrolAgent, RequireCertificates, RevokeAgent};
@@ -81,7 +80,6 @@ pub use reap::Reap;
 pub use recommendations::ChangeRecommendations;
 pub use region_rollouts::ChangeRollout;
 pub use regions::ChangeRegion;
-pub use register_job::RegisterJob;
 pub use register_node::{DescribeNode, RegisterNode};
 pub use replicate::{Replicate, ReplicatedChange};
 pub(crate) use restore_state::discard_stalled_restore;
@@ -96,6 +94,7 @@ pub use tag_version::{NewVersionTag, TagJobVersion};
 pub use update_allocs::UpdateAllocs;
 pub use variables::{ChangeVariable, VariableChange};
 
+pub use crate::job_change::{DeregisterJob, RegisterJob};
 pub use crate::restore::{PART_BYTES, RestoreState, Restored};
 
 // The names of the variants are stored in the log. Each payload has `fn apply(&self, tx: &mut Tx<'_>) -> Reply`.

@@ -5,39 +5,12 @@ use std::sync::Arc;
 use orch_model::admission::check_change;
 use orch_model::diff::same_spec;
 use orch_model::evaluation::Trigger;
-use orch_model::{EvalId, Job, StateIndex};
-use serde::{Deserialize, Serialize};
+use orch_model::{EvalId, Job};
 
 use super::namespaces::namespace_or_pool_error;
 use super::{Reply, count_error, index_conflict, requested_eval, write_version};
-use crate::row::Submission;
+use crate::job_change::RegisterJob;
 use crate::tx::Tx;
-
-/// Write a new version of a job, after admission has filled in its defaults and validated it.
-///
-/// A job equal to the current version creates an evaluation, but no version, unless a group of that service was skipped.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct RegisterJob {
-    /// Its indexes, version and status are ignored.
-    pub job: Job,
-    /// ID of the new evaluation.
-    pub eval_id: EvalId,
-    /// Priority of the evaluation; default: the job's.
-    #[serde(default)]
-    pub eval_priority: Option<u16>,
-    /// Reject the job unless it was last written at this index; 0 if it must not exist.
-    #[serde(default)]
-    pub enforce_index: Option<StateIndex>,
-    /// The source text of the job.
-    #[serde(default)]
-    pub submission: Option<Submission>,
-    /// Keep the counts of groups that the stored job has.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub preserve_counts: bool,
-    /// Keep the resources of tasks that the stored job has.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub preserve_resources: bool,
-}
 
 impl RegisterJob {
     /// A registration without conditions and options.
