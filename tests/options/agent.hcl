@@ -20,6 +20,9 @@ tls {
 server {
   enabled          = true
   bootstrap_expect = 1
+
+  authoritative_region = "first"
+
   acme {}
   backup {
     s3 {

@@ -12,6 +12,7 @@ async fn only_the_leader_shows_the_last_run_of_each_task() {
     };
     let expected = [
         "advance_jobs",
+        "advance_region_rollouts",
         "collect_garbage",
         "compare_digests",
         "delete_expired_acl_tokens",

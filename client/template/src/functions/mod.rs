@@ -221,7 +221,7 @@ mod tests {
         let tables = [basics::TABLE, collections::TABLE, documents::TABLE, encoding::TABLE, environment::TABLE];
         let more = [nomad::TABLE, numbers::TABLE, services::TABLE, strings::TABLE, time::TABLE, vault::TABLE];
         let sprig = [sprig::TABLE, sprig_collections::TABLE, sprig_text::TABLE, sprig_versions::TABLE];
-        let all = tables.into_iter().chain(more).chain(sprig).flatten().map(|(name, _)| *name);
+        let all = tables.into_iter().chain(more).chain(sprig).chain([keys::TABLE]).flatten().map(|(name, _)| *name);
         let all: Vec<&str> = all.collect();
         assert_eq!(all.len(), FUNCTIONS.len(), "a function is defined twice");
         for name in all {
