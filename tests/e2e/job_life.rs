@@ -56,7 +56,7 @@ fn a_job_is_tagged_restarted_stopped_and_started_again() {
         ensure!(running == 2 && api.get("/v1/job/web")?["Version"] == 1, "{running}");
         Ok(())
     });
-    cli.ok(["job", "revert", "-detach", "web", "golden"]);
+    cli.ok(["job", "revert", "web", "golden"]);
     assert_eq!(api.get("/v1/job/web").unwrap()["TaskGroups"][0]["Tasks"][0]["Env"]["VERSION"], "1");
 
     let before = api.wait_running("web", 2, SOON);
