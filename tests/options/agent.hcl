@@ -9,6 +9,10 @@ ports {
   consul = 8500
 }
 
+acl {
+  replication_token = "token"
+}
+
 tls {
   http      = true
   rpc       = true
