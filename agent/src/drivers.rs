@@ -68,7 +68,7 @@ impl Drivers {
         {
             drivers.add(MockDriver::new());
         }
-        for engine in docker_config(config)?.into_iter().chain(podman_config(config)?) {
+        for engine in docker_config(config)?.into_iter().chain(unless_invalid(podman_config(config))) {
             drivers.add(DockerDriver::new(
                 engine,
                 NodeIdentity { node_id: node_id.clone(), node_name: client.name.clone() },
@@ -92,7 +92,7 @@ impl Drivers {
         process: &Process,
     ) -> anyhow::Result<()> {
         let (raw_exec, exec, wasm) = supervised_configs(config)?;
-        let (java, qemu) = (java_config(config, client)?, qemu_config(config, client)?);
+        let (java, qemu) = (unless_invalid(java_config(config, client)), unless_invalid(qemu_config(config, client)));
         let socket = client.state_dir.join("supervisor.sock");
         // A driver that is no longer enabled may have tasks from before the restart.
         let has_supervisor = lock_file(&socket).exists();
@@ -178,6 +178,11 @@ fn qemu_config(
 ) -> anyhow::Result<Option<orch_driver_qemu::Config>> {
     let read = || orch_driver_qemu::Config::read(&settings(config, "qemu"), host_programs(client, "qemu"));
     is_requested(config, "qemu").then(read).transpose().context(invalid("qemu"))
+}
+
+/// Earlier releases ignored the blocks of these drivers, and an agent that started with one must still start.
+fn unless_invalid<T>(config: anyhow::Result<Option<T>>) -> Option<T> {
+    config.inspect_err(|error| tracing::error!(error = format!("{error:#}"), "the driver stays off")).ok().flatten()
 }
 
 fn host_programs(client: &orch_client::Config, driver: &str) -> HostPrograms {

@@ -93,7 +93,8 @@ fn initial_scheduler(merged: &mut MergedSettings) -> Option<SchedulerConfig> {
     const ALGORITHM: &str = "server.default_scheduler_config.scheduler_algorithm";
     let algorithm = merged.text(ALGORITHM).filter(|text| !text.is_empty()).map(str::parse).transpose();
     let algorithm = algorithm.unwrap_or_else(|_| {
-        merged.reject(ALGORITHM, "must be binpack or spread");
+        // Earlier releases ignored the block.
+        merged.warnings.push(format!("`{ALGORITHM}` has no effect: it must be binpack or spread"));
         None
     });
     let is_on = |key: &str| merged.bool(&format!("{BLOCK}.{key}"));

@@ -42,15 +42,16 @@ fn podman_java_and_qemu_are_off_unless_the_configuration_names_them() {
     let cluster = Cluster::empty();
     for (index, (options, plugin, expected)) in [
         ("", "", vec![]),
-        (r#""driver.allowlist" = "exec,java""#, "qemu", vec!["java"]),
-        (r#""driver.denylist" = "qemu""#, "qemu", vec![]),
+        (r#""driver.allowlist" = "exec,java""#, r#"plugin "qemu" {}"#, vec!["java"]),
+        (r#""driver.denylist" = "qemu""#, r#"plugin "qemu" {}"#, vec![]),
+        ("", "plugin \"podman\" {\n config {\n recover_stopped = true\n }\n}", vec![]),
     ]
     .into_iter()
     .enumerate()
     {
         let options = format!("options = {{ {options} }}");
         let mut agent = cluster.agent(&format!("a{index}"), address::claim(), Role::Dev, &options);
-        agent.configure(&if plugin.is_empty() { String::new() } else { format!("plugin \"{plugin}\" {{}}\n") });
+        agent.configure(&format!("{plugin}\n"));
         agent.start();
         agent.api().wait_nodes(1, SOON);
         let drivers = wait_for("the node lists its drivers", SOON, || {
