@@ -46,8 +46,11 @@ fn a_scheduled_backup_is_restored_as_the_dry_run_says() {
         ensure!(metric(&agent, "nomad_backup_needs_recovery_key")? > 0.0 && agent.log().contains("no recovery key"));
         Ok(())
     });
-    let first = backups_in(&directory);
     cli.ok(["operator", "keyring", "recovery-key"]);
+    let first = wait_for("a backup has the recovery key", SOON, || {
+        ensure!(metric(&agent, "nomad_backup_needs_recovery_key")? < 1.0);
+        Ok(backups_in(&directory))
+    });
     for job in ["kept", "gone"] {
         api.register(&jobs::sleeper(job)).unwrap();
     }
@@ -56,8 +59,10 @@ fn a_scheduled_backup_is_restored_as_the_dry_run_says() {
 
     agent.terminate();
     agent.start();
-    wait_for("the new leader has verified the backup", SOON, || metric(&agent, "nomad_backup_last_verified"));
-    assert_eq!((backups_in(&directory), first.len()), (first.clone(), 1), "the next is due in an hour");
+    wait_for("the new leader has verified the backup", SOON, || {
+        metric(&agent, "nomad_backup_last_verified").and_then(|_| metric(&agent, "nomad_backup_needs_recovery_key"))
+    });
+    assert_eq!((backups_in(&directory), first.len()), (first.clone(), 2), "the next is due in an hour");
     assert!(metric(&agent, "nomad_backup_needs_recovery_key").unwrap() < 1.0);
 
     agent.terminate();

@@ -73,11 +73,25 @@ pub(crate) struct Rotation {
     verified: Option<BackupName>,
     /// Backups that this leader could not restore. They do not count as retained.
     damaged: BTreeSet<BackupName>,
+    /// Whether the next backup is due whatever the age of the newest.
+    is_outdated: bool,
 }
 
 impl Rotation {
     pub(crate) fn new(store: Arc<dyn BackupStore>, interval: Duration, retain: usize, version: String) -> Self {
-        Self { store, interval: interval.into(), retain, version, verified: None, damaged: BTreeSet::new() }
+        Self {
+            store,
+            interval: interval.into(),
+            retain,
+            version,
+            verified: None,
+            damaged: BTreeSet::new(),
+            is_outdated: false,
+        }
+    }
+
+    pub(crate) const fn outdate(&mut self) {
+        self.is_outdated = true;
     }
 
     /// Makes sure that a verified backup is younger than the interval. Returns when the next one is due.
@@ -94,6 +108,7 @@ impl Rotation {
             Some(recent) => recent,
             None => self.save(state, cluster, now).await?,
         };
+        self.is_outdated = false;
         self.delete_old(&stored, current).await?;
         Ok(current.made().plus(self.interval))
     }
@@ -102,7 +117,7 @@ impl Rotation {
     async fn recent(&mut self, stored: &BTreeSet<BackupName>, now: Timestamp) -> Result<Option<BackupName>, String> {
         let usable = |name: &&BackupName| name.made() <= now.plus(MAX_CLOCK_SKEW) && !self.damaged.contains(name);
         let newest = stored.iter().rev().find(usable).filter(|name| now < name.made().plus(self.interval));
-        let Some(&newest) = newest else { return Ok(None) };
+        let Some(&newest) = newest.filter(|_| !self.is_outdated) else { return Ok(None) };
         // The previous leader may have failed between writing and verifying.
         if self.verified != Some(newest)
             && let Verdict::Damaged(error) = self.verify(newest).await?

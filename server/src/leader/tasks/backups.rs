@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use orch_failure::Backoff;
 use orch_model::Timestamp;
 use orch_state::{State, Table};
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::{BUSY, IDLE, Task};
 use crate::backup::{Rotation, open_store};
@@ -29,12 +29,14 @@ pub(super) struct SaveBackups {
     retry: Option<Duration>,
     backoff: Backoff,
     has_warned: bool,
+    /// Whether a recovery key was created after the newest backup.
+    is_key_unsaved: bool,
 }
 
 impl SaveBackups {
     pub(super) fn new(config: BackupConfig) -> Self {
         let backoff = Backoff::new(FIRST_RETRY.min(config.interval), LONGEST_RETRY.min(config.interval));
-        Self { config, rotation: None, due: None, retry: None, backoff, has_warned: false }
+        Self { config, rotation: None, due: None, retry: None, backoff, has_warned: false, is_key_unsaved: false }
     }
 
     async fn advance(&mut self, context: &LeaderContext) -> Result<(), String> {
@@ -53,18 +55,21 @@ impl SaveBackups {
                 unopened.insert(Rotation::new(store, *interval, *retain, context.config.version.clone()))
             }
         };
+        if self.is_key_unsaved {
+            rotation.outdate();
+        }
         self.due = Some(rotation.advance(state, cluster, now).await?);
+        self.is_key_unsaved = false;
         Ok(())
     }
 
     fn warn_without_recovery_key(&mut self, state: &State) {
         let is_missing = crate::keyring::lacks_recovery_key(state);
-        metrics::backup_needs_key(is_missing);
         match (self.has_warned, is_missing) {
             (false, true) => warn!(
                 "no recovery key: secrets in backups are lost with the servers; run `orch operator keyring recovery-key`"
             ),
-            (true, false) => info!("the next backup can be opened with the recovery key"),
+            (true, false) => (self.is_key_unsaved, self.due) = (true, None),
             (false, false) | (true, true) => {}
         }
         self.has_warned = is_missing;
@@ -91,6 +96,7 @@ impl Task for SaveBackups {
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
         self.warn_without_recovery_key(&context.store.snapshot());
         let result = self.advance(context).await;
+        metrics::backup_needs_key(self.has_warned || self.is_key_unsaved);
         if result.is_ok() {
             self.backoff.reset();
         } else {
