@@ -161,7 +161,7 @@ fn a_client_is_told_where_its_servers_are_and_remembers_them() {
     let (nowhere, server) = (address::claim(), cluster.servers[0].ip);
     let mut client = cluster.agent("moved", address::claim(), Role::Client { servers: vec![nowhere] }, "");
     client.start();
-    for wrong in ["http://a", "a:b", "a:70000", "user@a:1", ":1"] {
+    for wrong in ["http://a", "a:b", "a:70000", "user@a:1", ":1", "a,b"] {
         let refused = client.cli().run(["node", "config", "-update-servers", wrong]);
         assert!(refused.stderr.contains("must be host or host:port"), "{refused:?}");
     }

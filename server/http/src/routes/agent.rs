@@ -135,7 +135,7 @@ fn rpc_address(text: &str) -> Result<String, Error> {
     if let Ok(ip) = text.parse::<IpAddr>() {
         return Ok(SocketAddr::new(ip, RPC_PORT).to_string());
     }
-    match text.parse::<Authority>().ok().filter(|address| !address.host().is_empty() && !text.contains('@')) {
+    match text.parse::<Authority>().ok().filter(|address| !address.host().is_empty() && !text.contains(['@', ','])) {
         Some(address) if address.port().is_some() => Ok(text.to_owned()),
         Some(address) if address.host() == text => Ok(format!("{text}:{RPC_PORT}")),
         _ => Err(Error::invalid(format!("address must be host or host:port, not {text:?}"))),
