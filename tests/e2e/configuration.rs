@@ -165,6 +165,8 @@ fn a_client_is_told_where_its_servers_are_and_remembers_them() {
         let refused = client.cli().run(["node", "config", "-update-servers", wrong]);
         assert!(refused.stderr.contains("must be host or host:port"), "{refused:?}");
     }
+    let too_many = client.cli().run(["node", "config", "-update-servers"].into_iter().chain(["127.0.0.1:1"; 65]));
+    assert!(too_many.stderr.contains("at most 64 servers"), "{too_many:?}");
     client.cli().ok(["node", "config", "-update-servers", &server.to_string()]);
     cluster.api().wait_nodes(1, SOON);
     client.terminate();

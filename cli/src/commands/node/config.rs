@@ -9,7 +9,7 @@ pub(crate) struct NodeConfigArgs {
     /// List their addresses
     #[arg(long, required_unless_present = "update_servers", conflicts_with = "update_servers")]
     servers: bool,
-    /// Replace those that it has learned by the arguments; the configured ones stay
+    /// Set the list of servers to at most 64 addresses; servers in the configuration stay in it
     #[arg(long, requires = "addresses")]
     update_servers: bool,
     /// RPC address of a server
