@@ -27,7 +27,8 @@ use crate::name::{AgentName, Role, host};
 use crate::operator::OperatorCertificate;
 use crate::protocol::{FORMATION, MEMBERS, SECRET_ENROLMENT};
 
-/// Files of an agent, beside its key.
+/// Files of an agent.
+const KEY: &str = "key.pem";
 const CERTIFICATE: &str = "certificate.pem";
 const ROOTS: &str = "ca.pem";
 
@@ -88,6 +89,8 @@ pub struct AgentTls {
     dir: Option<PathBuf>,
     membership: ArcSwapOption<Membership>,
     members: ArcSwapOption<Credentials>,
+    /// Key hashes of the CAs that a client still trusts after it has lost its certificate.
+    pub(crate) kept_roots: Vec<[u8; 32]>,
     /// Number of certificates that were installed.
     generation: AtomicU64,
     /// For connections to holders of the shared secret.
@@ -128,7 +131,7 @@ impl AgentTls {
             None => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(AuthorityError::from)?,
         });
         let formation = secret.map(|secret| formation_credentials(secret, &key, role, region)).transpose()?;
-        let agent = Self {
+        let mut agent = Self {
             role,
             region: region.to_owned(),
             server_name: ServerName::try_from(host(Role::Server, region))
@@ -137,23 +140,59 @@ impl AgentTls {
             dir: dir.map(Path::to_owned),
             membership: ArcSwapOption::empty(),
             members: ArcSwapOption::empty(),
+            kept_roots: Vec::new(),
             generation: AtomicU64::new(0),
             formation,
             operator: None,
             api: None,
         };
-        if let Some(dir) = dir
-            && let (Some(chain), Some(roots)) = (read(&dir.join(CERTIFICATE))?, read(&dir.join(ROOTS))?)
-        {
-            let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-            let membership = Membership { chain: text(&chain), roots: text(&roots) };
-            let damaged = |error: TlsError| {
-                let reason = format!("or {ROOTS} beside it: {error}");
-                TlsError::Damaged { path: dir.join(CERTIFICATE), reason }
-            };
-            agent.apply(membership).map_err(damaged)?;
+        let Some(dir) = dir else { return Ok(agent) };
+        match (read(&dir.join(CERTIFICATE))?, read(&dir.join(ROOTS))?) {
+            (Some(chain), Some(roots)) => {
+                let damaged = |error: TlsError| {
+                    // The error of the PEM parser has the section's name as a list of numbers.
+                    let cause = if matches!(error, TlsError::Pem(_)) {
+                        "it is not valid PEM".into()
+                    } else {
+                        error.to_string()
+                    };
+                    let reason = format!("or {ROOTS} beside it: {cause}");
+                    TlsError::Damaged { path: dir.join(CERTIFICATE), reason }
+                };
+                agent.apply(Membership { chain, roots }).map_err(damaged)?;
+            }
+            (None, Some(roots)) if role == Role::Client => {
+                agent.kept_roots = Membership { chain: String::new(), roots }.roots();
+            }
+            _ => {}
         }
         Ok(agent)
+    }
+
+    /// Removes key and certificate from a `dir` that is [damaged](TlsError::Damaged). Blocks.
+    ///
+    /// The roots stay if the damage is in another file, so that the agent still recognises its cluster.
+    pub fn discard_damaged(dir: &Path) -> Result<(), TlsError> {
+        let parsed = |file| Ok::<_, TlsError>(certificates(&read(&dir.join(file))?.unwrap_or_default()).ok());
+        let (chain, roots) = (parsed(CERTIFICATE)?.unwrap_or_default(), parsed(ROOTS)?.unwrap_or_default());
+        let is_chain_torn = chain.first().is_none_or(|leaf| validity(leaf).is_none());
+        let keeps_roots = root_store(roots).is_ok_and(|roots| is_chain_torn || check_chain(&chain, &roots).is_ok());
+        // The certificate last: without it, roots count as intact.
+        for file in [ROOTS, KEY, CERTIFICATE].into_iter().skip(usize::from(keeps_roots)) {
+            let path = dir.join(file);
+            match fs::remove_file(&path) {
+                Err(source) if source.kind() != io::ErrorKind::NotFound => {
+                    return Err(TlsError::File { action: "remove", path, source });
+                }
+                Ok(()) | Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the agent was a member of a cluster, and has no certificate any more.
+    pub fn has_lost_certificate(&self) -> bool {
+        !self.kept_roots.is_empty() && self.membership().is_none()
     }
 
     /// Uses a certificate that an operator has made, if there is one.
@@ -292,11 +331,7 @@ fn credentials(
     roots: Vec<CertificateDer<'static>>,
     protocols: &[&[u8]],
 ) -> Result<Credentials, TlsError> {
-    let mut store = RootCertStore::empty();
-    for root in roots {
-        store.add(root)?;
-    }
-    let store = Arc::new(store);
+    let store = Arc::new(root_store(roots)?);
     let provider = crate::provider();
     check_chain(&chain, &store)?;
     let clock = AgentClock::of(&chain);
@@ -312,6 +347,12 @@ fn credentials(
     server.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     client.alpn_protocols = protocols.iter().take(1).map(|protocol| protocol.to_vec()).collect();
     Ok(Credentials::new(server, client))
+}
+
+fn root_store(roots: Vec<CertificateDer<'static>>) -> Result<RootCertStore, rustls::Error> {
+    let mut store = RootCertStore::empty();
+    roots.into_iter().try_for_each(|root| store.add(root))?;
+    Ok(store)
 }
 
 /// Fails unless one of the roots has signed the certificate: one of the two files may be damaged.
@@ -347,9 +388,8 @@ impl TimeProvider for AgentClock {
 }
 
 fn open_key(dir: &Path) -> Result<KeyPair, TlsError> {
-    let path = dir.join("key.pem");
-    if let Some(bytes) = read(&path)? {
-        let text = String::from_utf8_lossy(&bytes);
+    let path = dir.join(KEY);
+    if let Some(text) = read(&path)? {
         return KeyPair::from_pem(&text).map_err(|error| TlsError::Damaged { path, reason: error.to_string() });
     }
     let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
@@ -359,9 +399,9 @@ fn open_key(dir: &Path) -> Result<KeyPair, TlsError> {
     Ok(key)
 }
 
-fn read(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
+fn read(path: &Path) -> Result<Option<String>, TlsError> {
     match fs::read(path) {
-        Ok(bytes) => Ok(Some(bytes)),
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(TlsError::File { action: "read", path: path.to_owned(), source }),
     }

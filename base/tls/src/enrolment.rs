@@ -170,7 +170,7 @@ impl AgentTls {
 
     /// Hashes of the public keys of the roots that this agent trusts.
     fn known_roots(&self) -> Vec<[u8; 32]> {
-        self.membership().map(|membership| membership.roots()).unwrap_or_default()
+        self.membership().map_or_else(|| self.kept_roots.clone(), |membership| membership.roots())
     }
 
     /// Shows the agent's certificate and the roots, and accepts any certificate as the proof of a key.

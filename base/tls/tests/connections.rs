@@ -160,6 +160,32 @@ fn key_and_certificate_survive_a_restart_and_are_private() {
 }
 
 #[test]
+fn the_roots_outlast_damage_to_the_other_files() {
+    let (authority, stranger) = (Authority::generate("a").unwrap(), Authority::generate("b").unwrap());
+    let cases = [
+        ("certificate.pem", "", true),
+        ("key.pem", "-----BEGIN", true),
+        ("ca.pem", "", false),
+        // Both files can be read, so either may be the wrong one.
+        ("ca.pem", stranger.root(), false),
+    ];
+    for (file, content, is_kept) in cases {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || AgentTls::open(Some(dir.path()), Role::Client, "global", None);
+        let first = open().unwrap();
+        first.install(membership(&authority, &first, Role::Client, "n1")).unwrap();
+        std::fs::write(dir.path().join(file), content).unwrap();
+        assert!(open().is_err(), "{file}");
+
+        AgentTls::discard_damaged(dir.path()).unwrap();
+        let second = open().unwrap();
+        assert_eq!(second.membership(), None, "{file}");
+        assert_eq!(second.has_lost_certificate(), is_kept, "{file}");
+        assert_eq!(second.trust_name(Trust::SecretOrFirst) == "known authority", is_kept, "{file}");
+    }
+}
+
+#[test]
 fn an_authority_is_restored_from_its_certificate_and_key() {
     let authority = Authority::generate("a").unwrap();
     let restored = Authority::restore(authority.root(), &authority.key()).unwrap();

@@ -92,11 +92,10 @@ impl Transport {
         let dir = config.state_dir.join("tls");
         let open = || AgentTls::open(Some(&dir), Role::Client, &config.region, None);
         let tls = match open() {
-            Err(error @ TlsError::Damaged { .. }) => {
+            Err(TlsError::Damaged { path, reason }) => {
                 // The node's secret proves who it is, so it gets a certificate for another key.
-                warn!(error = ErrorChain(&error).to_string(), "starting over with a new key and certificate");
-                std::fs::remove_dir_all(&dir).map_err(Error::io("remove", &dir))?;
-                open()
+                warn!(path = %path.display(), reason, "file is damaged: asking for a certificate for a new key");
+                AgentTls::discard_damaged(&dir).and_then(|()| open())
             }
             opened => opened,
         };
@@ -128,6 +127,11 @@ impl Transport {
     /// Whether the client has no certificate yet, and recognises its cluster by the join token.
     pub(crate) fn relies_on_token(&self) -> bool {
         self.join_token.is_some() && self.tls.membership().is_none()
+    }
+
+    /// Whether the client may use servers that have no certificates.
+    fn accepts_plain_text(&self) -> bool {
+        self.join_token.is_none() && !self.tls.has_lost_certificate()
     }
 
     /// Whether the operator makes the certificates.
@@ -221,10 +225,10 @@ impl Transport {
                 Ok(())
             }
             Ok(EnrolmentReply::Refused { reason }) => Err(ConnectError::Refused(reason)),
-            Ok(EnrolmentReply::NotReady { plain_text: true, .. }) if self.join_token.is_none() => Ok(()),
+            Ok(EnrolmentReply::NotReady { plain_text: true, .. }) if self.accepts_plain_text() => Ok(()),
             Ok(EnrolmentReply::NotReady { reason, .. }) => Err(ConnectError::NotReady(reason)),
             // A server that predates certificates closes the connection.
-            Err(error) if self.join_token.is_none() && !is_unreachable(&error) => {
+            Err(error) if self.accepts_plain_text() && !is_unreachable(&error) => {
                 debug!(server = address, %error, "server knows no certificates");
                 Ok(())
             }
