@@ -98,6 +98,7 @@ fn the_local_token_reads_on_a_secured_node_only_while_that_has_no_server() {
     assert!(run(&token, &["job", "status", "app"]).stdout.contains(&alloc[..8]));
     assert!(run(&token, &["node", "status", "-self"]).stdout.contains(&alloc[..8]));
     assert_eq!(run(&token, &["alloc", "logs", &alloc]).stdout, "open\n");
+    assert_eq!(run(&token, &["job", "logs", "-grep=^op", "app"]).stdout, "open\n");
     assert!(run(&token, &["alloc", "restart", &alloc]).stderr.contains("403"));
     outpost.link.restore();
     wait_refused(&token);

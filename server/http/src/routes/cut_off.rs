@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use http::{HeaderName, HeaderValue};
 use orch_api::job::TaskGroupSummary;
+use orch_api::job_logs::JobLogLine;
 use orch_api::{
     AllocListStub, Allocation as AllocationShape, Deployment, Evaluation, JobListStub, JobSummary, Node as NodeShape,
 };
@@ -17,12 +18,13 @@ use orch_model::node::{Node, NodeStatus};
 use orch_model::{Allocation, Job, JobKey, StateIndex};
 use serde::Serialize;
 
-use super::{allocations, jobs, nodes};
+use super::{allocations, job_logs, jobs, nodes};
 use crate::Response;
 use crate::call::{Call, ReadMeta};
 use crate::error::{Error, Kind};
 use crate::lenient::field_names;
 use crate::list::{Key, Page, Rows, page, to_value};
+use crate::local::LocalNode;
 use crate::params::Read;
 use crate::route::{Access, Capability, Level, Route};
 
@@ -53,6 +55,9 @@ pub(crate) fn routes() -> Vec<Route> {
             .lists::<Evaluation>(),
         Route::get("/v1/job/{job_id*}/deployment", JOB, "", |call, _: String| nothing::<Option<Deployment>>(call))
             .reads::<Option<Deployment>>(),
+        Route::get(job_logs::PATH, job_logs::READ_LOGS, "", read_logs)
+            .params(&job_logs::PARAMS)
+            .answers::<JobLogLine>(),
         Route::get("/v1/nodes", NODE, "", list_nodes).lists::<orch_api::NodeListStub>().params(&nodes::PARTS),
         Route::get("/v1/node/{node_id}", NODE, "", read_node).reads::<NodeShape>(),
         Route::get("/v1/node/{node_id}/allocations", NODE, "", allocs_of_node).reads::<Vec<AllocationShape>>(),
@@ -73,7 +78,7 @@ impl OwnView {
         if read.index != StateIndex(0) {
             tokio::time::sleep(read.wait.min(POLL_INTERVAL)).await;
         }
-        let local = call.agent.local.as_ref().ok_or_else(|| Error::internal("this agent is not a client"))?;
+        let local = own_node(call)?;
         let (description, mut allocs) = local.own_view();
         allocs.sort_by_key(|alloc| (alloc.create_index, alloc.id));
         let node = Node { status: NodeStatus::Disconnected, ..Node::new(local.node_id(), description) };
@@ -116,6 +121,10 @@ impl OwnView {
     fn require_node(&self, id: &str) -> Result<(), Error> {
         if id.parse() == Ok(self.node.id) { Ok(()) } else { Err(unknown("node")) }
     }
+}
+
+fn own_node(call: &Call) -> Result<&dyn LocalNode, Error> {
+    call.agent.local.as_deref().ok_or_else(|| Error::internal("this agent is not a client"))
 }
 
 /// Not 404: the object may well exist in the cluster.
@@ -185,6 +194,15 @@ async fn read_job(call: Call, id: String) -> Result<Response, Error> {
 async fn read_summary(call: Call, id: String) -> Result<Response, Error> {
     let view = OwnView::of(&call).await?;
     answer(&call, &view.summary(&view.job(&jobs::key(&call, &id))?), None)
+}
+
+async fn read_logs(call: Call) -> Result<Response, Error> {
+    let mut query = job_logs::parse(&call.params)?;
+    // Earlier jobs with this ID may have been purged, which the node cannot ask now.
+    query.job_created_from = OwnView::of(&call).await?.job(&jobs::key(&call, &query.job))?.create_index.0;
+    let mut response = job_logs::of_own_node(own_node(&call)?, query)?;
+    response.headers_mut().insert(CUT_OFF, HeaderValue::from_static("true"));
+    Ok(response)
 }
 
 async fn list_nodes(call: Call) -> Result<Response, Error> {

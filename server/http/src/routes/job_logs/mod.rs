@@ -25,10 +25,26 @@ use super::workload::permitted_node;
 use crate::call::Call;
 use crate::control::Consistency;
 use crate::error::Error;
+use crate::local::LocalNode;
 use crate::params::{self, Params};
-use crate::route::{Access, Capability, Route, STALE, flag, number, text};
+use crate::route::{Access, Capability, Param, Route, STALE, flag, number, text};
 use crate::write::now;
 use crate::{Body, Response, limits};
+
+pub(super) const PATH: &str = "/v1/orch/job-logs";
+pub(super) const READ_LOGS: Access = Access::Namespace(&[Capability::ReadLogs, Capability::ReadFs]);
+pub(super) const PARAMS: [Param; 10] = [
+    text("job", "ID of the job; its children are included"),
+    text("group", "Only this group"),
+    text("task", "Only this task"),
+    text("alloc", "Only allocations whose ID starts with this"),
+    text("type", "`stdout` or `stderr`; default: both"),
+    text("since", "Only lines since then: a duration such as `10m` or `7d`, or a time in RFC 3339"),
+    text("grep", "Only lines that this regular expression matches"),
+    number("tail", "Number of past lines; default: 1,000"),
+    flag("follow", "Continue with new lines, also of allocations that start later"),
+    STALE,
+];
 
 const DEFAULT_TAIL: u32 = 1_000;
 /// Bytes of `grep`.
@@ -37,21 +53,9 @@ const MAX_PATTERN_BYTES: usize = 1024;
 const BATCH: usize = 256;
 
 pub(crate) fn routes() -> Vec<Route> {
-    const READ_LOGS: Access = Access::Namespace(&[Capability::ReadLogs, Capability::ReadFs]);
     vec![
-        Route::get("/v1/orch/job-logs", READ_LOGS, "Read, search or follow the output of a whole job", merged)
-            .params(&[
-                text("job", "ID of the job; its children are included"),
-                text("group", "Only this group"),
-                text("task", "Only this task"),
-                text("alloc", "Only allocations whose ID starts with this"),
-                text("type", "`stdout` or `stderr`; default: both"),
-                text("since", "Only lines since then: a duration such as `10m` or `7d`, or a time in RFC 3339"),
-                text("grep", "Only lines that this regular expression matches"),
-                number("tail", "Number of past lines; default: 1,000"),
-                flag("follow", "Continue with new lines, also of allocations that start later"),
-                STALE,
-            ])
+        Route::get(PATH, READ_LOGS, "Read, search or follow the output of a whole job", merged)
+            .params(&PARAMS)
             .answers::<JobLogLine>(),
     ]
 }
@@ -94,11 +98,21 @@ async fn merged(call: Call) -> Result<Response, Error> {
     }
     let past = stream::iter(past).chain(stream::iter([NodeLogLine::default()]));
     let lines = if follow { past.chain(log.follow()).boxed() } else { past.boxed() };
-    Ok(respond(lines, |to, NodeLogLine { line, .. }| match line {
+    Ok(respond(lines, encode_for_users))
+}
+
+/// The part of a job's log that `local` has, in the form of the merged log.
+pub(super) fn of_own_node(local: &dyn LocalNode, query: NodeLogQuery) -> Result<Response, Error> {
+    let filter = line_filter(&query.grep)?;
+    Ok(respond(local.job_logs(query, filter), encode_for_users))
+}
+
+fn encode_for_users(to: &mut Vec<u8>, NodeLogLine { line, .. }: &NodeLogLine) -> serde_json::Result<()> {
+    match line {
         line if line.is_heartbeat() => serde_json::to_writer(to, &json!({})),
         line if line.error.is_empty() => serde_json::to_writer(to, line),
         line => serde_json::to_writer(to, &json!({ "Allocation": line.allocation, "Error": line.error })),
-    }))
+    }
 }
 
 async fn of_node(call: Call) -> Result<Response, Error> {
@@ -138,7 +152,7 @@ fn is_purged(state: &State, job: &LoggedJob) -> bool {
     !exists && job.lineage().any(|id| job.create_index < state.purge_index(&key(id)).0)
 }
 
-fn parse(params: &Params) -> Result<NodeLogQuery, Error> {
+pub(super) fn parse(params: &Params) -> Result<NodeLogQuery, Error> {
     let given = |name: &str| params.get(name).to_owned();
     let query = NodeLogQuery {
         namespace: params.namespace().to_string(),
