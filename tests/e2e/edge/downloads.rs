@@ -99,7 +99,12 @@ fn nothing_is_downloaded_outside_the_window() {
     let window = format!("downloads {{\n window = \"{:02}:00-{:02}:00\"\n}}", (hour + 5) % 24, (hour + 6) % 24);
     let outpost = Outpost::start(&window).unwrap();
     let (url, files) = outpost.serve(b"data").unwrap();
-    outpost.cluster.run_job(&system_job(0, UPDATE, &artifact(&url)));
-    wait_event(&outpost.cluster.api(), "app", "download window");
+    let api = outpost.cluster.api();
+    outpost.cluster.run_job(&system_job(0, UPDATE, ""));
+    wait_deployment(&api, "app", 0, "successful");
+    outpost.cluster.run_job(&system_job(1, UPDATE, &artifact(&url)));
+    wait_event(&api, "app", "download window");
     assert_eq!(files.offsets(), [0; 0]);
+    let status = outpost.cluster.cli().ok(["job", "status", "app"]);
+    assert!(status.contains("= deploying") && status.contains("download window"), "{status}");
 }

@@ -31,6 +31,8 @@ pub(super) enum ProblemKind {
     Check,
     /// A task waits for a variable, a service, a secret or a prestart task.
     Data,
+    /// A task waits for the hours in which its node may download.
+    DownloadWindow,
 }
 
 /// The most telling problem of an allocation.
@@ -53,7 +55,10 @@ fn task_problem(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Pr
     }
     let event = decisive_event(&state.events)?;
     let (kind, text) = match (event, awaited(event, alloc)) {
-        (_, Some(awaited)) => (ProblemKind::Data, format!("waits for {awaited}")),
+        (_, Some(awaited)) => {
+            let is_window = awaited.starts_with("the node's download window");
+            (if is_window { ProblemKind::DownloadWindow } else { ProblemKind::Data }, format!("waits for {awaited}"))
+        }
         (EventKind::Terminated(end), None) => {
             (ProblemKind::Task, ending(end, alloc, task) + &repetitions(event, state))
         }

@@ -78,18 +78,20 @@ impl Group<'_> {
     }
 
     fn health(&self, failures: &[Failure]) -> JobHealth {
-        let waits_for_data =
-            |failure: &Failure| failure.problem.as_ref().is_some_and(|it| it.kind == ProblemKind::Data);
+        let kinds = || failures.iter().map(|failure| failure.problem.as_ref().map(|problem| problem.kind));
+        let is_wait = |kind| matches!(kind, Some(ProblemKind::Data | ProblemKind::DownloadWindow));
         let rollout = self.deployment.filter(|deployment| deployment.groups.contains_key(&self.spec.name));
-        let has_failed = !failures.iter().all(waits_for_data)
+        let has_failed = !kinds().all(is_wait)
             || self.standing.health == Some(JobHealth::Failing)
             || self.has_collected_failures()
             || rollout.is_some_and(|deployment| deployment.status == DeploymentStatus::Failed);
         let is_away = |alloc: &&Arc<Allocation>| alloc.client_status == ClientStatus::Lost && alloc.next.is_none();
         let are_all_away = self.runs_on_every_node() && self.desired() == 0 && self.allocs.iter().any(is_away);
-        let is_short = !failures.is_empty() || self.unplaced.is_some() || self.tally.unknown > 0 || are_all_away;
         let (ready, desired) = (self.tally.ready, self.desired());
         let serves = ready > 0 || self.allocs.iter().any(|alloc| alloc.may_stand_in() && alloc.is_up());
+        // The old version runs until the window opens, as the operator has planned.
+        let is_planned = |kind| serves && self.job.version > 0 && kind == Some(ProblemKind::DownloadWindow);
+        let is_short = !kinds().all(is_planned) || self.unplaced.is_some() || self.tally.unknown > 0 || are_all_away;
         let done = self.tally.complete + self.tally.paused;
         if let Some(health) = self.standing.health.filter(|_| ready == 0 && failures.is_empty()) {
             health
