@@ -3,6 +3,7 @@
 use orch_go_json::GoJson;
 use orch_model::operator::{Preemption, SchedulerConfig, UnknownAlgorithm};
 use orch_model::{Nanos, StateIndex};
+use serde_json::Value;
 
 use crate::json::Time;
 
@@ -31,6 +32,31 @@ pub struct RaftServer {
     pub voter: bool,
     /// The version of the protocol.
     pub raft_protocol: String,
+}
+
+/// How the leader maintains the set of servers.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct AutopilotConfiguration {
+    /// Whether a dead server is removed once another has replaced it.
+    pub cleanup_dead_servers: bool,
+    /// Time without a response after which a server is dead, such as `30s`. It cannot be changed.
+    pub last_contact_threshold: Value,
+    /// Number of log entries that a new server may lack when it gets its vote.
+    pub max_trailing_logs: u64,
+    /// Number of voters that the removal of dead servers leaves at least.
+    pub min_quorum: u16,
+    /// Time that a new server waits for its vote after it has caught up. Always `0s`.
+    pub server_stabilization_time: Value,
+    /// Always `false`.
+    pub enable_redundancy_zones: bool,
+    /// Has no meaning without upgrade migrations.
+    pub disable_upgrade_migration: bool,
+    /// Always `false`.
+    pub enable_custom_upgrades: bool,
+    /// Index of the first change; 0 while the servers' configuration files apply.
+    pub create_index: u64,
+    /// Index of the last change.
+    pub modify_index: u64,
 }
 
 /// Health of the servers, as the leader sees it.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use orch_kms::KmsSettings;
 use orch_model::Nanos;
 use orch_model::ids::Secret;
+pub use orch_model::operator::AutopilotConfig;
 use orch_model::operator::SchedulerConfig;
 use orch_prometheus::Prometheus;
 use orch_thread_safe::ThreadSafe;
@@ -165,23 +166,6 @@ pub struct RaftOptions {
 impl Default for RaftOptions {
     fn default() -> Self {
         Self { multiplier: 1, snapshot_threshold: 8192, trailing_bytes: 64 << 20 }
-    }
-}
-
-/// How the leader maintains the set of servers.
-#[derive(Debug, Clone)]
-pub struct AutopilotConfig {
-    /// Remove a dead server once another has replaced it.
-    pub cleanup_dead_servers: bool,
-    /// Dead servers are removed only while there are more voters than this.
-    pub min_quorum: usize,
-    /// A new server becomes a voter when it lacks at most this many log entries.
-    pub max_trailing_logs: u64,
-}
-
-impl Default for AutopilotConfig {
-    fn default() -> Self {
-        Self { cleanup_dead_servers: true, min_quorum: 0, max_trailing_logs: 64 }
     }
 }
 

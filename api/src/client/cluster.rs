@@ -7,7 +7,7 @@ use crate::agent::{AgentHealth, AgentMembers, AgentSelf, JoinResponse};
 use crate::metrics::MetricsSummary;
 use crate::namespace::Namespace;
 use crate::operator::{
-    AutopilotHealth, BrakeStatus, RaftConfiguration, SchedulerConfiguration, SchedulerConfigurationResponse,
+    AutopilotConfiguration, AutopilotHealth, BrakeStatus, RaftConfiguration, SchedulerConfiguration, SchedulerConfigurationResponse,
     SchedulerSetResponse, TransferLeadership,
 };
 use crate::overview::Overview;
@@ -15,6 +15,7 @@ use crate::quota::{QuotaSpec, QuotaUsage};
 use crate::search::{SearchRequest, SearchResponse};
 use crate::usage::UsageRow;
 
+const AUTOPILOT: &str = "/v1/operator/autopilot/configuration";
 const USAGE: &str = "/v1/orch/usage";
 /// Keeps an address below the 8 KiB that proxies allow.
 const IDS_PER_REQUEST: usize = 150;
@@ -186,6 +187,17 @@ impl Client {
             return decode(path, &answer.body);
         }
         Err(Error::status(answer.status, &answer.body))
+    }
+
+    /// How the leader maintains the set of servers.
+    pub async fn autopilot_configuration(&self) -> Result<AutopilotConfiguration, Error> {
+        self.get(AUTOPILOT, &QueryOptions::default()).await.map(|(configuration, _)| configuration)
+    }
+
+    /// Writes these settings, unless they were changed since their `modify_index`. Returns whether it has.
+    pub async fn set_autopilot_configuration(&self, configuration: &AutopilotConfiguration) -> Result<bool, Error> {
+        let cas = configuration.modify_index.to_string();
+        self.write(Method::PUT, AUTOPILOT, &[("cas", cas.as_str())], Some(configuration)).await
     }
 
     /// Removes a server from the Raft cluster.

@@ -29,7 +29,7 @@ macro_rules! plain_fields {
     )* };
 }
 
-plain_fields!(bool, u8, u16, u32, u64, i32, i64, f64, String);
+plain_fields!(bool, u8, u16, u32, u64, i32, i64, f64, String, serde_json::Value);
 
 impl<T: Serialize + JsonSchema> Field for Option<T> {
     fn schema(generator: &mut SchemaGenerator) -> Schema {

@@ -1,4 +1,4 @@
-//! Scheduler settings, which operators change at run time.
+//! Settings of the scheduler and of autopilot, which operators change at run time.
 
 use std::fmt;
 use std::str::FromStr;
@@ -83,6 +83,33 @@ impl Preemption {
     fn is_default(&self) -> bool {
         *self == Self::default()
     }
+}
+
+/// How the leader maintains the set of servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AutopilotConfig {
+    /// Remove a dead server once another has replaced it.
+    pub cleanup_dead_servers: bool,
+    /// Dead servers are removed only while there are more voters than this.
+    pub min_quorum: usize,
+    /// A new server becomes a voter when it lacks at most this many log entries.
+    pub max_trailing_logs: u64,
+}
+
+impl Default for AutopilotConfig {
+    fn default() -> Self {
+        Self { cleanup_dead_servers: true, min_quorum: 0, max_trailing_logs: 64 }
+    }
+}
+
+/// Autopilot settings that an operator has written. They replace those in the servers' configuration files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StoredAutopilot {
+    pub config: AutopilotConfig,
+    pub create_index: StateIndex,
+    pub modify_index: StateIndex,
 }
 
 /// Scheduler settings of the cluster.

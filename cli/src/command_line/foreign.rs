@@ -4,14 +4,11 @@ const CSI: &str = "it is for CSI volumes, which orch does not support yet";
 const RAFT_FILES: &str =
     "the Raft log has another format here; `orch operator snapshot inspect` shows what a backup holds";
 const GOSSIP: &str = "servers do not gossip, and `orch tls ca rotate` replaces the key that secures their connections";
-const AUTOPILOT: &str = "its settings are in the `autopilot` block of the servers' configuration";
 
 /// Commands, with the reason why each fails.
 pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("license", "orch needs no licence key"),
     ("node identity", "nodes have certificates instead, which they renew by themselves"),
-    ("operator autopilot get-config", AUTOPILOT),
-    ("operator autopilot set-config", AUTOPILOT),
     ("operator client-state", "a client's state has another format here; `orch alloc status` works without a server"),
     ("operator gossip keyring install", GOSSIP),
     ("operator gossip keyring list", GOSSIP),

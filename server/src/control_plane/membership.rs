@@ -8,6 +8,7 @@ use orch_api::{AgentMember, RaftConfiguration, RaftServer, TransferLeadership};
 use orch_http::control::{Joined, LeadershipTarget, ServerMembership};
 use orch_http::{Consistency, Kind};
 use orch_model::RaftId;
+use orch_model::operator::AutopilotConfig;
 use orch_proto::v1::StatusReply;
 
 use super::{HttpResult, ServerControlPlane, to_http_error};
@@ -46,6 +47,10 @@ impl ServerMembership for ServerControlPlane {
             return Err(orch_http::Error::no_leader());
         }
         Ok(self.server_health.observe(&self.node.members(), leadership.term, wall_clock()))
+    }
+
+    fn configured_autopilot(&self) -> AutopilotConfig {
+        self.config.autopilot
     }
 
     async fn remove_peer(&self, id: &str) -> HttpResult<()> {

@@ -14,7 +14,7 @@ pub use self::autoscaling::RunningAutoscaler;
 use self::failure_detection::brake::BrakeRequests;
 pub use self::server_health::HealthHistory;
 pub use self::tasks::TaskRuns;
-use crate::config::Config;
+use crate::config::{AutopilotConfig, Config};
 use crate::consensus::{Consensus, Leadership, Store};
 use crate::federation::Federation;
 use crate::keyring::Keyring;
@@ -52,6 +52,13 @@ pub struct LeaderContext {
     pub server_health: Arc<HealthHistory>,
     pub load: Arc<LoadReports>,
     pub autoscaler: Arc<RunningAutoscaler>,
+}
+
+impl LeaderContext {
+    /// The autopilot settings that apply now.
+    fn autopilot(&self) -> AutopilotConfig {
+        self.store.snapshot().meta().autopilot.map_or(self.config.autopilot, |stored| stored.config)
+    }
 }
 
 /// Runs the leader's services whenever this server leads, until `shutdown`.

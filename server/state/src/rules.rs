@@ -120,3 +120,6 @@ pub const RULES_WITH_FLEETS: u16 = 9;
 
 /// Joined regions, replication between them, and rollouts over them.
 pub const RULES_WITH_REGIONS: u16 = 9;
+
+/// Autopilot settings that are changed at run time.
+pub const RULES_WITH_AUTOPILOT: u16 = 9;

@@ -11,7 +11,7 @@ use orch_model::ids::{AclBindingRuleId, AclRoleId, AclTokenId, ClusterId, Signin
 use orch_model::keyring::{RecoverableKey, RootKey};
 use orch_model::namespace::NamespaceSpec;
 use orch_model::node_pool::NodePool;
-use orch_model::operator::SchedulerConfig;
+use orch_model::operator::{SchedulerConfig, StoredAutopilot};
 use orch_model::quota::{Quota, QuotaUsage};
 use orch_model::region::{Region, RegionToken};
 use orch_model::variable::{NamedItems, Variable};
@@ -163,6 +163,8 @@ pub struct Meta {
     /// Key-encryption keys that a recovery key opens.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recoverable: Vec<RecoverableKey>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub autopilot: Option<StoredAutopilot>,
 }
 
 impl State {

@@ -33,7 +33,7 @@ const JOBS: [(&str, &str); 3] = [
 ];
 
 /// Commands in their order, each with a part of its output.
-const COMMANDS: [(&str, &str); 12] = [
+const COMMANDS: [(&str, &str); 14] = [
     ("job validate web.hcl", "successful"),
     ("job run web.hcl", "successful"),
     ("job plan web.hcl", "Job Modify Index"),
@@ -46,6 +46,8 @@ const COMMANDS: [(&str, &str); 12] = [
     ("job periodic force -detach night", "Evaluation ID"),
     ("var lock locks/a echo held", "held"),
     ("node status -self", "ready"),
+    ("operator autopilot set-config -min-quorum=3 -cleanup-dead-servers=false", "updated"),
+    ("operator autopilot get-config", "MinQuorum = 3"),
 ];
 
 fn run_all(program: &Path, agent: Api, directory: &Path) {

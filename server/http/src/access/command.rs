@@ -41,6 +41,7 @@ pub(crate) fn target(command: &Command) -> Option<Target> {
         | Command::PutEvals(_)
         | Command::Reap(_)
         | Command::SetSchedulerConfig(_)
+        | Command::SetAutopilot(_)
         | Command::RaiseVersion(_)
         | Command::ChangeDeployment(_)
         | Command::SetAllocHealth(_)

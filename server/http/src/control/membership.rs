@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use orch_api::operator::AutopilotHealth;
 use orch_api::{AgentMember, RaftConfiguration, TransferLeadership};
+use orch_model::operator::AutopilotConfig;
 
 use super::{Consistency, Joined, LeadershipTarget};
 use crate::error::Error;
@@ -15,6 +16,9 @@ pub trait ServerMembership {
 
     /// Health of the servers. `NotLeader` on other servers than the leader.
     fn autopilot_health(&self) -> Result<AutopilotHealth, Error>;
+
+    /// The autopilot settings in this server's configuration file.
+    fn configured_autopilot(&self) -> AutopilotConfig;
 
     /// Removes a Raft peer; `id` as in [`RaftConfiguration`].
     async fn remove_peer(&self, id: &str) -> Result<(), Error>;

@@ -13,6 +13,7 @@ mod acl_tokens;
 mod agent;
 mod allocations;
 mod audit_log;
+mod autopilot;
 mod certificates;
 mod client;
 mod cut_off;
@@ -120,6 +121,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
                 usage::routes(),
                 audit_log::routes(),
                 operator::routes(),
+                autopilot::routes(),
                 keyring::routes(),
                 certificates::routes(),
             ],

@@ -3,8 +3,8 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use http::{HeaderValue, StatusCode, header};
-use orch_api::operator::{AutopilotHealth, SchedulerConfigurationResponse, SchedulerSetResponse};
+use http::{HeaderValue, header};
+use orch_api::operator::{SchedulerConfigurationResponse, SchedulerSetResponse};
 use orch_api::{BrakeStatus, RaftConfiguration, SchedulerConfiguration, TransferLeadership};
 use orch_model::StateIndex;
 use orch_model::operator::{Preemption, SchedulerConfig};
@@ -40,14 +40,6 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/operator/raft/configuration", Access::Management, "List the Raft peers", raft_configuration)
             .params(&[STALE])
             .answers::<RaftConfiguration>(),
-        Route::get(
-            "/v1/operator/autopilot/health",
-            READ,
-            "Health of the servers; status 429 if one is unhealthy",
-            autopilot_health,
-        )
-        .answers::<AutopilotHealth>()
-        .of_leader(),
         Route::delete("/v1/operator/raft/peer", Access::Management, "Remove a Raft peer", raft_peer)
             .params(&[text("id", "ID of the server, as in `/v1/operator/raft/configuration`")])
             .of_leader(),
@@ -82,15 +74,6 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn raft_configuration(call: Call) -> Result<Response, Error> {
     let configuration = call.agent.control()?.raft_configuration(params::consistency(&call.params)?).await?;
     call.answer(&configuration)
-}
-
-async fn autopilot_health(call: Call) -> Result<Response, Error> {
-    let health = call.agent.control()?.autopilot_health()?;
-    let mut response = call.answer(&health)?;
-    if !health.healthy {
-        *response.status_mut() = StatusCode::TOO_MANY_REQUESTS;
-    }
-    Ok(response)
 }
 
 async fn raft_peer(call: Call) -> Result<Response, Error> {

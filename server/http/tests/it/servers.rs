@@ -383,6 +383,9 @@ impl ServerMembership for Servers {
     fn autopilot_health(&self) -> Result<AutopilotHealth, Error> {
         Ok(AutopilotHealth { healthy: false, leader: self.server_id(), ..AutopilotHealth::default() })
     }
+    fn configured_autopilot(&self) -> orch_model::operator::AutopilotConfig {
+        orch_model::operator::AutopilotConfig::default()
+    }
     async fn remove_peer(&self, _: &str) -> Result<(), Error> {
         Ok(())
     }

@@ -17,7 +17,7 @@ pub(super) async fn clean_up(
     members: &[MemberStatus],
     leading_since: Instant,
 ) -> Result<(), ConsensusError> {
-    if let Some(dead) = find_replaced(members, leading_since, &context.config.autopilot) {
+    if let Some(dead) = find_replaced(members, leading_since, &context.autopilot()) {
         context.consensus.remove(dead.id).await?;
         info!(raft_id = %dead.id, name = dead.member.name, "removed dead server: without it, a quorum needs fewer servers");
     }

@@ -126,7 +126,7 @@ async fn write_noop(context: &LeaderContext) -> Result<(), ConsensusError> {
 }
 
 async fn promote(context: &LeaderContext, members: &[MemberStatus]) -> Result<(), ConsensusError> {
-    let max_missing = context.config.autopilot.max_trailing_logs;
+    let max_missing = context.autopilot().max_trailing_logs;
     let newest = members.iter().filter_map(|status| status.matched).max().unwrap_or(0);
     let ready: Vec<_> = members
         .iter()
@@ -160,7 +160,10 @@ fn supported_by_all<'a>(members: impl Iterator<Item = &'a Member>) -> Option<u16
 mod tests {
     use std::sync::Arc;
 
+    use orch_state::commands::SetAutopilot;
+
     use super::*;
+    use crate::config::AutopilotConfig;
     use crate::consensus::testing::SoleServer;
     use crate::leader::testing::context;
 
@@ -182,6 +185,16 @@ mod tests {
             MaintainMembers::default().run(&context).await.unwrap();
             assert_eq!(server.members.lock()[1].voter, is_voter, "{max_trailing_logs}");
         }
+    }
+
+    #[tokio::test]
+    async fn stored_autopilot_settings_replace_the_configured_ones() {
+        let (dir, server) = (tempfile::tempdir().unwrap(), Arc::new(SoleServer::new(1, None)));
+        let context = context(&server, dir.path(), |config| config.autopilot.min_quorum = 5);
+        assert_eq!(context.autopilot().min_quorum, 5);
+        let config = AutopilotConfig { min_quorum: 3, ..AutopilotConfig::default() };
+        context.consensus.propose(Command::SetAutopilot(SetAutopilot { config, check_index: None })).await.unwrap();
+        assert_eq!(context.autopilot(), config);
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod acl;
 mod advance_job;
 mod alloc_health;
 mod apply_plans;
+mod autopilot;
 mod autoscale;
 mod change_deployment;
 mod change_login;
@@ -60,6 +61,7 @@ pub use acl::ChangeAcl;
 pub use advance_job::{AdvanceJob, RetryJob};
 pub use alloc_health::{RescheduleAllocs, SetAllocHealth};
 pub use apply_plans::ApplyPlans;
+pub use autopilot::SetAutopilot;
 pub use autoscale::Autoscale;
 pub use change_deployment::{ChangeDeployment, DeploymentChange, DeploymentFailure};
 pub use change_login::ChangeLogin;
@@ -214,6 +216,8 @@ commands! {
     ChangeRollout(ChangeRollout) = "change_rollout",
     /// Write records of the authoritative region.
     Replicate(Replicate) = "replicate",
+    /// Change how the leader maintains the set of servers.
+    SetAutopilot(SetAutopilot) = "set_autopilot",
 }
 
 /// The reply to a command.

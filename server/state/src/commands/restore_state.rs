@@ -88,6 +88,7 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         acl_bootstrapped,
         is_closed,
         mut recoverable,
+        autopilot,
     } = (*backup.meta).clone();
     // Above all sessions of both states, so that reports about them are ignored.
     let epoch = epoch.max(purged_epoch).max(current.purged_epoch).saturating_add(1);
@@ -145,6 +146,7 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         acl_bootstrapped,
         is_closed: is_closed || current.is_closed,
         recoverable,
+        autopilot,
     });
     let rows = tx.state.jobs.iter().map(|(key, row)| {
         // Makes plans stale that were made from the replaced state.

@@ -26,7 +26,7 @@ use orch_model::keyring::Sealed;
 use orch_model::namespace::{NamespaceSpec, Permitted};
 use orch_model::node::{ComputedClass, DrainDeadline, Eligibility, NodeStatus, NodeVolume};
 use orch_model::node_pool::NodePool;
-use orch_model::operator::{Algorithm, Preemption, SchedulerConfig};
+use orch_model::operator::{Algorithm, AutopilotConfig, Preemption, SchedulerConfig};
 use orch_model::plan::{FollowUp, InPlaceUpdate, Placement, Plan, Stop};
 use orch_model::units::Usage;
 use orch_model::volume::VolumeState;
@@ -139,6 +139,8 @@ pub(crate) fn update(alloc: u128, client_status: ClientStatus) -> Command {
 
 /// A short log that contains every command.
 pub(crate) fn history() -> Vec<Entry> {
+    let config = AutopilotConfig { cleanup_dead_servers: false, min_quorum: 3, max_trailing_logs: 250 };
+    let autopilot = Command::SetAutopilot(SetAutopilot { config, check_index: Some(StateIndex(0)) });
     let later = [
         commands_of_rules_2(),
         commands_of_rules_3(),
@@ -148,7 +150,7 @@ pub(crate) fn history() -> Vec<Entry> {
         commands_of_rules_7(),
         security::commands_of_rules_8(),
         services::commands(131),
-        [services::commands_of_rules_9(), steering::commands(136), regions::commands()].concat(),
+        [services::commands_of_rules_9(), steering::commands(136), regions::commands(), vec![autopilot]].concat(),
     ];
     let commands = [first_commands()].into_iter().chain(later);
     let stamped = (1..).zip(commands.flatten());
