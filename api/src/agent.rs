@@ -7,6 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::json::Time;
+
 /// A server of the cluster.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct AgentMember {
@@ -102,4 +104,42 @@ impl PartHealth {
     pub fn unwell(message: impl Into<String>) -> Self {
         Self { ok: false, message: message.into() }
     }
+}
+
+/// The workers that run the scheduler on a server.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct SchedulerWorkers {
+    /// Name and region of the server.
+    pub server_id: String,
+    /// Its workers.
+    pub schedulers: Vec<SchedulerWorker>,
+}
+
+/// A worker, which schedules one evaluation at a time.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct SchedulerWorker {
+    /// Its number, in the form of a UUID.
+    pub id: String,
+    /// The types of jobs that it schedules: all.
+    pub enabled_schedulers: Vec<String>,
+    /// When its server started.
+    pub started: Time,
+    /// `Started` on the leader, otherwise `Paused`.
+    pub status: String,
+    /// `Scheduling`, `WaitingToDequeue` or `Paused`.
+    pub workload_status: String,
+}
+
+/// The number of a server's scheduler workers.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct SchedulerWorkerConfig {
+    /// Name and region of the server; ignored in a request.
+    pub server_id: String,
+    /// Number of workers.
+    pub num_schedulers: usize,
+    /// The types of jobs that they schedule: all. A request may leave it out.
+    pub enabled_schedulers: Option<Vec<String>>,
 }

@@ -23,7 +23,7 @@ pub use backups::Backups;
 pub use forwarding::Forwarding;
 pub use keys::KeyManagement;
 pub use membership::ServerMembership;
-pub use operations::Operations;
+pub use operations::{Operations, Schedulers};
 pub use orch_state::{Scope, Table};
 pub use planning::JobPlanning;
 pub use regions::RegionAccess;

@@ -54,6 +54,7 @@ pub struct ServerControlPlane {
     pub brake: Arc<BrakeRequests>,
     /// Empty unless this server leads.
     pub task_runs: Arc<TaskRuns>,
+    pub processors: Arc<crate::leader::scheduling::Processors>,
     pub server_health: Arc<HealthHistory>,
     pub write_limit: WriteLimit,
     pub unplaced: Arc<UnplacedCache>,

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use orch_api::operator::HeldNode;
 use orch_api::scaling::PoolScaling;
 use orch_api::{BrakeStatus, PartHealth, Time};
-use orch_http::control::{Operations, StateAccess as _};
+use orch_http::control::{Operations, Schedulers, StateAccess as _};
 use orch_model::scaling::AutoscalingStatus;
 use orch_model::{JobKey, Nanos};
 use orch_state::{Command, RULES_WITH_AUTOSCALING};
@@ -64,6 +64,14 @@ impl Operations for ServerControlPlane {
 
     fn pool_scaling(&self, pool: &str) -> Option<PoolScaling> {
         self.autoscaler.pool(pool)
+    }
+
+    fn schedulers(&self) -> Schedulers {
+        Schedulers { count: self.processors.count(), busy: self.processors.busy(), started: self.processors.started }
+    }
+
+    async fn set_schedulers(&self, count: usize) {
+        self.processors.resize(count).await;
     }
 
     async fn health(&self) -> PartHealth {

@@ -49,6 +49,7 @@ pub struct LeaderContext {
     pub silence_reports: Arc<SilenceReports>,
     pub brake: Arc<BrakeRequests>,
     pub task_runs: Arc<TaskRuns>,
+    pub processors: Arc<scheduling::Processors>,
     pub server_health: Arc<HealthHistory>,
     pub load: Arc<LoadReports>,
     pub autoscaler: Arc<RunningAutoscaler>,

@@ -50,6 +50,7 @@ pub(super) fn context(server: &Arc<SoleServer>, dir: &Path, change: impl FnOnce(
         consensus: Arc::clone(server) as _,
         store: Arc::clone(&server.store),
         keyring: Arc::new(Keyring::open(dir, Arc::clone(&server.store), &config.keyring).unwrap()),
+        processors: Arc::new(super::scheduling::Processors::new(config.num_schedulers)),
         config: Arc::new(config),
         silence_reports: Arc::default(),
         brake: Arc::default(),

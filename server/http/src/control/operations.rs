@@ -5,10 +5,21 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use orch_api::scaling::PoolScaling;
 use orch_api::{BrakeStatus, PartHealth};
-use orch_model::JobKey;
 use orch_model::scaling::AutoscalingStatus;
+use orch_model::{JobKey, Timestamp};
 
 use crate::error::Error;
+
+/// The workers that run the scheduler on a server.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Schedulers {
+    /// `num_schedulers`.
+    pub count: usize,
+    /// Number of workers that schedule an evaluation now.
+    pub busy: usize,
+    /// When the server started.
+    pub started: Timestamp,
+}
 
 /// A part of [`ControlPlane`](super::ControlPlane).
 #[async_trait]
@@ -30,6 +41,12 @@ pub trait Operations {
 
     /// When this server has last heard of each node whose session it has.
     fn node_contacts(&self) -> Vec<orch_api::fleet::NodeContact>;
+
+    /// How many evaluations this server schedules at a time while it leads.
+    fn schedulers(&self) -> Schedulers;
+
+    /// Changes that number until the server restarts.
+    async fn set_schedulers(&self, count: usize);
 
     /// Health of this server.
     async fn health(&self) -> PartHealth;

@@ -48,6 +48,7 @@ mod recommendations;
 mod regions;
 mod scaling;
 mod scaling_policies;
+mod schedulers;
 mod search;
 mod services;
 mod simulation;
@@ -140,6 +141,7 @@ pub(crate) static USERS_OF_CLIENT: LazyLock<Vec<Route>> = LazyLock::new(|| {
         interactive::routes(),
         metrics::routes(),
         monitor::routes(),
+        schedulers::routes(),
     ];
     routes.into_iter().flatten().collect()
 });

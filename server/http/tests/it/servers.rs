@@ -443,6 +443,12 @@ impl Operations for Servers {
         Vec::new()
     }
 
+    fn schedulers(&self) -> orch_http::control::Schedulers {
+        orch_http::control::Schedulers { count: 1, ..Default::default() }
+    }
+
+    async fn set_schedulers(&self, _: usize) {}
+
     async fn system_gc(&self) -> Result<(), Error> {
         Ok(())
     }

@@ -12,7 +12,7 @@ use orch_scheduler::{Decision, Memo, Overlay, Request, give_up, schedule};
 use orch_state::commands::PutEvals;
 use orch_state::{Changes, Command};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, broadcast};
+use tokio::sync::broadcast;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info_span, warn};
@@ -21,12 +21,14 @@ pub mod blocked;
 pub mod broker;
 mod eval_writer;
 pub mod plan_applier;
+mod processors;
 mod traces;
 
 use self::blocked::BlockedEvals;
 use self::broker::{Broker, FailedAttempt, Lease};
 use self::eval_writer::EvalWriter;
 use self::plan_applier::{PlanApplier, PlanQueue};
+pub use self::processors::Processors;
 use super::LeaderContext;
 use crate::clock::wall_clock;
 use crate::consensus::{Consensus, ConsensusError, Store};
@@ -77,8 +79,7 @@ struct WorkerContext {
     overlay: Mutex<Overlay>,
     /// Scheduler caches that no worker uses at the moment.
     memos: Mutex<Vec<Memo>>,
-    /// Limits parallel runs of the scheduler to `num_schedulers`.
-    processors: Semaphore,
+    processors: Arc<Processors>,
 }
 
 /// Result of processing one evaluation.
@@ -98,7 +99,7 @@ pub(super) fn start(context: &LeaderContext) -> (Scheduling, PlanApplier) {
         plans,
         overlay: Mutex::default(),
         memos: Mutex::default(),
-        processors: Semaphore::new(context.config.num_schedulers.max(1)),
+        processors: Arc::clone(&context.processors),
     });
     let mut scheduling = Scheduling {
         broker: Broker::default(),
@@ -322,9 +323,8 @@ impl WorkerContext {
 
     /// Runs the scheduler on the current state, and times it. Returns `None` if the evaluation has ended meanwhile.
     async fn decide(&self, lease: &Lease, seed: Seed) -> Result<Option<(Decision, Duration)>, ConsensusError> {
-        let stopped = |error: &dyn std::fmt::Display| ConsensusError::Stopped(error.to_string());
         let began = Instant::now();
-        let permit = self.processors.acquire().await.map_err(|error| stopped(&error))?;
+        let permit = self.processors.acquire().await;
         metrics::waited_for_processor(began.elapsed());
         let state = self.store.snapshot();
         let Some(eval) = state.eval(&lease.eval.id).filter(|eval| !eval.status.is_terminal()).cloned() else {
@@ -341,7 +341,7 @@ impl WorkerContext {
             let decision = schedule(request);
             (decision, memo, began.elapsed())
         });
-        let (decision, memo, took) = task.await.map_err(|error| stopped(&error))?;
+        let (decision, memo, took) = task.await.map_err(|error| ConsensusError::Stopped(error.to_string()))?;
         metrics::scheduled(lease.eval.kind, took);
         self.memos.lock().push(memo);
         self.overlay.lock().add(orch_scheduler::Lease(lease.token), &decision.plan);
@@ -368,7 +368,7 @@ mod tests {
             let (mut scheduling, _) =
                 start(&context(&server, dir.path(), |config| config.num_schedulers = num_schedulers));
             let lease = scheduling.broker.lease(0, Instant::now()).unwrap();
-            let _other_evaluation = scheduling.workers.processors.acquire().await.unwrap();
+            let _other_evaluation = scheduling.workers.processors.acquire().await;
             // The paused clock stands still while the scheduler runs.
             let decided = tokio::time::timeout(MAX_TICK, scheduling.workers.decide(&lease, lease.seed(1))).await;
             assert_eq!(matches!(decided, Ok(Ok(Some(_)))), is_scheduled, "{num_schedulers}");
