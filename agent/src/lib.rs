@@ -8,6 +8,8 @@
 mod banner;
 mod consul;
 mod consul_api;
+mod cpu_profile;
+mod diagnostics;
 mod drivers;
 mod edition;
 mod expiry;

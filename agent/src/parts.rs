@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use super::consul::{AgentPort, ConsulLink};
+use super::diagnostics::AgentDiagnostics;
 use super::drivers::{Drivers, NAMES, OPTIONS, RunningSupervisor};
 use super::http::{self, HttpServer};
 use super::https::Https;
@@ -114,6 +115,9 @@ impl AgentParts {
             info: agent_info(config),
             metrics: Some(telemetry.start(config, sources)),
             log: Some(log),
+            diagnostics: Some(Arc::new(AgentDiagnostics {
+                log_file: config.logging.file.as_ref().map(|file| file.path.clone()),
+            })),
             audit: open_audit_log(config, &advertised)?,
             parse_job: Arc::new(parse_job),
         };
@@ -384,6 +388,7 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
             "Settings": config.shown,
         }),
         serves_prometheus: config.http.prometheus,
+        serves_debug: config.http.debug,
         acl: config.http.acl.clone(),
         oidc_issuer: config.http.oidc_issuer.clone(),
         search: config.http.search.clone(),

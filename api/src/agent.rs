@@ -143,3 +143,42 @@ pub struct SchedulerWorkerConfig {
     /// The types of jobs that they schedule: all. A request may leave it out.
     pub enabled_schedulers: Option<Vec<String>>,
 }
+
+/// Facts about the machine of an agent.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostData {
+    /// Architecture, host name and kernel.
+    #[json(rename = "OS")]
+    pub os: String,
+    /// Each address of each interface.
+    pub network: Vec<BTreeMap<String, String>>,
+    /// The content of `/etc/resolv.conf`.
+    pub resolv_conf: String,
+    /// The content of `/etc/hosts`.
+    pub hosts: String,
+    /// The agent's environment. Most values are redacted.
+    pub environment: BTreeMap<String, String>,
+    /// Local file systems, by their mount points.
+    pub disk: BTreeMap<String, DiskUsage>,
+}
+
+/// Size and use of a file system.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct DiskUsage {
+    /// Its size in MiB.
+    #[json(rename = "DiskMB")]
+    pub disk_mb: u64,
+    /// The part that is not available, in MiB.
+    #[json(rename = "UsedMB")]
+    pub used_mb: u64,
+}
+
+/// [`HostData`] of the agent that a request has named.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostDataResponse {
+    /// The ID of its node, or the name and region of its server.
+    #[json(rename = "AgentID")]
+    pub agent_id: String,
+    /// The facts.
+    pub host_data: HostData,
+}

@@ -22,6 +22,7 @@ mod density;
 mod dependencies;
 mod dev;
 mod devices;
+mod diagnostics;
 mod dispatch;
 mod edge;
 mod every_node;

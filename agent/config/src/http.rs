@@ -40,6 +40,8 @@ pub struct HttpConfig {
     pub oidc_issuer: Option<String>,
     /// Whether to serve metrics in the Prometheus format.
     pub prometheus: bool,
+    /// Whether to serve profiles and facts about the machine without access control.
+    pub debug: bool,
     /// Settings of the fuzzy search.
     pub search: SearchSettings,
     /// Default priority of jobs.
@@ -152,6 +154,7 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
         acl: acl(merged),
         oidc_issuer: oidc_issuer(merged),
         prometheus: merged.bool("telemetry.prometheus_metrics").unwrap_or(*dev),
+        debug: merged.bool("enable_debug").unwrap_or(*dev),
         search: search(merged),
         job_default_priority: default_priority,
         job_max_priority: max_priority,

@@ -7,8 +7,8 @@ use crate::agent::{AgentHealth, AgentMembers, AgentSelf, JoinResponse};
 use crate::metrics::MetricsSummary;
 use crate::namespace::Namespace;
 use crate::operator::{
-    AutopilotConfiguration, AutopilotHealth, BrakeStatus, RaftConfiguration, SchedulerConfiguration, SchedulerConfigurationResponse,
-    SchedulerSetResponse, TransferLeadership,
+    AutopilotConfiguration, AutopilotHealth, BrakeStatus, RaftConfiguration, SchedulerConfiguration,
+    SchedulerConfigurationResponse, SchedulerSetResponse, TransferLeadership,
 };
 use crate::overview::Overview;
 use crate::quota::{QuotaSpec, QuotaUsage};
@@ -29,6 +29,21 @@ pub struct MonitorRequest {
     pub as_json: bool,
     /// Whether lines name their source file and line.
     pub with_location: bool,
+    /// The complete ID of a node.
+    pub node_id: String,
+    /// ID or name of a server, or `leader`.
+    pub server_id: String,
+}
+
+/// The past log that [`Client::export_log`] reads.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct LogExportRequest {
+    /// Name of the agent's systemd service, to read the journal; empty to read its `log_file`.
+    pub service_name: String,
+    /// Age of the journal's oldest message, such as `2h`; empty for 72 hours.
+    pub since: String,
+    /// Whether new messages of the journal follow.
+    pub follow: bool,
     /// The complete ID of a node.
     pub node_id: String,
     /// ID or name of a server, or `leader`.
@@ -93,6 +108,21 @@ impl Client {
         ];
         params.retain(|(_, value)| !value.is_empty());
         self.get_frames("/v1/agent/monitor", &params).await
+    }
+
+    /// Reads the past log of an agent.
+    pub async fn export_log(&self, request: &LogExportRequest) -> Result<Frames, Error> {
+        let LogExportRequest { service_name, since, follow, node_id, server_id } = request;
+        let mut params = vec![
+            ("on_disk", if service_name.is_empty() { "true" } else { "" }),
+            ("service_name", service_name.as_str()),
+            ("logs_since", since.as_str()),
+            ("follow", if *follow { "true" } else { "" }),
+            ("node_id", node_id.as_str()),
+            ("server_id", server_id.as_str()),
+        ];
+        params.retain(|(_, value)| !value.is_empty());
+        self.get_frames("/v1/agent/monitor/export", &params).await
     }
 
     /// The servers that a client agent knows.

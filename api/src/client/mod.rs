@@ -52,7 +52,7 @@ use serde::de::DeserializeOwned;
 
 pub use address::{Address, InvalidAddress};
 pub use allocations::LogOptions;
-pub use cluster::MonitorRequest;
+pub use cluster::{LogExportRequest, MonitorRequest};
 pub use error::{Error, ErrorKind};
 pub use events::EventOptions;
 pub use frames::Frames;

@@ -6,7 +6,7 @@
 //! - [`signals`] and [`capabilities`] list names, [`users`] resolves users and groups.
 //! - [`mounts`] lists and unmounts file systems, and [`files`] replaces files atomically.
 //! - [`udp`] replies from the address that was asked.
-//! - [`memory`] returns what this process does not use to the system.
+//! - [`memory`] returns what this process does not use to the system, and [`sampler`] finds where it spends CPU time.
 //! - [`logs`] names rotated log files, and [`programs`] makes downloaded programs executable.
 //!
 //! If the host refuses something that a workload can do without, the call returns a [`Warning`] instead of an error.
@@ -25,6 +25,7 @@ pub mod mounts;
 pub mod oom;
 pub mod process;
 pub mod programs;
+pub mod sampler;
 pub mod signals;
 pub mod sockets;
 pub mod udp;

@@ -15,7 +15,8 @@ use serde_json::Value;
 use crate::audit::AuditTrail;
 use crate::control::ControlPlane;
 use crate::cross_site::AllowedHosts;
-use crate::error::Error;
+use crate::diagnostics::Diagnostics;
+use crate::error::{Error, Kind};
 use crate::local::LocalNode;
 use crate::monitor::AgentLog;
 use crate::ui::UiSettings;
@@ -41,6 +42,8 @@ pub struct Agent {
     pub metrics: Option<RenderMetrics>,
     /// The log of this process, if it has one.
     pub log: Option<Arc<dyn AgentLog>>,
+    /// Facts about this process, if the agent is one.
+    pub diagnostics: Option<Arc<dyn Diagnostics>>,
     /// Records the requests of users, if that is configured.
     pub audit: Option<Arc<AuditTrail>>,
     /// Turns HCL texts into jobs.
@@ -77,6 +80,8 @@ pub struct AgentInfo {
     pub config: Value,
     /// Whether metrics are served in the Prometheus format, too.
     pub serves_prometheus: bool,
+    /// Whether profiles and facts about the machine are served without access control, too.
+    pub serves_debug: bool,
     /// Settings of access control.
     pub acl: AclSettings,
     /// The issuer that workload identities name: the URL at which others reach this API.
@@ -211,6 +216,10 @@ impl Agent {
     /// The server part; an error on clients. Only routes that are never forwarded can get it.
     pub(crate) fn control(&self) -> Result<&Arc<dyn ControlPlane>, Error> {
         self.control.as_ref().ok_or_else(|| Error::internal("this agent is not a server"))
+    }
+
+    pub(crate) fn diagnostics(&self) -> Result<&dyn Diagnostics, Error> {
+        self.diagnostics.as_deref().ok_or_else(|| Error::new(Kind::NotImplemented, "this agent has no diagnostics"))
     }
 }
 

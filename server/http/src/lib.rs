@@ -24,6 +24,7 @@ mod call;
 mod cross_site;
 mod denied_variables;
 mod dependencies;
+mod diagnostics;
 mod exec;
 mod filter;
 mod gzip;
@@ -65,6 +66,7 @@ pub use agent::{AclSettings, Admission, Agent, AgentInfo, ParseJob, RenderMetric
 pub use audit::{AuditFilter, AuditStage, AuditTrail};
 pub use control::{Consistency, ControlPlane, Scope, Table, View};
 pub use cross_site::AllowedHosts;
+pub use diagnostics::{Diagnostics, PastLog, PastLogReader};
 pub use hop::FORWARDED;
 pub use monitor::{AgentLog, LogMonitor, MonitorOptions};
 pub use orch_node_api::{Body, Error, Kind, LocalNode, Request, Response, error, local};

@@ -83,6 +83,7 @@ async fn only_nodes_of_the_ingress_pools_get_the_certificates_for_services() {
         info: AgentInfo::default(),
         metrics: None,
         log: None,
+        diagnostics: None,
         audit: None,
         parse_job: Arc::new(|_| Err("no jobs are parsed".into())),
     });

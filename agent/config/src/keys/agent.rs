@@ -46,7 +46,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 Kind::Int,
                 "Number of rotated log files to keep; default `0`, all of them; `-1` keeps none",
             ),
-            ignored("enable_debug", Kind::Bool, "there are no profiling endpoints yet"),
+            supported(
+                "enable_debug",
+                Kind::Bool,
+                "Serve `/v1/agent/pprof` and `/v1/agent/host` also without access control; default `false`, with `-dev` `true`",
+            ),
             supported(
                 "leave_on_interrupt",
                 Kind::Bool,

@@ -11,10 +11,17 @@ use crate::control::{Consistency, ControlPlane};
 use crate::error::{Error, Kind};
 use crate::hop::FORWARDED;
 use crate::local::LocalNode;
+use crate::route::{Param, text};
 use crate::{Request, Response, ids};
 
 /// More servers than a request passes on its way to a node.
 const TOO_MANY_HOPS: usize = 4;
+
+/// The parameters that [`for_agent`] reads.
+pub(crate) const AGENT: [Param; 2] = [
+    text("node_id", "ID of a node; default: this agent"),
+    text("server_id", "ID or name of a server, or `leader`; default: this agent"),
+];
 
 /// Result of routing a request to the agent that serves it.
 pub(crate) enum Routed {

@@ -19,6 +19,7 @@ mod client;
 mod cut_off;
 mod deployments;
 mod description;
+mod diagnostics;
 mod dispatch;
 mod drain_preview;
 mod evaluations;
@@ -113,7 +114,17 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Services", vec![services::routes()]),
         section("Events", vec![events::routes()]),
         section("Volumes", vec![volumes::routes()]),
-        section("Agents and servers", vec![agent::routes(), monitor::routes(), metrics::routes(), status::routes()]),
+        section(
+            "Agents and servers",
+            vec![
+                agent::routes(),
+                monitor::routes(),
+                diagnostics::routes(),
+                schedulers::routes(),
+                metrics::routes(),
+                status::routes(),
+            ],
+        ),
         section("Regions", vec![regions::routes()]),
         section(
             "Operation",
@@ -137,6 +148,7 @@ pub(crate) static USERS_OF_CLIENT: LazyLock<Vec<Route>> = LazyLock::new(|| {
         agent::routes(),
         audit_log::routes(),
         client::routes(),
+        diagnostics::routes(),
         files::routes(),
         interactive::routes(),
         metrics::routes(),

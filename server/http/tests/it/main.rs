@@ -114,6 +114,7 @@ fn agent(control: Option<Arc<Servers>>, local: Option<Arc<FakeNode>>, metrics: O
         info,
         metrics: metrics.map(|recorded| Arc::new(move || recorded.render()) as _),
         log: None,
+        diagnostics: None,
         audit: None,
         parse_job: Arc::new(|request| match request.job_hcl.as_str() {
             "job \"web\" {}" => Ok(Job { id: "web".into(), ..Job::default() }),
