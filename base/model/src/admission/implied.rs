@@ -1,57 +1,115 @@
 //! Constraints implied by a job's blocks, so that it is only placed on nodes with the features it uses.
+//!
+//! They follow the constraints that the author of a job has written. The stored list differs from the one that the API
+//! shows, which is Nomad's; each is derived from the written constraints.
 
 use std::collections::BTreeSet;
 
 use crate::job::{ChangeMode, Constraint, Job, NetworkMode, Operator, Service, Task, TaskGroup};
 
-/// Adds the implied constraints to each group, unless the group or the job already has an equivalent.
-///
-/// Services imply nothing: nodes that predate them run their allocations, too.
-pub(super) fn add(job: &mut Job) {
-    let providers: BTreeSet<String> = job
-        .task_groups
-        .iter()
-        .flat_map(|group| &group.tasks)
-        .flat_map(|task| &task.secrets)
-        .map(|s| s.provider.clone())
-        .collect();
-    for i in 0..job.task_groups.len() {
-        let mut implied = of_group(&job.task_groups[i]);
+/// The implied constraints that a job has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    /// None.
+    Written,
+    /// Those that the scheduler needs. Services imply nothing: nodes that predate them run their allocations, too.
+    Stored,
+    /// Those that Nomad adds, in its order.
+    Shown,
+}
+
+/// Replaces the implied constraints of any form by those of `form`.
+pub(super) fn set(job: &mut Job, form: Form) {
+    let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
+    let providers: BTreeSet<_> = tasks.flat_map(|task| &task.secrets).map(|secret| secret.provider.clone()).collect();
+    for group in &mut job.task_groups {
+        let mut implied = of_group(group);
         implied.extend(providers.iter().map(|provider| {
             let attribute = format!("${{attr.plugins.secrets.{provider}.version}}");
-            Implied::unless_targeted(Constraint::new(&attribute, Operator::IsSet, ""))
+            Implied::unless_targeted(Cause::Secrets, Constraint::new(&attribute, Operator::IsSet, ""))
         }));
-        for wanted in implied {
-            let present = |constraint: &Constraint| match wanted.unless {
-                Unless::SameTarget => constraint.l_target == wanted.constraint.l_target,
-                Unless::Equal => *constraint == wanted.constraint,
-            };
-            if !job.constraints.iter().chain(&job.task_groups[i].constraints).any(present) {
-                job.task_groups[i].constraints.push(wanted.constraint);
-            }
+        replace(&mut group.constraints, implied, &job.constraints, form);
+        for task in &mut group.tasks {
+            let implied = Vec::from_iter(needs_consul(&task.services));
+            replace(&mut task.constraints, implied, &[], form);
+        }
+    }
+}
+
+/// Adds each implied constraint of `form`, unless `own` or `inherited` already has an equivalent.
+fn replace(own: &mut Vec<Constraint>, mut implied: Vec<Implied>, inherited: &[Constraint], form: Form) {
+    let is_implied = |constraint: &Constraint| implied.iter().any(|it| it.constraint == *constraint);
+    while let Some((last, others)) = own.split_last() {
+        // An implied constraint is never added beside a written one with its target, so this one was written, too.
+        let is_rival = |other: &Constraint| other.l_target == last.l_target && !is_implied(other);
+        let is_exclusive = implied.iter().any(|it| it.constraint == *last && it.unless == Unless::SameTarget);
+        if !is_implied(last) || is_exclusive && others.iter().chain(inherited).any(is_rival) {
+            break;
+        }
+        own.pop();
+    }
+    let written = own.len();
+    match form {
+        Form::Written => return,
+        Form::Stored => implied.retain(|it| it.cause != Cause::Services),
+        Form::Shown => {
+            implied.retain(|it| it.cause != Cause::OlderClients);
+            implied.sort_by_key(|it| it.cause);
+        }
+    }
+    for Implied { constraint, unless, .. } in implied {
+        // Nomad may imply several versions of one attribute.
+        let rivals = if form == Form::Shown { &own[..written] } else { &own[..] };
+        let is_targeted = rivals.iter().chain(inherited).any(|other| other.l_target == constraint.l_target);
+        let is_present = own.contains(&constraint) || inherited.contains(&constraint);
+        if !(is_present || is_targeted && unless == Unless::SameTarget) {
+            own.push(constraint);
         }
     }
 }
 
 struct Implied {
+    cause: Cause,
     constraint: Constraint,
     unless: Unless,
 }
 
+/// The feature that implies a constraint, in the order of Nomad's constraints.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    Vault,
+    Numa,
+    Secrets,
+    Signals,
+    Services,
+    Bridge,
+    TransparentProxy,
+    Schedule,
+    Identities,
+    /// Clients of an earlier orch would ignore a part of the job.
+    OlderClients,
+}
+
 /// The kind of existing constraint that makes an implied one unnecessary.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Unless {
     SameTarget,
     Equal,
 }
 
 impl Implied {
-    const fn unless_targeted(constraint: Constraint) -> Self {
-        Self { constraint, unless: Unless::SameTarget }
+    const fn unless_targeted(cause: Cause, constraint: Constraint) -> Self {
+        Self { cause, constraint, unless: Unless::SameTarget }
     }
 
-    fn at_least(attribute: &str, version: &str) -> Self {
+    fn at_least(cause: Cause, attribute: &str, version: &str) -> Self {
         let target = format!("${{attr.{attribute}}}");
-        Self::unless_targeted(Constraint::new(&target, Operator::Semver, &format!(">= {version}")))
+        Self::unless_targeted(cause, Constraint::new(&target, Operator::Semver, &format!(">= {version}")))
+    }
+
+    fn contains(cause: Cause, attribute: &str, items: &str) -> Self {
+        let constraint = Constraint::new(&format!("${{attr.{attribute}}}"), Operator::SetContainsAll, items);
+        Self { cause, constraint, unless: Unless::Equal }
     }
 }
 
@@ -60,40 +118,51 @@ const CNI_PLUGINS: [&str; 5] = ["bridge", "firewall", "host-local", "loopback", 
 fn of_group(group: &TaskGroup) -> Vec<Implied> {
     let mut implied = Vec::new();
     if group.networks.iter().any(|network| network.mode() == Some(NetworkMode::Bridge)) {
-        implied.extend(CNI_PLUGINS.map(|plugin| Implied::at_least(&format!("plugins.cni.version.{plugin}"), "0.4.0")));
+        let needs = |plugin| Implied::at_least(Cause::Bridge, &format!("plugins.cni.version.{plugin}"), "0.4.0");
+        implied.extend(CNI_PLUGINS.map(needs));
     }
     if group.networks.iter().any(|network| network.mode() == Some(NetworkMode::None)) {
         // Others would run the tasks in the network of the host.
-        implied.push(Implied::at_least("plugins.cni.version.loopback", "0.4.0"));
+        implied.push(Implied::at_least(Cause::OlderClients, "plugins.cni.version.loopback", "0.4.0"));
     }
-    let services: Vec<&Service> =
-        group.services.iter().chain(group.tasks.iter().flat_map(|task| &task.services)).collect();
-    of_services(&services, &mut implied);
+    of_services(group, &mut implied);
     if group.max_run_duration.is_some() || group.offline_limit().is_some() {
         // Clients of 0.1.0 would let the allocation run on.
-        implied.push(Implied::at_least("orch.version", "0.2.0"));
+        implied.push(Implied::at_least(Cause::OlderClients, "orch.version", "0.2.0"));
     }
     if group.needs_client_with_dependencies() {
-        let constraint = Constraint::new("${attr.orch.features}", Operator::SetContainsAll, "depends_on");
-        implied.push(Implied { constraint, unless: Unless::Equal });
+        implied.push(Implied::contains(Cause::OlderClients, "orch.features", "depends_on"));
     }
     for task in &group.tasks {
         of_task(task, &mut implied);
     }
     let signals = used_signals(group);
     if !signals.is_empty() {
-        let list = signals.into_iter().collect::<Vec<_>>().join(",");
-        let constraint = Constraint::new("${attr.os.signals}", Operator::SetContainsAll, &list);
-        implied.push(Implied { constraint, unless: Unless::Equal });
+        implied.push(Implied::contains(Cause::Signals, "os.signals", &Vec::from_iter(signals).join(",")));
     }
     implied
 }
 
-fn of_services(services: &[&Service], implied: &mut Vec<Implied>) {
-    if services.iter().any(|service| is_transparent(service)) {
-        implied.push(Implied::at_least("plugins.cni.version.consul-cni", "1.4.2"));
-        implied.push(Implied::at_least("nomad.version", "1.8.0-dev"));
+fn of_services(group: &TaskGroup, implied: &mut Vec<Implied>) {
+    let all = || group.services.iter().chain(group.tasks.iter().flat_map(|task| &task.services));
+    let built_in = || all().filter(|service| service.provider == "nomad");
+    if built_in().next().is_some() {
+        let constraint = Constraint::new("${attr.nomad.service_discovery}", Operator::Equal, "true");
+        implied.push(Implied::unless_targeted(Cause::Services, constraint));
     }
+    if built_in().any(|service| !service.checks.is_empty()) {
+        implied.push(Implied::at_least(Cause::Services, "nomad.version", "1.4.0"));
+    }
+    implied.extend(needs_consul(&group.services));
+    if all().any(is_transparent) {
+        implied.push(Implied::at_least(Cause::TransparentProxy, "plugins.cni.version.consul-cni", "1.4.2"));
+        implied.push(Implied::at_least(Cause::TransparentProxy, "nomad.version", "1.8.0-dev"));
+    }
+}
+
+fn needs_consul(services: &[Service]) -> Option<Implied> {
+    let is_needed = services.iter().any(|service| service.provider == "consul");
+    is_needed.then(|| Implied::at_least(Cause::Services, "consul.version", "1.8.0"))
 }
 
 fn is_transparent(service: &Service) -> bool {
@@ -103,25 +172,25 @@ fn is_transparent(service: &Service) -> bool {
 fn of_task(task: &Task, implied: &mut Vec<Implied>) {
     if let Some(vault) = &task.vault {
         implied.push(match vault.cluster.as_str() {
-            "" | "default" => Implied::at_least("vault.version", "0.6.1"),
-            cluster => Implied::at_least(&format!("vault.{cluster}.version"), "1.11.0"),
+            "" | "default" => Implied::at_least(Cause::Vault, "vault.version", "0.6.1"),
+            cluster => Implied::at_least(Cause::Vault, &format!("vault.{cluster}.version"), "1.11.0"),
         });
     }
     let numa = task.resources.as_ref().and_then(|resources| resources.numa.as_ref());
     if numa.is_some_and(|numa| numa.affinity != "none") {
-        implied.push(Implied::at_least("nomad.version", "1.6.3-dev"));
+        implied.push(Implied::at_least(Cause::Numa, "nomad.version", "1.6.3-dev"));
         let constraint = Constraint::new("${attr.kernel.name}", Operator::Equal, "linux");
-        implied.push(Implied::unless_targeted(constraint));
+        implied.push(Implied::unless_targeted(Cause::Numa, constraint));
     }
     if task.dispatch_payload.is_some() || task.schedule.is_some() {
         // Clients of 0.1.0 would start the task without its payload, or at any time.
-        implied.push(Implied::at_least("orch.version", "0.2.0"));
+        implied.push(Implied::at_least(Cause::OlderClients, "orch.version", "0.2.0"));
     }
     if task.schedule.is_some() {
-        implied.push(Implied::at_least("nomad.version", "1.8.0-dev"));
+        implied.push(Implied::at_least(Cause::Schedule, "nomad.version", "1.8.0-dev"));
     }
     if !task.identities.is_empty() {
-        implied.push(Implied::at_least("nomad.version", "1.7.0-a"));
+        implied.push(Implied::at_least(Cause::Identities, "nomad.version", "1.7.0-a"));
     }
 }
 

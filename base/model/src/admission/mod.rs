@@ -10,12 +10,14 @@ mod template_calls;
 
 mod canonicalize;
 mod implied;
+mod read_back;
 mod validate;
 
 pub mod gates;
 
 pub use canonicalize::canonicalize;
 pub use context::{AdmissionContext, VaultCluster};
+pub use read_back::{keep_volume_modes, read_back, remove_implied};
 pub use report::{FieldError, FieldPath, Report, Step};
 pub use template_calls::{CONSUL_FUNCTIONS, VAULT_FUNCTIONS, read_variables, reads_remote_data};
 pub use validate::{check_change, validate, validate_host_volume};

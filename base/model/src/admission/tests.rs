@@ -11,6 +11,7 @@ mod dependencies;
 mod driver_options;
 mod limits;
 mod names;
+mod reading_back;
 mod services;
 mod vault;
 

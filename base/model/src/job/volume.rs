@@ -25,6 +25,17 @@ pub struct VolumeRequest {
     pub per_alloc: bool,
 }
 
+impl VolumeRequest {
+    /// Access mode and attachment mode of a host volume, with their defaults.
+    pub(crate) fn host_modes(&self) -> (&str, &str) {
+        let access = if self.read_only { "single-node-reader-only" } else { "single-node-writer" };
+        (
+            if self.access_mode.is_empty() { access } else { &self.access_mode },
+            if self.attachment_mode.is_empty() { "file-system" } else { &self.attachment_mode },
+        )
+    }
+}
+
 /// A volume that is mounted in a task.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct VolumeMount {

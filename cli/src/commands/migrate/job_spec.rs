@@ -27,9 +27,6 @@ pub(super) fn adapt(job: &mut Job, json: &Value) -> Vec<String> {
 
 /// Removes values that Nomad stores for unset fields, and that orch would refuse.
 fn remove_placeholders(task: &mut Task) {
-    if let Some(vault) = task.vault.as_mut().filter(|vault| vault.change_mode != "signal") {
-        vault.change_signal.clear();
-    }
     for policy in &mut task.scaling_policies {
         policy.max.take_if(|max| *max == -1);
     }
@@ -125,12 +122,10 @@ mod tests {
 
     #[test]
     fn placeholders_are_removed_and_real_values_stay() {
-        let task = |mode, max| json!({"Vault": {"ChangeMode": mode, "ChangeSignal": "SIGHUP"}, "ScalingPolicies": [{"Max": max}]});
-        let (job, _) = adapted(&json!({"TaskGroups": [{"Tasks": [task("restart", -1), task("signal", 500)]}]}));
-        let tasks = job.task_groups[0].tasks.iter();
-        let left =
-            tasks.map(|task| (task.vault.as_ref().unwrap().change_signal.as_str(), task.scaling_policies[0].max));
-        assert_eq!(left.collect::<Vec<_>>(), [("", None), ("SIGHUP", Some(500))]);
+        let task = |max| json!({"ScalingPolicies": [{"Max": max}]});
+        let (job, _) = adapted(&json!({"TaskGroups": [{"Tasks": [task(-1), task(500)]}]}));
+        let left = job.task_groups[0].tasks.iter().map(|task| task.scaling_policies[0].max);
+        assert_eq!(left.collect::<Vec<_>>(), [None, Some(500)]);
     }
 
     #[test]

@@ -188,7 +188,7 @@ async fn list_jobs(call: Call) -> Result<Response, Error> {
 
 async fn read_job(call: Call, id: String) -> Result<Response, Error> {
     let job = OwnView::of(&call).await?.job(&jobs::key(&call, &id))?;
-    answer(&call, &job, None)
+    answer(&call, &orch_model::admission::read_back(job), None)
 }
 
 async fn read_summary(call: Call, id: String) -> Result<Response, Error> {

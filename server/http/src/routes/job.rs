@@ -80,7 +80,7 @@ async fn get(call: Call, id: String) -> Result<Response, Error> {
     let key = jobs::key(&call, &id);
     let scopes = [Scope::Job(Table::Jobs, key.clone())];
     query::object(&call, &scopes, |view| {
-        view.job_row(&key).map(|row| Arc::new(row.to_job())).ok_or_else(jobs::not_found)
+        view.job_row(&key).map(|row| Arc::new(jobs::read_back(view, row.to_job()))).ok_or_else(jobs::not_found)
     })
     .await
 }

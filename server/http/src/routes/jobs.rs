@@ -79,6 +79,12 @@ pub(crate) fn select(view: &View, prefix: &str, is_in: impl Fn(&Namespace) -> bo
     view.jobs().filter(|row| is_wanted(&row.job)).cloned().collect()
 }
 
+/// A stored version of a job, as the API returns it.
+pub(crate) fn read_back(view: &View, job: Job) -> Job {
+    let accessor = view.submission(&job.version_key()).and_then(|it| it.submitter.as_ref()?.accessor);
+    Job { nomad_token_id: accessor.map(|id| id.to_string()).unwrap_or_default(), ..admission::read_back(job) }
+}
+
 /// Counts of a job's allocations by status.
 pub(crate) fn summary(view: &View, key: &JobKey) -> Option<JobSummary> {
     let row = view.job_row(key)?;
@@ -292,8 +298,10 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
     let region_errors = region_rollout::specialise(job, context.region, view);
     admission::canonicalize(job, &context);
     keep_stored_parent(job, view);
+    let stored = view.job(&job.key()).map(Arc::as_ref);
+    stored.inspect(|stored| admission::keep_volume_modes(job, stored));
     context.memory_oversubscription = view.oversubscribes_memory(&job.node_pool);
-    let mut report = admission::validate(job, view.job(&job.key()).map(Arc::as_ref), &context);
+    let mut report = admission::validate(job, stored, &context);
     report.errors.extend(region_errors);
     report.errors.extend(partition_errors(view, job));
     if let Some(namespace) = view.namespace(&job.namespace) {
@@ -380,6 +388,7 @@ async fn parse(mut call: Call) -> Result<Response, Error> {
     }
     if canonicalize {
         admission::canonicalize(&mut job, &call.agent.info.admission_context());
+        admission::remove_implied(&mut job);
     }
     call.answer(&job)
 }

@@ -64,7 +64,7 @@ async fn all(call: Call, id: String) -> Result<Response, Error> {
         let diffs = if with_diffs { version_diffs(&versions, &against)? } else { Vec::new() };
         Ok(JobVersionsResponse {
             submitters: versions.iter().filter_map(|job| submitter(view, job)).collect(),
-            versions,
+            versions: versions.iter().map(|job| Arc::new(jobs::read_back(view, Job::clone(job)))).collect(),
             diffs,
             index: meta.index.0,
             last_contact: meta.last_contact_nanos(),

@@ -124,9 +124,4 @@ pub(super) fn fill_network(network: &mut NetworkResource) {
 fn fill_volume(name: &str, volume: &mut VolumeRequest) {
     default_text(&mut volume.name, name);
     default_text(&mut volume.r#type, "host");
-    if volume.r#type == "host" {
-        let access = if volume.read_only { "single-node-reader-only" } else { "single-node-writer" };
-        default_text(&mut volume.access_mode, access);
-        default_text(&mut volume.attachment_mode, "file-system");
-    }
 }

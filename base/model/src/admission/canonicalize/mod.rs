@@ -26,10 +26,11 @@ pub fn canonicalize(job: &mut Job, ctx: &AdmissionContext<'_>) {
     policies::keep_job_update(job);
     dependencies::fill(job);
     add_vault_identities(job, ctx);
-    implied::add(job);
+    implied::set(job, implied::Form::Stored);
 }
 
 fn fill_job(job: &mut Job, ctx: &AdmissionContext<'_>) {
+    job.nomad_token_id.clear();
     if job.name.is_empty() {
         job.name = job.id.as_str().to_owned();
     }

@@ -55,6 +55,10 @@ pub(super) fn fill(service: &mut Service, owner: &BlockOwner<'_>) {
     default_text(&mut service.cluster, "default");
     let namespace = if service.provider == "nomad" { owner.job.namespace.as_str() } else { "default" };
     default_text(&mut service.namespace, bounded(namespace));
+    // The API shows the task that contains a service.
+    if owner.task == Some(&service.task_name) {
+        service.task_name.clear();
+    }
     let restart = service.check_restart.take();
     for check in &mut service.checks {
         if check.check_restart.is_none() {

@@ -24,8 +24,9 @@ fn check_volume(checks: &mut Checks<'_>, group: &TaskGroup, volume: &VolumeReque
     checks.refuse_if(volume.source.is_empty(), "source", "a volume needs a source");
     match volume.r#type.as_str() {
         "host" => {
-            checks.choice("access_mode", &volume.access_mode, &HOST_ACCESS);
-            checks.choice("attachment_mode", &volume.attachment_mode, &ATTACHMENT);
+            let (access, attachment) = volume.host_modes();
+            checks.choice("access_mode", access, &HOST_ACCESS);
+            checks.choice("attachment_mode", attachment, &ATTACHMENT);
             checks.refuse_if(volume.mount_options.is_some(), "mount_options", "is only possible for csi volumes");
         }
         "csi" => {

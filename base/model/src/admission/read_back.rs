@@ -1,0 +1,38 @@
+//! Jobs as the API returns them: as they were sent, with Nomad's defaults.
+//!
+//! [`canonicalize`](super::canonicalize) undoes [`read_back`], so a job that is read and sent again is unchanged.
+
+use super::implied::{self, Form};
+use crate::job::Job;
+
+/// Turns a stored job into the form in which Nomad returns it.
+pub fn read_back(mut job: Job) -> Job {
+    implied::set(&mut job, Form::Shown);
+    for task in job.task_groups.iter_mut().flat_map(|group| &mut group.tasks) {
+        task.services.iter_mut().for_each(|service| service.task_name.clone_from(&task.name));
+        if let Some(vault) = task.vault.as_mut().filter(|vault| vault.change_signal.is_empty()) {
+            vault.change_signal = "SIGHUP".to_owned();
+        }
+    }
+    job
+}
+
+/// Removes the implied constraints from a canonical job.
+pub fn remove_implied(job: &mut Job) {
+    implied::set(job, Form::Written);
+}
+
+/// Gives host volumes the modes of the `stored` job where both mean the same.
+///
+/// Releases up to 0.2.0 stored the default modes, and any change of a volume replaces the allocations.
+pub fn keep_volume_modes(job: &mut Job, stored: &Job) {
+    for group in job.task_groups.iter_mut().filter(|group| !group.volumes.is_empty()) {
+        let Some(before) = stored.group(&group.name) else { continue };
+        for (name, volume) in group.volumes.iter_mut().filter(|(_, volume)| volume.r#type == "host") {
+            if let Some(old) = before.volumes.get(name).filter(|old| old.host_modes() == volume.host_modes()) {
+                volume.access_mode.clone_from(&old.access_mode);
+                volume.attachment_mode.clone_from(&old.attachment_mode);
+            }
+        }
+    }
+}
