@@ -29,6 +29,7 @@ pub mod wait;
 pub mod processes;
 
 pub mod engine;
+pub mod nomad;
 
 pub mod chaos;
 pub mod fleet;
@@ -39,6 +40,7 @@ pub mod routes;
 pub mod steady_load;
 pub mod stop;
 pub mod writer;
+pub mod writes;
 
 pub mod report;
 

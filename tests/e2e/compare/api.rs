@@ -7,11 +7,11 @@ use std::fs;
 
 use anyhow::ensure;
 use orch_tests::http::Response;
+use orch_tests::nomad::Nomad;
 use orch_tests::wait::wait_for;
 use orch_tests::{Api, Cluster, Role, address};
 use serde_json::{Value, json};
 
-use super::nomad_agent::Nomad;
 use super::shape::{self, Depth};
 use super::{Answers, assert_recorded, data_file, differences, read_answers};
 use crate::SOON;

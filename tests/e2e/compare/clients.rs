@@ -9,10 +9,10 @@ use std::{env, fs};
 
 use anyhow::ensure;
 use nix::sched::{CloneFlags, unshare};
+use orch_tests::nomad::Nomad;
 use orch_tests::{Agent, Api, Cluster, Role, address, cli, lan, wait_for};
 use serde_json::json;
 
-use super::nomad_agent::Nomad;
 use super::{Answers, assert_recorded, read_answers, root};
 use crate::SOON;
 

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use orch_tests::nomad::Nomad;
 use orch_tests::{Api, Cluster, cli};
 
-use super::nomad_agent::Nomad;
 use super::peer;
 
 const GROUP: &str = r#"

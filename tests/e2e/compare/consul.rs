@@ -8,12 +8,12 @@ use std::process::{Child, Command, Stdio};
 use anyhow::ensure;
 use orch_tests::api::Api;
 use orch_tests::cli::output;
+use orch_tests::nomad::Nomad;
 use orch_tests::{Cluster, Role, address, jobs, wait_for};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::nomad::template_answers;
-use super::nomad_agent::Nomad;
 use super::{assert_recorded, differences, peer, read_answers, read_toml};
 use crate::SOON;
 

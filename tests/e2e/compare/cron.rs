@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use orch_tests::nomad::Nomad;
 use orch_tests::{Api, Cluster, jobs};
 use serde_json::json;
 
-use super::nomad_agent::Nomad;
 use super::{Answers, assert_recorded, differences, read_toml};
 use crate::SOON;
 

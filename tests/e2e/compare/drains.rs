@@ -8,11 +8,11 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use orch_tests::api::{Api, text};
+use orch_tests::nomad::Nomad;
 use orch_tests::{Cluster, address, jobs, wait_for};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::nomad_agent::Nomad;
 use super::{Answers, assert_recorded, differences, instance, read_answers, read_toml, settle};
 use crate::SOON;
 

@@ -8,11 +8,11 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use orch_tests::api::{Api, text};
 use orch_tests::engine::{Engine, IMAGE};
+use orch_tests::nomad::{Nomad, search_path};
 use orch_tests::{Cluster, Role, address, wait_for};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::nomad_agent::{Nomad, search_path};
 use super::{Answers, assert_recorded, differences, peer, read_toml};
 use crate::SOON;
 

@@ -7,11 +7,11 @@ use std::{fs, thread};
 
 use anyhow::ensure;
 use orch_tests::api::text;
+use orch_tests::nomad::Nomad;
 use orch_tests::{Agent, Api, Cli, Cluster, Output, Role, address, cli, jobs, wait_for};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::nomad_agent::Nomad;
 use super::{data_file, instance};
 use crate::SOON;
 

@@ -15,7 +15,6 @@ mod fmt;
 mod instance;
 mod migrate;
 mod nomad;
-mod nomad_agent;
 mod proxy_client;
 mod scrapers;
 mod services;
@@ -30,6 +29,7 @@ use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use anyhow::{Result, ensure};
+use orch_tests::nomad::peer;
 use orch_tests::wait::try_wait_for;
 use serde::de::DeserializeOwned;
 
@@ -51,11 +51,6 @@ fn data_file(name: &str) -> PathBuf {
 
 fn read_toml<T: DeserializeOwned>(name: &str) -> T {
     toml::from_str(&fs::read_to_string(data_file(name)).unwrap()).unwrap_or_else(|error| panic!("{name}: {error}"))
-}
-
-/// The program of a peer, if the peers are to be asked.
-fn peer(program: &str) -> Option<PathBuf> {
-    env::var_os("ORCH_PEERS").map(|directory| Path::new(&directory).join(program))
 }
 
 fn is_updating() -> bool {

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use anyhow::ensure;
 use orch_tests::api::{Api, text};
+use orch_tests::nomad::Nomad;
 use orch_tests::{Cluster, jobs, wait_for};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::nomad_agent::Nomad;
 use super::{Answers, assert_recorded, differences, read_toml};
 use crate::SOON;
 

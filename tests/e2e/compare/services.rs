@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use orch_tests::api::{Api, text};
+use orch_tests::nomad::Nomad;
 use orch_tests::{Cluster, wait_for};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::instance::{self, Request};
-use super::nomad_agent::Nomad;
 use super::{Answers, assert_recorded, differences, read_answers, read_toml, settle};
 use crate::SOON;
 

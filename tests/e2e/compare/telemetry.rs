@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use orch_tests::api::text;
 use orch_tests::metric_sink::MetricSink;
+use orch_tests::nomad::Nomad;
 use orch_tests::{Api, Cluster, Role, address, jobs};
 use serde_json::json;
 
-use super::nomad_agent::Nomad;
 use super::{Answers, assert_recorded, differences, read_answers, read_toml, settle};
 use crate::SOON;
 

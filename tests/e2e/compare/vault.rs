@@ -7,13 +7,13 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Result, ensure};
 use orch_tests::cli::output;
+use orch_tests::nomad::Nomad;
 use orch_tests::{Api, Cluster, Role, address, wait_for};
 use orch_vault::VaultDouble;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::nomad::template_answers;
-use super::nomad_agent::Nomad;
 use super::{Answers, assert_recorded, differences, peer, read_toml};
 use crate::SOON;
 

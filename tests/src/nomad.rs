@@ -2,41 +2,52 @@
 
 use std::fs;
 use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
-use orch_tests::api::{Api, HTTP_PORT};
-use orch_tests::{Cluster, address};
+use crate::api::{Api, HTTP_PORT};
+use crate::{Cluster, address};
 
-use super::peer;
-use crate::SOON;
+const SOON: Duration = Duration::from_secs(60);
 
-pub(super) struct Nomad {
+/// The program of a peer, if the peers are to be asked.
+pub fn peer(program: &str) -> Option<PathBuf> {
+    std::env::var_os("ORCH_PEERS").map(|directory| Path::new(&directory).join(program))
+}
+
+#[derive(Debug)]
+pub struct Nomad {
     process: Child,
     ip: Ipv4Addr,
 }
 
 impl Nomad {
     /// Starts a development agent named `c1` with `extra` in its configuration, if the peers are to be asked.
-    pub(super) fn dev(cluster: &Cluster, extra: &str) -> Option<Self> {
+    pub fn dev(cluster: &Cluster, extra: &str) -> Option<Self> {
         let nomad = Self::start(cluster, "c1", &["-dev"], extra)?;
         nomad.api().wait_nodes(1, SOON);
         Some(nomad)
     }
 
     /// Starts a client of this agent, named `c2`.
-    pub(super) fn second_client(&self, cluster: &Cluster) -> Self {
+    pub fn second_client(&self, cluster: &Cluster) -> Self {
         let flags = ["-client", &format!("-servers={}", self.ip)];
         let client = Self::start(cluster, "c2", &flags, "plugin \"raw_exec\" { config { enabled = true } }");
         self.api().wait_nodes(2, SOON);
-        client.unwrap()
+        client.expect("the first agent has started")
     }
 
-    pub(super) fn api(&self) -> Api {
+    pub fn api(&self) -> Api {
         Api::new(self.ip).with_timeout(SOON)
     }
 
+    pub fn pid(&self) -> i32 {
+        self.process.id().cast_signed()
+    }
+
     /// Starts an agent without waiting for it, if the peers are to be asked.
-    pub(super) fn start(cluster: &Cluster, name: &str, flags: &[&str], extra: &str) -> Option<Self> {
+    pub fn start(cluster: &Cluster, name: &str, flags: &[&str], extra: &str) -> Option<Self> {
         let (program, ip) = (peer("nomad")?, address::claim());
         let directory = cluster.dir().join(format!("nomad-{name}"));
         let config = format!(
@@ -71,16 +82,16 @@ client {{
 "#
         );
         let path = directory.with_extension("hcl");
-        fs::write(&path, config).unwrap();
+        fs::write(&path, config).expect("the cluster has a directory");
         let mut command = Command::new(program);
         command.args(["agent", "-log-level=error"]).args(flags).arg("-config").arg(path);
         command.env_clear().env("PATH", search_path(cluster)).stdin(Stdio::null());
-        Some(Self { process: command.spawn().unwrap(), ip })
+        Some(Self { process: command.spawn().expect("ORCH_PEERS has Nomad"), ip })
     }
 }
 
 /// A `PATH` in which the programs in the directory `bin` of the cluster come first.
-pub(super) fn search_path(cluster: &Cluster) -> String {
+pub fn search_path(cluster: &Cluster) -> String {
     format!("{}/bin:/usr/sbin:/usr/bin:/sbin:/bin", cluster.dir().display())
 }
 
