@@ -12,7 +12,7 @@ PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 # The profile of the test runner, as .config/nextest.toml describes it.
 PROFILE ?= $(if $(CI),ci,default)
 
-.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-ui ui-long chaos churn density edge demo demo-stop clean
+.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-nomad bench-ui ui-long chaos churn density edge demo demo-stop clean
 
 help:
 	@echo 'make demo       build, start a development agent with some examples, and print the address of its web UI'
@@ -30,6 +30,7 @@ help:
 	@echo 'make test-dist  installs, upgrades and removes those packages in a container with systemd'
 	@echo 'make weight     CPU time of a cold build and size of the code, by crate; PROFILE=release for that profile'
 	@echo 'make bench      the benchmarks, with a release build'
+	@echo 'make bench-nomad  one of them: registrations and lists of jobs, beside Nomad'
 	@echo 'make bench-ui   one of them: the web UI with 10,000 allocations, beside that of Nomad'
 	@echo 'make ui-long    the same, with 10 minutes of changes before the heap is measured'
 	@echo 'make chaos      200 faults in a row on a cluster of real agents; FAULTS=50 for fewer'
@@ -115,10 +116,10 @@ bench: setup-tests
 	cargo build --release --locked -p orch
 	ORCH_BIN=$(RELEASE_BIN) FAULTS=10 cargo bench --locked -p orch-tests
 
-bench-ui: setup-tests
+bench-nomad bench-ui: setup-tests
 	@.ci/setup peers $(CARGO_TARGET_DIR)/peers
 	cargo build --release --locked -p orch
-	ORCH_PEERS=$(CARGO_TARGET_DIR)/peers/bin ORCH_BIN=$(RELEASE_BIN) cargo bench --locked -p orch-tests --bench ui
+	ORCH_PEERS=$(CARGO_TARGET_DIR)/peers/bin ORCH_BIN=$(RELEASE_BIN) cargo bench --locked -p orch-tests --bench $(@:bench-%=%)
 
 ui-long:
 	UI_LOAD_SECONDS=600 $(MAKE) bench-ui

@@ -24,7 +24,13 @@ pub fn registration(job: Value) -> Write {
 /// Sends `count` writes over `clients` connections, one request at a time on each.
 ///
 /// A single thread sends all of them. More threads would take CPU time from the servers.
-pub fn send_all(apis: &[Api], clients: usize, count: usize, token: &str, write: fn(&str) -> Write) -> Result<Times> {
+pub fn send_all(
+    apis: &[Api],
+    clients: usize,
+    count: usize,
+    token: &str,
+    write: impl Fn(&str) -> Write + Copy + Send + 'static,
+) -> Result<Times> {
     let next = Arc::new(AtomicUsize::new(0));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -46,7 +52,7 @@ async fn send_some(
     next: &AtomicUsize,
     count: usize,
     token: &str,
-    write: fn(&str) -> Write,
+    write: impl Fn(&str) -> Write,
 ) -> Result<Vec<Duration>> {
     let mut stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
