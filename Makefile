@@ -55,7 +55,7 @@ check: setup-tests
 
 test: setup-tests
 	cargo build --locked
-	ORCH_BIN=$(DEBUG_BIN) cargo nextest run --workspace --locked --profile $(PROFILE)
+	ORCH_BIN=$(DEBUG_BIN) cargo nextest run --workspace --locked --profile $(PROFILE) --test-threads $$((2 * $$(nproc)))
 
 test-wasm-toolchains: setup-tests
 	@.ci/setup toolchains
