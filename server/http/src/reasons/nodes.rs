@@ -6,9 +6,9 @@ use orch_api::why::Reason;
 use orch_model::Node;
 use orch_model::allocation::ClientStatus;
 use orch_model::node::NodeStatus;
-use orch_model::volume::VolumeAsk;
+use orch_model::volume::{VolumeAsk, VolumeCapability, VolumeState};
 
-use super::command::short_id;
+use super::command::{command, short_id};
 use super::group::Group;
 use super::{Reasons, Weight, count, verb};
 
@@ -16,7 +16,7 @@ use super::{Reasons, Weight, count, verb};
 const MAX_INSTANCES: usize = 8;
 
 impl Group<'_> {
-    /// A volume of an unplaced instance that no ready node has, as the end of a sentence.
+    /// A volume of an unplaced instance that no ready node has or can give to it, as the end of a sentence.
     pub(super) fn unreachable_volume(&self) -> Option<Reason> {
         let placed = self.allocs.iter().filter(|alloc| !alloc.is_terminal() && !alloc.transition.migrate);
         let placed: BTreeSet<_> =
@@ -30,8 +30,10 @@ impl Group<'_> {
     fn unreachable(&self, ask: &VolumeAsk) -> Option<Reason> {
         let holders: Vec<&Node> =
             self.state.nodes().map(|node| &**node).filter(|node| self.has_volume(node, ask)).collect();
-        if holders.iter().any(|node| node.is_ready()) {
-            return None;
+        let ready = holders.iter().filter(|node| node.is_ready());
+        let obstacles: Vec<_> = ready.map(|node| self.volume_obstacle(node, ask)).collect::<Option<_>>()?;
+        if let Some(obstacle) = obstacles.into_iter().next() {
+            return Some(obstacle);
         }
         let name = &ask.source;
         let text = match holders[..] {
@@ -42,6 +44,38 @@ impl Group<'_> {
             _ => format!("volume {name} is only on {} nodes that take no allocations", holders.len()),
         };
         let command = holders.first().map(|node| status_command(node)).unwrap_or_default();
+        Some(Reason { text, command, ..Reason::default() })
+    }
+
+    /// Why `node`, which has the volume, cannot give it to an allocation.
+    fn volume_obstacle(&self, node: &Node, ask: &VolumeAsk) -> Option<Reason> {
+        let name = &ask.source;
+        let Some(volume) = self.state.host_volumes_of_node(&node.id).find(|volume| volume.name == *name) else {
+            let is_refused = !ask.read_only && node.described.host_volumes.get(name)?.read_only;
+            let text = format!("volume {name} is read-only on node {:?}: set `read_only`", node.described.name);
+            return is_refused.then(|| Reason { text, command: status_command(node), ..Reason::default() });
+        };
+        let modes = |it: &VolumeCapability| format!("{} with {}", it.access.as_str(), it.attachment.as_str());
+        let is_rival = |other: VolumeAsk| {
+            let is_exclusive = ask.is_single_writer() || other.is_single_writer();
+            other.source == *name && !ask.read_only && !other.read_only && is_exclusive
+        };
+        let text = if volume.state != VolumeState::Ready {
+            format!("volume {name} is {}", volume.state)
+        } else if !volume.capabilities.contains(&ask.capability) {
+            let offered = volume.capabilities.iter().map(modes).collect::<Vec<_>>().join(" or ");
+            format!(
+                "volume {name} offers {offered}, but the job asks for {}: set `access_mode`",
+                modes(&ask.capability)
+            )
+        } else if !volume.allows(ask) {
+            format!("`read_only` of volume {name} does not match its `access_mode`")
+        } else {
+            let writer = self.state.users_of_volume(volume).find(|alloc| alloc.host_volumes().any(is_rival))?;
+            let action = if writer.is_terminal() { "is still stopping" } else { "writes to it" };
+            format!("volume {name} allows one writer, and allocation {} {action}", short_id(&writer.id))
+        };
+        let command = command("volume status", &volume.namespace, &[&short_id(&volume.id)]);
         Some(Reason { text, command, ..Reason::default() })
     }
 

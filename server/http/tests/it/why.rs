@@ -178,6 +178,41 @@ async fn a_job_names_its_volume_and_the_node_that_has_it() {
 }
 
 #[tokio::test]
+async fn a_job_names_the_mode_that_its_volume_lacks() {
+    let servers = small_cluster();
+    let mut db = job("web");
+    let (r#type, source, access_mode) = ("host".into(), "pgdata".into(), "single-node-single-writer".into());
+    db.task_groups[0]
+        .volumes
+        .insert("data".into(), VolumeRequest { r#type, source, access_mode, ..Default::default() });
+    servers.register(db, 1001);
+    super::job_statuses::put_eval(&servers, "web", 7, EvalStatus::Blocked);
+    servers.make_volume(testing::host_volume(1, "pgdata")).unwrap();
+    let text = "2 allocations have no node: volume pgdata offers single-node-writer with file-system, but the job asks \
+                for single-node-single-writer with file-system: set `access_mode`";
+    assert_eq!(why_web(&servers).await["Summary"], reason(text, Timestamp::NONE, "orch volume status 00000000"));
+}
+
+#[tokio::test]
+async fn a_failure_of_the_current_version_comes_before_those_of_earlier_ones() {
+    let servers = Servers::new();
+    for (version, message) in [(0, "old cause"), (1, "new cause")] {
+        servers.register(Job { priority: (50 + version).into(), ..job("web") }, 1000 + version);
+        servers.place("web", 1000 + version, &[version + 1]);
+        let events = [TaskEvent { time: Timestamp(1), kind: EventKind::FailedArtifactDownload(message.into()) }];
+        let tasks = Arc::from([TaskState { events: events.into(), ..TaskState::default() }]);
+        let client_status = if version == 0 { ClientStatus::Failed } else { ClientStatus::Pending };
+        let update = AllocUpdate { id: alloc_id(version + 1), client_status, tasks, health: None, services: None };
+        servers.write(Command::UpdateAllocs(UpdateAllocs {
+            updates: vec![(testing::node(1).build().id, update)],
+            seed: 1,
+        }));
+    }
+    let why = why_web(&servers).await;
+    assert!(why["Cause"]["Text"].as_str().unwrap().contains("new cause"), "{why}");
+}
+
+#[tokio::test]
 async fn a_lost_node_comes_before_the_obstacles_of_the_others() {
     let servers = small_cluster();
     lose_node(&servers);
