@@ -32,3 +32,14 @@ fn a_missing_required_driver_option_is_an_error() {
         assert_eq!(found.trim_start_matches("group \"g\" > task \"t\" > config: "), expected);
     }
 }
+
+#[test]
+fn a_variable_of_a_shell_in_the_arguments_causes_a_warning() {
+    let is_warned = |argument: &str, env: Value| {
+        let job = canonical(with("service", &[("t/Config", json!({"args": ["-c", argument]})), ("t/Env", env)]));
+        validate(&job, None, &ctx()).warnings_text().contains("the task has no variable ${file}")
+    };
+    assert!(is_warned("gzip ${file}", json!({})));
+    assert!(!is_warned("gzip ${file}", json!({"file": "a"})));
+    assert!(!is_warned("gzip $${file} $file ${meta.file} ${FILE}", json!({})));
+}

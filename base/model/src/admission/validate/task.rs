@@ -1,8 +1,11 @@
 //! Rules about tasks.
 
+use serde_json::Value;
+
 use super::text::{escapes, escapes_allocation, invalid_name, is_identifier, is_word};
 use super::{Checks, container, group, placement, policies, resources, service, task_files};
 use crate::admission::canonicalize::DEFAULT_IDENTITY;
+use crate::interpolation::replace_variables;
 use crate::job::{
     MAX_TASK_NAME, Secret, Task, TaskGroup, TaskScheduleCron, TaskWindows, Vault, WorkloadIdentity, check_task_name,
 };
@@ -14,6 +17,7 @@ const REQUIRED: [(&str, &str); 4] =
 pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
     name(checks, &task.name);
     driver(checks, task);
+    shell_variables(checks, task);
     if task.driver == "docker" {
         container::check(checks, group, task);
     }
@@ -52,6 +56,30 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
         checks.block("vault", "", |checks| self::vault(checks, vault));
     }
     small_blocks(checks, task);
+}
+
+/// Warns of a `${name}` in `args` that is meant for a shell. The task would fail only when it starts, perhaps at night.
+fn shell_variables(checks: &mut Checks<'_>, task: &Task) {
+    if task.templates.iter().any(|template| template.envvars) {
+        return;
+    }
+    // Variables of the agent's environment have capitals, and those of the node have dots.
+    let is_of_shell = |name: &str| name.bytes().all(|c| matches!(c, b'a'..=b'z' | b'0'..=b'9' | b'_'));
+    let mut found = None;
+    for text in task.config.get("args").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str) {
+        replace_variables(text, |name| {
+            if found.is_none() && name.len() <= MAX_TASK_NAME && is_of_shell(name) && !task.env.contains_key(name) {
+                found = Some(name.to_owned());
+            }
+            None::<&str>
+        });
+    }
+    if let Some(name) = found {
+        let message = format!(
+            "the task has no variable ${{{name}}}, so it will not start. For a shell, write ${name} or $$${{{name}}}"
+        );
+        checks.block("config", "", |checks| checks.warn_of("args", &message));
+    }
 }
 
 fn name(checks: &mut Checks<'_>, name: &str) {
