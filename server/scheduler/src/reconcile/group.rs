@@ -68,6 +68,8 @@ pub(super) struct RolloutCounts<'a> {
     current: usize,
     /// Those of them that have failed, if the group has `max_failures`.
     tolerated: usize,
+    /// Whether one of those failures belongs to the active deployment.
+    has_tolerated_member: bool,
     /// Canaries of the active deployment.
     pub(super) canaries: usize,
 }
@@ -141,8 +143,9 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             this.settle(holder, &mut counts, &mut decisions);
         }
         this.settle_canaries(canaries, &slots, stops, &mut counts, &mut decisions);
-        counts.has_failed |=
+        let has_too_many_failures =
             this.group.update.as_ref().is_some_and(|it| !it.tolerates(counts.tolerated, counts.current));
+        counts.has_failed |= has_too_many_failures;
         // A version that has run nowhere must not become the stable one.
         let may_end_with_failures = self.job.stable && !counts.has_failed;
         let is_unproven = counts.healthy == 0 && (has_member_away || counts.tolerated > 0 && !may_end_with_failures);
@@ -171,7 +174,9 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         let takes_steps = starts.is_some() || !this.pace.is_held() && this.pace.deployment().is_some();
         let paced = if takes_steps { this.take_paced(&mut decisions) } else { Vec::new() };
         let waits_for_old = is_new || !decisions.delayed_reschedules.is_empty();
-        let is_settled = !is_unproven && this.is_settled(waits, waits_for_old, &counts);
+        // The watcher fails such a deployment, also if no node is left to update.
+        let is_doomed = has_too_many_failures && counts.has_tolerated_member;
+        let is_settled = !is_unproven && !is_doomed && this.is_settled(waits, waits_for_old, &counts);
         if is_settled && counts.away > 0 && counts.healthy > 0 && this.strategy.count().is_some() {
             decisions.rollout_total = Some(counts.healthy);
         }
@@ -301,6 +306,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             counts.healthy += usize::from(is_done);
             counts.in_deployment += usize::from(is_done);
             counts.tolerated += usize::from(is_tolerated);
+            counts.has_tolerated_member |= is_tolerated && is_member;
             counts.away += usize::from(is_away && !is_done && (is_member || !is_current));
             decisions.updates.ignore += 1;
             decisions.occupants.extend((!alloc.is_client_terminal()).then_some(alloc));
