@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_model::allocation::{ClientStatus, EventKind, StopReason};
+use orch_model::job::UpdateStrategy;
 use orch_model::{AllocId, Allocation};
 use tracing::warn;
 
@@ -140,7 +141,8 @@ impl EventLoop {
     }
 
     /// Goes back to the last healthy version, if `failed` was on trial and this node still has that version.
-    /// With a server, only if it has done so before, or a revert might wait for its downloads: else the servers decide.
+    /// With a server, only if it has done so before, or a revert might wait for its downloads or never come: else the
+    /// servers decide.
     pub(super) fn fall_back(&mut self, failed: AllocId, is_cut_off: bool) {
         let Some(entry) = self.allocs.get(&failed).filter(|entry| entry.is_on_trial()) else { return };
         let is_covered = self.stand_ins.values().any(|stand_in| stand_in.successor == failed);
@@ -148,7 +150,8 @@ impl EventLoop {
         else {
             return;
         };
-        if !is_cut_off && !self.fallbacks.contains(&healthy.id) && !self.has_slow_downloads(&healthy) {
+        let may_wait = self.has_slow_downloads(&healthy) || may_miss_revert(&entry.alloc);
+        if !is_cut_off && !self.fallbacks.contains(&healthy.id) && !may_wait {
             return;
         }
         self.fallbacks.insert(healthy.id);
@@ -170,6 +173,14 @@ impl EventLoop {
         let is_usable = !found.collected && !found.removed && found.runner.is_none();
         (is_usable && found.alloc.job.version != alloc.job.version).then(|| Arc::clone(&found.alloc))
     }
+}
+
+/// Whether the job asks for a revert, but the servers may keep the version for the other nodes: this failure may be
+/// within `max_failures`, or come after the rollout.
+fn may_miss_revert(failed: &Allocation) -> bool {
+    let may_be_kept =
+        |update: &UpdateStrategy| update.auto_revert == Some(true) && (update.is_staged() || failed.job.stable);
+    failed.keeps_node() && failed.update_strategy().is_some_and(may_be_kept)
 }
 
 /// A sticky disk has moved to the new version, which may have changed its data.

@@ -67,6 +67,37 @@ fn a_version_that_fails_in_the_first_stage_reaches_no_other() {
     assert_eq!((&stages[0]["Failed"], &stages[1]["Waiting"]), (&json!(1), &json!(2)), "{failed}");
 }
 
+/// Rolls out a version that fails only on the last of three nodes. Returns the allocation that ran there before.
+fn fail_on_the_last_node(cluster: &Cluster, max_failures: &str) -> String {
+    let api = cluster.api();
+    let update = format!(
+        "update {{\n max_parallel = 2\n max_failures = \"{max_failures}\"\n stage_label = \"ring\"\n stages = [\"shop\"]\n \
+         min_healthy_time = \"1s\"\n auto_revert = true\n}}\n"
+    );
+    cluster.run_job(&system_job(0, &update, ""));
+    wait_deployment(&api, "app", 0, "successful");
+    let last = cluster.clients[0].node_id(&api);
+    let old = api.wait_running("app", 3, SOON).into_iter().find(|alloc| alloc.node_id == last).unwrap();
+    cluster.run_job(&job("app", "system", 1, "test ${meta.ring} = shop && exec sleep 3600", &update, ""));
+    old.id
+}
+
+#[test]
+fn a_failure_on_the_last_node_reverts_the_version() {
+    let cluster = rings();
+    fail_on_the_last_node(&cluster, "2%");
+    wait_deployment(&cluster.api(), "app", 2, "successful");
+}
+
+#[test]
+fn a_node_whose_failure_is_tolerated_goes_back_alone() {
+    let cluster = rings();
+    let old = fail_on_the_last_node(&cluster, "50%");
+    wait_deployment(&cluster.api(), "app", 1, "successful");
+    wait_process(&old);
+    assert_eq!(cluster.api().get("/v1/job/app").unwrap()["Version"], 1);
+}
+
 /// The next version needs the same port as the one that the node has gone back to.
 const SERVED: &str = "network {\n port \"http\" {\n static = 23080\n }\n}\n\
                       service {\n name = \"app\"\n provider = \"nomad\"\n port = \"http\"\n}\n";
