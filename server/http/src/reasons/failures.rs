@@ -20,6 +20,8 @@ const MAX_FAILURES: usize = 5;
 struct Alike {
     outlook: Outlook,
     number: usize,
+    /// Whether the newest of them has the job's current version.
+    is_current: bool,
     /// When the first of them restarts or is replaced.
     at: Timestamp,
     problem: Option<Problem>,
@@ -43,22 +45,23 @@ enum Outlook {
 }
 
 impl Group<'_> {
-    /// The most frequent failure comes first.
+    /// Failures of the current version come first, and among them the most frequent.
     pub(super) fn failures(&self) -> Vec<Failure> {
         let mut troubled = Vec::new();
         for alloc in self.allocs.iter().filter(|it| it.next.is_none() && !it.desired.is_stop()) {
             let problem = problem_of(alloc, self.now);
-            troubled.extend(self.outlook(alloc, problem.as_ref()).map(|next| (alloc.create_index, problem, next)));
+            troubled.extend(self.outlook(alloc, problem.as_ref()).map(|next| (alloc, problem, next)));
         }
-        troubled.sort_by_key(|(created, ..)| std::cmp::Reverse(*created));
+        troubled.sort_by_key(|(alloc, ..)| std::cmp::Reverse(alloc.create_index));
         let mut by_text: BTreeMap<(Outlook, Option<String>), Alike> = BTreeMap::new();
-        for (_, problem, (outlook, at)) in troubled {
+        for (alloc, problem, (outlook, at)) in troubled {
+            let is_current = alloc.job.version == self.job.version;
             let text = problem.as_ref().map(|problem| problem.cause.text.clone());
-            let alike = by_text.entry((outlook, text)).or_insert(Alike { outlook, number: 0, at, problem });
+            let alike = by_text.entry((outlook, text)).or_insert(Alike { outlook, number: 0, is_current, at, problem });
             (alike.number, alike.at) = (alike.number + 1, alike.at.min(at));
         }
         let mut all: Vec<_> = by_text.into_values().collect();
-        all.sort_by_key(|alike| std::cmp::Reverse(alike.number));
+        all.sort_by_key(|alike| std::cmp::Reverse((alike.is_current, alike.number)));
         all.into_iter().take(MAX_FAILURES).map(|alike| self.failure(alike)).collect()
     }
 
@@ -99,7 +102,7 @@ impl Group<'_> {
         planned.or_else(by_policy).ok_or("its reschedule policy allows no further attempt")
     }
 
-    fn failure(&self, Alike { outlook, number, at, problem }: Alike) -> Failure {
+    fn failure(&self, Alike { outlook, number, at, problem, .. }: Alike) -> Failure {
         let allocations = count(number, "allocation");
         let next = match outlook {
             Outlook::Abandoned(obstacle) => {
