@@ -95,19 +95,21 @@ impl TimeIndex {
     }
 }
 
-/// Writes the indexes of one stream. It keeps no file open, because a supervisor has thousands of streams.
+/// Writes the indexes of one stream. It keeps no file and no path, because a supervisor has thousands of streams.
 #[derive(Debug, Default)]
 pub struct TimeWriter {
-    target: Option<IndexFiles>,
     last: Option<LastEntry>,
 }
 
-#[derive(Debug)]
-struct IndexFiles {
-    dir: PathBuf,
-    task: String,
-    stream: Stream,
-    max_files: u32,
+/// The log files of one stream.
+#[derive(Debug, Clone, Copy)]
+pub struct LoggedStream<'a> {
+    /// The log directory of the allocation.
+    pub logs: &'a Path,
+    pub task: &'a str,
+    pub stream: Stream,
+    /// Number of files that are kept.
+    pub max_files: u32,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -119,18 +121,11 @@ struct LastEntry {
 }
 
 impl TimeWriter {
-    /// For the log files of a stream in `logs`, of which `max_files` are kept.
-    pub fn new(logs: &Path, task: &str, stream: Stream, max_files: u32) -> Self {
-        let target = directory(logs, task).map(|dir| IndexFiles { dir, task: task.to_owned(), stream, max_files });
-        Self { target, last: None }
-    }
-
     /// Dates the bytes from `offset` on in the log file with the number `file`, unless the last entry is recent.
     ///
     /// Call it before the bytes are written, so that readers never find them undated. Errors are ignored: output
     /// matters more than its time.
-    pub fn mark(&mut self, file: u64, offset: u64, time: Timestamp) {
-        let Some(target) = &self.target else { return };
+    pub fn mark(&mut self, target: LoggedStream<'_>, file: u64, offset: u64, time: Timestamp) {
         let entry = TimeEntry { offset, time };
         let last = self.last.filter(|last| last.file == file && last.entry.offset <= offset);
         if last.is_none_or(|last| last.allows(entry)) {
@@ -149,11 +144,11 @@ impl LastEntry {
     }
 }
 
-impl IndexFiles {
+impl LoggedStream<'_> {
     /// Adds `entry` after `last`, and returns the size of the index.
     fn write(&self, file: u64, entry: TimeEntry, last: Option<TimeEntry>) -> io::Result<u64> {
-        let dir = LogDir::open(&self.dir)?;
-        let name_of = |file| name(&self.task, self.stream, file);
+        let dir = LogDir::open(&directory(self.logs, self.task).ok_or(io::ErrorKind::NotFound)?)?;
+        let name_of = |file| name(self.task, self.stream, file);
         if last.is_none() {
             let mut rotated = (0..(file + 1).saturating_sub(self.max_files.max(1).into())).rev();
             while rotated.next().is_some_and(|old| dir.remove(&name_of(old)).is_ok()) {}
@@ -187,8 +182,13 @@ mod tests {
             self.0.path().join("web/private")
         }
 
-        fn writer(&self) -> TimeWriter {
-            TimeWriter::new(&self.0.path().join("alloc/logs"), "web", Stream::Stdout, 2)
+        /// Marks a file, an offset and a time with a new writer.
+        fn writer(&self) -> impl FnMut(u64, u64, Timestamp) {
+            let (logs, mut writer) = (self.0.path().join("alloc/logs"), TimeWriter::default());
+            move |file, offset, time| {
+                let target = LoggedStream { logs: &logs, task: "web", stream: Stream::Stdout, max_files: 2 };
+                writer.mark(target, file, offset, time);
+            }
         }
 
         /// Offsets and milliseconds; `None` if the file has no index.
@@ -205,9 +205,9 @@ mod tests {
     #[test]
     fn writes_within_five_milliseconds_share_an_entry() {
         let alloc = Alloc::new();
-        let mut writer = alloc.writer();
+        let mut mark = alloc.writer();
         for (offset, time) in [(0, 100), (10, 104), (20, 105), (30, 900), (30, 950), (40, 50)] {
-            writer.mark(0, offset, ms(time));
+            mark(0, offset, ms(time));
         }
         assert_eq!(alloc.entries(0, 0, 99).unwrap(), [(0, 100), (20, 105), (30, 950), (40, 50)]);
         assert_eq!(alloc.entries(0, 25, 30).unwrap(), [(20, 105), (30, 950)]);
@@ -216,9 +216,9 @@ mod tests {
     #[test]
     fn an_index_outgrows_its_log_file_by_at_most_64_kib() {
         let alloc = Alloc::new();
-        let mut writer = alloc.writer();
+        let mut mark = alloc.writer();
         for byte in 0..6_000 {
-            writer.mark(0, byte, ms(byte.cast_signed() * 2_000));
+            mark(0, byte, ms(byte.cast_signed() * 2_000));
         }
         let entries = alloc.entries(0, 0, 6_000).unwrap();
         assert!(entries.len() * 16 <= (64 << 10) + 6_000, "{}", entries.len());
@@ -228,11 +228,11 @@ mod tests {
     #[test]
     fn indexes_are_rotated_and_cut_with_their_files() {
         let alloc = Alloc::new();
-        let mut writer = alloc.writer();
+        let mut mark = alloc.writer();
         for (file, offset, time) in [(0, 0, 10), (1, 0, 11), (2, 0, 12), (2, 10, 20), (2, 20, 30)] {
-            writer.mark(file, offset, ms(time));
+            mark(file, offset, ms(time));
         }
-        alloc.writer().mark(2, 10, ms(40));
+        alloc.writer()(2, 10, ms(40));
         assert_eq!(alloc.entries(0, 0, 99), None);
         assert_eq!(alloc.entries(1, 0, 99).unwrap(), [(0, 11)]);
         assert_eq!(alloc.entries(2, 0, 99).unwrap(), [(0, 12), (10, 40)]);

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use orch_api::Time;
-use orch_driver::log_times::TimeWriter;
+use orch_driver::log_times::{LoggedStream, TimeWriter};
 use orch_model::allocation::ClientStatus;
 use orch_model::{Allocation, Job, StateIndex, Timestamp, testing};
 
@@ -51,7 +51,8 @@ impl Node {
         let path = logs.join(orch_host::logs::name("app", stream, file));
         let mut log = std::fs::File::options().create(true).append(true).open(path).unwrap();
         if let Some(time) = time {
-            TimeWriter::new(&logs, "app", stream, 9).mark(
+            TimeWriter::default().mark(
+                LoggedStream { logs: &logs, task: "app", stream, max_files: 9 },
                 file,
                 log.metadata().unwrap().len(),
                 Timestamp(time * SECOND),

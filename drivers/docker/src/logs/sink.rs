@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 
 use orch_driver::LogSpec;
-use orch_driver::log_times::TimeWriter;
+use orch_driver::log_times::{LoggedStream, TimeWriter};
 use orch_host::logs::{self, LogDir, Stream};
 use orch_model::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -103,7 +103,6 @@ impl LogSink {
                 None => sink.current_end(stream)?,
             };
             sink.stream(stream).position = position;
-            sink.stream(stream).times = TimeWriter::new(&sink.spec.dir, &sink.task, stream, sink.spec.max_files);
         }
         sink.rewind();
         // Before the first write: after a crash, a new container's output must be cut off where it began.
@@ -246,7 +245,9 @@ impl LogSink {
                 self.stream(stream).file = Some(opened);
             }
             self.is_saved = false;
-            let sink = self.stream(stream);
+            let Self { spec, task, stdout, stderr, .. } = self;
+            let target = LoggedStream { logs: &spec.dir, task, stream, max_files: spec.max_files };
+            let sink = if stream == Stream::Stdout { stdout } else { stderr };
             let Some(file) = &mut sink.file else { continue };
             let room = usize::try_from(limit - size).unwrap_or(usize::MAX);
             let Some(length) = fitting(bytes, room, sink.ends_line) else {
@@ -257,7 +258,7 @@ impl LogSink {
             // From the record that the first byte belongs to, which may have begun in the previous file.
             let first = times.partition_point(|(start, _)| *start <= written).saturating_sub(1);
             for (start, time) in times[first..].iter().take_while(|(start, _)| *start < written + length) {
-                sink.times.mark(index, size + start.saturating_sub(written) as u64, *time);
+                sink.times.mark(target, index, size + start.saturating_sub(written) as u64, *time);
             }
             written += length;
             file.write_all(now)?;

@@ -1,9 +1,10 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use orch_driver::log_times::TimeWriter;
+use orch_driver::log_times::{LoggedStream, TimeWriter};
 use orch_host::logs::{self, LogDir, Stream};
 use orch_model::Timestamp;
 
@@ -15,7 +16,8 @@ use crate::spec::LogSpec;
 /// of the file, so a new supervisor continues where the previous one stopped.
 #[derive(Debug)]
 pub(super) struct LogFile {
-    spec: LogSpec,
+    /// Shared with the task's other stream.
+    spec: Arc<LogSpec>,
     stream: Stream,
     index: u64,
     open: Option<OpenLog>,
@@ -42,9 +44,8 @@ pub(super) struct WritePosition<'a> {
 
 impl LogFile {
     /// Opens no file: that happens in the first call of [`Self::position`].
-    pub(super) fn new(spec: LogSpec, stream: Stream) -> Self {
-        let times = TimeWriter::new(&spec.dir, &spec.task, stream, spec.max_files);
-        Self { spec, stream, index: 0, open: None, times }
+    pub(super) fn new(spec: Arc<LogSpec>, stream: Stream) -> Self {
+        Self { spec, stream, index: 0, open: None, times: TimeWriter::default() }
     }
 
     /// Opens or rotates the file if necessary, and returns the position of the next write.
@@ -106,7 +107,14 @@ impl LogFile {
     /// Dates the bytes that are written next.
     pub(super) fn mark_time(&mut self) {
         if let (Some(open), Ok(now)) = (&self.open, SystemTime::now().duration_since(UNIX_EPOCH)) {
-            self.times.mark(self.index, open.offset, Timestamp(i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)));
+            let LogSpec { dir, task, max_files, .. } = &*self.spec;
+            let target = LoggedStream { logs: dir, task, stream: self.stream, max_files: *max_files };
+            self.times.mark(
+                target,
+                self.index,
+                open.offset,
+                Timestamp(i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)),
+            );
         }
     }
 

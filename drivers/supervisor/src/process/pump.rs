@@ -134,11 +134,11 @@ impl Pump {
     }
 
     /// Takes over the read end of a pipe, which must be non-blocking.
-    pub(super) fn add(&mut self, pipe: OwnedFd, spec: &LogSpec, stream: Stream) -> Arc<OutputPipe> {
+    pub(super) fn add(&mut self, pipe: OwnedFd, spec: &Arc<LogSpec>, stream: Stream) -> Arc<OutputPipe> {
         let output = Arc::new(OutputPipe { pipe, id: self.next_id, dropped: AtomicU64::new(0) });
         self.next_id += 1;
         lock(&self.state.outputs).insert(output.id, output.clone());
-        self.request(PumpRequest::Add { output: output.clone(), log: LogFile::new(spec.clone(), stream) });
+        self.request(PumpRequest::Add { output: output.clone(), log: LogFile::new(Arc::clone(spec), stream) });
         output
     }
 
@@ -463,7 +463,7 @@ mod tests {
             disabled: false,
         };
         let output = Arc::new(OutputPipe { pipe, id: 1, dropped: AtomicU64::new(0) });
-        let mut stream = LogStream { output, log: LogFile::new(spec, Stream::Stdout), copies: false };
+        let mut stream = LogStream { output, log: LogFile::new(spec.into(), Stream::Stdout), copies: false };
         let (mut scratch, peek) = (vec![0; CHUNK], PipePeek::new().unwrap());
         end.write_all(b"spliced;").unwrap();
         assert_eq!(stream.move_once(&mut scratch, &peek), Transfer::Moved);
@@ -493,7 +493,7 @@ mod tests {
             let spec =
                 LogSpec { dir: dir.clone(), task: "t".to_owned(), max_files: 9, max_file_bytes: 40, disabled: false };
             let output = Arc::new(OutputPipe { pipe, id: 1, dropped: AtomicU64::new(0) });
-            let mut stream = LogStream { output, log: LogFile::new(spec, Stream::Stdout), copies: false };
+            let mut stream = LogStream { output, log: LogFile::new(spec.into(), Stream::Stdout), copies: false };
             let (mut scratch, peek) = (vec![0; CHUNK], PipePeek::new().unwrap());
             for text in writes {
                 end.write_all(text.as_bytes()).unwrap();

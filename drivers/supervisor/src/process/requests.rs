@@ -3,6 +3,7 @@
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use orch_host::ProcessId;
 use orch_host::cgroup::{Limits, TaskCgroup};
@@ -224,8 +225,8 @@ impl Supervisor {
     }
 
     pub(super) fn insert(&mut self, entry: TaskEntry, phase: Phase, pipes: Vec<OwnedFd>, status: Option<OwnedFd>) {
-        let outputs =
-            pipes.into_iter().zip(Stream::BOTH).map(|(pipe, stream)| self.pump.add(pipe, &entry.logs, stream));
+        let logs = Arc::new(entry.logs.clone());
+        let outputs = pipes.into_iter().zip(Stream::BOTH).map(|(pipe, stream)| self.pump.add(pipe, &logs, stream));
         let outputs = outputs.collect();
         let task = Task { phase, outputs, status, adopted: None, waiting: Vec::new(), killed_at: None, entry };
         self.tasks.insert(task.entry.key.clone(), task);
