@@ -1,4 +1,4 @@
-//! The interface between the HTTP API and the agent's process, for those who debug it.
+//! The interface between the HTTP API and the agent's process, for debugging.
 
 use std::io;
 use std::pin::Pin;

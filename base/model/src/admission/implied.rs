@@ -10,11 +10,11 @@ use crate::job::{ChangeMode, Constraint, Job, NetworkMode, Operator, Service, Ta
 /// The implied constraints that a job has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
-    /// None.
+    /// No implied constraints.
     Written,
-    /// Those that the scheduler needs. Services imply nothing: nodes that predate them run their allocations, too.
+    /// The scheduler's constraints. Services imply none: nodes that predate services run their allocations, too.
     Stored,
-    /// Those that Nomad adds, in its order.
+    /// Nomad's constraints, in Nomad's order.
     Shown,
 }
 

@@ -1,4 +1,4 @@
-//! The form in which jobs are returned. The expected constraints are those that Nomad 1.11.3 stores.
+//! The form in which jobs are returned. Nomad 1.11.3 stores the expected constraints.
 
 use super::*;
 use crate::diff::same_spec;
