@@ -75,7 +75,7 @@ pub(crate) fn render<T: Serialize + ?Sized>(value: &T, pretty: bool) -> Result<V
     orch_go_json::to_vec(value, if pretty { Layout::Indented } else { Layout::Compact }).map_err(unrenderable)
 }
 
-fn unrenderable(error: serde_json::Error) -> Error {
+pub(crate) fn unrenderable(error: serde_json::Error) -> Error {
     Error::internal(format!("cannot render the answer: {error}"))
 }
 

@@ -10,6 +10,7 @@ use orch_acl::Acl;
 use orch_model::{Namespace, StateIndex};
 use orch_oidc::Providers;
 use orch_state::Command;
+use orch_state::JobRow;
 use orch_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -28,6 +29,7 @@ use crate::error::Error;
 use crate::gzip::Whole;
 use crate::params::{Params, Read, Visible};
 use crate::route::{Access, Route, Shape};
+use crate::row_texts::RowTexts;
 use crate::signing::Signers;
 use crate::upgrade::Upgrades;
 use crate::usage_survey::UsageSurveys;
@@ -57,6 +59,8 @@ pub(crate) struct Shared {
     /// The connections that were upgraded from HTTP to another protocol.
     pub(crate) upgrades: Arc<Upgrades>,
     pub(crate) usage: UsageSurveys,
+    /// The rows of lists of jobs.
+    pub(crate) job_texts: RowTexts<JobRow>,
     /// When the agent began to answer.
     pub(crate) started: Instant,
 }
@@ -238,6 +242,11 @@ impl Call {
 
     /// Answers with `value`.
     pub(crate) fn answer<T: Serialize + ?Sized>(&self, value: &T) -> Result<Response, Error> {
+        self.answer_as::<T>(value)
+    }
+
+    /// Answers with `value`, whose JSON is that of a `T`.
+    pub(crate) fn answer_as<T: ?Sized>(&self, value: &(impl Serialize + ?Sized)) -> Result<Response, Error> {
         debug_assert!(is_declared::<T>(self.route.answer), "answer of {:?}", self.route);
         if !self.permission.is_complete.load(Ordering::Relaxed) {
             return Err(Error::internal("the request was answered before it was authorised"));

@@ -51,6 +51,7 @@ mod route;
 mod route_claims;
 mod router;
 mod routes;
+mod row_texts;
 mod signing;
 mod table;
 mod task_variables;

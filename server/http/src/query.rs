@@ -56,11 +56,20 @@ pub(crate) async fn list<T: Serialize>(
     scopes: &[Scope],
     find: impl FnOnce(&View, &Read) -> Result<Page<T>, Error>,
 ) -> Result<Response, Error> {
+    list_as::<T, T>(call, scopes, find).await
+}
+
+/// Like [`list`], for rows whose JSON is that of a `T`.
+pub(crate) async fn list_as<T, R: Serialize>(
+    call: &Call,
+    scopes: &[Scope],
+    find: impl FnOnce(&View, &Read) -> Result<Page<R>, Error>,
+) -> Result<Response, Error> {
     let (view, read) = fresh_view(call, call.read()?, scopes).await?;
     let mut meta = ReadMeta::from_view(&view, view.newest(scopes));
     let page = find(&view, &read)?;
     meta.next_token = page.next_token;
-    let mut response = call.answer(&page.items)?;
+    let mut response = call.answer_as::<Vec<T>>(&page.items)?;
     meta.write_to(response.headers_mut());
     Ok(response)
 }

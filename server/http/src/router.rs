@@ -21,6 +21,7 @@ use crate::error::{Error, Kind};
 use crate::params::{Params, decode_path};
 use crate::route::{Home, Verb};
 use crate::routes::forward::{Answerer, to_leader, tunnel};
+use crate::row_texts::RowTexts;
 use crate::signing::Signers;
 use crate::table::Table;
 use crate::unread_body::UnreadBody;
@@ -68,6 +69,7 @@ fn routers_with(agent: Agent, users: &'static Table, clients: &'static Table) ->
         monitors: Arc::new(Semaphore::new(limits::MONITORS)),
         upgrades: Arc::new(Upgrades::new()),
         usage: UsageSurveys::new(),
+        job_texts: RowTexts::new(),
         started: Instant::now(),
     });
     let router = |audience| {

@@ -181,7 +181,10 @@ async fn latest_deployment(call: Call, id: String) -> Result<Response, Error> {
 async fn summary(call: Call, id: String) -> Result<Response, Error> {
     let key = jobs::key(&call, &id);
     let scopes = [Table::Jobs, Table::Allocs, Table::Evals].map(|table| Scope::Job(table, key.clone()));
-    query::object::<JobSummary>(&call, &scopes, |view| jobs::summary(view, &key).ok_or_else(jobs::not_found)).await
+    query::object::<JobSummary>(&call, &scopes, |view| {
+        Ok(jobs::summary(view, view.job_row(&key).ok_or_else(jobs::not_found)?))
+    })
+    .await
 }
 
 async fn submission(call: Call, id: String) -> Result<Response, Error> {

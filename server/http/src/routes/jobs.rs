@@ -27,7 +27,7 @@ use crate::list::{Key, Page, Rows, page, to_value};
 use crate::params::{Read, eval_priority};
 use crate::route::{Access, Capability, Home, Param, Route, flag};
 use crate::write::{JobWritten, new_eval_id, now};
-use crate::{query, region_rollout};
+use crate::{query, region_rollout, row_texts};
 
 /// Capabilities for registering a job.
 pub(crate) const REGISTER: Access = Access::Body(&[Capability::SubmitJob, Capability::RegisterJob]);
@@ -56,12 +56,48 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn list(call: Call) -> Result<Response, Error> {
+    list_where(&call, &|_| true).await
+}
+
+/// Answers with the requested page of the jobs that `is_wanted` accepts.
+pub(crate) async fn list_where(call: &Call, is_wanted: &(dyn Fn(&Job) -> bool + Sync)) -> Result<Response, Error> {
     let meta = call.params.flag("meta")?.unwrap_or(false);
-    let namespace = call.read()?.namespace;
-    query::list(&call, &scopes(namespace.as_ref()), |view, read| {
-        stubs(view, read, select(view, &read.prefix, |namespace| read.is_in(namespace)), meta)
+    let scopes = scopes(call.read()?.namespace.as_ref());
+    if call.params.pretty() {
+        return query::list(call, &scopes, |view, read| rows(view, read, is_wanted, &|row| stub(view, row, meta)))
+            .await;
+    }
+    query::list_as::<JobListStub, _>(call, &scopes, |view, read| {
+        call.job_texts.forget_outdated();
+        let text = |row: &Arc<JobRow>| {
+            // The children of a template are counted from their own rows.
+            if meta || row.job.is_template() {
+                row_texts::render(&stub(view, row, meta))
+            } else {
+                call.job_texts.of(row, || stub(view, row, false))
+            }
+        };
+        let Page { items, next_token } = rows(view, read, is_wanted, &text)?;
+        Ok(Page { items: items.into_iter().collect::<Result<_, _>>()?, next_token })
     })
     .await
+}
+
+fn rows<R>(
+    view: &View,
+    read: &Read,
+    is_wanted: &dyn Fn(&Job) -> bool,
+    row: &dyn Fn(&Arc<JobRow>) -> R,
+) -> Result<Page<R>, Error> {
+    let mut jobs = select(view, &read.prefix, |namespace| read.is_in(namespace));
+    jobs.retain(|row| is_wanted(&row.job));
+    let key = &|row: &Arc<JobRow>| Key::Namespaced(row.job.namespace.to_string(), row.job.id.to_string());
+    page(read, jobs, &Rows { key, full: &|row| to_value(&row.to_job()), fields: field_names::<Job>(), row })
+}
+
+fn stub(view: &View, row: &JobRow, meta: bool) -> JobListStub {
+    let stub = JobListStub::of(&row.job, Some(summary(view, row)), meta);
+    JobListStub { status: row.status, modify_index: row.modify_index.0, ..stub }
 }
 
 /// Scopes of a list of jobs: it also shows summaries of allocations and evaluations.
@@ -86,16 +122,16 @@ pub(crate) fn read_back(view: &View, job: Job) -> Job {
 }
 
 /// Counts of a job's allocations by status.
-pub(crate) fn summary(view: &View, key: &JobKey) -> Option<JobSummary> {
-    let row = view.job_row(key)?;
-    Some(JobSummary {
-        job_id: key.job_id.to_string(),
-        namespace: key.namespace.to_string(),
+pub(crate) fn summary(view: &View, row: &JobRow) -> JobSummary {
+    let job = &row.job;
+    JobSummary {
+        job_id: job.id.to_string(),
+        namespace: job.namespace.to_string(),
         summary: row.summary.iter().map(|(group, counts)| (group.clone(), group_summary(counts))).collect(),
-        children: Some(if row.job.is_template() { children(view, key) } else { JobChildrenSummary::default() }),
-        create_index: row.job.create_index.0,
+        children: Some(if job.is_template() { children(view, &job.key()) } else { JobChildrenSummary::default() }),
+        create_index: job.create_index.0,
         modify_index: row.summary_index.0,
-    })
+    }
 }
 
 fn children(view: &View, parent: &JobKey) -> JobChildrenSummary {
@@ -121,24 +157,6 @@ fn group_summary(counts: &GroupSummary) -> TaskGroupSummary {
         lost: lost.into(),
         unknown: unknown.into(),
     }
-}
-
-/// The rows of `jobs`.
-pub(crate) fn stubs(view: &View, read: &Read, jobs: Vec<Arc<JobRow>>, meta: bool) -> Result<Page<JobListStub>, Error> {
-    page(
-        read,
-        jobs,
-        &Rows {
-            key: &|row: &Arc<JobRow>| Key::Namespaced(row.job.namespace.to_string(), row.job.id.to_string()),
-            full: &|row| to_value(&row.to_job()),
-            fields: field_names::<Job>(),
-            row: &|row| JobListStub {
-                status: row.status,
-                modify_index: row.modify_index.0,
-                ..JobListStub::of(&row.job, summary(view, &row.job.key()), meta)
-            },
-        },
-    )
 }
 
 /// Registers the job in the body. Its id must match the path.

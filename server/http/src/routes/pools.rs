@@ -132,12 +132,5 @@ async fn nodes_of(call: Call, name: String) -> Result<Response, Error> {
 }
 
 async fn jobs_of(call: Call, name: String) -> Result<Response, Error> {
-    let meta = call.params.flag("meta")?.unwrap_or(false);
-    let namespace = call.read()?.namespace;
-    query::list(&call, &jobs::scopes(namespace.as_ref()), |view, read| {
-        let mut found = jobs::select(view, &read.prefix, |namespace| read.is_in(namespace));
-        found.retain(|row| row.job.node_pool == name);
-        jobs::stubs(view, read, found, meta)
-    })
-    .await
+    jobs::list_where(&call, &|job| job.node_pool == name).await
 }
