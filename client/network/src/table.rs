@@ -31,6 +31,9 @@ const ESTABLISHED: u32 = 2;
 const RELATED: u32 = 4;
 const CT_STATUS: u32 = 2;
 const DESTINATION_TRANSLATED: u32 = 32;
+/// Verdicts.
+const DROP: u32 = 0;
+const ACCEPT: u32 = 1;
 
 /// The differences between IPv4 and IPv6.
 #[derive(PartialEq, Eq)]
@@ -135,6 +138,10 @@ impl Table<'_> {
     fn rules(&self) -> Vec<Message> {
         let mut rules = vec![self.rule("guard", self.guard())];
         rules.extend(self.is_private.then(|| self.rule("forward", self.shield())));
+        // A neighbour can send packets for a loopback address. Translated, they would pass the kernel's own check.
+        rules.push(
+            self.rule("prerouting", IPV4.rule(is_loopback(IPV4.destination).into_iter().chain([verdict(ACCEPT)]))),
+        );
         for chain in ["prerouting", "output"] {
             rules.extend(self.maps().map(|(family, name, protocol)| self.rule(chain, forward(family, name, protocol))));
         }
@@ -257,13 +264,8 @@ impl Table<'_> {
         } else {
             equals(interface(self.name))
         };
-        IPV4.rule([
-            meta(MetaKey::Iifname),
-            is_foreign,
-            payload(NETWORK_HEADER, IPV4.destination, 1),
-            equals(vec![127]),
-            drop_packet(),
-        ])
+        let from_others = [meta(MetaKey::Iifname), is_foreign];
+        IPV4.rule(from_others.into_iter().chain(is_loopback(IPV4.destination)).chain([verdict(DROP)]))
     }
 
     /// Drops connections that a neighbour opens to the bridge by a route of its own. Forwarding is on, so they would reach
@@ -273,7 +275,7 @@ impl Table<'_> {
         let to_bridge = [meta(MetaKey::Oifname), equals(interface(self.name))];
         let is_unasked = connection_bits(CT_STATE, ESTABLISHED | RELATED, Operator::Equal);
         let is_direct = connection_bits(CT_STATUS, DESTINATION_TRANSLATED, Operator::Equal);
-        IPV4.rule(from_outside.into_iter().chain(to_bridge).chain(is_unasked).chain(is_direct).chain([drop_packet()]))
+        IPV4.rule(from_outside.into_iter().chain(to_bridge).chain(is_unasked).chain(is_direct).chain([verdict(DROP)]))
     }
 
     /// Rules that give packets the host's address, where answers could not come back otherwise.
@@ -293,8 +295,7 @@ impl Table<'_> {
             rule(&[within(family.source), within(family.destination), translated]),
         ];
         if *family == IPV4 {
-            let from_loopback = vec![payload(NETWORK_HEADER, family.source, 1), equals(vec![127])];
-            rules.push(rule(&[from_loopback, leaves_by_bridge(Operator::Equal)]));
+            rules.push(rule(&[is_loopback(family.source).into(), leaves_by_bridge(Operator::Equal)]));
         }
         rules
     }
@@ -335,9 +336,13 @@ fn connection_bits(key: u32, bits: u32, operator: Operator) -> [Expressions; 3] 
     [other("ct", &[(1, 1), (2, key)]), mask(bits.to_ne_bytes().into()), compare(operator, vec![0; 4])]
 }
 
-fn drop_packet() -> Expressions {
-    const DROP: u32 = 0;
-    let verdict = DataAttribute::Verdict(vec![VerdictAttribute::Code(Verdict::Other(DROP))]);
+/// Whether the IPv4 address at `offset` of the header is in 127.0.0.0/8.
+fn is_loopback(offset: u32) -> [Expressions; 2] {
+    [payload(NETWORK_HEADER, offset, 1), equals(vec![127])]
+}
+
+fn verdict(code: u32) -> Expressions {
+    let verdict = DataAttribute::Verdict(vec![VerdictAttribute::Code(Verdict::Other(code))]);
     Expressions::Immediate(vec![Immediate::DestinationRegister(Register::Verdict), Immediate::Data(verdict)])
 }
 

@@ -183,6 +183,23 @@ impl Drop for Machine {
 }
 
 #[test]
+fn neighbours_do_not_reach_a_port_at_a_loopback_address() {
+    let machine = Machine::new();
+    run("ip link set lo up");
+    let local = machine.dir.path().join("local");
+    namespace::create(&local).unwrap();
+    machine.bridge.attach("local", &local, vec![("127.0.0.1:20001".parse().unwrap(), 80)]).unwrap();
+    serve(&local, 80);
+    seen_by(([127, 0, 0, 1], 20_001)).unwrap();
+    let forged = inside(&machine.neighbour, || {
+        run("ip address flush dev lo && ip route add 127.0.0.1 via 10.8.0.1 src 10.8.0.2");
+        run("echo 1 > /proc/sys/net/ipv4/conf/lan/route_localnet");
+        seen_by(([127, 0, 0, 1], 20_001))
+    });
+    assert!(forged.join().unwrap().is_err());
+}
+
+#[test]
 fn a_firewall_that_refuses_by_default_lets_names_and_forwarded_packets_pass_and_nothing_else() {
     let machine = Machine::new();
     let _listeners = [53, 22].map(|port| TcpListener::bind(("10.9.0.1", port)).unwrap());
