@@ -16,7 +16,7 @@ pub use orch_vault::{TlsSettings as VaultTlsSettings, VaultSettings};
 
 pub use orch_devices::{Config as DevicesConfig, ConfiguredModel, NvidiaConfig};
 
-pub use orch_network::{Ipv6Net, Subnet};
+pub use orch_network::{FurtherAddresses, Ipv6Net, Subnet};
 
 pub use orch_relay::AddressPolicy;
 
@@ -163,11 +163,18 @@ pub struct BridgeConfig {
     pub subnet: Subnet,
     /// Their IPv6 addresses; by default they have none.
     pub subnet_ipv6: Option<Ipv6Net>,
+    /// Where else ports without a `host_network` are open.
+    pub further_addresses: FurtherAddresses,
 }
 
 impl Default for BridgeConfig {
     fn default() -> Self {
-        Self { name: "orch".to_owned(), subnet: Subnet::DEFAULT, subnet_ipv6: None }
+        Self {
+            name: "orch".to_owned(),
+            subnet: Subnet::DEFAULT,
+            subnet_ipv6: None,
+            further_addresses: FurtherAddresses::Loopback,
+        }
     }
 }
 

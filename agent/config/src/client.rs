@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use orch_client::Config;
-use orch_client::config::{BridgeConfig, GcConfig, HostVolume, Ipv6Net, ShutdownDrain, Subnet, TelemetryConfig};
+use orch_client::config::{
+    BridgeConfig, FurtherAddresses, GcConfig, HostVolume, Ipv6Net, ShutdownDrain, Subnet, TelemetryConfig,
+};
 use orch_model::node::{DrainDeadline, HostNetwork, NodeReserved, PortRange, PortSet};
 use orch_model::{MebiBytes, Mhz};
 
@@ -50,7 +52,8 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
     config.host_volumes = host_volumes(merged);
     config.host_volumes_dir = directory(merged, "client.host_volumes_dir", "host_volumes");
     network(merged, addresses, host, &mut config);
-    config.bridge = bridge(merged);
+    config.bridge =
+        BridgeConfig { further_addresses: further_addresses(merged, &config.host_networks), ..bridge(merged) };
     config.cni.path = merged.text("client.cni_path").map_or(config.cni.path, Into::into);
     config.cni.config_dir = merged.text("client.cni_config_dir").map_or(config.cni.config_dir, Into::into);
     config.cpu_total_compute = merged.int("client.cpu_total_compute", 0, u32::MAX.into()).filter(|n| *n > 0).map(Mhz);
@@ -311,6 +314,19 @@ fn bridge(merged: &mut MergedSettings) -> BridgeConfig {
         }
     }
     bridge
+}
+
+/// Ports of host networks must not be shadowed by a bridge's port with the same number.
+fn further_addresses(merged: &mut MergedSettings, host_networks: &BTreeMap<String, HostNetwork>) -> FurtherAddresses {
+    const WILDCARD: &str = "client.bind_wildcard_default_host_network";
+    if merged.bool(WILDCARD) == Some(true) {
+        if host_networks.is_empty() {
+            return FurtherAddresses::All;
+        }
+        merged.warnings.push(format!("`{WILDCARD}` is not used on a client with `host_network` blocks"));
+    }
+    let is_loopback = |network: &HostNetwork| network.interface == "lo" || network.cidr.starts_with("127.");
+    if host_networks.values().any(is_loopback) { FurtherAddresses::None } else { FurtherAddresses::Loopback }
 }
 
 fn options(merged: &mut MergedSettings, config: &mut Config) {

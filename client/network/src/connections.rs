@@ -3,7 +3,7 @@
 //! The first packet of a flow decides its translation. A UDP flow has no end, so it keeps that for as long as packets come.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use netlink_packet_core::{DefaultNla, Emitable, NLA_F_NESTED};
@@ -11,8 +11,8 @@ use netlink_packet_netfilter::conntrack::{ConntrackAttribute, ConntrackMessage, 
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 use parking_lot::Mutex;
 
-use crate::PortForward;
 use crate::netlink::Netlink;
+use crate::{FURTHER, PortForward};
 
 /// Ends the translation of connections to an address.
 pub(crate) fn forget(address: IpAddr) -> io::Result<()> {
@@ -90,7 +90,10 @@ fn has_address(tuple: &[Tuple], address: &IPTuple) -> bool {
 fn is_udp_to(tuple: &[Tuple], to: SocketAddr) -> bool {
     let wanted = [ProtoTuple::Protocol(Protocol::Udp), ProtoTuple::DestinationPort(to.port())];
     let has_port = |part: &Tuple| matches!(part, Tuple::Proto(parts) if wanted.iter().all(|it| parts.contains(it)));
-    tuple.iter().any(has_port) && has_address(tuple, &IPTuple::DestinationAddress(to.ip()))
+    let is_meant = |address: IpAddr| address == to.ip() || to.ip() == FURTHER && UdpSocket::bind((address, 0)).is_ok();
+    let is_destination = |it: &IPTuple| matches!(it, IPTuple::DestinationAddress(address) if is_meant(*address));
+    tuple.iter().any(has_port)
+        && tuple.iter().any(|part| matches!(part, Tuple::Ip(parts) if parts.iter().any(is_destination)))
 }
 
 /// Deletes connections in the address family of `like`, chosen by their original and reply directions.

@@ -87,6 +87,20 @@ pub struct PortForward {
     pub to: SocketAddr,
 }
 
+/// As the address of a port of the host, it stands for the bridge's [`FurtherAddresses`].
+pub const FURTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0));
+
+/// The addresses of the host at which a port is open, unless another allocation has it at that very address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum FurtherAddresses {
+    #[default]
+    None,
+    /// 127.0.0.1, for programs of the host.
+    Loopback,
+    /// Every IPv4 address.
+    All,
+}
+
 /// An allocation's addresses and ports on the bridge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
@@ -130,6 +144,7 @@ pub struct Bridge {
     name: String,
     subnet: Subnet,
     subnet_ipv6: Option<Ipv6Net>,
+    further: FurtherAddresses,
     state: Mutex<State>,
     flows: FlowSweeper,
 }
@@ -160,13 +175,20 @@ impl State {
 
 impl Bridge {
     pub fn new(name: String, subnet: Subnet) -> Self {
-        Self { name, subnet, subnet_ipv6: None, state: Mutex::default(), flows: FlowSweeper::default() }
+        let further = FurtherAddresses::None;
+        Self { name, subnet, subnet_ipv6: None, further, state: Mutex::default(), flows: FlowSweeper::default() }
     }
 
     /// Gives allocations IPv6 addresses, too. The smaller of both networks limits their number.
     #[must_use]
     pub fn with_ipv6(self, subnet_ipv6: Option<Ipv6Net>) -> Self {
         Self { subnet_ipv6, ..self }
+    }
+
+    /// Decides what [`FURTHER`] stands for, also for allocations that are restored.
+    #[must_use]
+    pub fn with_further_addresses(self, further: FurtherAddresses) -> Self {
+        Self { further, ..self }
     }
 
     /// The IPv6 address with the same position in its network as `address`.
@@ -191,8 +213,7 @@ impl Bridge {
     /// Whether this process may and can set networks up.
     pub fn is_possible() -> io::Result<()> {
         Netlink::route().map(drop)?;
-        let probe = Table { name: "orch-probe", networks: Vec::new(), is_private: false };
-        probe.remove(&mut Netlink::netfilter()?)
+        Table::without_bridge("orch-probe").remove(&mut Netlink::netfilter()?)
     }
 
     /// Takes over the allocations that were attached when the agent ended. Without any, removes a bridge that nobody uses.
@@ -321,12 +342,17 @@ impl Bridge {
     }
 
     fn table(&self) -> Table<'_> {
-        Table { name: &self.name, networks: self.gateways().collect(), is_private: self.subnet == Subnet::DEFAULT }
+        Table {
+            name: &self.name,
+            networks: self.gateways().collect(),
+            is_private: self.subnet == Subnet::DEFAULT,
+            further: self.further,
+        }
     }
 
     /// Connects a namespace to the bridge, and forwards ports of the host to it. Returns the same for an allocation that
     /// is attached already.
-    pub fn attach(&self, id: &str, namespace: &Path, ports: Vec<(SocketAddr, u16)>) -> Result<Attachment, Error> {
+    pub fn attach(&self, id: &str, namespace: &Path, mut ports: Vec<(SocketAddr, u16)>) -> Result<Attachment, Error> {
         let mut state = self.state.lock();
         if let Some(attached) = state.attached.get(id) {
             return Ok(attached.clone());
@@ -335,6 +361,9 @@ impl Bridge {
             let missing = io::Error::other("the bridge has no IPv6 addresses: set client.bridge_network_subnet_ipv6");
             return Err(failed(format!("forward {host}"))(missing));
         }
+        // After a change of the node's address, two allocations can have ports with the same number.
+        let is_taken = |host| state.attached.values().flat_map(|it| &it.ports).any(|(other, _)| *other == host);
+        ports.retain(|(host, _)| host.ip() != FURTHER || !is_taken(*host));
         if !state.is_up {
             self.bring_up(&mut state)?;
         }

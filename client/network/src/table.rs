@@ -4,7 +4,7 @@
 //! connections live on, and no packet sees half of it.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ipnet::IpNet;
 use netlink_packet_core::{DefaultNla, NLM_F_APPEND, NLM_F_CREATE};
@@ -17,8 +17,8 @@ use netlink_packet_netfilter::nftables::{
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 
-use crate::PortForward;
 use crate::netlink::Netlink;
+use crate::{FURTHER, FurtherAddresses, PortForward};
 
 const SUBSYSTEM: u16 = 10;
 /// The type of a port, as the `nft` program knows it.
@@ -91,9 +91,14 @@ pub(crate) struct Table<'a> {
     pub(crate) networks: Vec<IpNet>,
     /// Whether other machines reach the IPv4 addresses on the bridge only through forwarded ports.
     pub(crate) is_private: bool,
+    pub(crate) further: FurtherAddresses,
 }
 
-impl Table<'_> {
+impl<'a> Table<'a> {
+    pub(crate) fn without_bridge(name: &'a str) -> Self {
+        Self { name, networks: Vec::new(), is_private: false, further: FurtherAddresses::None }
+    }
+
     /// Replaces the table by one with these ports.
     pub(crate) fn rebuild(&self, netlink: &mut Netlink, ports: &[PortForward]) -> io::Result<()> {
         self.replace(netlink, ports, self.table(true))
@@ -143,11 +148,37 @@ impl Table<'_> {
             self.rule("prerouting", IPV4.rule(is_loopback(IPV4.destination).into_iter().chain([verdict(ACCEPT)]))),
         );
         for chain in ["prerouting", "output"] {
-            rules.extend(self.maps().map(|(family, name, protocol)| self.rule(chain, forward(family, name, protocol))));
+            for (family, name, protocol) in self.maps() {
+                let destination = vec![payload(NETWORK_HEADER, family.destination, family.address_length)];
+                rules.push(self.rule(chain, forward(family, name, protocol, destination)));
+            }
+            for (name, protocol) in IPV4.maps {
+                rules.extend(self.further_key(chain).map(|key| self.rule(chain, forward(&IPV4, name, protocol, key))));
+            }
         }
         let masquerading = self.networks.iter().flat_map(|network| self.masquerade(*network));
         rules.extend(masquerading.map(|rule| self.rule("postrouting", rule)));
         rules
+    }
+
+    /// Matches packets for one of the further addresses, and loads the address under which maps have their ports.
+    fn further_key(&self, chain: &str) -> Option<Vec<Expressions>> {
+        // `fib daddr type local`
+        const ADDRESS_TYPE: u32 = 3;
+        const OF_DESTINATION: u32 = 2;
+        const LOCAL: u32 = 2;
+        let [address, test] = match self.further {
+            FurtherAddresses::Loopback if chain == "output" => {
+                [payload(NETWORK_HEADER, IPV4.destination, 4), equals(Ipv4Addr::LOCALHOST.octets().into())]
+            }
+            FurtherAddresses::All => {
+                [other("fib", &[(1, 1), (2, ADDRESS_TYPE), (3, OF_DESTINATION)]), equals(LOCAL.to_ne_bytes().into())]
+            }
+            FurtherAddresses::None | FurtherAddresses::Loopback => return None,
+        };
+        let key =
+            [Immediate::DestinationRegister(Register::Reg1), Immediate::Data(DataAttribute::Value(octets(FURTHER)))];
+        Some(vec![address, test, Expressions::Immediate(key.into())])
     }
 
     /// Adds or removes ports.
@@ -313,14 +344,11 @@ pub(crate) fn generation() -> Option<u32> {
     listed.ok().and(found)
 }
 
-/// `meta l4proto PROTOCOL dnat ip to ip daddr . PROTOCOL dport map @MAP`.
-fn forward(family: &Family, map: &str, protocol: u8) -> Vec<Expressions> {
+/// `meta l4proto PROTOCOL dnat ip to ADDRESS . PROTOCOL dport map @MAP`.
+fn forward(family: &Family, map: &str, protocol: u8, address: Vec<Expressions>) -> Vec<Expressions> {
     const DNAT: u32 = 1;
     const DESTINATION_PORT: u32 = 2;
-    family.rule([
-        meta(MetaKey::L4Proto),
-        equals(vec![protocol]),
-        payload(NETWORK_HEADER, family.destination, family.address_length),
+    family.rule([meta(MetaKey::L4Proto), equals(vec![protocol])].into_iter().chain(address).chain([
         payload_to(Register::from(family.port_register), TRANSPORT_HEADER, DESTINATION_PORT, 2),
         Expressions::Lookup(vec![
             Lookup::Set(map.to_owned()),
@@ -328,7 +356,7 @@ fn forward(family: &Family, map: &str, protocol: u8) -> Vec<Expressions> {
             Lookup::DestinationRegister(Register::Reg1),
         ]),
         other("nat", &[(1, DNAT), (2, family.number.into()), (3, 1), (5, family.port_register)]),
-    ])
+    ]))
 }
 
 /// `ct KEY & BITS OPERATOR 0`.

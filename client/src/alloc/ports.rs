@@ -1,9 +1,10 @@
 //! Ports of allocations.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use orch_host::sockets;
 use orch_model::Allocation;
+use orch_model::job::DEFAULT_HOST_NETWORK;
 
 use crate::node::foreign_ports::ForeignPorts;
 
@@ -28,6 +29,17 @@ pub(crate) fn ports_of(alloc: &Allocation) -> impl Iterator<Item = LabelledPort>
         };
         Some(LabelledPort { label: ask.label.clone(), host_ip: port.address, host_port: port.value, task_port })
     })
+}
+
+/// The host ports without a `host_network`, each with the port inside, that take nothing from a program on loopback.
+pub(crate) fn open_elsewhere(alloc: &Allocation) -> Vec<(u16, u16)> {
+    let asked = alloc.task_group().and_then(|group| group.ask().ok()).map(|ask| ask.ports).unwrap_or_default();
+    let is_default =
+        |label: &str| asked.iter().any(|ask| ask.label == label && ask.host_network == DEFAULT_HOST_NETWORK);
+    ports_of(alloc)
+        .filter(|port| is_default(&port.label) && !sockets::is_taken((Ipv4Addr::LOCALHOST, port.host_port).into()))
+        .map(|port| (port.host_port, port.task_port))
+        .collect()
 }
 
 /// Why an allocation cannot start: another program has one of its ports. Its tasks must not run yet.

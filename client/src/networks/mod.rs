@@ -56,7 +56,9 @@ pub(crate) struct Networks {
 impl Networks {
     /// Takes over the networks of an earlier agent. Those of allocations that are gone are removed by [`Self::keep`].
     pub(crate) fn open(config: &Config, state: LocalState, stored: &StoredState, rebooted: bool) -> Self {
-        let bridge = Bridge::new(config.bridge.name.clone(), config.bridge.subnet).with_ipv6(config.bridge.subnet_ipv6);
+        let bridge = Bridge::new(config.bridge.name.clone(), config.bridge.subnet)
+            .with_ipv6(config.bridge.subnet_ipv6)
+            .with_further_addresses(config.bridge.further_addresses);
         let dir = config.state_dir.join("networks");
         let mut records = stored.networks.clone();
         if rebooted {

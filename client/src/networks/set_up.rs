@@ -9,7 +9,7 @@ use orch_driver::Driver;
 use orch_failure::ErrorChain;
 use orch_model::job::NetworkMode;
 use orch_model::{AllocId, Namespace};
-use orch_network::{PortForward, cni, namespace};
+use orch_network::{FURTHER, PortForward, cni, namespace};
 use orch_relay::Destination;
 
 use super::listeners::PRIVATE_DNS;
@@ -25,6 +25,8 @@ pub(crate) struct NetworkAsk {
     pub(crate) hostname: Option<String>,
     /// Pairs of a port of the host and one inside.
     pub(crate) ports: Vec<(SocketAddr, u16)>,
+    /// Those of them that a bridge also opens at its further addresses.
+    pub(crate) further_ports: Vec<(u16, u16)>,
     /// Ports inside that lead on to another address there, usually one of the loopback interface.
     pub(crate) local_services: BTreeMap<u16, SocketAddr>,
     pub(crate) upstreams: Vec<(SocketAddr, Destination)>,
@@ -52,7 +54,8 @@ impl Networks {
         match &ask.mode {
             NetworkMode::Host | NetworkMode::None => return Ok(()),
             NetworkMode::Bridge => {
-                let (bridge, path, ports) = (Arc::clone(&self.bridge), self.namespace(alloc), ask.ports.clone());
+                let (bridge, path, mut ports) = (Arc::clone(&self.bridge), self.namespace(alloc), ask.ports.clone());
+                ports.extend(ask.further_ports.iter().map(|(host, inside)| (SocketAddr::new(FURTHER, *host), *inside)));
                 record.bridge = Some(blocking(move || bridge.attach(&alloc.to_string(), &path, ports)).await?);
             }
             NetworkMode::Cni(name) => record.cni = Some(self.join(name, &ask).await?),

@@ -1,7 +1,7 @@
 //! Networks of groups, between machines.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 
 use anyhow::ensure;
 use nix::sched::{CloneFlags, setns};
@@ -94,6 +94,42 @@ fn bridged_tasks_reach_each_other_by_name_across_machines() {
     assert_eq!(visit(&visitor, "web.service.consul:8000").unwrap(), "10.77.0.3", "names outlive the agent");
     site.start_client(1);
     stop_and_find_nothing(&site, ["web", "visitor"]);
+}
+
+const TWO_PORTS: &str = r#"
+network {
+  mode = "bridge"
+  port "http" {
+    static = 8000
+    to     = 80
+  }
+  port "contested" {
+    static = 8001
+    to     = 80
+  }
+}
+"#;
+
+#[test]
+fn a_bridge_port_is_open_at_loopback_and_at_every_address_only_on_request() {
+    let mut site = Site::start();
+    site.add_client("");
+    site.add_client("client { bind_wildcard_default_host_network = true }");
+    for (machine, (node, is_wildcard)) in site.machines.iter().zip([("c2", false), ("c3", true)]) {
+        let second = format!("10.77.0.10{}", &node[1..]);
+        machine.shell(&format!("ip address add {second}/24 dev lan")).unwrap();
+        let local = machine.within(|| TcpListener::bind("127.0.0.1:8001")).unwrap();
+        site.run(node, node, ":: 80", TWO_PORTS);
+        wait_for_output("172.26.64.1", || machine.shell(&format!("{CURL} http://127.0.0.1:8000/")));
+        assert_eq!(shell(&format!("{CURL} http://{second}:8000/")).is_ok(), is_wildcard);
+        assert_eq!(shell(&format!("{CURL} http://{}:8001/", machine.ip)).unwrap(), "10.77.0.1");
+
+        let _visitor = machine.within(|| TcpStream::connect("127.0.0.1:8001")).unwrap();
+        local.set_nonblocking(true).unwrap();
+        wait_for("the program on loopback keeps its port", SOON, || Ok(local.accept()?));
+        assert!(machine.shell("nft list table inet orch").unwrap().contains("127.0.0.0 . 8000"));
+    }
+    stop_and_find_nothing(&site, ["c2", "c3"]);
 }
 
 const DATABASE: &str = r#"

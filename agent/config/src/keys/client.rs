@@ -135,10 +135,10 @@ pub(super) const SECTIONS: &[Section] = &[
                 "Their IPv6 addresses, such as `fd00:a110:c8::/64`; default none",
             ),
             redundant("bridge_network_hairpin_mode", Kind::Bool),
-            ignored(
+            supported(
                 "bind_wildcard_default_host_network",
                 Kind::Bool,
-                "ports are open at the address of their host network",
+                "Opens the [ports of bridge networks](networks.md#ports-and-addresses) at every IPv4 address; default `false`",
             ),
             supported("cgroup_parent", Kind::Text, "Control group of all tasks; default `orch.slice`"),
             ignored("nomad_service_discovery", Kind::Bool, "services can always be found"),

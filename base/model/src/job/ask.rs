@@ -168,7 +168,7 @@ fn port_ask(port: &Port, is_static: bool) -> Result<PortAsk, AskError> {
         number => PortTo::Number(in_range("to", place, number)?),
     };
     let value = if is_static { Some(in_range("static", place, port.value)?) } else { None };
-    let host_network = if port.host_network.is_empty() { "default" } else { &port.host_network };
+    let host_network = if port.host_network.is_empty() { super::DEFAULT_HOST_NETWORK } else { &port.host_network };
     Ok(PortAsk {
         label: port.label.clone(),
         value,

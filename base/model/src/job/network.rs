@@ -6,6 +6,9 @@ use orch_go_json::GoJson;
 
 use super::NetworkMode;
 
+/// The host network of a port that names none.
+pub const DEFAULT_HOST_NETWORK: &str = "default";
+
 /// The network of a group. Empty fields are omitted.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct NetworkResource {

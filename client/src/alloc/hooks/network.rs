@@ -12,7 +12,7 @@ use orch_relay::Destination;
 
 use super::interpolate::Variables;
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
-use crate::alloc::ports::{LabelledPort, ports_of};
+use crate::alloc::ports::{LabelledPort, open_elsewhere, ports_of};
 use crate::networks::NetworkAsk;
 
 /// The network of a group whose tasks do not use that of the host.
@@ -82,6 +82,7 @@ impl TaskHook for NetworkHook {
             mode: network.mode().unwrap_or(NetworkMode::None),
             hostname: hostname(network, &variables)?,
             ports: ports.iter().map(|port| (SocketAddr::new(port.host_ip, port.host_port), port.task_port)).collect(),
+            further_ports: open_elsewhere(&setup.alloc),
             local_services: group
                 .services
                 .iter()

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::service::{self, BlockOwner};
 use super::{bounded, default_text, fill_affinities, fill_constraints, task};
 use crate::ids::{JobId, JobKey, Namespace};
-use crate::job::{Job, NetworkResource, Port, ScalingPolicy, Task, TaskGroup, VolumeRequest};
+use crate::job::{DEFAULT_HOST_NETWORK, Job, NetworkResource, Port, ScalingPolicy, Task, TaskGroup, VolumeRequest};
 
 /// Fills in the defaults of the group at `index`.
 pub(super) fn fill(job: &mut Job, index: usize) {
@@ -117,7 +117,7 @@ fn fill_own_blocks(group: &mut TaskGroup) {
 
 pub(super) fn fill_network(network: &mut NetworkResource) {
     for port in network.reserved_ports.iter_mut().chain(&mut network.dynamic_ports) {
-        default_text(&mut port.host_network, "default");
+        default_text(&mut port.host_network, DEFAULT_HOST_NETWORK);
     }
 }
 
