@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use orch_model::Allocation as ModelAllocation;
 use orch_model::allocation::AllocDevice;
-use orch_model::job::{NetworkResource, Port, Resources, Task, TaskGroup};
+use orch_model::job::{DEFAULT_HOST_NETWORK, NetworkResource, Port, Resources, Task, TaskGroup};
 use orch_model::node::DeviceModel;
 
 use crate::allocation::{
@@ -16,20 +16,32 @@ impl AllocatedResources {
     /// Resources that `alloc` holds, from its group and its ports.
     pub fn of(alloc: &ModelAllocation) -> Self {
         let Some(group) = alloc.task_group() else { return Self::default() };
+        let shared = AllocatedSharedResources::of(alloc, group);
         Self {
-            tasks: task_resources(alloc, group),
+            tasks: task_resources(alloc, group, &shared.ports),
             task_lifecycles: group.tasks.iter().map(|task| (task.name.clone(), task.lifecycle.clone())).collect(),
-            shared: AllocatedSharedResources::of(alloc, group),
+            shared,
         }
     }
 }
 
 /// Resources of each task.
-fn task_resources(alloc: &ModelAllocation, group: &TaskGroup) -> BTreeMap<String, AllocatedTaskResources> {
+fn task_resources(
+    alloc: &ModelAllocation,
+    group: &TaskGroup,
+    ports: &[AllocatedPortMapping],
+) -> BTreeMap<String, AllocatedTaskResources> {
+    let of_tasks = group.task_ports();
     let tasks = group.tasks.iter().enumerate().map(|(place, task)| {
         let own = group.cores_of(place, &alloc.cores).unwrap_or_default();
         let mut resources = AllocatedTaskResources::of(task, own, alloc.oversubscribed);
         resources.devices = AllocatedDeviceResource::of(&alloc.devices, &task.name);
+        let own_ports = of_tasks.iter().filter(|port| port.task == place).filter_map(|port| {
+            let assigned = ports.iter().find(|assigned| assigned.label == port.in_group.label)?;
+            Some(AllocatedPortMapping { label: port.label.clone(), ..assigned.clone() })
+        });
+        let own_ports: Vec<_> = own_ports.collect();
+        resources.networks = task.networks().iter().map(|network| assigned_network(network, &own_ports)).collect();
         (task.name.clone(), resources)
     });
     tasks.collect()
@@ -103,7 +115,7 @@ fn assigned_network(network: &NetworkResource, ports: &[AllocatedPortMapping]) -
             port.to = i64::try_from(mapping.to).unwrap_or(0);
         }
         if port.host_network.is_empty() {
-            port.host_network = "default".to_owned();
+            port.host_network = DEFAULT_HOST_NETWORK.to_owned();
         }
         port
     };
@@ -127,6 +139,7 @@ impl FlatResources {
             cpu: task.cpu.cpu_shares,
             memory_mb: task.memory.memory_mb,
             memory_max_mb: task.memory.memory_max_mb,
+            networks: task.networks.clone(),
             ..Resources::default()
         };
         let tasks: BTreeMap<_, _> = allocated.tasks.iter().map(|(name, task)| (name.clone(), of_task(task))).collect();

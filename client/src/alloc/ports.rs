@@ -1,11 +1,13 @@
 //! Ports of allocations.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use orch_host::sockets;
 use orch_model::Allocation;
 use orch_model::job::DEFAULT_HOST_NETWORK;
 
+use crate::alloc::hooks::network::own_network;
 use crate::node::foreign_ports::ForeignPorts;
 
 /// An allocated port with its label in the job.
@@ -29,6 +31,25 @@ pub(crate) fn ports_of(alloc: &Allocation) -> impl Iterator<Item = LabelledPort>
         };
         Some(LabelledPort { label: ask.label.clone(), host_ip: port.address, host_port: port.value, task_port })
     })
+}
+
+/// The ports as the task named `name` knows them: its own by their labels, and none of others with a shared label.
+pub(crate) fn ports_of_task(alloc: &Allocation, name: &str) -> Vec<LabelledPort> {
+    let Some(group) = alloc.task_group() else { return Vec::new() };
+    let of_tasks: BTreeMap<_, _> = group.task_ports().into_iter().map(|it| (it.in_group.label.clone(), it)).collect();
+    let seen = |mut port: LabelledPort| {
+        let Some(declared) = of_tasks.get(&port.label) else { return Some(port) };
+        let owner = &group.tasks[declared.task];
+        if owner.name != name {
+            return (declared.label == port.label).then_some(port);
+        }
+        // Nothing would forward the host's port to that of `to`.
+        if !["docker", "podman", "qemu"].contains(&owner.driver.as_str()) && own_network(group).is_none() {
+            port.task_port = port.host_port;
+        }
+        Some(LabelledPort { label: declared.label.clone(), ..port })
+    };
+    ports_of(alloc).filter_map(seen).collect()
 }
 
 /// The host ports without a `host_network`, each with the port inside, that take nothing from a program on loopback.

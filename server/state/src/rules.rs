@@ -123,3 +123,6 @@ pub const RULES_WITH_REGIONS: u16 = 9;
 
 /// Autopilot settings that are changed at run time.
 pub const RULES_WITH_AUTOPILOT: u16 = 9;
+
+/// Stored tasks keep the ports of their `network` blocks.
+pub const RULES_WITH_TASK_PORTS: u16 = 9;

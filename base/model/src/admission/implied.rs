@@ -133,6 +133,9 @@ fn of_group(group: &TaskGroup) -> Vec<Implied> {
     if group.needs_client_with_dependencies() {
         implied.push(Implied::contains(Cause::OlderClients, "orch.features", "depends_on"));
     }
+    if group.renamed_ports().next().is_some() {
+        implied.push(Implied::contains(Cause::OlderClients, "orch.features", "task_ports"));
+    }
     for task in &group.tasks {
         of_task(task, &mut implied);
     }

@@ -9,6 +9,7 @@ mod report;
 mod template_calls;
 
 mod canonicalize;
+mod derived_ports;
 mod implied;
 mod read_back;
 mod validate;
@@ -17,7 +18,8 @@ pub mod gates;
 
 pub use canonicalize::canonicalize;
 pub use context::{AdmissionContext, VaultCluster};
-pub use read_back::{keep_volume_modes, read_back, remove_implied};
+pub use derived_ports::move_task_ports;
+pub use read_back::{keep_stored_forms, read_back, remove_derived};
 pub use report::{FieldError, FieldPath, Report, Step};
 pub use template_calls::{CONSUL_FUNCTIONS, VAULT_FUNCTIONS, read_variables, reads_remote_data};
 pub use validate::{check_change, validate, validate_host_volume};

@@ -2,12 +2,14 @@
 //!
 //! [`canonicalize`](super::canonicalize) undoes [`read_back`], so a job that is read and sent again is unchanged.
 
+use super::derived_ports;
 use super::implied::{self, Form};
 use crate::job::Job;
 
 /// Turns a stored job into the form in which Nomad returns it.
 pub fn read_back(mut job: Job) -> Job {
     implied::set(&mut job, Form::Shown);
+    job.task_groups.iter_mut().for_each(derived_ports::remove);
     for task in job.task_groups.iter_mut().flat_map(|group| &mut group.tasks) {
         task.services.iter_mut().for_each(|service| service.task_name.clone_from(&task.name));
         if let Some(vault) = task.vault.as_mut().filter(|vault| vault.change_signal.is_empty()) {
@@ -17,15 +19,26 @@ pub fn read_back(mut job: Job) -> Job {
     job
 }
 
-/// Removes the implied constraints from a canonical job.
-pub fn remove_implied(job: &mut Job) {
+/// Removes the implied constraints and derived ports from a canonical job.
+pub fn remove_derived(job: &mut Job) {
     implied::set(job, Form::Written);
+    job.task_groups.iter_mut().for_each(derived_ports::remove);
+}
+
+/// Gives a canonical job the forms in which an earlier release has `stored` it, so that they replace no allocation.
+pub fn keep_stored_forms(job: &mut Job, stored: &Job) {
+    keep_volume_modes(job, stored);
+    derived_ports::move_task_ports(job, |group| {
+        stored
+            .group(&group.name)
+            .is_some_and(|before| before.networks == group.networks && before.task_ports().is_empty())
+    });
 }
 
 /// Gives host volumes the modes of the `stored` job where both mean the same.
 ///
 /// Releases up to 0.2.0 stored the default modes, and any change of a volume replaces the allocations.
-pub fn keep_volume_modes(job: &mut Job, stored: &Job) {
+fn keep_volume_modes(job: &mut Job, stored: &Job) {
     for group in job.task_groups.iter_mut().filter(|group| !group.volumes.is_empty()) {
         let Some(before) = stored.group(&group.name) else { continue };
         for (name, volume) in group.volumes.iter_mut().filter(|(_, volume)| volume.r#type == "host") {

@@ -20,6 +20,7 @@ mod spec;
 mod stages;
 mod task;
 mod task_files;
+mod task_ports;
 mod volume;
 
 mod ask;
@@ -64,6 +65,7 @@ pub use task::{
     TaskScheduleCron, Vault, WorkloadIdentity,
 };
 pub use task_files::{ChangeScript, PinnedVariable, TaskArtifact, Template, WaitConfig};
+pub use task_ports::TaskPort;
 pub use version::{InvalidVersion, Version, VersionConstraints, VersionRule};
 pub use volume::{CsiMountOptions, VolumeMount, VolumeRequest};
 pub use windows::TaskWindows;

@@ -5,13 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use orch_driver::{FsIsolation, TaskDirs};
-use orch_model::job::{Service, Task, TaskGroup};
+use orch_model::job::{NetworkResource, Service, Task, TaskGroup};
 use orch_model::node::NodeDescription;
 use orch_model::{Allocation, Job, Mhz, NodeId};
 use orch_network::namespace::INTERFACE;
 
 use super::interpolate::{Variables, sanitize};
-use crate::alloc::ports::{LabelledPort, ports_of};
+use crate::alloc::ports::{LabelledPort, ports_of_task};
 
 /// Variables that describe the agent's own user and session.
 const USER_VARIABLES: [&str; 9] =
@@ -158,7 +158,7 @@ fn mapped_port(task: &Task, label: &str) -> Option<u16> {
 }
 
 fn ports(env: &mut BTreeMap<String, String>, inputs: &EnvInputs<'_>) {
-    for LabelledPort { label, host_ip, host_port, task_port } in ports_of(inputs.alloc) {
+    for LabelledPort { label, host_ip, host_port, task_port } in ports_of_task(inputs.alloc, &inputs.task.name) {
         let task_port = mapped_port(inputs.task, &label).unwrap_or(task_port);
         let name = sanitize(&label);
         let address = SocketAddr::new(host_ip, host_port).to_string();
@@ -180,11 +180,15 @@ fn ports(env: &mut BTreeMap<String, String>, inputs: &EnvInputs<'_>) {
 
 /// The variables by which old job files reach a port in the `resources` of another task.
 ///
-/// Admission has moved such ports to the group and left their `network` block, so each task with one gets all labels.
+/// Releases up to 0.2.0 did not store which task has which port, so a `network` block without any gets all labels.
 fn ports_of_other_tasks(env: &mut BTreeMap<String, String>, inputs: &EnvInputs<'_>) {
-    let had_ports = |task: &&Task| task.resources.as_ref().is_some_and(|resources| !resources.networks.is_empty());
-    let others = inputs.group.tasks.iter().filter(had_ports).filter(|task| task.name != inputs.task.name);
-    let pairs = others.flat_map(|task| ports_of(inputs.alloc).map(move |port| (task, port)));
+    let others = inputs.group.tasks.iter().filter(|task| !task.networks().is_empty() && task.name != inputs.task.name);
+    let pairs =
+        others.flat_map(|task| ports_of_task(inputs.alloc, &task.name).into_iter().map(move |port| (task, port)));
+    let pairs = pairs.filter(|(task, port)| {
+        let mut own = task.networks().iter().flat_map(NetworkResource::ports).peekable();
+        own.peek().is_none() || own.any(|own| own.label == port.label)
+    });
     for (task, LabelledPort { label, host_ip, host_port, .. }) in pairs.take(MAX_PORTS_OF_TASKS) {
         let name = sanitize(&format!("{}_{label}", task.name));
         let address = SocketAddr::new(host_ip, host_port).to_string();
@@ -257,7 +261,7 @@ mod tests {
     use std::sync::Arc;
 
     use orch_model::allocation::AllocPort;
-    use orch_model::job::{NetworkResource, Port, Resources};
+    use orch_model::job::{Port, Resources};
 
     use super::*;
 
@@ -320,6 +324,27 @@ mod tests {
             secrets: &BTreeMap::new(),
         };
         build(&inputs).env
+    }
+
+    #[test]
+    fn two_tasks_with_one_label_each_have_their_own_port_and_that_of_the_other() {
+        let mut job = orch_model::testing::job("old", 1);
+        let http = Port { label: "http".into(), to: 8088, ..Port::default() };
+        let networks = vec![NetworkResource { dynamic_ports: vec![http], ..NetworkResource::default() }];
+        let resources = Some(Resources { networks, ..Resources::default() });
+        let task = |name: &str| Task {
+            name: name.into(),
+            resources: resources.clone(),
+            ..job.task_groups[0].tasks[0].clone()
+        };
+        job.task_groups[0].tasks = vec![task("b"), task("a")];
+        orch_model::admission::canonicalize(&mut job, &orch_model::admission::AdmissionContext::new(&[]));
+        let mut alloc = crate::testing::alloc(7, &Arc::new(job));
+        let port = |ask, value| AllocPort { ask, value, address: [192, 0, 2, 10].into(), ignore_collision: false };
+        alloc.ports = [port(0, 20001), port(1, 20002)].into_iter().collect();
+        let env = env_of(&alloc, alloc.task_group().unwrap(), &[], FsIsolation::None);
+        let ports = env.iter().filter_map(|(name, value)| Some((name.strip_prefix("NOMAD_PORT_")?, value.as_str())));
+        assert_eq!(ports.collect::<Vec<_>>(), [("a_http", "20002"), ("http", "20001")]);
     }
 
     #[test]

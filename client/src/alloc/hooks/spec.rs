@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::interpolate::Variables;
 use super::{PrepareError, PreparedTask, TaskSetup, env, network};
 use crate::alloc::dir::AllocDir;
-use crate::alloc::ports::{LabelledPort, ports_of};
+use crate::alloc::ports::{LabelledPort, ports_of_task};
 
 /// Combines the results of all hooks.
 pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpec, PrepareError> {
@@ -57,7 +57,7 @@ pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpe
         logs: log_spec(dir, task.log_config.as_ref()),
         mounts: prepared.mounts,
         devices: prepared.devices,
-        ports: ports(alloc),
+        ports: ports(alloc, task),
         network,
         dns,
         env: prepared.variables.env,
@@ -93,14 +93,14 @@ fn log_spec(dir: &AllocDir, config: Option<&LogConfig>) -> LogSpec {
     }
 }
 
-fn ports(alloc: &Allocation) -> Vec<TaskPort> {
+fn ports(alloc: &Allocation, task: &Task) -> Vec<TaskPort> {
     let port = |port: LabelledPort| TaskPort {
         label: port.label,
         host_ip: port.host_ip,
         host: port.host_port,
         inside: port.task_port,
     };
-    ports_of(alloc).map(port).collect()
+    ports_of_task(alloc, &task.name).into_iter().map(port).collect()
 }
 
 /// The agent's DNS server for an isolated task without a group network, if it listens where resolvers can ask it.

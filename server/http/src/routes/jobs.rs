@@ -14,7 +14,8 @@ use orch_model::{Job, JobKey, Namespace, StateIndex};
 use orch_state::{
     Command, GroupSummary, JobRow, RULES_WITH_CANARIES, RULES_WITH_CANARY_ANALYSIS, RULES_WITH_CLIENT_LIMITS,
     RULES_WITH_DEVICES, RULES_WITH_DISPATCH, RULES_WITH_EXTENDED_CRON, RULES_WITH_FLEETS, RULES_WITH_JOB_CHECKS,
-    RULES_WITH_KEYRING, RULES_WITH_PARTITIONS, RULES_WITH_PERIODIC_JOBS, RULES_WITH_SYSTEM_JOBS, Submission, commands,
+    RULES_WITH_KEYRING, RULES_WITH_PARTITIONS, RULES_WITH_PERIODIC_JOBS, RULES_WITH_SYSTEM_JOBS, RULES_WITH_TASK_PORTS,
+    Submission, commands,
 };
 
 use crate::Response;
@@ -317,7 +318,8 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
     admission::canonicalize(job, &context);
     keep_stored_parent(job, view);
     let stored = view.job(&job.key()).map(Arc::as_ref);
-    stored.inspect(|stored| admission::keep_volume_modes(job, stored));
+    stored.inspect(|stored| admission::keep_stored_forms(job, stored));
+    admission::move_task_ports(job, |_| view.rules() < RULES_WITH_TASK_PORTS);
     context.memory_oversubscription = view.oversubscribes_memory(&job.node_pool);
     let mut report = admission::validate(job, stored, &context);
     report.errors.extend(region_errors);
@@ -349,7 +351,9 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
     let has_schedule = job.task_groups.iter().flat_map(|group| &group.tasks).any(|task| task.schedule.is_some());
     let schedule = job.periodic.as_ref().and_then(|periodic| Schedule::parse(periodic).ok());
     let has_extended_cron = schedule.is_some_and(|schedule| schedule.has_extended_syntax());
+    let has_task_ports = job.task_groups.iter().any(|group| !group.task_ports().is_empty());
     let new_features = [
+        ("resources.network", has_task_ports && view.rules() < RULES_WITH_TASK_PORTS),
         ("type", runs_per_node && view.rules() < RULES_WITH_SYSTEM_JOBS),
         ("max_run_duration", has_run_limit && view.rules() < RULES_WITH_CLIENT_LIMITS),
         ("disconnect.stop_on_client_after", has_offline_limit && view.rules() < RULES_WITH_CLIENT_LIMITS),
@@ -406,7 +410,7 @@ async fn parse(mut call: Call) -> Result<Response, Error> {
     }
     if canonicalize {
         admission::canonicalize(&mut job, &call.agent.info.admission_context());
-        admission::remove_implied(&mut job);
+        admission::remove_derived(&mut job);
     }
     call.answer(&job)
 }

@@ -69,8 +69,64 @@ fn the_modes_that_a_release_has_stored_are_no_change() {
     let stored = job(json!({"Source": "v", "AccessMode": "single-node-writer", "AttachmentMode": "file-system"}));
     for (volume, is_same) in [(json!({"Source": "v"}), true), (json!({"Source": "v", "ReadOnly": true}), false)] {
         let mut sent = job(volume);
-        keep_volume_modes(&mut sent, &stored);
+        keep_stored_forms(&mut sent, &stored);
         assert_eq!(same_spec(&stored, &sent), is_same);
         assert_eq!(sent.task_groups[0].volumes["v"].access_mode.is_empty(), !is_same);
     }
+}
+
+/// Two containers with a port each: `http`, and one with the label `second`.
+fn with_task_ports(second: &str) -> Value {
+    let task = |name: &str, network: Value| {
+        json!({"Name": name, "Driver": "docker", "Config": {"image": "i"}, "Resources": {"Networks": [network]},
+               "Services": [{"Name": name, "PortLabel": "http"}]})
+    };
+    let tasks = [
+        task("a", json!({"DynamicPorts": [{"Label": "http"}]})),
+        task("b", json!({"ReservedPorts": [{"Label": second, "Value": 80}]})),
+    ];
+    with("service", &[("g/Tasks", json!(tasks))])
+}
+
+#[test]
+fn ports_of_tasks_are_assigned_by_the_group_and_read_back_as_they_were_sent() {
+    let stored = canonical(with_task_ports("http"));
+    let group = &stored.task_groups[0];
+    let asked: Vec<_> = group.ask().unwrap().ports.into_iter().map(|port| (port.label, port.value)).collect();
+    assert_eq!(asked, [("b.http".to_owned(), Some(80)), ("a.http".to_owned(), None)]);
+    assert_eq!(group.tasks[1].services[0].port_label, "b.http");
+    assert_eq!(group.tasks[1].config["ports"], json!(["http"]));
+    assert_eq!(canonical(json!(stored)), stored);
+
+    let shown = read_back(stored.clone());
+    let group = &shown.task_groups[0];
+    assert!(group.networks.is_empty() && !group.tasks[1].config.contains_key("ports"));
+    assert_eq!(group.tasks[1].networks()[0].reserved_ports[0].label, "http");
+    assert_eq!(group.tasks[1].services[0].port_label, "http");
+    assert_eq!(canonical(json!(shown)), stored);
+}
+
+#[test]
+fn ports_that_a_release_has_moved_to_the_group_are_no_change() {
+    let mut stored = canonical(with_task_ports("admin"));
+    move_task_ports(&mut stored, |_| true);
+    assert_eq!(canonical(json!(read_back(stored.clone()))), stored);
+    for (label, is_same) in [("admin", true), ("other", false)] {
+        let mut sent = canonical(with_task_ports(label));
+        keep_stored_forms(&mut sent, &stored);
+        assert_eq!(same_spec(&stored, &sent), is_same);
+        assert_eq!(sent.task_groups[0].task_ports().is_empty(), is_same);
+    }
+}
+
+#[test]
+fn the_port_of_a_sidecar_is_not_read_back() {
+    let service = json!({"Name": "db", "PortLabel": "5432", "Connect": {"SidecarService": {}}});
+    let stored =
+        canonical(with("service", &[("g/Networks", json!([{"Mode": "bridge"}])), ("g/Services", json!([service]))]));
+    let labels = |job: &Job| job.task_groups[0].networks[0].ports().map(|port| port.label.clone()).collect::<Vec<_>>();
+    assert_eq!(labels(&stored), ["connect_5432"]);
+    let shown = read_back(stored.clone());
+    assert_eq!(labels(&shown), [""; 0]);
+    assert_eq!(canonical(json!(shown)), stored);
 }

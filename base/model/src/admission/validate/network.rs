@@ -11,8 +11,7 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup) {
         checks.refuse_block("a group has at most one network block");
     }
     checks.each("network", &group.networks, check_network);
-    let of_tasks = group.tasks.iter().flat_map(|task| task.resources.iter().flat_map(|resources| &resources.networks));
-    let ports: Vec<&Port> = group.networks.iter().chain(of_tasks).flat_map(NetworkResource::ports).collect();
+    let ports: Vec<&Port> = group.networks.iter().flat_map(NetworkResource::ports).collect();
     checks.unique("port", ports.iter().map(|port| port.label.as_str()));
     static_ports(checks, &ports);
 }

@@ -14,14 +14,9 @@ pub(super) fn check(checks: &mut Checks<'_>, resources: &Resources) {
         checks.warn("`iops` is deprecated and ignored");
     }
     if !resources.networks.is_empty() {
-        checks.warn("`network` in `resources` is deprecated: its ports were moved to the group, and nothing else in it has an effect");
+        checks.warn("`network` in `resources` is deprecated: write its ports in the group's `network`; nothing else in it has an effect");
     }
-    checks.each("network", &resources.networks, |checks, network| {
-        for port in network.ports() {
-            checks.refuse_block(format!("another task of the group has a port {:?} too: rename one", port.label));
-        }
-        network::check_network(checks, network);
-    });
+    checks.each("network", &resources.networks, network::check_network);
     for device in &resources.devices {
         checks.block("device", &device.name, |checks| self::device(checks, device));
     }
