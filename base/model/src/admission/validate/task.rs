@@ -14,6 +14,20 @@ use crate::job::{
 const REQUIRED: [(&str, &str); 4] =
     [("docker", "image"), ("exec", "command"), ("raw_exec", "command"), ("wasm", "module")];
 
+/// Drivers that are plugins of Nomad. Any other unknown name is probably misspelt.
+const PLUGINS: [&str; 10] = [
+    "containerd-driver",
+    "ecs",
+    "exec2",
+    "firecracker-task-driver",
+    "iis",
+    "lxc",
+    "nomad-driver-virt",
+    "nspawn",
+    "pot",
+    "singularity",
+];
+
 pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
     name(checks, &task.name);
     driver(checks, task);
@@ -95,6 +109,12 @@ fn driver(checks: &mut Checks<'_>, task: &Task) {
         return checks.refuse("driver", "a task needs a driver");
     }
     if !checks.ctx.drivers.contains(&driver) {
+        if PLUGINS.contains(&driver) {
+            return checks.warn_of(
+                "driver",
+                &format!("orch does not have the plugin {driver:?}: the group will wait for a node"),
+            );
+        }
         let known = checks.ctx.drivers.join(", ");
         return checks.refuse_unknown("driver", format!("there is no driver {driver:?}: use one of {known}"));
     }
