@@ -156,6 +156,7 @@ impl Deployment {
             id,
             job,
             job_spec_index,
+            lacks_room: _,
             priority,
             status,
             reason: _,

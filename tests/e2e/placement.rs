@@ -48,6 +48,34 @@ fn a_job_that_waits_for_memory_runs_when_another_job_stops() {
 }
 
 #[test]
+fn the_deployment_of_a_service_without_room_waits_and_lets_it_be_scaled() {
+    let cluster = Cluster::builder().servers(1).clients(1).start();
+    let (api, cli) = (cluster.api(), cluster.cli());
+    let update = "update {\n  min_healthy_time = \"1ms\"\n  health_check = \"task_states\"\n}\n";
+    let big = |id: &str| jobs::shell(id, 1, "exec sleep 100000", update).replace("memory = 16", "memory = 6000");
+    cluster.run_job(&big("first"));
+    api.wait_running("first", 1, SOON);
+    assert_eq!(
+        cli.run(["job".as_ref(), "run".as_ref(), cluster.write_job(&big("second")).as_os_str()]).status,
+        Some(2)
+    );
+    let waiting = api.get("/v1/job/second/deployment").unwrap();
+    assert_eq!((&waiting["Status"], &waiting["TaskGroups"]["main"]["PlacedAllocs"]), (&"running".into(), &0.into()));
+    assert_eq!(api.get("/v1/job/second").unwrap()["Status"], "pending");
+
+    assert_eq!(cli.run(["job", "scale", "second", "2"]).status, Some(2));
+    assert_eq!(cli.run(["job", "scale", "second", "1"]).status, Some(2));
+    let id = api.get("/v1/job/second/deployment").unwrap()["ID"].clone();
+    assert_ne!(id, waiting["ID"]);
+    cli.ok(["job", "stop", "-detach", "first"]);
+    wait_for("that deployment succeeds", SOON, || {
+        let deployment = api.get("/v1/job/second/deployment")?;
+        ensure!(deployment["ID"] == id && deployment["Status"] == "successful", "{deployment}");
+        Ok(())
+    });
+}
+
+#[test]
 fn tasks_do_not_use_reserved_cores_until_they_are_released() {
     let mut cluster = Cluster::builder().servers(1).clients(1).start();
     let api = cluster.api();

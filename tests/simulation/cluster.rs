@@ -382,10 +382,12 @@ impl Cluster {
         if let Some(event) = self.events.values().find(|event| !is_periodic(event)) {
             return Some(format!("{event:?}"));
         }
-        if let Some(active) = self.state.deployments().find(|deployment| deployment.is_active()) {
+        if let Some(active) =
+            self.state.deployments().find(|deployment| deployment.is_active() && !deployment.lacks_room)
+        {
             return Some(format!("deployment {} of {} is active: {active:#?}", active.id, active.job_key()));
         }
-        if !self.leader.is_idle() {
+        if !self.leader.is_idle(self.state.jobs().filter(|row| row.lacks_room).count()) {
             let (broker, watcher) = (self.leader.broker.counts(), self.leader.watcher.counts());
             return Some(format!("counts of the evaluation broker {broker:?}, of the deployment watcher {watcher:?}"));
         }

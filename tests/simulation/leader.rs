@@ -280,14 +280,14 @@ impl Leader {
         (!transitions.is_empty()).then_some(Command::NodeTransitions(NodeTransitions { transitions, seed }))
     }
 
-    /// Whether nothing is in progress, queued or delayed.
-    pub(crate) fn is_idle(&self) -> bool {
+    /// Whether nothing is in progress, queued or delayed, but for so many deployments that wait for room.
+    pub(crate) fn is_idle(&self, waiting: usize) -> bool {
         self.broker.counts() == (0, 0, 0, 0)
             && self.workers.is_empty()
             && self.changes.is_empty()
             && !self.has_pending_transitions
             && self.changed_deployments.is_empty()
-            && self.watcher.counts() == (0, 0)
+            && self.watcher.counts() == (waiting, 0)
     }
 }
 

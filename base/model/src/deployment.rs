@@ -73,6 +73,12 @@ impl Deployment {
         !self.status.is_terminal()
     }
 
+    /// Whether it runs, but none of its allocations has found a node yet.
+    pub fn waits_for_room(&self) -> bool {
+        let is_untouched = |group: &GroupRollout| group.placed == 0 && group.require_progress_by.is_none();
+        self.status == DeploymentStatus::Running && self.groups.values().all(|it| it.gate.is_open() && is_untouched(it))
+    }
+
     /// Whether a group has canaries that are not promoted yet.
     pub fn needs_promotion(&self) -> bool {
         self.groups.values().any(GroupRollout::needs_promotion)

@@ -65,7 +65,7 @@ async fn follow(context: &Context, id: &str, until: Until, verbose: Verbose) -> 
     }
 }
 
-/// The deployment that an evaluation started or continued; `None` if its job has none.
+/// The deployment that an evaluation started or continued; `None` if its job has none, or no room at all.
 async fn deployment_of(context: &Context, eval: &Evaluation) -> anyhow::Result<Option<Deployment>> {
     if eval.job_id.is_empty() {
         return Ok(None);
@@ -73,7 +73,9 @@ async fn deployment_of(context: &Context, eval: &Evaluation) -> anyhow::Result<O
     let options = QueryOptions::default();
     let read = async || context.client.job_deployments(&eval.job_id, false, &options).await;
     let (deployments, _) = retry::read(read).await?;
-    Ok(started_or_active(deployments, eval.create_index))
+    // Without any room, it could wait for ever.
+    let is_worth_waiting = |deployment: &Deployment| eval.failed_tg_allocs.is_empty() || super::has_placed(deployment);
+    Ok(started_or_active(deployments, eval.create_index).filter(is_worth_waiting))
 }
 
 /// The first of `deployments` that was created at `index` or later, else the active one.

@@ -22,6 +22,11 @@ pub(crate) use regions::{present_rollout, region_changes, regions};
 /// Longest time that the agent holds back the response to a blocking query.
 pub(crate) const WAIT: Duration = Duration::from_secs(2);
 
+/// Whether an allocation of the deployment has found a node.
+pub(crate) fn has_placed(deployment: &orch_api::Deployment) -> bool {
+    deployment.task_groups.values().any(|group| group.placed_allocs > 0)
+}
+
 fn heading(text: &str) {
     terminal::line(format!("==> {}: {text}", now()));
 }

@@ -14,7 +14,7 @@ use orch_model::progress::JobProgress;
 use orch_model::seed::Seed;
 use orch_model::time::Timestamp;
 use orch_model::{AllocId, Allocation, DeploymentId, EvalId, Job, NodeId};
-use orch_state::{RULES_WITH_PREEMPTION, State};
+use orch_state::{RULES_WITH_PREEMPTION, RULES_WITH_WAITING_DEPLOYMENTS, State};
 
 use crate::every_node::{NodeFitness, runs_on_every_node};
 use crate::feasible::{ClassVerdict, NodeTable};
@@ -289,8 +289,8 @@ impl<'a> DecisionBuilder<'a> {
 
     /// Adds the placed and updated allocations to the active deployment, or to a new one.
     ///
-    /// A deployment starts with the first plan that changes something, so that no progress deadline runs while the job
-    /// waits for room. If all its groups wait for dependencies, it starts at once, so that their timeout can fail it.
+    /// A deployment starts with the first plan that changes something. It also does if a service has no room, because
+    /// programs wait for it, and if all its groups wait for dependencies, so that their timeout can fail it.
     fn attach_deployment(
         &mut self,
         job: &Job,
@@ -324,10 +324,15 @@ impl<'a> DecisionBuilder<'a> {
             *part = Some(id);
             parts += 1;
         }
-        if active.is_none() && (parts > 0 || rollouts.values().all(|group| !group.gate.is_open())) {
+        let lacks_room = parts == 0
+            && self.state.rules() >= RULES_WITH_WAITING_DEPLOYMENTS
+            && !runs_on_every_node(job)
+            && rollouts.iter().all(|(name, group)| group.gate.is_open() && self.outcome.failed.contains_key(name));
+        if active.is_none() && (parts > 0 || lacks_room || rollouts.values().all(|group| !group.gate.is_open())) {
             let priority = u16::try_from(job.priority.max(0)).unwrap_or(u16::MAX);
             let version = self.plan.job.clone();
-            self.plan.deployment = Some(Deployment::new(id, version, job.job_modify_index, priority, rollouts));
+            let deployment = Deployment::new(id, version, job.job_modify_index, priority, rollouts);
+            self.plan.deployment = Some(Deployment { lacks_room, ..deployment });
         }
     }
 

@@ -59,6 +59,8 @@ pub struct JobRow {
     pub summary: Arc<BTreeMap<String, GroupSummary>>,
     pub summary_index: StateIndex,
     pub active_deployment: Option<DeploymentId>,
+    /// That of the active deployment.
+    pub lacks_room: bool,
     /// Index of the last change to one of its deployments.
     pub deployments_index: StateIndex,
     /// Scaling events by group.
@@ -84,11 +86,12 @@ impl JobRow {
     pub fn derived_status(&self) -> JobStatus {
         // These stay, whether or not something of them runs now.
         let is_standing = (self.job.kind() == Some(JobType::System) || self.job.is_template()) && !self.job.stop;
-        let has_work = self.live_evals > 0 || self.progress.is_waiting();
+        let has_work = self.live_evals > 0 || self.lacks_room || self.progress.is_waiting();
         let is_between_steps = has_work
             && !self.progress.gates.is_empty()
             && self.summary.values().any(|counts| counts.complete > 0 || counts.failed > 0);
-        if is_standing || is_between_steps || self.live_allocs > 0 || self.active_deployment.is_some() {
+        let is_deployed = self.active_deployment.is_some() && !self.lacks_room;
+        if is_standing || is_between_steps || self.live_allocs > 0 || is_deployed {
             JobStatus::Running
         } else if has_work {
             JobStatus::Pending

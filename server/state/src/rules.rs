@@ -126,3 +126,6 @@ pub const RULES_WITH_AUTOPILOT: u16 = 9;
 
 /// Stored tasks keep the ports of their `network` blocks.
 pub const RULES_WITH_TASK_PORTS: u16 = 9;
+
+/// A service has a deployment while it waits for room, and scaling cancels that.
+pub const RULES_WITH_WAITING_DEPLOYMENTS: u16 = 9;

@@ -198,7 +198,9 @@ fn is_chosen(alloc: &AllocListStub, args: &JobRestartArgs) -> bool {
 /// Why the restart must wait: an update of the job replaces allocations at the same time.
 async fn deployment_in_the_way(context: &Context, job: &str) -> anyhow::Result<Option<String>> {
     let (latest, _) = context.client.job_latest_deployment(job, &QueryOptions::default()).await?;
-    let is_running = latest.is_some_and(|deployment| deployment.status == DeploymentStatus::Running);
+    let is_running = latest.is_some_and(|deployment| {
+        deployment.status == DeploymentStatus::Running && crate::monitor::has_placed(&deployment)
+    });
     Ok(is_running.then(|| format!("job {job:?} has an active deployment: wait for its end, or fail it")))
 }
 

@@ -30,7 +30,8 @@ pub fn observe(state: &State, deployment: &Deployment) -> DeploymentSummary {
     };
     let is_excused = |alloc: &Allocation| waits_for_room(alloc) || waits_for_node(state, deployment, alloc);
     let excused = state.allocs_of_deployment(&deployment.id).filter(|alloc| is_excused(alloc));
-    let mut waiting: BTreeSet<String> = deployment.groups.keys().filter(is_manual).cloned().collect();
+    let mut waiting: BTreeSet<String> =
+        deployment.groups.keys().filter(|name| deployment.lacks_room || is_manual(name)).cloned().collect();
     waiting.extend(deployment.groups.iter().filter(|(_, group)| !group.gate.is_open()).map(|(name, _)| name.clone()));
     // Nothing excuses a version that fails, which would otherwise be replaced for ever.
     let failing: BTreeSet<_> = failing.iter().map(|alloc| alloc.group_name()).collect();

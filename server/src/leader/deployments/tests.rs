@@ -285,3 +285,12 @@ fn every_running_deployment_has_a_deadline() {
         "the other group does not"
     );
 }
+
+#[test]
+fn a_deployment_has_no_deadline_until_an_allocation_has_found_room() {
+    let state = orch_state::State::default();
+    let group = GroupRollout::new(&orch_model::job::UpdateStrategy::default(), 2, 0);
+    let progress_by =
+        |lacks_room| observe(&state, &Deployment { lacks_room, ..deployment(&[("a", group.clone())]) }).progress_by;
+    assert_eq!([true, false].map(|lacks_room| progress_by(lacks_room).is_some()), [false, true]);
+}

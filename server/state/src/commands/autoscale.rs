@@ -48,6 +48,9 @@ impl Autoscale {
         if self.to > MAX_GROUP_COUNT {
             return Reply::invalid(format!("group count {} is more than {MAX_GROUP_COUNT}", self.to));
         }
+        if self.to < self.from {
+            tx.cancel_waiting_deployment(key);
+        }
         if let Some(deployment) = tx.state.active_deployment(key).cloned() {
             if self.to < self.from {
                 return Reply::conflict("job scaling blocked due to active deployment");

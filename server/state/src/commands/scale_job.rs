@@ -115,7 +115,7 @@ impl ScaleJob {
                 )));
             }
         }
-        if tx.state.active_deployment(&self.key).is_some() {
+        if tx.state.active_deployment(&self.key).is_some() && tx.waiting_deployment(&self.key).is_none() {
             return Err(Reply::invalid("job scaling blocked due to active deployment"));
         }
         Ok(())
@@ -126,6 +126,7 @@ impl ScaleJob {
             let scaled = job.task_groups.iter_mut().filter(|group| group.name == self.group);
             scaled.for_each(|group| group.count = i64::from(count));
         };
+        tx.cancel_waiting_deployment(&self.key);
         // A new version would wait for its dependencies, and repeat a failed migration or the steps of a batch job.
         if tx.state.job_row(&self.key).is_some_and(|row| !row.progress.is_empty()) {
             tx.change_version(&current.version_key(), u64::from(count), scale);

@@ -121,12 +121,12 @@ impl Tx<'_> {
         deployment.create_time = self.now;
         deployment.modify_index = self.index;
         deployment.modify_time = self.now;
-        let id = deployment.id;
+        let (id, lacks_room) = (deployment.id, deployment.lacks_room);
         self.state.deployments.insert(id, Arc::new(deployment));
         self.state.deployments_by_job.entry(key.clone()).or_default().insert(id);
         self.state.deployments_by_creation.insert((self.index, id));
         self.update_row(&key, |row, _| {
-            row.active_deployment = Some(id);
+            (row.active_deployment, row.lacks_room) = (Some(id), lacks_room);
             false
         });
         self.touch_deployment(id, &key);
@@ -166,7 +166,7 @@ impl Tx<'_> {
         self.update_row(old.job_key(), |row, index| {
             row.placed_index = index;
             if status.is_terminal() && row.active_deployment == Some(id) {
-                row.active_deployment = None;
+                (row.active_deployment, row.lacks_room) = (None, false);
             }
             false
         });
@@ -207,6 +207,18 @@ impl Tx<'_> {
             false
         });
         self.remove_deployment(id);
+    }
+
+    /// The job's deployment, if it only waits for room. A new count cancels it: a lower one may fit.
+    pub(crate) fn waiting_deployment(&self, key: &JobKey) -> Option<DeploymentId> {
+        let deployment = self.state.active_deployment(key)?;
+        (deployment.lacks_room && deployment.status == DeploymentStatus::Running).then_some(deployment.id)
+    }
+
+    pub(crate) fn cancel_waiting_deployment(&mut self, key: &JobKey) {
+        if let Some(id) = self.waiting_deployment(key) {
+            self.set_deployment_status(id, DeploymentStatus::Cancelled, DeploymentReason::NewerJob);
+        }
     }
 
     /// Stops the progress deadline of an evicted allocation's group until the next one has a node.
@@ -270,11 +282,19 @@ impl Tx<'_> {
     }
 
     fn update_group(&mut self, member: &RolloutMember<'_>, change: impl FnOnce(&mut GroupRollout)) {
+        let mut has_found_room = None;
         self.update_deployment(member.deployment, |deployment| {
             if let Some(group) = deployment.groups.get_mut(member.group) {
                 change(group);
+                has_found_room = std::mem::take(&mut deployment.lacks_room).then(|| deployment.job_key().clone());
             }
         });
+        if let Some(key) = has_found_room {
+            self.update_row(&key, |row, _| {
+                row.lacks_room = false;
+                false
+            });
+        }
     }
 }
 

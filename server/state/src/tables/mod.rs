@@ -79,6 +79,7 @@ impl SnapshotLoader {
                 row.live_evals = count(state.live_evals_of_job(key).count());
                 let active = state.deployments_of_job(key).find(|deployment| deployment.is_active());
                 row.active_deployment = active.map(|deployment| deployment.id);
+                row.lacks_room = active.is_some_and(|deployment| deployment.lacks_room);
                 (key.clone(), Arc::new(row))
             })
             .collect();
