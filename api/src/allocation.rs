@@ -6,7 +6,7 @@ use std::sync::Arc;
 use orch_go_json::GoJson;
 use orch_model::Nanos;
 use orch_model::allocation::{ClientStatus, DesiredStatus, TaskRunState};
-use orch_model::job::{Job, NetworkResource, Resources, TaskLifecycleConfig};
+use orch_model::job::{DnsConfig, Job, NetworkResource, Resources, TaskLifecycleConfig};
 
 use crate::json::Time;
 
@@ -215,6 +215,9 @@ pub struct AllocNetworkStatus {
     /// The IPv6 address.
     #[json(rename = "AddressIPv6")]
     pub address_ipv6: String,
+    /// The job's own settings for name servers.
+    #[json(rename = "DNS")]
+    pub dns: Option<DnsConfig>,
 }
 
 /// History of rescheduling.
@@ -334,6 +337,8 @@ pub struct AllocMetric {
     pub class_exhausted: BTreeMap<String, u64>,
     /// Nodes without enough free resources, by the exhausted resource.
     pub dimension_exhausted: BTreeMap<String, u64>,
+    /// By task, what it asks for of the exhausted resources.
+    pub resources_exhausted: BTreeMap<String, Resources>,
     /// Quotas that ran out.
     pub quota_exhausted: Vec<String>,
     /// Older form of `score_meta_data`; always empty.

@@ -8,7 +8,8 @@ use orch_model::allocation::{
     TaskEvent as ModelEvent, TaskState as ModelTaskState,
 };
 use orch_model::evaluation::{Explanation, NodeScore};
-use orch_model::{Allocation as ModelAllocation, Evaluation, Nanos};
+use orch_model::job::{Resources, Task};
+use orch_model::{Allocation as ModelAllocation, Evaluation, Job, Nanos};
 
 use crate::allocation::{
     AllocDeploymentStatus, AllocListStub, AllocMetric, AllocNetworkStatus, AllocatedResources, Allocation,
@@ -32,13 +33,18 @@ impl Default for AllocListParts {
     }
 }
 
+/// Empty for an allocation that has started in the network of its host.
 fn network_status(alloc: &ModelAllocation) -> Option<AllocNetworkStatus> {
-    let addresses = Some(&alloc.services.as_ref()?.addresses).filter(|addresses| !addresses.is_empty())?;
+    let Some(addresses) = alloc.services.as_ref().map(|it| &it.addresses).filter(|addresses| !addresses.is_empty())
+    else {
+        return (alloc.client_status != ClientStatus::Pending).then(AllocNetworkStatus::default);
+    };
     let first = |is_wanted: fn(&IpAddr) -> bool| addresses.iter().copied().find(is_wanted).map(|it| it.to_string());
     Some(AllocNetworkStatus {
         interface_name: "eth0".to_owned(),
         address: first(IpAddr::is_ipv4).unwrap_or_default(),
         address_ipv6: first(IpAddr::is_ipv6).unwrap_or_default(),
+        dns: alloc.task_group().and_then(|group| group.networks.first()?.dns.clone()),
     })
 }
 
@@ -391,6 +397,24 @@ impl AllocMetric {
         explanations.iter().map(|(group, explanation)| (group.clone(), Self::of(explanation))).collect()
     }
 
+    /// Adds to the metrics of each group of `job` what its tasks ask for of the exhausted resources.
+    pub fn add_asks(by_group: &mut BTreeMap<String, Self>, job: &Job) {
+        for group in &job.task_groups {
+            let Some(metric) = by_group.get_mut(&group.name).filter(|it| !it.dimension_exhausted.is_empty()) else {
+                continue;
+            };
+            let part = |dimension: &str, asked: i64| {
+                if metric.dimension_exhausted.contains_key(dimension) { asked } else { 0 }
+            };
+            let exhausted = |task: &Task| {
+                let asked = task.resources.as_ref()?;
+                let (cpu, memory_mb) = (part("cpu", asked.cpu), part("memory", asked.memory_mb));
+                Some((task.name.clone(), Resources { cpu, memory_mb, ..Resources::default() }))
+            };
+            metric.resources_exhausted = group.tasks.iter().filter_map(exhausted).collect();
+        }
+    }
+
     pub fn of(explanation: &Explanation) -> Self {
         let Explanation {
             nodes_evaluated,
@@ -418,6 +442,7 @@ impl AllocMetric {
             nodes_exhausted: u64::from(*nodes_exhausted),
             class_exhausted: counts(class_exhausted),
             dimension_exhausted: counts(dimension_exhausted),
+            resources_exhausted: BTreeMap::new(),
             quota_exhausted: quota_exhausted.clone(),
             scores: BTreeMap::new(),
             score_meta_data: scores.iter().map(NodeScoreMeta::of).collect(),

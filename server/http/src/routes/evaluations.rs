@@ -180,6 +180,11 @@ fn shape_of(view: &View, eval: &Evaluation) -> EvaluationShape {
     {
         shape.failed_tg_allocs = AllocMetric::by_group(&outcome.failed);
     }
+    if !shape.failed_tg_allocs.is_empty()
+        && let Some(job) = view.job(&eval.job_key()).filter(|job| job.job_modify_index <= eval.modify_index)
+    {
+        AllocMetric::add_asks(&mut shape.failed_tg_allocs, job);
+    }
     shape
 }
 

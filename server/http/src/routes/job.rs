@@ -7,7 +7,7 @@ use orch_api::job::{
     JobRegisterResponse, JobSummary, PlanAnnotations,
 };
 use orch_api::{AllocListParts, AllocListStub, AllocMetric, Deployment, Evaluation, JobSubmission};
-use orch_model::evaluation::Trigger;
+use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::{Allocation, Job, JobKey, diff};
 use orch_state::{Command, RULES_WITH_DEPENDENCIES, commands};
 
@@ -234,11 +234,20 @@ async fn plan(mut call: Call, id: String) -> Result<Response, Error> {
     let acl = call.acl();
     let readable = |alloc: &&Arc<Allocation>| acl.allows(alloc.job.namespace.as_str(), &[Capability::ReadJob]);
     let preempted = run.preempted.iter().filter(readable).map(|alloc| AllocListStub::of(alloc, "", parts)).collect();
+    let mut failed_tg_allocs = AllocMetric::by_group(&run.failed);
+    AllocMetric::add_asks(&mut failed_tg_allocs, &job);
+    let created = |eval: &orch_model::Evaluation| {
+        let mut shape = Evaluation::of(eval);
+        if eval.status == EvalStatus::Blocked {
+            shape.failed_tg_allocs.clone_from(&failed_tg_allocs);
+        }
+        Evaluation { create_time: now().0, modify_time: now().0, ..shape }
+    };
     let response = JobPlanResponse {
+        created_evals: run.created_evals.iter().map(created).collect(),
         annotations: Some(PlanAnnotations::of(&run.updates, preempted)),
-        failed_tg_allocs: AllocMetric::by_group(&run.failed),
+        failed_tg_allocs,
         job_modify_index: run.stored.map_or(0, |stored| stored.job_modify_index.0),
-        created_evals: run.created_evals.iter().map(Evaluation::of).collect(),
         diff,
         next_periodic_launch: job.next_launch(now()).map(orch_api::Time).unwrap_or_default(),
         warnings: report.warnings_text(),
