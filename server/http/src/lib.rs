@@ -41,6 +41,7 @@ mod node_report;
 mod openapi;
 mod other_region;
 mod params;
+mod parsed_job;
 mod query;
 mod reasons;
 #[cfg(test)]

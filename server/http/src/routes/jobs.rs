@@ -412,7 +412,7 @@ async fn parse(mut call: Call) -> Result<Response, Error> {
         admission::canonicalize(&mut job, &call.agent.info.admission_context());
         admission::remove_derived(&mut job);
     }
-    call.answer(&job)
+    call.answer_as::<Job>(&crate::parsed_job::render(&job, canonicalize)?)
 }
 
 async fn validate(mut call: Call) -> Result<Response, Error> {
