@@ -18,6 +18,11 @@ pub(crate) fn vault_env(name: &str) -> Option<String> {
     read("VAULT", name).or_else(|| read("BAO", name))
 }
 
+/// The environment variable `CONSUL_<name>`.
+pub(crate) fn consul_env(name: &str) -> Option<String> {
+    read("CONSUL", name)
+}
+
 #[expect(clippy::disallowed_methods, reason = "the one place where commands read their environment variables")]
 fn read(prefix: &str, name: &str) -> Option<String> {
     std::env::var(format!("{prefix}_{name}")).ok().filter(|value| !value.is_empty())

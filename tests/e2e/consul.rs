@@ -229,3 +229,36 @@ fn a_promoted_canary_loses_its_canary_tags_in_consul() {
     });
     has_tags(&["live"]);
 }
+
+/// The names, selectors and claims are those of `nomad setup consul` 1.11.3.
+#[test]
+fn setup_creates_what_logins_need_once_and_removes_it() {
+    let (consul, cli) = (ConsulDouble::start(), orch_tests::Cli::new("http://192.0.2.1:4646"));
+    let setup = |flag: &str| {
+        let output =
+            cli.command(["setup", "consul", "-y", flag]).env("CONSUL_HTTP_ADDR", consul.address()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        ["auth-method", "binding-rule", "policy", "role"].map(|kind| consul.acl(kind))
+    };
+    let created = setup("-jwks-url=https://keys.test/");
+    let [methods, rules, policies, roles] = &created;
+    assert_eq!(
+        (&methods[0]["Name"], &methods[0]["Config"]["JWKSURL"]),
+        (&json!("nomad-workloads"), &json!("https://keys.test/"))
+    );
+    assert_eq!(methods[0]["Config"]["ClaimMappings"]["nomad_service"], "nomad_service");
+    let bound: Vec<_> = rules.iter().map(|rule| (text(&rule["Selector"]), text(&rule["BindName"]))).collect();
+    assert_eq!(
+        json!(bound),
+        json!([
+            [r#""nomad_service" in value"#, "${value.nomad_service}"],
+            [r#""nomad_service" not in value"#, "nomad-${value.nomad_namespace}-tasks"],
+        ])
+    );
+    assert_eq!(
+        (&roles[0]["Name"], &roles[0]["Policies"][0]["Name"]),
+        (&json!("nomad-default-tasks"), &policies[0]["Name"])
+    );
+    assert_eq!(setup("-jwks-url=https://other.test/"), created);
+    assert!(setup("-destroy").iter().all(Vec::is_empty));
+}

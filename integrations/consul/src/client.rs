@@ -129,7 +129,7 @@ impl ConsulClient {
     }
 
     /// Sends a request with `token`, or else with the agent's. The parts of `path` follow `/v1`, and are escaped.
-    pub(crate) async fn call(
+    pub async fn call(
         &self,
         method: Method,
         path: &[&str],

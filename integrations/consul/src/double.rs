@@ -31,6 +31,8 @@ struct Records {
     /// The tokens that have an `ExpirationTime`.
     backdated: BTreeSet<String>,
     keys: BTreeMap<String, String>,
+    /// Auth methods, binding rules, policies and roles, each with the name of its kind.
+    acl: Vec<(String, Value)>,
     issued: u32,
     paths: BTreeSet<String>,
 }
@@ -63,6 +65,11 @@ impl ConsulDouble {
     /// The requests of the logins whose tokens are valid, by token.
     pub fn logins(&self) -> BTreeMap<String, Value> {
         self.records.lock().logins.clone()
+    }
+
+    /// The ACL records of a kind, such as `policy`.
+    pub fn acl(&self, kind: &str) -> Vec<Value> {
+        self.records.lock().acl(kind).collect()
     }
 
     /// Whether it has received a request for this path below `/v1/`.
@@ -143,6 +150,18 @@ async fn answer(
             json!({ "CreateTime": "1970-01-01T00:00:00Z", "ExpirationTime": "1970-01-01T02:00:00.000000000+01:00" })
         }
         ("GET", ["acl", "token", "self"]) => json!({ "CreateTime": "1970-01-01T00:00:00Z" }),
+        ("GET", ["acl", "policies"]) => records.acl("policy").collect(),
+        ("GET", ["acl", plural]) => records.acl(plural.trim_end_matches('s')).collect(),
+        ("PUT", ["acl", kind]) => {
+            body["ID"] =
+                if *kind == "auth-method" { body["Name"].clone() } else { records.acl.len().to_string().into() };
+            records.acl.push(((*kind).to_owned(), body.clone()));
+            body
+        }
+        ("DELETE", ["acl", kind, id]) => {
+            records.acl.retain(|(own, record)| (own != kind || record["ID"] != *id) && record["AuthMethod"] != *id);
+            true.into()
+        }
         _ => return Err(NOT_FOUND),
     }))
 }
@@ -160,6 +179,10 @@ async fn read_key(State(records): State<Arc<Mutex<Records>>>, Path(key): Path<St
 }
 
 impl Records {
+    fn acl(&self, kind: &str) -> impl Iterator<Item = Value> {
+        self.acl.iter().filter(move |(own, _)| own == kind).map(|(_, record)| record.clone())
+    }
+
     fn check(&mut self, id: &str) -> Option<&mut Value> {
         let mut checks = self.services.values_mut().flat_map(|service| service["Checks"].as_array_mut().unwrap());
         checks.find(|check| check["CheckID"] == id)

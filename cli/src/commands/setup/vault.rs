@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use http::Method;
 use orch_model::ids::Secret;
 use orch_vault::{TlsSettings, VaultClient, VaultError, VaultSettings};
 use serde_json::{Value, json};
 
+use super::PublicKeys;
 use crate::context::Context;
 use crate::env::vault_env;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
@@ -26,12 +27,8 @@ const AUDIENCE: &str = "vault.io";
 // VAULT_CLIENT_CERT, VAULT_CLIENT_KEY, VAULT_TLS_SERVER_NAME and VAULT_SKIP_VERIFY apply as well.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SetupVaultArgs {
-    /// Where Vault fetches the cluster's public keys; default /.well-known/jwks.json of the agent
-    #[arg(long, value_name = "url")]
-    jwks_url: Option<String>,
-    /// PEM file with the authority of the certificate at that address
-    #[arg(long, value_name = "path")]
-    jwks_ca_file: Option<PathBuf>,
+    #[command(flatten)]
+    keys: PublicKeys,
     /// Path of the key-value secrets engine, of version 2
     #[arg(long, value_name = "path", default_value = "secret")]
     kv_path: String,
@@ -126,17 +123,7 @@ pub(super) async fn run(context: &Context, args: SetupVaultArgs) -> CommandResul
 }
 
 async fn create(context: &Context, vault: &Administration, args: SetupVaultArgs) -> CommandResult {
-    let jwks_url = match args.jwks_url {
-        Some(url) => url,
-        None => match context.client.config().address.to_string() {
-            address if address.starts_with("http") => format!("{address}/.well-known/jwks.json"),
-            address => bail!("Vault cannot fetch the cluster's keys from {address}: name a URL with -jwks-url"),
-        },
-    };
-    let authority = args
-        .jwks_ca_file
-        .as_ref()
-        .map(|path| std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display())));
+    let (jwks_url, authority) = (args.keys.url(context)?, args.keys.authority()?);
     let kv = args.kv_path.trim_matches('/');
     if vault.accessor().await?.is_none() {
         let method = json!({ "type": "jwt", "description": "Tasks of orch and Nomad" });
@@ -145,7 +132,7 @@ async fn create(context: &Context, vault: &Administration, args: SetupVaultArgs)
     let accessor = vault.accessor().await?.context("Vault does not list the new auth method")?;
     let config = json!({
         "jwks_url": jwks_url,
-        "jwks_ca_pem": authority.transpose()?.unwrap_or_default(),
+        "jwks_ca_pem": authority,
         "jwt_supported_algs": ["RS256", "EdDSA"],
         "default_role": WORKLOADS,
     });
