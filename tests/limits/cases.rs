@@ -163,6 +163,11 @@ pub(crate) const TABLE: &[Row] = table! {
         "`every` of the event stream": "30 seconds" => [
             exact("every of events", 30, "up to 30s", |it, n| connections::streams(it, &format!("/v1/event/stream?every={n}s"), 1)),
         ],
+        "Scheduler workers of a server": "1,024" => [
+            exact("scheduler workers", 1024, "1024", |it, n| {
+                it.put("/v1/agent/schedulers/config", &json!({ "num_schedulers": n }))
+            }),
+        ],
         "Monitors of one agent's log": "32; more get status 429" => [
             exact("monitors", 32, "32 monitors", |it, n| connections::streams(it, "/v1/agent/monitor", n)),
         ],
