@@ -28,6 +28,9 @@ pub struct Deployment {
     pub reason: DeploymentReason,
     /// Progress, by name of the group.
     pub groups: BTreeMap<String, GroupRollout>,
+    /// Whether it has begun without room for any allocation, and none has found a node since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_room: bool,
     #[serde(default)]
     pub create_index: StateIndex,
     #[serde(default)]
@@ -55,6 +58,7 @@ impl Deployment {
             status: DeploymentStatus::Running,
             reason: DeploymentReason::Running,
             groups,
+            lacks_room: false,
             create_index: StateIndex::default(),
             modify_index: StateIndex::default(),
             create_time: Timestamp::NONE,
@@ -71,12 +75,6 @@ impl Deployment {
     /// Whether it is running or paused.
     pub const fn is_active(&self) -> bool {
         !self.status.is_terminal()
-    }
-
-    /// Whether it runs, but none of its allocations has found a node yet.
-    pub fn waits_for_room(&self) -> bool {
-        let is_untouched = |group: &GroupRollout| group.placed == 0 && group.require_progress_by.is_none();
-        self.status == DeploymentStatus::Running && self.groups.values().all(|it| it.gate.is_open() && is_untouched(it))
     }
 
     /// Whether a group has canaries that are not promoted yet.
@@ -250,7 +248,7 @@ impl DeploymentReason {
             | Self::FailedRegion(rollback)
             | Self::FailedAnalysis(rollback) => match rollback {
                 Rollback::To(version) => Some(version),
-                Rollback::None | Rollback::SameSpec(_) | Rollback::NoStable => None,
+                Rollback::None | Rollback::SameSpec(_) | Rollback::Proven(_) | Rollback::NoStable => None,
             },
             Self::Running
             | Self::NeedsPromotion
@@ -307,6 +305,7 @@ impl fmt::Display for DeploymentReason {
             Rollback::SameSpec(version) => {
                 write!(f, " - not rolling back to stable job version {version} as current job has same specification")
             }
+            Rollback::Proven(version) => write!(f, " - stable job version {version} stays on the nodes where it works"),
             Rollback::NoStable => f.write_str(" - no stable job version to auto revert to"),
         }
     }
@@ -325,6 +324,8 @@ pub enum Rollback {
     SameSpec(u64),
     /// None, because there is no stable version.
     NoStable,
+    /// None, because this version has been deployed before and has failed only on nodes that came later.
+    Proven(u64),
 }
 
 /// Progress of one group of a deployment.

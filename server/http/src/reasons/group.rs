@@ -336,6 +336,7 @@ impl Group<'_> {
         }
         let then = match self.state.rollback_of(deployment) {
             Rollback::To(version) => format!("version {version} is restored"),
+            Rollback::Proven(version) => format!("version {version} stays on the nodes where it works"),
             Rollback::None | Rollback::SameSpec(_) | Rollback::NoStable => "nothing is reverted".to_owned(),
         };
         Some(Reason {

@@ -257,7 +257,7 @@ impl State {
         match (self.job(deployment.job_key()), newest_other_stable(self, deployment)) {
             _ if !deployment.auto_revert() => Rollback::None,
             (Some(current), _) if self.rules() >= RULES_WITH_FLEETS && is_proven(current) => {
-                Rollback::SameSpec(current.version)
+                Rollback::Proven(current.version)
             }
             (_, None) | (None, _) => Rollback::NoStable,
             (Some(current), Some(stable)) if same_spec(current, &reverted_spec(self, &stable)) => {

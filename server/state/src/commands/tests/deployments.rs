@@ -234,7 +234,7 @@ fn a_later_deployment_of_a_stable_version_does_not_revert_it() {
     let late = deploying(&log, 3, &[("web", rollout(1))]);
     log.commit(late);
     change(&mut log, 3, DeploymentChange::Fail(DeploymentFailure::UnhealthyAllocs), 31);
-    assert_eq!(log.deployment(3).reason, DeploymentReason::UnhealthyAllocs(Rollback::SameSpec(1)));
+    assert_eq!(log.deployment(3).reason, DeploymentReason::UnhealthyAllocs(Rollback::Proven(1)));
     assert_eq!(log.row("web").job.version, 1);
 }
 
