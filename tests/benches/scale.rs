@@ -1,4 +1,5 @@
-//! One server with 5,000 simulated nodes: how soon they are back after its restart, and 1,000,000 allocations on them.
+//! One server with 5,000 simulated nodes: how soon they are back after its restart, 1,000,000 allocations on them, and a
+//! restore of those into a new cluster.
 //!
 //! `ulimit -n` must allow two connections for each node.
 
@@ -36,6 +37,25 @@ fn main() -> Result<()> {
     report::figure(&format!("{} allocations run on {NODES} nodes", JOBS * COUNT), &seconds(start), "≤ 90 s");
     let peak = processes::peak_resident_kib(cluster.servers[0].pid()).context("the server has exited")?;
     report::figure("memory of the server, at most", &format!("{} MiB", peak / 1024), "≤ 2560 MiB");
+
+    drop(fleet);
+    let dir = tempfile::tempdir()?;
+    let backup = dir.path().join("state.snap");
+    snapshot(&cluster, "save", &backup)?;
+    drop(cluster);
+    let new = Cluster::builder().servers(1).start();
+    let start = Instant::now();
+    snapshot(&new, "restore", &backup)?;
+    let allocs = new.api().with_timeout(DEADLINE).allocs(&format!("scale-{}", JOBS - 1))?;
+    ensure!(allocs.len() >= usize::try_from(COUNT)?, "{} allocations of the last job are restored", allocs.len());
+    let subject = format!("their backup of {} MiB is restored", backup.metadata()?.len() >> 20);
+    report::figure(&subject, &seconds(start), "≤ 30 s");
+    Ok(())
+}
+
+fn snapshot(cluster: &Cluster, verb: &str, file: &Path) -> Result<()> {
+    let output = cluster.cli().command(["operator", "snapshot", verb]).arg(file).output()?;
+    ensure!(output.status.success(), "{output:?}");
     Ok(())
 }
 
