@@ -56,6 +56,7 @@ fn a_scheduled_backup_is_restored_as_the_dry_run_says() {
     }
     let kept = api.wait_running("kept", 1, SOON);
     api.wait_running("gone", 1, SOON);
+    cli.ok(["operator", "autopilot", "set-config", "-min-quorum=3"]);
 
     agent.terminate();
     agent.start();
@@ -92,7 +93,9 @@ fn a_scheduled_backup_is_restored_as_the_dry_run_says() {
     ];
     assert_eq!(rows(&cli.ok(["operator", "snapshot", "restore", "-dry-run", saved])), expected);
     assert_eq!(api.wait_running("new", 1, SOON), new);
+    cli.ok(["operator", "autopilot", "set-config", "-min-quorum=5"]);
     cli.ok(["operator", "snapshot", "restore", saved]);
+    assert_eq!(api.get("/v1/operator/autopilot/configuration").unwrap()["MinQuorum"], 3);
     wait_for("the stopped allocation is replaced", SOON, || {
         ensure!(api.allocs("gone")?.iter().any(|alloc| alloc.runs()));
         Ok(())

@@ -43,6 +43,7 @@ fn the_past_log_comes_from_the_file_or_the_journal() {
     assert!(cli.ok(["monitor", "export", "-on-disk", &node]).contains("certificate issued"));
     let journal = cli.ok(["monitor", "export", "-service-name=orch", "-logs-since=2m", &node]);
     assert_eq!(journal, "--no-pager --unit=orch --since=-120s\n");
+    assert!(cli.ok(["monitor", "export", "-service-name=orch", "-follow", &node]).contains("--follow"));
     for (flag, cause) in [
         ("-on-disk", "no `log_file`"),
         ("-service-name=sshd", "orch or nomad"),

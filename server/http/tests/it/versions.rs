@@ -84,6 +84,7 @@ async fn a_version_names_the_token_that_made_it_and_has_no_source_for_that() {
     let submitters = ask(&router, "GET", "/v1/job/web/versions", &token, "").await.json()["Submitters"].take();
     let accessors = ["0", "1", "2"].map(|version| submitters[version]["AccessorID"].as_str().map(str::to_owned));
     assert_eq!(accessors, [None, Some(accessor.to_string()), Some(accessor.to_string())]);
+    assert_eq!(ask(&router, "GET", "/v1/job/web", &token, "").await.json()["NomadTokenID"], accessor.to_string());
     let source = ask(&router, "GET", "/v1/job/web/submission?version=1", &token, "").await;
     assert_eq!(source.status, http::StatusCode::NOT_FOUND);
 }
