@@ -27,9 +27,26 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("windows", "orch runs on Linux only"),
 ];
 
-/// Flags without a value that are accepted and dropped: the name, why it has no effect, and the commands.
+/// Flags that are accepted and dropped: their names, why they have no effect, and the commands. A name with a value ends
+/// with `=`.
 pub(super) const FLAGS: &[(&str, &str, &[&str])] = &[
+    ("auth-method=", "a rule keeps its auth method", &["acl binding-rule update"]),
+    (
+        "consul-ca-cert= consul-ca-path= consul-client-cert= consul-client-key= consul-http-addr= consul-token= \
+         consul-token-file= vault-address= vault-ca-cert= vault-ca-path= vault-client-cert= vault-client-key= vault-token=",
+        "the archive has nothing of Consul or Vault",
+        &["operator debug"],
+    ),
     ("detach", "the command does not wait", &["volume create"]),
+    (
+        "disable-upgrade-migration redundancy-zone-tag= upgrade-version-tag=",
+        "all servers vote",
+        &["operator autopilot set-config"],
+    ),
+    ("event-index= event-topic=", "events have job specifications, which may hold secrets", &["operator debug"]),
+    ("eventlog eventlog-level=", "they are for Windows", &["agent"]),
+    ("pprof-interval=", "the archive has one profile of each agent", &["operator debug"]),
+    ("secret=", "host volumes have no secrets", &["volume delete"]),
     (
         "policy-override",
         "there are no Sentinel policies",
@@ -46,6 +63,8 @@ pub(super) const FLAGS: &[(&str, &str, &[&str])] = &[
             "alloc signal",
             "fs",
             "logs",
+            "operator debug",
+            "setup vault",
             "var put",
             "volume create",
         ],
@@ -58,6 +77,8 @@ pub(super) fn reason(command: &str) -> Option<&'static str> {
     COMMANDS.iter().find(|(name, _)| *name == command).map(|(_, reason)| *reason)
 }
 
-pub(super) fn is_dropped(command: &str, flag: &str) -> bool {
-    FLAGS.iter().any(|(name, _, commands)| *name == flag && commands.contains(&command))
+/// Whether a dropped flag takes a value; `None` if `command` does not drop it.
+pub(super) fn dropped_takes_value(command: &str, flag: &str) -> Option<bool> {
+    let mut names = FLAGS.iter().filter(|(.., commands)| commands.contains(&command)).flat_map(|it| it.0.split(' '));
+    names.find(|name| name.trim_end_matches('=') == flag).map(|name| name.ends_with('='))
 }

@@ -82,7 +82,10 @@ impl Rewriter<'_> {
         let text = text.trim_start_matches('-');
         let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
         let Some(flag) = find(self.command, name) else {
-            if foreign::is_dropped(&self.path[1..].join(" "), name) {
+            if let Some(takes_value) = foreign::dropped_takes_value(&self.path[1..].join(" "), name) {
+                if takes_value && value.is_none() {
+                    args.next().ok_or_else(|| self.flag_error(format!("-{name} needs a value")))?;
+                }
                 return Ok(());
             }
             let known = self.command.get_arguments().filter(|known| !known.is_hide_set()).filter_map(Arg::get_long);
@@ -176,6 +179,7 @@ mod tests {
             ("job plan -diff=false web.hcl", "job plan --diff=false web.hcl"),
             ("job plan -diff web.hcl", "job plan --diff web.hcl"),
             ("job run -policy-override web.hcl", "job run web.hcl"),
+            ("volume delete -secret a=b -secret=c=d id", "volume delete id"),
             ("job status -- -odd", "job status -- -odd"),
             ("alloc exec -i=false abcd -task app ls -l", "alloc exec -i=false abcd --task=app -- ls -l"),
             ("exec -it abcd sh -c -i", "exec --it abcd -- sh -c -i"),

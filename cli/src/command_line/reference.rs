@@ -56,8 +56,9 @@ fn write_foreign(page: &mut String) {
         writeln!(page, "| `{command}` | {reason} |").unwrap();
     }
     page.push_str("\nThese flags are accepted without effect.\n\n| flag | of | reason |\n| --- | --- | --- |\n");
-    for (flag, reason, commands) in foreign::FLAGS {
-        writeln!(page, "| `-{flag}` | `{}` | {reason} |", commands.join("`, `")).unwrap();
+    for (names, reason, commands) in foreign::FLAGS {
+        let flags = names.replace('=', "").replace(' ', "`, `-");
+        writeln!(page, "| `-{flags}` | `{}` | {reason} |", commands.join("`, `")).unwrap();
     }
 }
 
