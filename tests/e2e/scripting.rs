@@ -112,6 +112,24 @@ fn a_debug_archive_has_the_state_and_logs_but_no_secrets() {
 }
 
 #[test]
+fn the_examples_in_json_are_applied_as_they_are() {
+    let cluster = Cluster::empty();
+    let agent = cluster.dev();
+    for (init, apply) in [
+        ("node pool init -out json -quiet", "node pool apply -json pool.nomad.json"),
+        ("quota init -json", "quota apply -json spec.json"),
+        ("volume init -json", "volume create volume.json"),
+        ("job init -short", "job run -detach -vault-namespace=team example.nomad.hcl"),
+    ] {
+        for line in [init, apply] {
+            let output = cli::output(agent.cli().command(line.split(' ')).current_dir(cluster.dir()));
+            assert_eq!((output.status, output.stderr.as_str()), (Some(0), ""), "{line}");
+        }
+    }
+    assert_eq!(agent.api().get("/v1/job/example").unwrap()["VaultNamespace"], "team");
+}
+
+#[test]
 fn a_deleted_evaluation_is_never_processed() {
     let cluster = Cluster::empty();
     let dev = cluster.dev();

@@ -86,8 +86,11 @@ pub(crate) struct ApplyArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct InitArgs {
     /// File to write; it must not exist
-    #[arg(default_value = "quota.hcl")]
+    #[arg(default_value = "quota.hcl", default_value_if("json", "true", "spec.json"))]
     path: PathBuf,
+    /// Write JSON, by default to spec.json
+    #[arg(long)]
+    json: bool,
 }
 
 pub(crate) async fn run(context: &Context, command: QuotaCommand) -> CommandResult {
@@ -130,7 +133,8 @@ pub(crate) async fn run(context: &Context, command: QuotaCommand) -> CommandResu
             terminal::line(format!("Successfully deleted quota {:?}!", args.name));
         }
         QuotaCommand::Init(args) => {
-            spec_file::write_example(&args.path, EXAMPLE)?;
+            let text = if args.json { &spec_file::example_as_json(EXAMPLE, decode)? } else { EXAMPLE };
+            spec_file::write_example(&args.path, text)?;
             terminal::line(format!("Example quota specification written to {}", args.path.display()));
         }
     }

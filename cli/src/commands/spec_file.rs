@@ -65,6 +65,14 @@ pub(crate) fn write_example(path: &Path, text: &str) -> anyhow::Result<()> {
     written.with_context(|| format!("cannot write {}", path.display()))
 }
 
+/// An example in HCL as the JSON that `-json` reads.
+pub(crate) fn example_as_json<T: serde::Serialize>(
+    text: &str,
+    decode: impl FnOnce(&mut BodyReader<'_>) -> anyhow::Result<T>,
+) -> anyhow::Result<String> {
+    crate::output::to_json(&decode_hcl(Source::new("example.hcl", text), decode)?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

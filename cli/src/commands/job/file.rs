@@ -30,6 +30,12 @@ pub(crate) struct JobFileArgs {
     /// Fail if a variable is set that the job file does not declare
     #[arg(long = "hcl2-strict", value_name = "bool", action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", hide_possible_values = true)]
     hcl2_strict: bool,
+    /// Store this name as the job's ConsulNamespace; services use the namespace of their consul block
+    #[arg(long, value_name = "name")]
+    consul_namespace: Option<String>,
+    /// Store this name as the job's VaultNamespace; tasks use the namespace of their vault block
+    #[arg(long, value_name = "name")]
+    vault_namespace: Option<String>,
 }
 
 /// A job with its source.
@@ -49,7 +55,15 @@ pub(crate) struct ReadJob {
 impl JobFileArgs {
     /// For one of several HCL files that share their variables.
     pub(crate) fn of(path: PathBuf, var: &[String], var_file: &[PathBuf], hcl2_strict: bool) -> Self {
-        Self { path, json: false, var: var.to_vec(), var_file: var_file.to_vec(), hcl2_strict }
+        Self {
+            path,
+            json: false,
+            var: var.to_vec(),
+            var_file: var_file.to_vec(),
+            hcl2_strict,
+            consul_namespace: None,
+            vault_namespace: None,
+        }
     }
 
     /// Reads and checks the job. Prints warnings on standard error.
@@ -64,9 +78,13 @@ impl JobFileArgs {
     /// As [`Self::read`], but leaves the doubts to the caller.
     pub(crate) fn read_keeping_doubts(&self) -> anyhow::Result<ReadJob> {
         let source = spec_file::read(&self.path)?;
-        if self.json {
-            return self.read_json(&source);
-        }
+        let mut read = if self.json { self.read_json(&source)? } else { self.read_hcl(source)? };
+        read.job.consul_namespace = self.consul_namespace.clone().unwrap_or(read.job.consul_namespace);
+        read.job.vault_namespace = self.vault_namespace.clone().unwrap_or(read.job.vault_namespace);
+        Ok(read)
+    }
+
+    fn read_hcl(&self, source: Source) -> anyhow::Result<ReadJob> {
         let text = source.text().to_owned();
         let base = std::env::current_dir().context("cannot find the working directory")?;
         let options = ParseOptions { variables: self.variables()?, file_access: FileAccess::Base(base) };

@@ -67,6 +67,64 @@ const SHORT: &str = r#"job "example" {
 }
 "#;
 
+const CONNECT: &str = r#"# The group `visitor` reaches the service `hello` at a port of its own network. The client must run as root.
+job "example" {
+  group "hello" {
+    network {
+      mode = "bridge"
+    }
+
+    service {
+      name = "hello"
+      port = "8080"
+
+      connect {
+        sidecar_service {}
+      }
+    }
+
+    task "server" {
+      driver = "docker"
+
+      config {
+        image = "busybox:1"
+        args  = ["httpd", "-f", "-p", "8080", "-h", "/etc"]
+      }
+    }
+  }
+
+  group "visitor" {
+    network {
+      mode = "bridge"
+    }
+
+    service {
+      name = "visitor"
+
+      connect {
+        sidecar_service {
+          proxy {
+            upstreams {
+              destination_name = "hello"
+              local_bind_port  = 9000
+            }
+          }
+        }
+      }
+    }
+
+    task "client" {
+      driver = "docker"
+
+      config {
+        image = "busybox:1"
+        args  = ["sh", "-c", "while true; do wget -qO- http://127.0.0.1:9000/hostname; sleep 10; done"]
+      }
+    }
+  }
+}
+"#;
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct JobInitArgs {
     /// File to write; it must not exist
@@ -75,6 +133,9 @@ pub(crate) struct JobInitArgs {
     /// Write a minimal example without comments
     #[arg(long)]
     short: bool,
+    /// Write an example of two groups that an upstream connects
+    #[arg(long, conflicts_with_all = ["template", "list_templates"])]
+    connect: bool,
     /// Write the item `template` of the variable nomad/job-templates/NAME instead
     #[arg(long, value_name = "name", conflicts_with = "short")]
     template: Option<String>,
@@ -89,6 +150,7 @@ pub(crate) async fn run(context: &Context, args: &JobInitArgs) -> CommandResult 
     }
     let text = match &args.template {
         Some(name) => &read_template(context, name).await?,
+        None if args.connect => CONNECT,
         None if args.short => SHORT,
         None => EXAMPLE,
     };
@@ -128,5 +190,12 @@ mod tests {
             let checked = check(Source::new("example.nomad.hcl", text), &ParseOptions::default(), &context);
             assert!(checked.diagnostics.is_empty(), "{}", checked.diagnostics);
         }
+    }
+
+    #[test]
+    fn the_example_with_an_upstream_is_valid() {
+        let context = AdmissionContext::new(orch_agent::DRIVERS);
+        let checked = check(Source::new("example.nomad.hcl", CONNECT), &ParseOptions::default(), &context);
+        assert!(!checked.diagnostics.has_errors(), "{}", checked.diagnostics);
     }
 }

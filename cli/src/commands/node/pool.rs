@@ -97,9 +97,14 @@ pub(crate) struct NodePoolDeleteArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct NodePoolInitArgs {
-    /// File to write; it must not exist
-    #[arg(default_value = "pool.nomad.hcl")]
-    path: PathBuf,
+    /// File to write; it must not exist [default: pool.nomad.hcl, or pool.nomad.json]
+    path: Option<PathBuf>,
+    /// Format of the file
+    #[arg(long, value_name = "format", default_value = "hcl", value_parser = ["hcl", "json"])]
+    out: String,
+    /// Print nothing
+    #[arg(long)]
+    quiet: bool,
 }
 
 pub(super) async fn run(context: &Context, command: NodePoolCommand) -> CommandResult {
@@ -149,8 +154,12 @@ pub(super) async fn run(context: &Context, command: NodePoolCommand) -> CommandR
             terminal::line(format!("Successfully deleted node pool {:?}!", args.pool));
         }
         NodePoolCommand::Init(args) => {
-            spec_file::write_example(&args.path, EXAMPLE)?;
-            terminal::line(format!("Example node pool specification written to {}", args.path.display()));
+            let path = args.path.unwrap_or_else(|| format!("pool.nomad.{}", args.out).into());
+            let text = if args.out == "json" { &spec_file::example_as_json(EXAMPLE, decode)? } else { EXAMPLE };
+            spec_file::write_example(&path, text)?;
+            if !args.quiet {
+                terminal::line(format!("Example node pool specification written to {}", path.display()));
+            }
         }
     }
     Ok(SUCCESS)

@@ -40,11 +40,22 @@ parameters {
 }
 "#;
 
+const JSON: &str = r#"{
+  "name": "example",
+  "type": "host",
+  "plugin_id": "mkdir",
+  "capability": [{ "access_mode": "single-node-writer", "attachment_mode": "file-system" }]
+}
+"#;
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct VolumeInitArgs {
     /// File to write; it must not exist
-    #[arg(default_value = "volume.hcl")]
+    #[arg(default_value = "volume.hcl", default_value_if("json", "true", "volume.json"))]
     path: PathBuf,
+    /// Write JSON, by default to volume.json
+    #[arg(long)]
+    json: bool,
     /// Volume type; only host is supported
     #[arg(long = "type", value_name = "type", default_value = "host")]
     kind: String,
@@ -52,7 +63,7 @@ pub(crate) struct VolumeInitArgs {
 
 pub(super) fn run(args: &VolumeInitArgs) -> CommandResult {
     check_type(&args.kind)?;
-    spec_file::write_example(&args.path, EXAMPLE)?;
+    spec_file::write_example(&args.path, if args.json { JSON } else { EXAMPLE })?;
     terminal::line(format!("Example volume specification written to {}", args.path.display()));
     Ok(SUCCESS)
 }

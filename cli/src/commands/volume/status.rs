@@ -24,6 +24,9 @@ pub(crate) struct VolumeStatusArgs {
     /// List only volumes of this node pool
     #[arg(long = "node-pool", value_name = "pool", default_value = "", hide_default_value = true)]
     node_pool: String,
+    /// Leave out the allocations of the volume
+    #[arg(long)]
+    short: bool,
     #[command(flatten)]
     format: DataFormat,
     #[command(flatten)]
@@ -35,7 +38,10 @@ pub(super) async fn run(context: &Context, args: VolumeStatusArgs) -> CommandRes
     if let Some(given) = &args.volume {
         let found = find(context, given).await?;
         let context = context.in_namespace(&found.namespace);
-        let (volume, _) = context.client.host_volume(&found.id, &QueryOptions::default()).await?;
+        let (mut volume, _) = context.client.host_volume(&found.id, &QueryOptions::default()).await?;
+        if args.short {
+            volume.allocations.clear();
+        }
         let text = if args.format.is_requested() {
             args.format.render(&volume)?
         } else {
