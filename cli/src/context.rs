@@ -1,5 +1,7 @@
 //! Settings of the commands that talk to an agent: its address, namespace and region, and the colours of the output.
 
+use std::sync::Arc;
+
 use anyhow::Context as _;
 use orch_api::Client;
 use orch_api::client::{Address, Config};
@@ -48,6 +50,7 @@ pub(crate) struct Context {
     pub(crate) style: Style,
     /// Whether requests have a token.
     pub(crate) has_token: bool,
+    pub(crate) https: Arc<HttpsOptions>,
 }
 
 impl Context {
@@ -90,7 +93,7 @@ impl Context {
             let (user, password) = auth.split_once(':').unwrap_or((&auth, ""));
             client = client.with_basic_auth(user, password);
         }
-        Ok(Self { client, style, has_token })
+        Ok(Self { client, style, has_token, https: Arc::new(options.https.clone()) })
     }
 
     /// Whether the user selected all namespaces (`-namespace=*`).

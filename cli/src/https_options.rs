@@ -35,6 +35,18 @@ pub(crate) struct HttpsOptions {
 impl HttpsOptions {
     /// Reads the files that the flags, or else the environment variables, name.
     pub(crate) fn load(&self, env: EnvLookup) -> anyhow::Result<Tls> {
+        let tls = Tls::new(self.files(env)?.load()?);
+        Ok(match self.server_name(env) {
+            Some(name) => tls.with_server_name(&name)?,
+            None => tls,
+        })
+    }
+
+    pub(crate) fn server_name(&self, env: EnvLookup) -> Option<String> {
+        self.tls_server_name.clone().or_else(|| env("TLS_SERVER_NAME"))
+    }
+
+    pub(crate) fn files(&self, env: EnvLookup) -> anyhow::Result<ClientFiles> {
         let or = |flag: &Option<PathBuf>, name: &str| flag.clone().or_else(|| env(name).map(PathBuf::from));
         let identity = match (or(&self.client_cert, "CLIENT_CERT"), or(&self.client_key, "CLIENT_KEY")) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
@@ -44,16 +56,11 @@ impl HttpsOptions {
             }
             (None, Some(_)) => bail!("the private key needs its certificate: set -client-cert or ORCH_CLIENT_CERT"),
         };
-        let files = ClientFiles {
+        Ok(ClientFiles {
             authorities: or(&self.ca_cert, "CACERT"),
             authority_dir: or(&self.ca_path, "CAPATH"),
             identity,
             skip_verify: self.tls_skip_verify || is_true(env("SKIP_VERIFY")),
-        };
-        let tls = Tls::new(files.load()?);
-        Ok(match self.tls_server_name.clone().or_else(|| env("TLS_SERVER_NAME")) {
-            Some(name) => tls.with_server_name(&name)?,
-            None => tls,
         })
     }
 

@@ -130,6 +130,25 @@ fn the_examples_in_json_are_applied_as_they_are() {
 }
 
 #[test]
+fn a_request_with_a_header_is_sent_or_printed_for_curl() {
+    let cluster = Cluster::empty();
+    let agent = cluster.dev();
+    let request = ["operator", "api", "-X", "PUT", "-H", "Origin: https://it's.test", "/v1/system/gc"];
+    let refusal = agent.cli().ok(request);
+    assert!(refusal.contains("it's.test"), "{refusal}");
+    let command = agent.cli().ok([&request[..], &["-dryrun"]].concat());
+    assert_eq!(cli::output(Command::new("sh").args(["-c", &command])).stdout, refusal);
+
+    assert_eq!(agent.cli().ok(["operator", "api", "-X", "GET", "localhost:4646/v1/regions"]).trim(), r#"["global"]"#);
+    let secure =
+        agent.cli().ok("operator api -dryrun -address=https://a:1 -insecure -tls-server-name=b /v1/jobs".split(' '));
+    assert!(
+        secure.replace(" \\\n ", "").ends_with("--insecure --connect-to '::a:1' 'https://b/v1/jobs'\n"),
+        "{secure}"
+    );
+}
+
+#[test]
 fn a_deleted_evaluation_is_never_processed() {
     let cluster = Cluster::empty();
     let dev = cluster.dev();

@@ -42,7 +42,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use orch_go_json::Layout;
@@ -106,8 +106,8 @@ pub struct Client {
     config: Config,
     /// Without it, the client connects to `http://` and `unix://` addresses.
     tls: Option<Tls>,
-    /// Value of the `Authorization` header.
-    authorization: Option<HeaderValue>,
+    /// They replace the client's own headers with their names.
+    headers: HeaderMap,
     idle: Arc<Mutex<Vec<Connection>>>,
 }
 
@@ -115,7 +115,7 @@ pub struct Client {
 #[derive(Debug, Clone)]
 pub struct RawResponse {
     pub status: StatusCode,
-    pub headers: http::HeaderMap,
+    pub headers: HeaderMap,
     pub body: Bytes,
 }
 
@@ -124,7 +124,7 @@ const NO_BODY: Option<&()> = None;
 impl Client {
     /// A client of the agent at `config.address`. It connects with the first request.
     pub fn new(config: Config) -> Self {
-        Self { config, tls: None, authorization: None, idle: Arc::default() }
+        Self { config, tls: None, headers: HeaderMap::new(), idle: Arc::default() }
     }
 
     /// The same client for the `https://` address that [`Address::of_https`] has read.
@@ -135,11 +135,19 @@ impl Client {
 
     /// The same client with a name and password for a proxy in front of the agent.
     #[must_use]
-    pub fn with_basic_auth(self, user: &str, password: &str) -> Self {
+    pub fn with_basic_auth(mut self, user: &str, password: &str) -> Self {
         let value = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
         let mut value = HeaderValue::try_from(value).expect("Base64 and a space are valid in a header");
         value.set_sensitive(true);
-        Self { authorization: Some(value), ..self }
+        self.headers.insert(header::AUTHORIZATION, value);
+        self
+    }
+
+    /// The same client with a further header in each request.
+    #[must_use]
+    pub fn with_header(mut self, name: header::HeaderName, value: HeaderValue) -> Self {
+        self.headers.append(name, value);
+        self
     }
 
     pub const fn config(&self) -> &Config {
@@ -312,11 +320,11 @@ impl Client {
         if !self.config.token.is_empty() {
             request = request.header("x-nomad-token", &self.config.token);
         }
-        if let Some(value) = &self.authorization {
-            request = request.header(header::AUTHORIZATION, value);
-        }
         if !body.is_empty() {
             request = request.header(header::CONTENT_TYPE, "application/json");
+        }
+        if let Some(headers) = request.headers_mut() {
+            headers.extend(self.headers.clone());
         }
         request.body(Full::new(body)).map_err(|source| Error::Request { uri, source })
     }

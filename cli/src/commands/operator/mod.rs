@@ -1,5 +1,6 @@
 //! `orch operator …`.
 
+mod api;
 mod audit;
 mod autopilot;
 mod brake;
@@ -11,8 +12,6 @@ mod restore_preview;
 mod scheduler;
 mod secure;
 mod snapshot;
-
-use std::io::{IsTerminal as _, Read as _};
 
 use anyhow::{Context as _, bail};
 use clap::Subcommand;
@@ -27,7 +26,7 @@ use crate::terminal;
 #[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum OperatorCommand {
     /// Send a request to the HTTP API and print the response body
-    Api(OperatorApiArgs),
+    Api(api::OperatorApiArgs),
     /// Check audit logs
     Audit {
         #[command(subcommand)]
@@ -86,21 +85,6 @@ pub(crate) enum OperatorCommand {
     },
 }
 
-#[derive(Debug, clap::Args)]
-pub(crate) struct OperatorApiArgs {
-    /// Path and query, such as /v1/jobs?prefix=a
-    path: String,
-    /// HTTP method [default: GET, or POST with a body on standard input]
-    #[arg(short = 'X', value_name = "method")]
-    method: Option<http::Method>,
-    /// Filter expression to add to the query
-    #[arg(long, value_name = "expression")]
-    filter: Option<String>,
-    /// Print status and headers on standard error
-    #[arg(long)]
-    verbose: bool,
-}
-
 #[derive(Debug, Subcommand)]
 #[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum RaftCommand {
@@ -129,7 +113,7 @@ pub(crate) enum RaftCommand {
 
 pub(crate) async fn run(context: &Context, command: OperatorCommand) -> CommandResult {
     match command {
-        OperatorCommand::Api(args) => api(context, args).await,
+        OperatorCommand::Api(args) => api::run(context, args).await,
         OperatorCommand::Audit { command } => audit::run(command),
         OperatorCommand::Autopilot { command } => autopilot::run(context, command).await,
         OperatorCommand::Brake { command } => brake::run(context, command).await,
@@ -144,38 +128,6 @@ pub(crate) async fn run(context: &Context, command: OperatorCommand) -> CommandR
         OperatorCommand::Scheduler { command } => scheduler::run(context, command).await,
         OperatorCommand::Snapshot { command } => snapshot::run(context, command).await,
     }
-}
-
-async fn api(context: &Context, args: OperatorApiArgs) -> CommandResult {
-    let with_body = !std::io::stdin().is_terminal() && args.method != Some(http::Method::GET);
-    let mut body = Vec::new();
-    if with_body {
-        std::io::stdin().read_to_end(&mut body).context("cannot read the body from standard input")?;
-    }
-    let method = args.method.unwrap_or(if body.is_empty() { http::Method::GET } else { http::Method::POST });
-    let mut path = match args.path.split_once("://") {
-        // Scheme and host of a full URL are ignored: -address names the agent.
-        Some((_, rest)) => rest.find('/').map_or("/", |slash| &rest[slash..]).to_owned(),
-        None if args.path.starts_with('/') => args.path.clone(),
-        None => format!("/{}", args.path),
-    };
-    if let Some(filter) = &args.filter {
-        path += if path.contains('?') { "&filter=" } else { "?filter=" };
-        path.extend(form_urlencoded::byte_serialize(filter.as_bytes()));
-    }
-    let body = (!body.is_empty()).then(|| body.into());
-    if args.verbose {
-        terminal::err(format!("> {method} {path}"));
-    }
-    let response = context.client.raw(method, &path, body).await?;
-    if args.verbose {
-        terminal::err(format!("< {}", response.status));
-        for (name, value) in &response.headers {
-            terminal::err(format!("< {name}: {}", String::from_utf8_lossy(value.as_bytes())));
-        }
-    }
-    terminal::out(&response.body);
-    Ok(SUCCESS)
 }
 
 async fn raft(context: &Context, command: RaftCommand) -> CommandResult {
