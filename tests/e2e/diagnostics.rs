@@ -25,6 +25,12 @@ fn profiles_and_facts_of_the_machine_need_enable_debug() {
     assert!(String::from_utf8_lossy(&profile.body).contains("nanoseconds"), "{}", profile.text());
     assert_eq!(get(&format!("/v1/agent/pprof/profile?seconds=301&node_id={node}")).status, 400);
     assert_eq!(get(&format!("/v1/agent/pprof/heap?node_id={node}")).status, 501);
+
+    let output = format!("-output={}", cluster.dir().display());
+    let made = cluster.cli().ok(["operator", "debug", "-duration=1s", "-pprof-duration=1s", &output]);
+    let archive = std::path::Path::new(made.split_whitespace().last().unwrap());
+    assert!(archive.join(format!("client/{node}/cpu.pprof")).exists());
+    assert!(fs::read_to_string(archive.join("errors.txt")).unwrap().contains("enable_debug"), "of the server");
 }
 
 #[test]
@@ -44,6 +50,10 @@ fn the_past_log_comes_from_the_file_or_the_journal() {
     let journal = cli.ok(["monitor", "export", "-service-name=orch", "-logs-since=2m", &node]);
     assert_eq!(journal, "--no-pager --unit=orch --since=-120s\n");
     assert!(cli.ok(["monitor", "export", "-service-name=orch", "-follow", &node]).contains("--follow"));
+    let output = format!("-output={}", cluster.dir().display());
+    let made = cli.ok(["operator", "debug", "-duration=1s", "-log-file-export", &output]);
+    let folder = format!("{}/client/{}", made.split_whitespace().last().unwrap(), client.node_id(&cluster.api()));
+    assert!(fs::read_to_string(format!("{folder}/past.log")).unwrap().contains("certificate issued"));
     for (flag, cause) in [
         ("-on-disk", "no `log_file`"),
         ("-service-name=sshd", "orch or nomad"),

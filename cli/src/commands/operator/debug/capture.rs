@@ -6,10 +6,10 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use futures::future::try_join_all;
+use anyhow::{Context as _, bail, ensure};
+use futures::future::{join_all, try_join_all};
 use orch_api::Client;
-use orch_api::client::MonitorRequest;
+use orch_api::client::{Frames, LogExportRequest, MonitorRequest};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::redact;
@@ -50,6 +50,28 @@ pub(super) enum Target {
     Client(String),
 }
 
+impl Target {
+    /// Its name has no slash then, so it is also safe as the name of a directory.
+    fn escaped(&self) -> String {
+        let (Self::Server(name) | Self::Client(name)) = self;
+        form_urlencoded::byte_serialize(name.as_bytes()).collect()
+    }
+
+    fn query(&self) -> String {
+        format!("{}={}", if matches!(self, Self::Server(_)) { "server_id" } else { "node_id" }, self.escaped())
+    }
+
+    fn file(&self, name: &str) -> String {
+        format!("{}/{}/{name}", if matches!(self, Self::Server(_)) { "server" } else { "client" }, self.escaped())
+    }
+}
+
+/// What is recorded of each agent. The requests name no agent.
+pub(super) struct OfAgent {
+    pub(super) log: MonitorRequest,
+    pub(super) past_log: Option<LogExportRequest>,
+}
+
 pub(super) struct Capture<'a> {
     client: Client,
     directory: &'a Path,
@@ -71,27 +93,50 @@ impl<'a> Capture<'a> {
     }
 
     /// Describes an agent, and follows its log until `end`.
-    pub(super) async fn agent(&self, target: &Target, level: &str, end: Instant) -> anyhow::Result<()> {
-        let mut request = MonitorRequest { level: level.to_lowercase(), ..MonitorRequest::default() };
-        let (Target::Server(name) | Target::Client(name)) = target;
-        // It has no slash then, so it is also safe as the name of a directory.
-        let escaped: String = form_urlencoded::byte_serialize(name.as_bytes()).collect();
-        let (folder, path) = match target {
-            Target::Server(_) => {
-                request.server_id.clone_from(name);
-                (format!("server/{escaped}"), format!("agent/self?server_id={escaped}"))
-            }
-            Target::Client(_) => {
-                request.node_id.clone_from(name);
-                (format!("client/{escaped}"), format!("node/{escaped}"))
-            }
+    pub(super) async fn agent(&self, target: &Target, wanted: &OfAgent, end: Instant) -> anyhow::Result<()> {
+        let (path, server_id, node_id) = match target {
+            Target::Server(name) => (format!("agent/self?{}", target.query()), name.clone(), String::new()),
+            Target::Client(id) => (format!("node/{}", target.escaped()), String::new(), id.clone()),
         };
-        self.save(format!("{folder}/agent.json"), &path).await?;
-        let name = format!("{folder}/monitor.log");
-        if let Ok(Err(error)) = timeout_at(end, self.follow(&request, self.create(&name)?)).await {
-            self.note(&name, &error);
+        let file = |name: &str| target.file(name);
+        self.save(file("agent.json"), &path).await?;
+        let log = async {
+            let request =
+                MonitorRequest { server_id: server_id.clone(), node_id: node_id.clone(), ..wanted.log.clone() };
+            self.copy(self.client.monitor(&request).await?, &file("monitor.log")).await?;
+            bail!("the agent has ended the stream of its log")
+        };
+        let past_log = async {
+            let Some(request) = wanted.past_log.clone() else { return Ok(()) };
+            let request = LogExportRequest { server_id: server_id.clone(), node_id: node_id.clone(), ..request };
+            self.copy(self.client.export_log(&request).await?, &file("past.log")).await
+        };
+        let (log, past_log) = tokio::join!(timeout_at(end, log), timeout_at(end + REQUEST_TIMEOUT, past_log));
+        let past_log = past_log.context("it is incomplete").flatten();
+        for (name, result) in [("monitor.log", log.unwrap_or(Ok(()))), ("past.log", past_log)] {
+            if let Err(error) = result {
+                self.note(&file(name), &error);
+            }
         }
         Ok(())
+    }
+
+    /// Records a CPU profile of each agent. An agent records one at a time, and may be both server and client.
+    pub(super) async fn profiles(&self, targets: &[Target], duration: Duration) {
+        let record = async |target: &Target| {
+            let seconds = duration.as_secs();
+            // The client allows an answer as long as `wait`.
+            let path = format!("/v1/agent/pprof/profile?seconds={seconds}&wait={seconds}s&{}", target.query());
+            let response = self.client.raw(http::Method::GET, &path, None).await?;
+            ensure!(response.status.is_success(), "{}: {}", response.status, String::from_utf8_lossy(&response.body));
+            Ok(self.create(&target.file("cpu.pprof"))?.write_all(&response.body)?)
+        };
+        let (servers, clients): (Vec<_>, Vec<_>) = targets.iter().partition(|it| matches!(it, Target::Server(_)));
+        for kind in [servers, clients] {
+            for (target, result) in kind.iter().zip(join_all(kind.iter().map(|target| record(target))).await) {
+                result.unwrap_or_else(|error| self.note(&target.file("cpu.pprof"), &error));
+            }
+        }
     }
 
     /// Writes the list of failed requests, and returns their number.
@@ -101,9 +146,8 @@ impl<'a> Capture<'a> {
         Ok(failures.len())
     }
 
-    async fn follow(&self, request: &MonitorRequest, mut file: File) -> anyhow::Result<()> {
-        let mut frames = self.client.monitor(request).await?;
-        let mut pending = Vec::new();
+    async fn copy(&self, mut frames: Frames, name: &str) -> anyhow::Result<()> {
+        let (mut file, mut pending) = (self.create(name)?, Vec::new());
         while let Some(frame) = frames.next().await? {
             // Whole lines only: a frame may end inside a URL.
             pending.extend_from_slice(&frame.data.0);
@@ -111,7 +155,7 @@ impl<'a> Capture<'a> {
             file.write_all(redact::text(&String::from_utf8_lossy(&pending[..complete])).as_bytes())?;
             pending.drain(..complete);
         }
-        anyhow::bail!("the agent has ended the stream of its log")
+        Ok(())
     }
 
     async fn save_all(&self, folder: &str, files: &[(&str, &str)]) -> anyhow::Result<()> {

@@ -11,15 +11,15 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use orch_api::AgentMembers;
-use orch_api::client::QueryOptions;
+use orch_api::client::{LogExportRequest, MonitorRequest, QueryOptions};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::{resolve, terminal};
-use capture::{Capture, Target};
+use capture::{Capture, OfAgent, Target};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct OperatorDebugArgs {
@@ -33,6 +33,18 @@ pub(crate) struct OperatorDebugArgs {
     #[arg(long, value_name = "level", default_value = "debug", ignore_case = true)]
     #[arg(value_parser = ["trace", "debug", "info", "warn", "error"])]
     log_level: String,
+    /// Name the source file and line of each message
+    #[arg(long)]
+    log_include_location: bool,
+    /// Add the log_file of each agent
+    #[arg(long)]
+    log_file_export: bool,
+    /// Add this much of the journal of each agent's service orch
+    #[arg(long, value_name = "duration", value_parser = parse_duration, conflicts_with = "log_file_export")]
+    log_lookback: Option<Duration>,
+    /// Add a CPU profile of each agent that is this long
+    #[arg(long, value_name = "duration", value_parser = parse_duration)]
+    pprof_duration: Option<Duration>,
     /// IDs of nodes or their prefixes, comma-separated, or all
     #[arg(long, value_name = "ids", default_value = "all")]
     node_id: String,
@@ -92,7 +104,20 @@ pub(crate) async fn run(context: &Context, args: OperatorDebugArgs) -> CommandRe
 impl OperatorDebugArgs {
     async fn record(&self, capture: &Capture<'_>, targets: &[Target]) -> anyhow::Result<()> {
         let end = tokio::time::Instant::now() + self.duration;
-        let logs = join_all(targets.iter().map(|target| capture.agent(target, &self.log_level, end)));
+        let journal = self.log_lookback.map(|age| LogExportRequest {
+            service_name: "orch".to_owned(),
+            since: format!("{}s", age.as_secs()),
+            ..LogExportRequest::default()
+        });
+        let wanted = OfAgent {
+            log: MonitorRequest {
+                level: self.log_level.to_lowercase(),
+                with_location: self.log_include_location,
+                ..MonitorRequest::default()
+            },
+            past_log: journal.or_else(|| self.log_file_export.then(LogExportRequest::default)),
+        };
+        let logs = join_all(targets.iter().map(|target| capture.agent(target, &wanted, end)));
         let states = async {
             capture.cluster().await?;
             for number in 0.. {
@@ -103,7 +128,9 @@ impl OperatorDebugArgs {
             }
             Ok(())
         };
-        let (logs, states) = tokio::join!(logs, states);
+        let profiles =
+            OptionFuture::from(self.pprof_duration.map(|it| capture.profiles(targets, it.min(self.duration))));
+        let (logs, states, _) = tokio::join!(logs, states, profiles);
         logs.into_iter().chain([states]).collect()
     }
 
