@@ -98,6 +98,20 @@ mod tests {
     }
 
     #[test]
+    fn a_development_agent_is_prepared_for_consul_vault_and_upstreams_on_request() {
+        use crate::DevExtra::{Connect, Consul, Vault};
+        for (dev_extras, expected) in [(vec![], false), (vec![Connect, Consul, Vault], true)] {
+            let sources = crate::Sources { dev: true, dev_extras, ..crate::Sources::default() };
+            let agent = ConfigFiles::new().load_with(sources).unwrap();
+            assert!(agent.http.listen.iter().all(|address| address.ip().is_loopback()));
+            let client = agent.client.unwrap();
+            let logs_in =
+                agent.consul.is_some_and(|it| it.identities.service.is_some() && it.identities.task.is_some());
+            assert_eq!([client.network_address.is_none(), logs_in, !client.vaults.is_empty()], [expected; 3]);
+        }
+    }
+
+    #[test]
     fn consul_is_used_only_with_a_block_and_keeps_its_dns_port_then() {
         for (blocks, uses_consul, dns_addresses) in
             [("", false, 1), ("consul {}\n", true, 0), ("consul {}\nports { dns = 8601 }\n", true, 1)]

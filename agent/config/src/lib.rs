@@ -52,7 +52,7 @@ pub use host::Host;
 pub use http::{ConnectionLimit, HttpConfig};
 pub use https::HttpsConfig;
 pub use logging::{LogFile, LogFormat, LogLevel, LoggingConfig};
-pub use source::{Flag, Sources};
+pub use source::{DevExtra, Flag, Sources};
 pub use telemetry::TelemetryConfig;
 pub use value::parse_size;
 pub use vault::VaultConfig;

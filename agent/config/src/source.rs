@@ -14,6 +14,8 @@ use crate::value::SettingValue;
 pub struct Sources {
     /// Whether to use the defaults of a development agent.
     pub dev: bool,
+    /// Further defaults of a development agent.
+    pub dev_extras: Vec<DevExtra>,
     /// Whether the agent stands in for Nomad. Then `false`, 0 and empty values in files override nothing where they do
     /// not in Nomad, and it may be neither server nor client.
     pub as_nomad: bool,
@@ -22,6 +24,27 @@ pub struct Sources {
     pub files: Vec<PathBuf>,
     /// Flags from the command line.
     pub flags: Vec<Flag>,
+}
+
+/// What a development agent is prepared for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DevExtra {
+    /// Ports of tasks are on the machine's network, where groups with a network of their own reach them.
+    Connect,
+    /// Logins at a development agent of Consul.
+    Consul,
+    /// Logins at a development server of Vault.
+    Vault,
+}
+
+impl DevExtra {
+    const fn settings(self) -> &'static str {
+        match self {
+            Self::Connect => "",
+            Self::Consul => "consul {\n service_identity {}\n task_identity {}\n}",
+            Self::Vault => "vault {\n enabled = true\n address = \"http://127.0.0.1:8200\"\n}",
+        }
+    }
 }
 
 /// A flag that sets a key.
@@ -37,6 +60,9 @@ pub struct Flag {
 
 /// Reads all sources in order. Returns the files that were read.
 pub(crate) fn read(sources: &Sources, merged: &mut MergedSettings) -> Vec<PathBuf> {
+    for extra in &sources.dev_extras {
+        file::read(Path::new("development.hcl"), extra.settings().as_bytes(), false, merged);
+    }
     let mut read = Vec::new();
     for path in &sources.files {
         match files_of(path) {

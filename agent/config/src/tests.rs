@@ -241,13 +241,12 @@ fn later_files_override_earlier_ones_and_flags_override_files() {
         .with("10.hcl", &format!("region = \"a\"\ndatacenter = \"a\"\nclient {{ servers = [\"x\"] }}\n{SERVER}"))
         .with("30.txt", "this is { no configuration");
     let sources = Sources {
-        as_nomad: false,
-        dev: false,
         files: vec![files.0.path().to_owned()],
         flags: vec![
             Flag { name: "-region", key: "region", value: "flag".into() },
             Flag { name: "-client", key: "client.enabled", value: "true".into() },
         ],
+        ..Sources::default()
     };
     let agent = load(&sources, &host()).unwrap();
     assert_eq!((agent.region.as_str(), agent.datacenter.as_str(), agent.name.as_str()), ("flag", "b", "b"));

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use orch_agent::Outcome;
 use orch_config::keys::{self, Kind};
-use orch_config::{Flag, Sources};
+use orch_config::{DevExtra, Flag, Sources};
 
 use crate::env::is_called_nomad;
 use crate::exit::{FAILURE, SUCCESS};
@@ -81,10 +81,14 @@ const CONSUL_FLAGS: &[AgentFlag] = block_flags! { "consul":
     "cert-file" => "cert_file",
     "checks-use-advertise" => "checks_use_advertise",
     "client-auto-join" => "client_auto_join",
+    "client-failures-before-critical" => "client_failures_before_critical",
+    "client-failures-before-warning" => "client_failures_before_warning",
     "client-http-check-name" => "client_http_check_name",
     "client-service-name" => "client_service_name",
     "key-file" => "key_file",
     "server-auto-join" => "server_auto_join",
+    "server-failures-before-critical" => "server_failures_before_critical",
+    "server-failures-before-warning" => "server_failures_before_warning",
     "server-http-check-name" => "server_http_check_name",
     "server-rpc-check-name" => "server_rpc_check_name",
     "server-serf-check-name" => "server_serf_check_name",
@@ -109,6 +113,17 @@ const VAULT_FLAGS: &[AgentFlag] = block_flags! { "vault":
     "token" => "token"
 };
 
+/// Each implies `-dev`.
+const DEV_FLAGS: [(&str, DevExtra, &str); 3] = [
+    (
+        "dev-connect",
+        DevExtra::Connect,
+        "As -dev, with the ports of tasks open on this machine's network, as upstreams need them",
+    ),
+    ("dev-consul", DevExtra::Consul, "As -dev, with logins at Consul on 127.0.0.1; see setup consul"),
+    ("dev-vault", DevExtra::Vault, "As -dev, with logins at Vault on 127.0.0.1; see setup vault"),
+];
+
 fn all_flags() -> impl Iterator<Item = &'static AgentFlag> {
     [FLAGS, CONSUL_FLAGS, VAULT_FLAGS].into_iter().flatten()
 }
@@ -117,6 +132,7 @@ fn all_flags() -> impl Iterator<Item = &'static AgentFlag> {
 #[derive(Debug)]
 pub(crate) struct AgentArgs {
     dev: bool,
+    dev_extras: Vec<DevExtra>,
     files: Vec<PathBuf>,
     flags: Vec<Flag>,
 }
@@ -139,7 +155,13 @@ impl AgentArgs {
     fn sources(&self, region: Option<&str>) -> Sources {
         let region = region.map(|region| Flag { name: "-region", key: "region", value: region.to_owned() });
         let flags = self.flags.iter().cloned().chain(region).collect();
-        Sources { dev: self.dev, as_nomad: is_called_nomad(), files: self.files.clone(), flags }
+        Sources {
+            dev: self.dev,
+            dev_extras: self.dev_extras.clone(),
+            as_nomad: is_called_nomad(),
+            files: self.files.clone(),
+            flags,
+        }
     }
 }
 
@@ -149,6 +171,7 @@ impl clap::Args for AgentArgs {
             .arg(Arg::new("dev").long("dev").action(ArgAction::SetTrue).help(
                 "Run a server and a client on 127.0.0.1 for development: raw_exec is enabled, and nothing is kept",
             ))
+            .args(DEV_FLAGS.map(|(name, _, help)| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)))
             .arg(
                 Arg::new("config")
                     .long("config")
@@ -189,7 +212,8 @@ impl clap::FromArgMatches for AgentArgs {
             }
         }
         let files = matches.get_many::<PathBuf>("config").map(|files| files.cloned().collect()).unwrap_or_default();
-        Ok(Self { dev: matches.get_flag("dev"), files, flags })
+        let dev_extras: Vec<_> = DEV_FLAGS.iter().filter(|(name, ..)| matches.get_flag(name)).map(|it| it.1).collect();
+        Ok(Self { dev: matches.get_flag("dev") || !dev_extras.is_empty(), dev_extras, files, flags })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

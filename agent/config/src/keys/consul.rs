@@ -6,6 +6,8 @@ const NO_MESH: &str = "Consul's mesh is not supported";
 const LOGIN_ONLY: &str =
     "the identity is only used to log in; tasks get it by an `identity` block named consul_default";
 
+const FIRST_FAILURE: &str = "the check of an agent is critical at its first failure";
+
 const IDENTITY: &[Key] = &[
     supported(
         "aud",
@@ -66,6 +68,10 @@ pub(super) const SECTIONS: &[Section] = &[
             redundant("allow_unauthenticated", Kind::Bool),
             ignored("namespace", Kind::Text, "the namespace of the token is used"),
             ignored("server_serf_check_name", Kind::Text, "servers have no gossip port"),
+            ignored("client_failures_before_critical", Kind::Int, FIRST_FAILURE),
+            ignored("client_failures_before_warning", Kind::Int, FIRST_FAILURE),
+            ignored("server_failures_before_critical", Kind::Int, FIRST_FAILURE),
+            ignored("server_failures_before_warning", Kind::Int, FIRST_FAILURE),
             ignored("share_ssl", Kind::Bool, NO_MESH),
             ignored("grpc_address", Kind::Text, NO_MESH),
             ignored("grpc_ca_file", Kind::Text, NO_MESH),
