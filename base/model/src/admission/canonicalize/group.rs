@@ -1,14 +1,17 @@
 //! Defaults of a group and the blocks in it, except its tasks.
 
+use std::collections::BTreeSet;
+
 use super::service::{self, BlockOwner};
 use super::{bounded, default_text, fill_affinities, fill_constraints, task};
 use crate::admission::derived_ports;
 use crate::ids::{JobId, JobKey, Namespace};
-use crate::job::{DEFAULT_HOST_NETWORK, Job, NetworkResource, ScalingPolicy, TaskGroup, VolumeRequest};
+use crate::job::{DEFAULT_HOST_NETWORK, Job, NetworkResource, ScalingPolicy, Task, TaskGroup, VolumeRequest};
 
 /// Fills in the defaults of the group at `index`.
 pub(super) fn fill(job: &mut Job, index: usize) {
     let mut group = std::mem::take(&mut job.task_groups[index]);
+    remove_envoys(&mut group);
     fill_own_blocks(&mut group);
     let owner = BlockOwner { job, group: &group.name.clone(), task: None };
     for service in &mut group.services {
@@ -30,6 +33,17 @@ pub(super) fn fill(job: &mut Job, index: usize) {
     }
     derived_ports::add(&mut group);
     job.task_groups[index] = group;
+}
+
+/// Removes the tasks and ports that Nomad adds for `sidecar_service`, which a job that was read from it has.
+fn remove_envoys(group: &mut TaskGroup) {
+    let with_sidecar = group.services.iter().filter(|service| service.has_sidecar());
+    let names: BTreeSet<_> = with_sidecar.map(|service| format!("connect-proxy-{}", service.name)).collect();
+    let is_envoy = |task: &mut Task| task.kind.starts_with("connect-proxy:") && names.contains(&task.name);
+    let removed: BTreeSet<_> = group.tasks.extract_if(.., is_envoy).map(|task| task.name).collect();
+    for network in &mut group.networks {
+        network.dynamic_ports.retain(|port| !removed.contains(&port.label));
+    }
 }
 
 fn fill_own_blocks(group: &mut TaskGroup) {

@@ -130,3 +130,15 @@ fn the_port_of_a_sidecar_is_not_read_back() {
     assert_eq!(labels(&shown), [""; 0]);
     assert_eq!(canonical(json!(shown)), stored);
 }
+
+#[test]
+fn the_envoy_of_a_job_that_was_read_from_nomad_is_removed() {
+    let service = json!({"Name": "db", "PortLabel": "5432", "Connect": {"SidecarService": {}}});
+    let written = with("service", &[("g/Networks", json!([{"Mode": "bridge"}])), ("g/Services", json!([service]))]);
+    let mut read = written.clone();
+    let group = &mut read["TaskGroups"][0];
+    group["Networks"][0]["DynamicPorts"] = json!([{"Label": "connect-proxy-db", "To": -1}]);
+    let envoy = json!({"Name": "connect-proxy-db", "Kind": "connect-proxy:db", "Driver": "docker"});
+    group["Tasks"].as_array_mut().unwrap().push(envoy);
+    assert_eq!(canonical(read), canonical(written));
+}
