@@ -229,6 +229,9 @@ fn advice(message: &str, line: &str, before: &str, rest: &str) -> Option<&'stati
     match next {
         '\'' => return Some("strings are written in double quotes"),
         ';' => return Some("remove the `;`: an attribute ends with its line"),
+        ':' | '#' | '%' if before.rfind("${") > before.rfind('}') => {
+            return Some("orch reads `${…}` itself: for a shell in a task, write `$$${…}`");
+        }
         ':' => return Some("attributes are written with `=`"),
         ',' if line.contains('=') && !before.contains('[') => {
             return Some("write each attribute on a line of its own, without a comma");

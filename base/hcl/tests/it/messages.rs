@@ -65,3 +65,9 @@ fn duplicates_and_bad_json_are_located() {
 fn a_byte_order_mark_and_carriage_returns_are_accepted() {
     assert!(parse(Source::new("a", "\u{feff}a = 1\r\nb {\r\n  c = \"x\"\r\n}\r\n")).is_ok());
 }
+
+#[test]
+fn a_default_of_the_shell_gets_the_escape_as_help() {
+    let text = message("job \"a\" {\n  args = [\"echo ${name:-x}\"]\n}\n");
+    assert!(text.contains("write `$$${…}`"), "{text}");
+}
