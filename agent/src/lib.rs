@@ -9,6 +9,7 @@ mod banner;
 mod consul;
 mod consul_api;
 mod cpu_profile;
+mod described;
 mod diagnostics;
 mod drivers;
 mod edition;

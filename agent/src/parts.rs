@@ -30,8 +30,8 @@ use super::ports;
 use super::rpc_certificate::RpcCertificate;
 use super::telemetry::{MetricSources, Telemetry};
 use super::{consul_api, proxies};
+use crate::ServerPart;
 use crate::process::{Process, Restart};
-use crate::{ServerPart, VERSION};
 
 /// Time that the tasks of a development agent have to stop.
 const TASK_STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -375,18 +375,7 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
         introduction_ttl: config.http.introduction_ttl,
         operator_certificates: config.rpc_files.as_ref().is_some_and(|files| !files.accepts_cluster_certificates),
         datacenter: config.datacenter.clone(),
-        config: serde_json::json!({
-            "Name": config.name,
-            "Region": config.region,
-            "Datacenter": config.datacenter,
-            "DataDir": config.data_dir,
-            "LogLevel": config.logging.level.as_str().to_uppercase(),
-            "DevMode": config.dev,
-            "Server": { "Enabled": config.server.is_some() },
-            "Client": { "Enabled": config.client.is_some() },
-            "Version": { "Version": VERSION },
-            "Settings": config.shown,
-        }),
+        config: crate::described::configuration(config),
         serves_prometheus: config.http.prometheus,
         serves_debug: config.http.debug,
         acl: config.http.acl.clone(),

@@ -64,4 +64,5 @@ fn an_agent_may_be_neither_server_nor_client() {
     let agent = StandIn::start(&cluster, &[]);
     let config = &agent.1.get("/v1/agent/self").unwrap()["config"];
     assert_eq!([&config["Server"]["Enabled"], &config["Client"]["Enabled"]], [false, false]);
+    assert_eq!((&config["ACL"]["Enabled"], &config["Ports"]["HTTP"]), (&json!(false), &json!(4646)));
 }
