@@ -245,13 +245,29 @@ impl Keyring {
         let has = |id: &str| key.wrapped.iter().any(|wrapped| wrapped.wrapped_by == id);
         let is_obsolete =
             |wrapped: &WrappedKey| !is_file_key(&wrapped.wrapped_by) && !active().any(|id| id == wrapped.wrapped_by);
-        has_file_key != self.uses_files || active().any(|id| !has(id)) || key.wrapped.iter().any(is_obsolete)
+        has_file_key != self.uses_files
+            || self.has_foreign_file_key(key)
+            || active().any(|id| !has(id))
+            || key.wrapped.iter().any(is_obsolete)
+    }
+
+    /// Whether an inactive key has another key-encryption key than the active one, and this server has both.
+    ///
+    /// After a restore into a new cluster, such a key protects the CA. A recovery key opens only the other.
+    fn has_foreign_file_key(&self, key: &RootKey) -> bool {
+        let held = |key: &RootKey| key.wrapped.iter().find_map(|it| self.files.get(&it.wrapped_by)).map(|it| it.id());
+        let of_active = || held(self.store.snapshot().active_root_key()?);
+        key.state == RootKeyState::Inactive && held(key).zip(of_active()).is_some_and(|(own, active)| own != active)
     }
 
     /// Encrypts a root key anew. While one of the active keys cannot be used, the forms by others are kept as well.
     pub(crate) async fn rewrap(self: &Arc<Self>, key: &RootKey) -> Result<Wrapping, KeyringError> {
         let opened = self.opened(key)?;
-        let mut wrapping = self.wrap(key.id, &opened.secret, &key.wrapped).await;
+        let mut kept = key.wrapped.clone();
+        if self.has_foreign_file_key(key) {
+            kept.retain(|wrapped| !is_file_key(&wrapped.wrapped_by));
+        }
+        let mut wrapping = self.wrap(key.id, &opened.secret, &kept).await;
         if wrapping.failure.is_some() {
             for known in &key.wrapped {
                 if !wrapping.wrapped.iter().any(|wrapped| wrapped.wrapped_by == known.wrapped_by) {

@@ -106,3 +106,25 @@ async fn the_recovery_key_opens_a_backup_in_a_new_cluster() {
     plane.recover_keys(recovery_key).await.unwrap();
     assert_eq!(plane.open(&context(), &items).unwrap(), b"secret");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_recovery_key_also_opens_the_own_secrets_of_a_cluster_that_was_restored() {
+    let first = servers(1).await;
+    put_variable(&first[0].plane()).await;
+    let recovery_key = first[0].plane().new_recovery_key(false).await.unwrap();
+    let second = servers(1).await;
+    let plane = second[0].plane();
+    // Like the key of its CA, by which its clients return.
+    let of_second = put_variable(&plane).await;
+    restore(&plane, &save(&first[0].plane()).await).await;
+    let recovered = plane.recover_keys(recovery_key.clone()).await.unwrap();
+    wait_for("all root keys have the recovered key", || async {
+        stale(&plane).await.root_keys().all(|key| key.wrapped[0].wrapped_by == recovered[0])
+    })
+    .await;
+
+    let third = servers(1).await;
+    restore(&third[0].plane(), &save(&plane).await).await;
+    third[0].plane().recover_keys(recovery_key).await.unwrap();
+    assert_eq!(third[0].plane().open(&context(), &of_second).unwrap(), b"secret");
+}
