@@ -20,6 +20,7 @@ pub(crate) fn plan_container(
     check_restrictions(task, node.config).map_err(Error::permanent)?;
     complete_network(spec, task, node.config).map_err(Error::permanent)?;
     let mut plan = plan::container(spec, task, node)?;
+    check_sources(spec, task)?;
     let host = plan.body.host_config.get_or_insert_default();
     if let Some(network) = spec.network.as_ref().filter(|_| task.network.mode.is_none()) {
         // Unlike Docker, Podman enters a namespace that it has not created.
@@ -38,6 +39,20 @@ pub(crate) fn plan_container(
     host.tmpfs = plan::some_map(&task.podman.tmpfs);
     host.log_config = Some(logging(spec, task, node.config));
     Ok(plan)
+}
+
+/// Through Docker's API, Podman would create a missing path of the host, and a database would start empty.
+fn check_sources(spec: &TaskSpec, task: &TaskConfig) -> Result<(), Error> {
+    let sources = task.storage.volumes.iter().filter_map(|volume| volume.split(':').next()).map(std::path::Path::new);
+    let mut of_host =
+        sources.filter(|it| it.is_absolute() && !it.starts_with(&spec.dirs.task) && !it.starts_with(&spec.dirs.shared));
+    match of_host.find(|source| source.try_exists().is_ok_and(|exists| !exists)) {
+        Some(source) => Err(Error::StartFailed {
+            message: format!("volumes: {} does not exist", source.display()),
+            recoverable: true,
+        }),
+        None => Ok(()),
+    }
 }
 
 /// Refuses the ways around `allow_privileged` and `volumes` that Docker does not have.

@@ -106,3 +106,10 @@ fn mistakes_in_options_of_podman_are_refused() {
         assert!(message.contains(problem), "{message}");
     }
 }
+
+#[test]
+fn a_missing_path_of_the_host_is_not_created() {
+    let message = plan(&json!({}), json!({"volumes": ["/no/such/path:/data"]})).unwrap_err();
+    assert!(message.contains("/no/such/path does not exist"), "{message}");
+    plan(&json!({}), json!({"volumes": ["/data/1/alloc/new:/data", "new:/other"]})).unwrap();
+}
