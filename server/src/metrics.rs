@@ -31,7 +31,8 @@ const COUNTERS: [(&str, &str); 19] = [
     ("nomad.nomad.state.diverged", "Times that this server's state differed from the leader's; each is a bug"),
 ];
 
-const GAUGES: [(&str, &str); 21] = [
+const GAUGES: [(&str, &str); 22] = [
+    ("nomad.raft.leader.dispatchNumLogs", "Entries of the last write to this server's log"),
     ("nomad.backup.needs_recovery_key", "1 while the secrets in backups would be lost with the servers, otherwise 0"),
     ("nomad.nomad.autoscaler.policies", "Policies that the autoscaler follows"),
     ("nomad.rpc.plain_text", "1 for each connected node without a certificate, 0 once it has one, by node"),
@@ -55,7 +56,9 @@ const GAUGES: [(&str, &str); 21] = [
     ("nomad.nomad.region.replicating", "1 while the replication from the authoritative region works, otherwise 0"),
 ];
 
-const HISTOGRAMS: [(&str, Unit, &str); 20] = [
+const HISTOGRAMS: [(&str, Unit, &str); 22] = [
+    ("nomad.raft.fsm.apply", Unit::Milliseconds, "Time to apply a log entry to the state"),
+    ("nomad.raft.leader.dispatchLog", Unit::Milliseconds, "As `log_sync`, on every server"),
     ("nomad.raft.commitTime", Unit::Milliseconds, "Time until a command that the leader has logged is applied"),
     (
         "nomad.raft.leader.lastContact",
@@ -114,7 +117,8 @@ pub(crate) fn replication_is_current(is_current: bool) {
 
 // Log and state
 
-pub(crate) fn applied(command: &'static str) {
+pub(crate) fn applied(command: &'static str, took: Duration) {
+    histogram!("nomad.raft.fsm.apply").record(millis(took));
     counter!("nomad.fsm.applied", "command" => command).increment(1);
 }
 
@@ -146,7 +150,9 @@ pub(crate) fn follower_contact(silence: Duration) {
     histogram!("nomad.raft.leader.lastContact").record(millis(silence));
 }
 
-pub(crate) fn log_synced(took: Duration) {
+pub(crate) fn log_synced(entries: usize, took: Duration) {
+    gauge!("nomad.raft.leader.dispatchNumLogs").set(count(entries));
+    histogram!("nomad.raft.leader.dispatchLog").record(millis(took));
     histogram!("nomad.raft.log_sync").record(took);
 }
 

@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread;
+use std::time::Instant;
 
 use orch_model::StateIndex;
 use orch_state::{Changes, Entry, State, apply};
@@ -77,11 +78,11 @@ fn apply_batch(store: &Store, entries: Vec<IndexedEntry>) -> Vec<EntryResult> {
             results.push(EntryResult { index, reply: None });
             continue;
         };
-        let name = entry.command.name();
+        let (name, began) = (entry.command.name(), Instant::now());
         match catch_unwind(AssertUnwindSafe(|| apply(&mut state, index, entry))) {
             Ok(applied) => {
                 trace!(raft.index = index, command = name, "applied log entry");
-                metrics::applied(name);
+                metrics::applied(name, began.elapsed());
                 changes.absorb(applied.changes);
                 results.push(EntryResult { index: applied.index, reply: Some(applied.reply) });
             }

@@ -227,10 +227,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .map(|entry| Ok((entry.index(), document::encode(entry).map_err(io::Error::other)?)))
             .collect::<Result<Vec<_>, io::Error>>()?;
         self.recent.push(&entries);
-        let began = Instant::now();
+        let (count, began) = (entries.len(), Instant::now());
         let done = move |result: io::Result<()>| {
             if result.is_ok() {
-                metrics::log_synced(began.elapsed());
+                metrics::log_synced(count, began.elapsed());
             }
             callback.io_completed(result);
         };
