@@ -100,31 +100,38 @@ pub(super) trait Task: Send {
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError>;
 }
 
+/// Least time between two warnings of a task that goes on failing for changing reasons.
+const OTHER_CAUSE_AFTER: Duration = Duration::from_secs(60);
+
 /// Repeats a task until `ended`.
 pub(super) async fn repeat(mut task: Box<dyn Task>, context: LeaderContext, ended: CancellationToken) {
     let name = task.name();
-    let mut is_failing = false;
+    let mut logged: Option<(String, Instant)> = None;
     let runs = async {
         context.store.wait_rules(task.needs_rules()).await;
         loop {
             // Before the run, so that no change during the run is missed.
             let seen = context.store.snapshot().highest_scope_index();
             let (started, began) = (wall_clock(), Instant::now());
-            let error = task.run(&context).await.err();
+            let error = task.run(&context).await.err().map(|error| error.to_string());
             let took = began.elapsed();
             metrics::leader_task(name, took, error.is_some());
             match &error {
-                Some(error) if !is_failing => warn!(task = name, %error, "leader task failed: retrying"),
-                None if is_failing => info!(task = name, "leader task succeeds again"),
+                Some(error)
+                    if logged.as_ref().is_none_or(|(last, at)| last != error && at.elapsed() >= OTHER_CAUSE_AFTER) =>
+                {
+                    warn!(task = name, %error, "leader task failed: retrying");
+                    logged = Some((error.clone(), Instant::now()));
+                }
+                None if logged.take().is_some() => info!(task = name, "leader task succeeds again"),
                 Some(_) | None => {}
             }
-            is_failing = error.is_some();
+            let is_failing = error.is_some();
             let (mut interval, mut tables) = (task.interval(&context), task.wakes_on(&context));
             if is_failing && !tables.is_empty() {
                 // The change that the run has failed on does not come again.
                 (interval, tables) = (interval.min(BUSY), &[]);
             }
-            let error = error.map(|error| error.to_string());
             context.task_runs.put(name, TaskRun { interval, started, took, error });
             tokio::select! {
                 () = tokio::time::sleep(interval) => {}
