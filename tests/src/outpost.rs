@@ -23,10 +23,15 @@ pub struct Outpost {
 impl Outpost {
     /// `extra` is HCL for the `client` block.
     pub fn start(extra: &str) -> Result<Self> {
+        Self::with_server("", extra)
+    }
+
+    /// `of_server` is HCL for the `server` block.
+    pub fn with_server(of_server: &str, extra: &str) -> Result<Self> {
         let (mut cluster, link) = (Cluster::empty(), Link::default());
         let (ip, gateway) = (address::claim(), address::claim());
         link.carry((gateway, RPC_PORT).into(), (ip, RPC_PORT).into())?;
-        let mut server = cluster.agent("s1", ip, Role::Server { expect: 1, join: vec![ip] }, "");
+        let mut server = cluster.agent("s1", ip, Role::Server { expect: 1, join: vec![ip] }, of_server);
         // Clients connect to the addresses that servers announce.
         server.configure(&format!("advertise {{\n  rpc = \"{gateway}\"\n}}\n"));
         server.start();

@@ -54,11 +54,11 @@ fn old_versions_that_stand_in_are_served_again_after_an_absence() {
     }
 }
 
-#[test]
-fn a_node_goes_back_to_a_version_with_secrets_when_it_has_a_server_for_them() {
+/// A node that is cut off, and has gone back to an allocation that waits for its secret. Returns that and the failed one.
+fn wait_for_a_secret(of_server: &str) -> (Outpost, String, String) {
     const SECRET: &str = "template {\n data = \"{{ with nomadVar \\\"nomad/jobs\\\" }}{{ .pin }}{{ end }}\"\n \
                           destination = \"secrets/pin\"\n}\n";
-    let outpost = Outpost::start("").unwrap();
+    let outpost = Outpost::with_server(of_server, "").unwrap();
     outpost.cluster.cli().ok(["var", "put", "nomad/jobs", "pin=1"]);
     let (old, new) = two_versions(&outpost, "", "", SECRET);
     cut_off(&outpost);
@@ -67,8 +67,30 @@ fn a_node_goes_back_to_a_version_with_secrets_when_it_has_a_server_for_them() {
         ensure!(outpost.client.api().get(&format!("/v1/allocation/{old}"))?["ClientStatus"] == "pending");
         Ok(())
     });
+    (outpost, old, new)
+}
+
+#[test]
+fn a_node_goes_back_to_a_version_with_secrets_when_it_has_a_server_for_them() {
+    let (outpost, old, _) = wait_for_a_secret("heartbeat_grace = \"10m\"\n");
     outpost.link.restore();
     wait_process(&old);
+}
+
+#[test]
+fn a_node_that_was_given_up_while_it_waited_for_a_secret_runs_a_version_again() {
+    let (outpost, _, new) = wait_for_a_secret("");
+    let api = outpost.cluster.api();
+    wait_for("the servers have given the node up", SOON, || {
+        ensure!(api.get(&format!("/v1/allocation/{new}"))?["ClientStatus"] == "lost");
+        Ok(())
+    });
+    outpost.link.restore();
+    wait_for("a version has a process", SOON, || {
+        let allocs = api.allocs("app")?;
+        ensure!(allocs.iter().any(|alloc| !pids(&alloc.id).is_empty()), "{allocs:?}");
+        Ok(())
+    });
 }
 
 #[test]
