@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use orch_tests::report;
 use orch_tests::writes::{registration, send_all, wait_evaluated};
-use orch_tests::{Api, Cluster, jobs};
+use orch_tests::{Api, Cluster, jobs, wait_for};
 use serde_json::{Value, json};
 
 const REGISTRATIONS: usize = 10_000;
@@ -37,6 +37,8 @@ fn registrations(servers: usize, clients: usize, with_tokens: bool) -> Result<()
     let floor = report::disk_floor(cluster.dir())?;
     let apis: Vec<Api> =
         cluster.servers.iter().map(|server| server.api().with_timeout(Duration::from_secs(60))).collect();
+    // Returns once each server reaches the leader.
+    send_all(&apis, servers, servers, &token, |id| registration(jobs::unplaceable(&format!("first-{id}"))))?;
     let start = Instant::now();
     let times = send_all(&apis, clients, REGISTRATIONS, &token, |id| registration(jobs::unplaceable(id)))?;
     let elapsed = start.elapsed();
@@ -60,6 +62,11 @@ fn registrations(servers: usize, clients: usize, with_tokens: bool) -> Result<()
 /// Closes a cluster, and returns the token that permits everything.
 fn first_token(cluster: &Cluster) -> String {
     let closed = cluster.cli().ok(["operator", "secure"]);
+    // Closing replaces the CA. When the old one is retired, servers connect anew, and writes stall once for about 0.6 s.
+    wait_for("the former CA is retired", Duration::from_secs(60), || {
+        ensure!(cluster.servers.iter().any(|server| server.log().contains("retired the former certificate authority")));
+        Ok(())
+    });
     let secret = closed.lines().find_map(|line| line.trim().strip_prefix("Secret ID"));
     secret.expect("a closed cluster has a token").trim_start_matches([' ', '=']).trim().to_owned()
 }
