@@ -69,12 +69,17 @@ fn a_job_is_tagged_restarted_stopped_and_started_again() {
         Ok(())
     });
     let marker = cluster.dir().join("broken");
-    let script = format!("test -e {} && exit 7; exec sleep 100000", marker.display());
+    let script = format!("test -e {} && exit 7; echo passed; exec sleep 100000", marker.display());
     let flaky = jobs::shell("flaky", 2, &script, "    update {\n      max_parallel = 0\n    }")
         .replace("attempts = 10", "attempts = 0")
         .replace("\"delay\"", "\"fail\"");
     cluster.run_job(&flaky);
-    api.wait_running("flaky", 2, SOON);
+    for alloc in api.wait_running("flaky", 2, SOON) {
+        wait_for("the first run has looked for the marker", SOON, || {
+            ensure!(api.stdout(&alloc.id, "main")?.contains("passed"));
+            Ok(())
+        });
+    }
     std::fs::write(&marker, "").unwrap();
     let failed = cli.run(["job", "restart", "-yes", "-on-error=fail", "flaky"]);
     assert!(failed.status == Some(1) && failed.stderr.contains("has failed after the restart"), "{failed:?}");
