@@ -11,7 +11,7 @@ use orch_model::{Allocation, Job, Mhz, NodeId};
 use orch_network::namespace::INTERFACE;
 
 use super::interpolate::{Variables, sanitize};
-use crate::alloc::ports::{LabelledPort, ports_of_task};
+use crate::alloc::ports::{LabelledPort, ports_of, ports_of_task};
 
 /// Variables that describe the agent's own user and session.
 const USER_VARIABLES: [&str; 9] =
@@ -182,13 +182,17 @@ fn ports(env: &mut BTreeMap<String, String>, inputs: &EnvInputs<'_>) {
 ///
 /// Releases up to 0.2.0 did not store which task has which port, so a `network` block without any gets all labels.
 fn ports_of_other_tasks(env: &mut BTreeMap<String, String>, inputs: &EnvInputs<'_>) {
-    let others = inputs.group.tasks.iter().filter(|task| !task.networks().is_empty() && task.name != inputs.task.name);
-    let pairs =
-        others.flat_map(|task| ports_of_task(inputs.alloc, &task.name).into_iter().map(move |port| (task, port)));
-    let pairs = pairs.filter(|(task, port)| {
-        let mut own = task.networks().iter().flat_map(NetworkResource::ports).peekable();
-        own.peek().is_none() || own.any(|own| own.label == port.label)
+    let (tasks, assigned) = (&inputs.group.tasks, ports_of(inputs.alloc));
+    let assigned: BTreeMap<_, _> = assigned.map(|port| (port.label.clone(), port)).collect();
+    let declared = inputs.group.task_ports().into_iter().filter_map(|own| {
+        let port = assigned.get(&own.in_group.label)?.clone();
+        Some((&tasks[own.task], LabelledPort { label: own.label, ..port }))
     });
+    let has_moved = |task: &&Task| {
+        !task.networks().is_empty() && task.networks().iter().flat_map(NetworkResource::ports).next().is_none()
+    };
+    let moved = tasks.iter().filter(has_moved).flat_map(|task| assigned.values().map(move |port| (task, port.clone())));
+    let pairs = declared.chain(moved).filter(|(task, _)| task.name != inputs.task.name);
     for (task, LabelledPort { label, host_ip, host_port, .. }) in pairs.take(MAX_PORTS_OF_TASKS) {
         let name = sanitize(&format!("{}_{label}", task.name));
         let address = SocketAddr::new(host_ip, host_port).to_string();
