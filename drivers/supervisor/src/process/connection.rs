@@ -30,19 +30,14 @@ impl AgentConnection {
         self.stream.as_fd()
     }
 
-    /// Receives what has arrived. Returns false at the end of the stream.
+    /// Receives one chunk; the event loop reports the rest again. Returns false at the end of the stream.
+    ///
+    /// So a burst of requests waits in the socket, not in a buffer whose pages every later fork would have to map.
     pub(super) fn receive(&mut self) -> io::Result<bool> {
-        // Limited, so that one busy agent does not keep the event loop from other work.
-        for _ in 0..16 {
-            match self.reader.fill(self.stream.as_fd()) {
-                Ok(0) => return Ok(false),
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
+        match self.reader.fill(self.stream.as_fd()) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => Ok(true),
+            received => received.map(|count| count > 0),
         }
-        Ok(true)
     }
 
     pub(super) fn next_frame(&mut self) -> io::Result<Option<Frame>> {
