@@ -62,7 +62,9 @@ impl TaskCgroup {
         Self { directories: Vec::new(), foreign: directories }
     }
 
-    pub(super) fn add(&mut self, role: Role, directory: PathBuf) {
+    pub(super) fn add(&mut self, role: Role, mut directory: PathBuf) {
+        // `join` has doubled its capacity, and the path is kept for as long as its task.
+        directory.shrink_to_fit();
         self.directories.push((role, directory));
     }
 

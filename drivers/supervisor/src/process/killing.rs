@@ -41,9 +41,9 @@ impl Supervisor {
             return;
         }
         self.killing_checked = Instant::now();
-        let groupless = |task: &&Task| task.entry.cgroup.is_none();
         let tasks = self.killing.iter().filter_map(|key| self.tasks.get(key));
-        let searched: Vec<&ProcessId> = tasks.filter(groupless).map(|task| &task.entry.process).collect();
+        let searched: Vec<&ProcessId> =
+            tasks.filter(|task| task.entry.cgroup.is_none()).map(|task| &task.entry.process).collect();
         let processes = (!searched.is_empty()).then(|| ProcessSnapshot::now(&searched));
         for key in self.killing.clone() {
             let Some(task) = self.tasks.get(&key) else { continue };
@@ -114,7 +114,7 @@ impl Supervisor {
         let left: Vec<String> = self.layout.list().into_iter().filter(|name| !is_known(name)).collect();
         for name in &left {
             let key = TaskKey::new(name);
-            self.tasks.insert(key.clone(), Task::leftover(key.clone(), self.layout.open(name)));
+            self.tasks.insert(key.clone(), Box::new(Task::leftover(key.clone(), self.layout.open(name))));
             self.begin_killing(&key);
         }
         left

@@ -87,7 +87,7 @@ impl Supervisor {
             Request::Kill { key } => self.kill_task(key, Waiter { connection: from, request: id, forget: false }),
             Request::Forget { key } => self.kill_task(key, Waiter { connection: from, request: id, forget: true }),
             Request::Stats { key } => {
-                let reply = self.tasks.get(&key).map_or(Reply::UnknownTask, stats);
+                let reply = self.tasks.get(&key).map_or(Reply::UnknownTask, |task| stats(task));
                 self.reply(from, id, reply);
             }
             Request::Confine { key, cpus } => {
@@ -179,7 +179,7 @@ impl Supervisor {
                     ended: None,
                 };
                 self.children.insert(pid, spec.key.clone());
-                self.insert(entry, Phase::Starting(starting), pipes, status);
+                self.insert(entry, Phase::Starting(Box::new(starting)), pipes, status);
                 Ok(())
             }
             Err(reply) => {
@@ -229,14 +229,14 @@ impl Supervisor {
         let outputs = pipes.into_iter().zip(Stream::BOTH).map(|(pipe, stream)| self.pump.add(pipe, &logs, stream));
         let outputs = outputs.collect();
         let task = Task { phase, outputs, status, adopted: None, waiting: Vec::new(), killed_at: None, entry };
-        self.tasks.insert(task.entry.key.clone(), task);
+        self.tasks.insert(task.entry.key.clone(), Box::new(task));
     }
 
     /// Called when the child has closed its report pipe: it has executed its program, or failed.
     pub(super) fn started(&mut self, key: &TaskKey) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         let Phase::Starting(starting) = std::mem::replace(&mut task.phase, Phase::Running) else { return };
-        let Starting { report, token, connection, request, work_dir, steps, warnings, failure, ended } = starting;
+        let Starting { report, token, connection, request, work_dir, steps, warnings, failure, ended } = *starting;
         let (entry, pipes) = (Box::new(task.entry.clone()), task.pipes());
         self.unwatch(token, &report);
         match failure {

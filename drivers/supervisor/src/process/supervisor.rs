@@ -50,7 +50,8 @@ pub(super) struct Supervisor {
     pub(super) agent: Option<AgentProcess>,
     pub(super) layout: CgroupLayout,
     pub(super) pump: Pump,
-    pub(super) tasks: BTreeMap<TaskKey, Task>,
+    /// Boxed, because a third to a half of a map's slots are empty.
+    pub(super) tasks: BTreeMap<TaskKey, Box<Task>>,
     /// The tasks that are children of this process, by pid.
     pub(super) children: BTreeMap<i32, TaskKey>,
     /// The tasks that are being killed.
@@ -423,7 +424,7 @@ impl Supervisor {
     }
 
     fn read_report(&mut self, key: &TaskKey) {
-        let Some(Task { phase: Phase::Starting(starting), .. }) = self.tasks.get_mut(key) else { return };
+        let Some(Phase::Starting(starting)) = self.tasks.get_mut(key).map(|task| &mut task.phase) else { return };
         loop {
             let mut bytes = [0; ChildReport::SIZE];
             match nix::unistd::read(&starting.report, &mut bytes) {

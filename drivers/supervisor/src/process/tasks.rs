@@ -33,7 +33,7 @@ pub(super) struct Task {
 #[derive(Debug)]
 pub(super) enum Phase {
     /// Forked, but the program is not executed yet.
-    Starting(Starting),
+    Starting(Box<Starting>),
     Running,
     /// Ended with this status. The last output is being written before the exit is reported.
     Flushing(ProcessExit),
