@@ -78,6 +78,9 @@ fn a_scheduled_backup_is_restored_as_the_dry_run_says() {
     let saved = saved.to_str().unwrap();
     let state: Value = serde_json::from_str(&cli.ok(["operator", "snapshot", "state", saved])).unwrap();
     assert_eq!((&state["Jobs"][1]["ID"], state["Allocs"].as_array().unwrap().len()), (&"kept".into(), 2));
+    let filtered = cli.ok(["operator", "snapshot", "state", "-filter", r#"JobID == "kept""#, saved]);
+    let filtered: Value = serde_json::from_str(&filtered).unwrap();
+    assert_eq!(["Allocs", "Jobs", "Nodes"].map(|table| filtered[table].as_array().unwrap().len()), [1, 0, 0]);
     assert!(cli.ok(["operator", "snapshot", "redact", saved]).contains("no key in plain text"));
 
     cli.ok(["job", "stop", "-detach", "gone"]);

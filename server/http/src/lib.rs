@@ -69,6 +69,7 @@ pub use audit::{AuditFilter, AuditStage, AuditTrail};
 pub use control::{Consistency, ControlPlane, Scope, Table, View};
 pub use cross_site::AllowedHosts;
 pub use diagnostics::{Diagnostics, PastLog, PastLogReader};
+pub use filter::Filter;
 pub use hop::FORWARDED;
 pub use monitor::{AgentLog, LogMonitor, MonitorOptions};
 pub use orch_node_api::{Body, Error, Kind, LocalNode, Request, Response, error, local};

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::Subcommand;
 use jiff::Zoned;
+use orch_http::Filter;
 use orch_server::backup::{self, Manifest};
 use serde::Serialize;
 
@@ -46,6 +47,9 @@ pub(crate) enum SnapshotCommand {
     },
     /// Print the jobs, nodes, allocations, evaluations and deployments of a backup as JSON
     State {
+        /// Print only the records that this expression selects, such as 'JobID == "web"'
+        #[arg(long)]
+        filter: Option<String>,
         /// Backup file
         file: PathBuf,
     },
@@ -88,7 +92,11 @@ pub(super) async fn run(context: &Context, command: SnapshotCommand) -> CommandR
             let summary = inspect(&file).with_context(|| format!("cannot read the backup {}", file.display()))?;
             terminal::out(if format.is_requested() { format.render(&summary)? } else { summary.render(context) });
         }
-        SnapshotCommand::State { file } => terminal::out(state_as_json(&read(&file)?)?),
+        SnapshotCommand::State { filter, file } => {
+            let filter = filter.as_deref().filter(|text| !text.is_empty()).map(Filter::parse_condition).transpose();
+            let filter = filter.map_err(|why| anyhow::anyhow!("invalid filter expression: {why}"))?;
+            terminal::out(state_as_json(&read(&file)?, filter.as_ref())?);
+        }
         SnapshotCommand::Redact { file } => {
             inspect(&file).with_context(|| format!("cannot read the backup {}", file.display()))?;
             terminal::line("The backup has no key in plain text, and was not changed. Its job files may hold secrets.");
@@ -112,19 +120,25 @@ struct SnapshotState {
     nodes: Vec<orch_api::Node>,
 }
 
-fn state_as_json(archive: &[u8]) -> anyhow::Result<String> {
+fn state_as_json(archive: &[u8], filter: Option<&Filter>) -> anyhow::Result<String> {
     let (_, state) = backup::load(archive, &std::env::temp_dir())?;
     let allocs = state.allocs().map(|alloc| {
         let node_name = state.node(&alloc.node_id).map_or("", |node| &node.described.name);
         orch_api::Allocation::of(alloc, node_name, state.eval(&alloc.placing_eval()).map(AsRef::as_ref))
     });
     to_json(&SnapshotState {
-        allocs: allocs.collect(),
-        deployments: state.deployments().map(|deployment| orch_api::Deployment::of(deployment)).collect(),
-        evals: state.evals().map(|eval| orch_api::Evaluation::of(eval)).collect(),
-        jobs: state.jobs().map(|row| row.to_job()).collect(),
-        nodes: state.nodes().map(|node| orch_api::Node::of(node)).collect(),
+        allocs: selected(allocs, filter),
+        deployments: selected(state.deployments().map(|deployment| orch_api::Deployment::of(deployment)), filter),
+        evals: selected(state.evals().map(|eval| orch_api::Evaluation::of(eval)), filter),
+        jobs: selected(state.jobs().map(|row| row.to_job()), filter),
+        nodes: selected(state.nodes().map(|node| orch_api::Node::of(node)), filter),
     })
+}
+
+fn selected<T: Serialize>(records: impl Iterator<Item = T>, filter: Option<&Filter>) -> Vec<T> {
+    // By way of text, so that the serialiser of each record is compiled once.
+    let json = |record: &T| serde_json::from_str(&to_json(record).ok()?).ok();
+    records.filter(|record| filter.is_none_or(|filter| json(record).is_some_and(|it| filter.selects(&it)))).collect()
 }
 
 fn default_name(now: &Zoned) -> String {

@@ -12,7 +12,7 @@ use crate::error::Error;
 
 /// A filter expression.
 #[derive(Debug)]
-pub(crate) struct Filter(Expression);
+pub struct Filter(Expression);
 
 impl Filter {
     /// Parses an expression.
@@ -31,8 +31,13 @@ impl Filter {
 
 impl Filter {
     /// Parses an expression that is no filter of a list.
-    pub(crate) fn parse_condition(text: &str) -> Result<Self, String> {
+    pub fn parse_condition(text: &str) -> Result<Self, String> {
         parse::parse(text).map(Self)
+    }
+
+    /// Whether the expression can be evaluated on `object` and holds. For objects of several kinds.
+    pub fn selects(&self, object: &Value) -> bool {
+        self.matches(object, &[]).unwrap_or(false)
     }
 
     /// The first selector in the expression that begins neither with a variable of `any` or `all`, nor as `is_known` says.
