@@ -10,6 +10,12 @@ use orch_model::AllocId;
 use crate::context::Context;
 use crate::session::tunnel;
 
+/// How long the servers may wait for a change before they answer a blocking query.
+const WAIT: Duration = Duration::from_secs(120);
+
+/// Time for an answer, beyond [`WAIT`] and its jitter.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Why the servers did not answer a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RequestError {
@@ -35,6 +41,22 @@ pub(crate) async fn get(
 ) -> Result<(HeaderMap, Bytes), RequestError> {
     let path = format!("allocation/{alloc}/{what}?node_id={}&{query}", context.node_id);
     send(context, &path, None, limit, timeout).await
+}
+
+/// Like [`get`], as a blocking query for a change after `index`. Returns the body with its index.
+pub(crate) async fn get_newer(
+    context: &Context,
+    alloc: AllocId,
+    what: &str,
+    query: &str,
+    index: u64,
+    limit: usize,
+) -> Result<(Bytes, u64), RequestError> {
+    let wait = wait(context, WAIT);
+    let query = format!("{query}&index={index}&wait={}s", wait.as_secs());
+    let (headers, body) = get(context, alloc, what, &query, limit, wait + wait / 16 + ANSWER_TIMEOUT).await?;
+    let newest = headers.get("x-nomad-index").and_then(|index| index.to_str().ok()?.parse().ok());
+    Ok((body, newest.unwrap_or(0)))
 }
 
 /// Sends a GET request of the node itself.

@@ -1,4 +1,4 @@
-//! Keys in templates, from variables and from Consul.
+//! Keys and nodes in templates, from orch and from Consul.
 
 use std::fs;
 
@@ -86,6 +86,38 @@ fn without_a_policy_a_task_reads_only_the_keys_of_its_namespace() {
     let policy = json!({"Name": "keys", "Rules": rules, "JobACL": {"Namespace": "shop", "JobID": "reader"}});
     assert_eq!(api.send("PUT", "/v1/acl/policy/keys", &policy).unwrap().status, 200);
     wait_rendered(api, 0, "both=own other=shared false");
+}
+
+#[test]
+fn the_list_of_nodes_follows_the_cluster() {
+    let cluster = Cluster::builder().servers(1).clients(1).start();
+    let api = cluster.api();
+    api.register(&job("{{ len nodes }} {{ len (nodes \"@elsewhere\") }}", "noop")).unwrap();
+    wait_rendered(api, 0, "1 0");
+    let mut second = cluster.next_client("");
+    second.start();
+    wait_rendered(api, 0, "2 0");
+}
+
+#[test]
+fn in_a_secured_cluster_nodes_need_a_policy() {
+    let cluster = Cluster::empty();
+    let agent = start(&cluster, "acl { enabled = true }");
+    wait_for("a first token", SOON, || agent.api().put("/v1/acl/bootstrap", &json!({"BootstrapSecret": TOKEN})));
+    let api = agent.api().with_token(TOKEN);
+    let mut job = job("{{ range nodes }}{{ .Node }}{{ end }}", "noop");
+    api.register(&job).unwrap();
+    wait_for("the refusal is named", SOON, || {
+        let allocs = api.get("/v1/allocations")?.to_string();
+        ensure!(allocs.contains("this task may not read nodes"), "{allocs}");
+        Ok(())
+    });
+    let scope = json!({"Namespace": "default", "JobID": "reader"});
+    let policy = json!({"Name": "nodes", "Rules": "node { policy = \"read\" }", "JobACL": scope});
+    assert_eq!(api.send("PUT", "/v1/acl/policy/nodes", &policy).unwrap().status, 200);
+    job["TaskGroups"][0]["Tasks"][0]["Env"] = json!({"ATTEMPT": "2"});
+    api.register(&job).unwrap();
+    wait_rendered(api, 1, "dev");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use orch_model::kv::{KeyQuery, KeyValues};
+use orch_model::node::ListedNode;
 use orch_model::service::{ServiceRegistration, ServiceStub};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -59,6 +60,11 @@ pub trait DataSource: Send + Sync {
     /// The keys that exist; missing only while that is unknown.
     fn keys(&self, _query: &KeyQuery) -> Lookup<KeyValues> {
         Lookup::Unavailable("keys are not available".into())
+    }
+
+    /// The nodes that are not down, by name; missing only while they are unknown.
+    fn nodes(&self) -> Lookup<Vec<ListedNode>> {
+        Lookup::Unavailable("nodes are not available".into())
     }
 
     /// The response of Vault to a request, as JSON.
@@ -212,6 +218,8 @@ pub enum Dependency {
     Variables(VariablePath),
     /// A key, or a folder of keys.
     Keys(KeyQuery),
+    /// The list of nodes.
+    Nodes,
     /// A response of Vault.
     Vault(VaultRequest),
 }
@@ -227,6 +235,7 @@ impl Dependency {
             Self::VariableExists(path) => data.variable_exists(path).fingerprint(),
             Self::Variables(prefix) => data.variables(prefix).fingerprint(),
             Self::Keys(query) => data.keys(query).fingerprint(),
+            Self::Nodes => data.nodes().fingerprint(),
             Self::Vault(request) => data.vault(request).fingerprint(),
         })
     }
@@ -242,6 +251,7 @@ impl fmt::Display for Dependency {
             Self::VariableExists(path) => write!(f, "nomad.var.exists({path})"),
             Self::Variables(prefix) => write!(f, "nomad.var.list({prefix})"),
             Self::Keys(query) => write!(f, "kv.{}({})", if query.is_folder { "list" } else { "block" }, query.name),
+            Self::Nodes => f.write_str("catalog.nodes"),
             Self::Vault(request) => request.fmt(f),
         }
     }

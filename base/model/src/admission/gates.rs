@@ -98,7 +98,7 @@ const GATES: &[Gate] = &[
             out.push(vec![block("resources"), block("numa")]);
         }
     })),
-    refused("Consul", "functions for its mesh and its nodes are not supported: use `service`", |job| {
+    refused("Consul", "functions for its mesh and its agents are not supported: use `service` or `nodes`", |job| {
         in_templates(job, |function| CONSUL_FUNCTIONS.contains(&function))
     }),
 

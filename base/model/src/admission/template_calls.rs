@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use crate::job::Template;
 use crate::kv::{self, KeyQuery};
 
-/// Template functions that read Consul's mesh or nodes.
+/// Template functions that read Consul's mesh, its other clusters, or the services of a node.
 pub const CONSUL_FUNCTIONS: &[&str] =
-    &["connect", "caRoots", "caLeaf", "node", "nodes", "datacenters", "partitions", "peerings", "exportedServices"];
+    &["connect", "caRoots", "caLeaf", "node", "datacenters", "partitions", "peerings", "exportedServices"];
 
 /// Template functions that read from Vault.
 pub const VAULT_FUNCTIONS: &[&str] = &["secret", "secrets", "pkiCert"];
@@ -18,9 +18,9 @@ pub(super) fn called_functions(template: &Template) -> impl Iterator<Item = &str
     calls(template).map(|(function, _)| function)
 }
 
-/// Whether a template may read data from beyond its node: variables, keys, services or secrets.
+/// Whether a template may read data from beyond its node: variables, keys, nodes, services or secrets.
 pub fn reads_remote_data(template: &Template) -> bool {
-    const STARTS: [&str; 7] = ["key", "ls", "nomad", "safeLs", "safeTree", "service", "tree"];
+    const STARTS: [&str; 8] = ["key", "ls", "nodes", "nomad", "safeLs", "safeTree", "service", "tree"];
     let is_remote =
         |function: &str| VAULT_FUNCTIONS.contains(&function) || STARTS.iter().any(|it| function.starts_with(it));
     !template.source_path.is_empty() || called_functions(template).any(is_remote)

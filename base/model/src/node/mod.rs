@@ -16,6 +16,7 @@ mod class;
 mod devices;
 mod drain;
 mod heartbeat;
+mod listed;
 mod ports;
 pub mod secret;
 
@@ -23,6 +24,7 @@ pub use class::ComputedClass;
 pub use devices::{DeviceGroup, DeviceInstance, DeviceModel, DeviceUnit, DeviceValue, InvalidDeviceModel};
 pub use drain::{Drain, DrainDeadline, DrainRecord, DrainStatus};
 pub use heartbeat::{HEARTBEAT_INTERVAL_ATTRIBUTE, MAX_HEARTBEAT_INTERVAL, silence_allowance};
+pub use listed::ListedNode;
 pub use ports::{InvalidPorts, PortRange, PortSet};
 
 /// A node of the cluster.

@@ -23,6 +23,7 @@ mod error;
 mod identity;
 pub(crate) mod interpolate;
 pub(crate) mod network;
+mod node_list;
 mod payload;
 mod prefetch;
 mod private_file;

@@ -10,6 +10,7 @@ use futures::future::OptionFuture;
 use orch_catalog::{Catalog, Instances, Interest, in_namespace, in_nearest_namespace};
 use orch_model::AllocId;
 use orch_model::kv::{KeyQuery, KeyValues};
+use orch_model::node::ListedNode;
 use orch_model::service::{ServiceRegistration, ServiceStub};
 use orch_template::{DataSource, Lookup, ServiceScope, Variable, VariablePath, VaultRequest};
 use parking_lot::Mutex;
@@ -17,6 +18,7 @@ use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
 use super::consul_keys::ConsulKeys;
+use super::node_list::NodeList;
 use super::variables::{KnownVariables, VariableQuery, VariableReader};
 use super::vault::VaultValues;
 use super::{PrepareError, TaskSetup};
@@ -38,6 +40,7 @@ pub(super) struct TaskValues {
     vault: VaultValues,
     /// Without it, keys are read from variables.
     consul: Option<ConsulKeys>,
+    nodes: NodeList,
     catalog: Arc<Catalog>,
     /// Whether templates have read the list of all services.
     reads_list: AtomicBool,
@@ -68,6 +71,7 @@ impl TaskValues {
             changes: watch::Sender::new(0),
             vault: VaultValues::new(setup, is_running),
             consul: ConsulKeys::new(setup)?,
+            nodes: NodeList::new(setup)?,
             catalog: Arc::clone(&setup.context.catalog),
             reads_list: AtomicBool::new(false),
             services: Mutex::default(),
@@ -78,7 +82,7 @@ impl TaskValues {
     pub(super) async fn follow(&self) {
         let vault = self.vault.follow(|| self.changes.send_modify(|count| *count += 1));
         let consul = OptionFuture::from(self.consul.as_ref().map(|consul| consul.follow(&self.changes)));
-        tokio::join!(self.follow_variables(), self.follow_services(), vault, consul);
+        tokio::join!(self.follow_variables(), self.follow_services(), self.nodes.follow(&self.changes), vault, consul);
     }
 
     async fn follow_services(&self) {
@@ -233,6 +237,10 @@ impl DataSource for TaskValues {
         };
         let found = values.range(query.name.clone()..).take_while(|(key, _)| query.includes(key));
         Lookup::Found(found.map(|(key, value)| (key.clone(), value.clone().into_bytes())).collect())
+    }
+
+    fn nodes(&self) -> Lookup<Vec<ListedNode>> {
+        self.nodes.look_up()
     }
 
     fn vault(&self, request: &VaultRequest) -> Lookup<serde_json::Value> {

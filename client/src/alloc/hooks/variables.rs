@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use orch_api::variable::TaskVariables;
 use orch_model::AllocId;
@@ -13,12 +12,6 @@ use orch_template::{Variable, VariablePath, VariableRevision};
 use super::{PrepareError, TaskSetup};
 use crate::context::Context;
 use crate::server_request::{self, RequestError};
-
-/// How long the servers may wait for a change before they answer.
-const WAIT: Duration = Duration::from_secs(120);
-
-/// Time for an answer, beyond [`WAIT`] and its jitter.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Size limit of an answer, for JSON with many escapes and 64 variables.
 const MAX_ANSWER_BYTES: usize = 64 * 2 * MAX_ITEMS_BYTES;
@@ -78,23 +71,18 @@ impl VariableReader {
             |paths: &BTreeSet<VariablePath>| paths.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         let keys = wanted.keys.iter().map(|query| kv::path_of(&query.name) + if query.is_folder { "*" } else { "" });
         let keys = keys.collect::<Vec<_>>().join(",");
-        let wait = server_request::wait(&self.context, WAIT);
         let query = form_urlencoded::Serializer::new(String::new())
             .append_pair("task", &self.task)
             .append_pair("paths", &joined(&wanted.paths))
             .append_pair("prefixes", &joined(&wanted.prefixes))
             .append_pair("keys", &keys)
-            .append_pair("index", &index.to_string())
-            .append_pair("wait", &format!("{}s", wait.as_secs()))
             .finish();
-        let timeout = wait + wait / 16 + ANSWER_TIMEOUT;
-        let answer = server_request::get(&self.context, self.alloc, "variables", &query, MAX_ANSWER_BYTES, timeout);
-        let (headers, body) = answer.await?;
-        let newest = headers.get("x-nomad-index").and_then(|index| index.to_str().ok()?.parse().ok());
+        let answer = server_request::get_newer(&self.context, self.alloc, "variables", &query, index, MAX_ANSWER_BYTES);
+        let (body, newest) = answer.await?;
         // The error of the parser would show a part of the secret.
         let answer: TaskVariables =
             serde_json::from_slice(&body).map_err(|_| RequestError::Failed("the answer is malformed".into()))?;
-        Ok((KnownVariables::from_answer(wanted, answer), newest.unwrap_or(0)))
+        Ok((KnownVariables::from_answer(wanted, answer), newest))
     }
 }
 

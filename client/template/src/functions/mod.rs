@@ -16,6 +16,7 @@ mod encoding;
 mod environment;
 pub(crate) mod fields;
 mod keys;
+mod nodes;
 mod nomad;
 mod numbers;
 mod printf;
@@ -107,6 +108,7 @@ static FUNCTIONS: LazyLock<HashMap<&'static str, Function>> = LazyLock::new(|| {
         encoding::TABLE,
         environment::TABLE,
         keys::TABLE,
+        nodes::TABLE,
         nomad::TABLE,
         numbers::TABLE,
         services::TABLE,
@@ -221,7 +223,13 @@ mod tests {
         let tables = [basics::TABLE, collections::TABLE, documents::TABLE, encoding::TABLE, environment::TABLE];
         let more = [nomad::TABLE, numbers::TABLE, services::TABLE, strings::TABLE, time::TABLE, vault::TABLE];
         let sprig = [sprig::TABLE, sprig_collections::TABLE, sprig_text::TABLE, sprig_versions::TABLE];
-        let all = tables.into_iter().chain(more).chain(sprig).chain([keys::TABLE]).flatten().map(|(name, _)| *name);
+        let all = tables
+            .into_iter()
+            .chain(more)
+            .chain(sprig)
+            .chain([keys::TABLE, nodes::TABLE])
+            .flatten()
+            .map(|(name, _)| *name);
         let all: Vec<&str> = all.collect();
         assert_eq!(all.len(), FUNCTIONS.len(), "a function is defined twice");
         for name in all {

@@ -48,10 +48,8 @@ fn documented_examples_have_the_documented_result() {
         // Results that are not constant are described in words.
         match result.strip_prefix('`').and_then(|result| result.split('`').next()) {
             Some(expected) => assert_eq!(String::from_utf8(rendered.unwrap().content).unwrap(), expected, "{text}"),
-            // The services of a cluster are not known here, but the template must be valid.
-            None => drop(
-                rendered.map_err(|error| assert!(error.to_string().contains("services are not available"), "{error}")),
-            ),
+            // The services and nodes of a cluster are not known here, but the template must be valid.
+            None => drop(rendered.map_err(|error| assert!(error.to_string().contains("are not available"), "{error}"))),
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Functions for services: those of Nomad, and those of Consul.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use orch_model::service::{ServiceRegistration, ServiceStub, choose, usable};
 
+use super::nodes::family_tags;
 use super::nomad::check_region;
 use super::{FunctionTable, exactly, expected, int, text};
 use crate::context::RenderContext;
@@ -97,12 +97,7 @@ fn consul_service(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, 
 fn consul_instance(service: &ServiceRegistration) -> Result<Value, EvalError> {
     // The catalogue has only the weight for the present status.
     let weights = ["Passing", "Warning"].map(|status| (status, Value::Int(i64::from(service.weight))));
-    // The tags that Consul gives an address by itself.
-    let tags: &[&str] = match service.address.parse::<IpAddr>() {
-        Ok(IpAddr::V4(_)) => &["lan_ipv4", "wan_ipv4"],
-        Ok(IpAddr::V6(_)) => &["lan_ipv6", "wan_ipv6"],
-        Err(_) => &[],
-    };
+    let tags = family_tags(&service.address);
     let address = [("Address", Value::text(service.address.as_str())), ("Port", Value::Int(i64::from(service.port)))];
     let address = Value::record(Record::of(&["Address", "Port"]), address)?;
     let of_node = ["lan", "wan"].iter().chain(tags).map(|tag| (*tag, service.address.as_str()));

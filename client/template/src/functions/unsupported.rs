@@ -46,7 +46,7 @@ const KEYS: &[&str] = &[
 /// The reason why a function is not supported, with its name as subject; `None` for unknown functions.
 pub(super) fn reason(name: &str) -> Option<&'static str> {
     let reasons: &[(&[&str], &str)] = &[
-        (CONSUL_FUNCTIONS, "needs Consul's mesh or nodes, which orch does not have: use service"),
+        (CONSUL_FUNCTIONS, "needs Consul's mesh or agents, which orch does not have: use service or nodes"),
         (DENIED, "is denied to templates"),
         (DEBUGGING, "is not supported: use toJSONPretty or printf"),
         (RANDOM, "is not supported: the file would change each time it is rendered"),

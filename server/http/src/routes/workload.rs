@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::HeaderName;
-use orch_acl::{Acl, VariableCapability, Workload};
+use orch_acl::{Acl, Level, VariableCapability, Workload};
 use orch_api::Variable;
 use orch_api::variable::TaskVariables;
 use orch_model::keyring::Sealed;
 use orch_model::node::secret::hash_of_stored;
+use orch_model::node::{ListedNode, NodeStatus};
 use orch_model::variable::paths_of_task;
 use orch_model::{AllocId, Allocation, Namespace, Node, NodeId, StateIndex};
 
@@ -45,7 +46,33 @@ pub(crate) fn routes() -> Vec<Route> {
             text("keys", "Paths of the variables of keys, with commas in between; that of a folder ends with `*`"),
         ])
         .reads::<TaskVariables>(),
+        Route::get(
+            "/v1/internal/allocation/{alloc_id}/nodes",
+            Access::NodeSecret,
+            "The nodes that are not down, by name; `null` for a task that may not read nodes",
+            nodes,
+        )
+        .params(&[text("node_id", "The node that asks"), text("task", "Name of the task")])
+        .reads::<Option<Vec<ListedNode>>>(),
     ]
+}
+
+async fn nodes(call: Call, id: String) -> Result<Response, Error> {
+    let id: AllocId = ids::parse(&id, "alloc not found")?;
+    // Before the wait, so that only nodes can hold a query open.
+    let alloc = permitted_alloc(&call, &call.agent.control()?.view(Consistency::Linearizable).await?, id)?;
+    let workload = workload_of(&alloc, call.params.get("task"))?;
+    query::object(&call, &[Scope::Table(Table::Nodes), Scope::Table(Table::AclPolicies)], |view| {
+        permitted_alloc(&call, view, id)?;
+        let acl = call.agent.requires_tokens().then(|| call.callers.acl_of_task(view, &workload)).transpose()?;
+        Ok(acl.is_none_or(|acl| acl.allows_node(Level::Read)).then(|| {
+            let living = view.nodes().filter(|node| node.status != NodeStatus::Down);
+            let mut listed: Vec<_> = living.map(|node| ListedNode::of(node)).collect();
+            listed.sort_by(|a, b| a.name.cmp(&b.name));
+            listed
+        }))
+    })
+    .await
 }
 
 async fn variables(call: Call, id: String) -> Result<Response, Error> {

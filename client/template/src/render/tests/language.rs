@@ -158,7 +158,7 @@ fn errors_name_template_and_line() {
         ("x\n{{ nope }}", "line 2: function \"nope\" is not defined"),
         (
             "{{ connect \"a\" }}",
-            "line 1: function \"connect\" needs Consul's mesh or nodes, which orch does not have: use service",
+            "line 1: function \"connect\" needs Consul's mesh or agents, which orch does not have: use service or nodes",
         ),
         ("\n{{ if }}x{{ end }}", "line 2: empty command"),
     ] {
