@@ -15,7 +15,7 @@ const MAX_SILENCE: Duration = Duration::from_secs(90);
 pub struct EventOptions {
     /// Each is a topic such as `Job`, or a topic and a key such as `Allocation:web`.
     pub topics: Vec<String>,
-    /// Begins with the objects that have changed since this index. Deletions in that time are not reported.
+    /// Begins with the objects that have changed at this index or later. Deletions in that time are not reported.
     pub index: u64,
 }
 

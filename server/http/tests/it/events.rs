@@ -116,6 +116,14 @@ async fn the_report_of_a_node_is_no_event_of_the_node_with_an_old_index() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_index_ahead_of_the_cluster_begins_with_the_next_change() {
+    let servers = small_cluster();
+    let mut stream = open(&router(Some(servers.clone()), None), "topic=Job&index=1000000", "").await;
+    servers.register(job("first"), 70);
+    assert_eq!(events(&lines(&mut stream).await), ["Job JobRegistered first"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn every_sends_the_first_change_at_once_and_merges_the_following_ones() {
     let servers = small_cluster();
     let router = router(Some(servers.clone()), None);

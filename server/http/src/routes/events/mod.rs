@@ -47,7 +47,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .params(&[
                 text("topic", "Only these events: `Topic`, or `Topic:key` for one object; can be repeated"),
                 text("namespace", "Only events of this namespace; `*`: of all; default: `default`"),
-                number("index", "Begin with the changes since this index; default: with the next one"),
+                number("index", "Begin with the changes at this index; default: with the next one"),
                 flag("payload", "`false` leaves the objects out, and adds the topics `Namespace` and `VolumeClaim`"),
                 text("every", "Merge the changes into at most one line in this time, such as `1s`"),
             ])
@@ -114,7 +114,7 @@ fn events_between(filter: &EventFilter, old: &State, new: &State, acl: &Acl) -> 
 }
 
 async fn stream(call: Call) -> Result<Response, Error> {
-    let filter = filter_of(&call.params)?;
+    let mut filter = filter_of(&call.params)?;
     let acl = call.acl();
     let is_denied = |topic: &Topic| !(topic.is_permitted)(&acl);
     let is_explicit = filter.topics.iter().all(|(topic, _)| topic != "*");
@@ -126,6 +126,8 @@ async fn stream(call: Call) -> Result<Response, Error> {
     let permit =
         permit.map_err(|_| Error::new(Kind::TooMany, "this server has too many blocking queries: retry later"))?;
     let view = control.view(Consistency::Linearizable).await?;
+    // An index of another cluster, such as a dev agent's before its restart, would silence the stream.
+    filter.from = filter.from.min(view.last_index().0.saturating_add(1));
     let seen = if filter.from > 0 { Arc::default() } else { Arc::clone(&view.state) };
     drop(view);
     let subscription = Subscription { filter, seen, paused_until: None, control, lease: call.lease(), _permit: permit };
