@@ -73,7 +73,7 @@ mod resources_view;
 pub use agent::{AgentHealth, AgentMember, AgentMembers, AgentSelf, PartHealth};
 pub use allocation::{AllocListStub, AllocMetric, Allocation};
 pub use allocation_view::AllocListParts;
-pub use client::{Client, Config, QueryMeta, QueryOptions};
+pub use client::{Client, Config, Error, ErrorKind, QueryMeta, QueryOptions};
 pub use deployment::Deployment;
 pub use evaluation::Evaluation;
 pub use exec::{ExecHandshake, ExecInput, ExecOutput, ExecPiece, ExecResult, JobAction, TtySize};

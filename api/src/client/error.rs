@@ -92,7 +92,7 @@ pub enum Error {
     #[error("cannot encode the request")]
     Encode(#[source] serde_json::Error),
     /// The path or token contains characters that HTTP does not allow.
-    #[error("cannot make a request of {uri:?}")]
+    #[error("cannot make a request of {uri:?}{}", bad_token(source))]
     Request {
         uri: String,
         #[source]
@@ -121,6 +121,8 @@ impl Error {
             // As in Nomad, a refused job has status 500.
             Self::Status { message, .. } if message.starts_with("Enforcing job modify index") => ErrorKind::Conflict,
             Self::Status { message, .. } if is_list_of_problems(message) => ErrorKind::Invalid,
+            // A region that is joined but away has another text.
+            Self::Status { message, .. } if is_unknown_region(message) => ErrorKind::Invalid,
             Self::Status { status, .. } => match *status {
                 StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ErrorKind::PermissionDenied,
                 StatusCode::NOT_FOUND => ErrorKind::NotFound,
@@ -168,6 +170,14 @@ fn is_list_of_problems(message: &str) -> bool {
     message.lines().next().is_some_and(|line| line.starts_with(char::is_numeric) && line.ends_with(" occurred:"))
 }
 
+fn is_unknown_region(message: &str) -> bool {
+    message.starts_with("No path to region") && message.contains("to which it is not joined")
+}
+
+fn bad_token(source: &http::Error) -> &'static str {
+    if source.is::<http::header::InvalidHeaderValue>() { ": the token has a line end or control character" } else { "" }
+}
+
 fn unreachable(address: &Address, source: &std::io::Error) -> String {
     match HttpsFailure::of(source) {
         Some(failure) => failure.to_string(),
@@ -183,6 +193,8 @@ mod tests {
     fn statuses_are_classified_by_their_remedy() {
         for (status, message, kind, is_temporary) in [
             (400, "Job must be specified", ErrorKind::Invalid, false),
+            (500, "No path to region \"x\": this agent is of region \"a\", to which it is not joined", ErrorKind::Invalid, false),
+            (500, "No path to region \"x\": connection refused", ErrorKind::Server, true),
             (403, "Permission denied", ErrorKind::PermissionDenied, false),
             (404, "job not found", ErrorKind::NotFound, false),
             (409, "job already exists", ErrorKind::Conflict, false),
