@@ -25,9 +25,13 @@ pub(super) fn parse(text: &str) -> Result<Expression, String> {
         let at = text.get(error.offset()..).unwrap_or("");
         let near: String = at.chars().take(20).collect();
         let place = if near.is_empty() { "at the end".to_owned() } else { format!("near {near:?}") };
-        match error.into_inner().to_string().replace('\n', ", ").as_str() {
+        let texts = error.inner().context().map(ToString::to_string);
+        let mut expectations: Vec<_> = texts.map(|text| text.trim_start_matches("expected ").to_owned()).collect();
+        // Each level of parentheses adds the same one.
+        expectations.dedup();
+        match expectations.join(", ").as_str() {
             "" => format!("{place}: expected an operator, \"and\", \"or\" or the end"),
-            why => format!("{place}: {why}"),
+            what => format!("{place}: expected {what}"),
         }
     })
 }
