@@ -62,7 +62,7 @@ fn registrations(servers: usize, clients: usize, with_tokens: bool) -> Result<()
 /// Closes a cluster, and returns the token that permits everything.
 fn first_token(cluster: &Cluster) -> String {
     let closed = cluster.cli().ok(["operator", "secure"]);
-    // Closing replaces the CA. When the old one is retired, servers connect anew, and writes stall once for about 0.6 s.
+    // Closing replaces the CA. When the old one is retired, servers connect anew, and writes stall once.
     wait_for("the former CA is retired", Duration::from_secs(60), || {
         ensure!(cluster.servers.iter().any(|server| server.log().contains("retired the former certificate authority")));
         Ok(())

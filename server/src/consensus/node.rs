@@ -354,6 +354,8 @@ fn raft_config(options: &RaftOptions) -> Result<Config, ConsensusError> {
         // `purge_log` purges by bytes, not by number of entries.
         max_in_snapshot_log_to_keep: u64::MAX,
         max_payload_entries: 256,
+        // Writes stall meanwhile if a majority connects anew, as when a CA is retired. The default begins at 200 ms.
+        backoff: "10ms 20ms ...1s".into(),
         install_snapshot_timeout: 60_000,
         // Without it, the leader panics if a follower returns with an old copy of its data directory.
         allow_log_reversion: Some(true),
