@@ -1,4 +1,4 @@
-//! Listing mounts, and unmounting those of the agent.
+//! Listing and sharing mounts, and unmounting those of the agent.
 
 use std::ffi::CString;
 use std::io;
@@ -29,6 +29,29 @@ pub struct Mount {
 /// All mounts of this process's mount namespace, in the order in which they were made.
 pub fn list() -> io::Result<Vec<Mount>> {
     Ok(std::fs::read_to_string("/proc/self/mountinfo")?.lines().filter_map(parse).collect())
+}
+
+/// Lets mounts below `directory` pass between the host and the containers that bind it. `directory` has no symbolic links.
+pub fn share(directory: &Path) -> io::Result<()> {
+    use nix::mount::{MsFlags, mount};
+    let table = std::fs::read_to_string("/proc/self/mountinfo")?;
+    let around =
+        table.lines().filter_map(|line| Some((parse(line)?.target, line))).filter(|(it, _)| directory.starts_with(it));
+    let Some((target, line)) = around.max_by_key(|(target, _)| target.as_os_str().len()) else { return Ok(()) };
+    // Binding it again would double every mount below it.
+    if line.split(' ').take_while(|field| *field != "-").any(|field| field.starts_with("shared:")) {
+        return Ok(());
+    }
+    if target != directory {
+        mount(Some(directory), directory, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
+    }
+    Ok(mount(None::<&str>, directory, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>)?)
+}
+
+/// Removes a directory of the agent with all that is in it, but never what is in a file system that is mounted below it.
+pub fn remove_tree(directory: &Path) -> io::Result<()> {
+    unmount_below(directory)?;
+    std::fs::remove_dir_all(directory)
 }
 
 /// Unmounts everything at or below `directory`, the deepest first, and returns the number of mounts.

@@ -223,7 +223,6 @@ fn clean_up(supervisor: &Supervisor) {
         && shutdown.kill
     {
         // Secrets of tasks are mounted file systems, and no other process will unmount them.
-        let _kept_if_busy = orch_host::mounts::unmount_below(directory);
-        let _kept_if_in_use = std::fs::remove_dir_all(directory);
+        let _kept_if_in_use = orch_host::mounts::remove_tree(directory);
     }
 }
