@@ -118,6 +118,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     // Devices need the library of their vendor, and no knowledge of jobs.
+    // Calls CSI plugins and mounts their volumes. It knows allocations only by their IDs.
+    ("orch-csi", &["orch-failure", "orch-host", "orch-model"]),
     ("orch-devices", &["orch-driver", "orch-model"]),
     // Downloads and templates need large libraries, and no knowledge of jobs.
     ("orch-artifact", &["orch-failure", "orch-host"]),
@@ -158,6 +160,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-node-api",
             "orch-api",
             "orch-artifact",
+            "orch-csi",
             "orch-devices",
             "orch-template",
             "orch-catalog",
@@ -269,6 +272,7 @@ const WITHOUT_CYCLES: &[&str] = &[
     "api/node",
     "client/consul-api",
     "client/artifact",
+    "client/csi",
     "client/devices",
     "client/ingress",
     "client/network",

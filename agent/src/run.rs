@@ -254,7 +254,7 @@ fn changed_keys(path: &str, old: &serde_json::Value, new: &serde_json::Value) ->
 }
 
 fn remove_scratch_dir(directory: &Path) {
-    match std::fs::remove_dir_all(directory) {
+    match orch_host::mounts::remove_tree(directory) {
         Ok(()) => {}
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
         Err(error) => banner::alert(&format!("cannot remove {}: {error}", directory.display())),

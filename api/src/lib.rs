@@ -22,7 +22,7 @@
 //! `Job`. Servers, routers and rules about jobs do not belong here.
 //!
 //! Reading order: [`json`], [`job`], [`scaling`], [`allocation`], [`evaluation`], [`deployment`], [`node`], [`event`], [`fs`],
-//! [`exec`], [`stats`], [`metrics`], [`agent`], [`acl`], [`operator`], [`namespace`], [`search`], [`volume`], [`why`],
+//! [`exec`], [`stats`], [`metrics`], [`agent`], [`acl`], [`operator`], [`namespace`], [`search`], [`volume`], [`csi`], [`why`],
 //! [`certificate`], [`client`].
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
@@ -34,6 +34,7 @@ pub mod acl_login;
 pub mod agent;
 pub mod allocation;
 pub mod certificate;
+pub mod csi;
 pub mod deployment;
 pub mod drain_preview;
 pub mod evaluation;

@@ -11,6 +11,7 @@ use orch_model::node::{
     NodeVolume,
 };
 
+use crate::csi::CsiInfo;
 use crate::json::Time;
 use crate::node::{
     ClientHostNetwork, ClientHostVolume, DeviceAttribute, DrainMetadata, DrainStrategy, DriverInfo, Node,
@@ -74,8 +75,8 @@ impl Node {
             status_updated_at: status_updated_at.0.div_euclid(1_000_000_000),
             events: events.iter().map(NodeEvent::of).collect(),
             drivers: drivers(&described.drivers),
-            csi_controller_plugins: BTreeMap::new(),
-            csi_node_plugins: BTreeMap::new(),
+            csi_controller_plugins: plugins(described, |id| described.csi_controller(id).map(CsiInfo::of_controller)),
+            csi_node_plugins: plugins(described, |id| described.csi_node_plugin(id).map(CsiInfo::of_node)),
             host_volumes: host_volumes(&described.host_volumes),
             host_networks: described
                 .host_networks
@@ -152,6 +153,15 @@ impl DrainMetadata {
             meta: meta.clone(),
         }
     }
+}
+
+/// Untyped, as in the released `Node`.
+fn plugins(
+    described: &orch_model::node::NodeDescription,
+    info: impl Fn(&str) -> Option<CsiInfo>,
+) -> BTreeMap<String, serde_json::Value> {
+    let ids = described.csi_plugins.iter().map(|report| &report.id);
+    ids.filter_map(|id| Some((id.clone(), serde_json::to_value(info(id)?).ok()?))).collect()
 }
 
 fn drivers(drivers: &BTreeMap<String, ModelDriver>) -> BTreeMap<String, DriverInfo> {

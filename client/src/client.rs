@@ -130,6 +130,7 @@ impl Client {
             cores: Cores::new(fingerprint::online_cores()),
             devices,
             volumes,
+            csi: Arc::new(orch_csi::Csi::open(&config.state_dir.join("csi"))),
             metadata,
             log_archive: Arc::new(LogArchive::new(&config.state_dir, config.log_retention)),
             vaults: Arc::new(VaultClusters::open(&config.vaults)?),
@@ -243,6 +244,7 @@ impl Service {
         others.spawn(until(&stop_others, retention::enforce(Arc::clone(&context))));
         others.spawn(until(&stop_others, context.foreign_ports.clone().publish(description.clone())));
         others.spawn(until(&stop_others, consul::keep(Arc::clone(&context), description.clone())));
+        others.spawn(until(&stop_others, keep_volumes(Arc::clone(&context.csi), description.clone())));
         let (keeper, stop) = (Arc::clone(&context), stop_others.clone());
         others.spawn(async move { keeper.networks.keep(&keeper.drivers, stop).await });
         others.spawn(until(&stop_others, tell_drivers_of_link(Arc::clone(&context))));
@@ -285,6 +287,20 @@ fn sealer(config: &Config) -> Option<Arc<Sealer>> {
         error!(path = %path.display(), %error, "cannot use offline_secrets_key_file: tasks with secrets need a server to start");
     };
     Sealer::open(path).inspect_err(unusable).ok().map(Arc::new)
+}
+
+/// Describes the CSI plugins of the node, and unmounts the volumes that are no longer used.
+async fn keep_volumes(csi: Arc<orch_csi::Csi>, description: watch::Sender<Arc<NodeDescription>>) {
+    let publish = |reports: Vec<_>| {
+        description.send_if_modified(|node| {
+            let has_changed = node.csi_plugins != reports;
+            if has_changed {
+                Arc::make_mut(node).csi_plugins = reports;
+            }
+            has_changed
+        });
+    };
+    tokio::join!(csi.plugins.follow(publish), csi.mounts.tidy());
 }
 
 async fn tell_drivers_of_link(context: Arc<Context>) {

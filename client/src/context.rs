@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use orch_catalog::Catalog;
+use orch_csi::Csi;
 use orch_devices::Devices;
 use orch_driver::Driver;
 use orch_model::NodeId;
@@ -45,6 +46,7 @@ pub(crate) struct Context {
     pub(crate) cores: Cores,
     pub(crate) devices: Devices,
     pub(crate) volumes: HostVolumes,
+    pub(crate) csi: Arc<Csi>,
     pub(crate) metadata: Metadata,
     pub(crate) log_archive: Arc<LogArchive>,
     pub(crate) vaults: Arc<VaultClusters>,

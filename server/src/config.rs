@@ -228,6 +228,8 @@ pub struct DetectionConfig {
     pub takeover: Duration,
     /// The longest time that the brake keeps a node `disconnected` before it is down.
     pub braked: Duration,
+    /// Time after which the storage is asked to take a CSI volume from a node that is down.
+    pub force_detach: Duration,
 }
 
 impl DetectionConfig {
@@ -244,6 +246,7 @@ impl Default for DetectionConfig {
             restart: Duration::from_secs(30),
             takeover: Duration::from_secs(3),
             braked: Duration::from_secs(300),
+            force_detach: Duration::from_secs(30),
         }
     }
 }

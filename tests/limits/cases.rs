@@ -76,6 +76,17 @@ fn job_log(target: &Target, query: &str) -> Result<Outcome> {
     })
 }
 
+/// Registers a volume whose plugin does not exist, which is noticed after the volume was accepted.
+fn csi_volume(target: &Target, field: &str, value: serde_json::Value) -> Result<Outcome> {
+    let capability = json!({ "AccessMode": "single-node-writer", "AttachmentMode": "file-system" });
+    let mut volume = json!({ "ID": "data", "PluginID": "absent", "RequestedCapabilities": [capability] });
+    volume[field] = value;
+    Ok(match target.put("/v1/volumes", &json!({ "Volumes": [volume] }))? {
+        Outcome::Refused(reason) if reason.contains("no CSI plugin") => Outcome::Accepted,
+        other => other,
+    })
+}
+
 fn staged(target: &Target, label: &str, stages: Vec<String>) -> Result<Outcome> {
     let mut job = job();
     job["Type"] = "system".into();
@@ -414,6 +425,15 @@ pub(crate) const TABLE: &[Row] = table! {
             .on(Setup::Node),
             between("file for a template", (16 * MIB - KIB, 16 * MIB + 1), "16 MiB", |it, n| it.run(&reading_template(n)))
                 .on(Setup::Node),
+        ],
+    }
+    "CSI volumes" {
+        "ID of a volume or a plugin": "128 bytes" => [
+            exact("volume ID", 128, "longer than 128", |it, n| csi_volume(it, "ID", letters(n).into())),
+            exact("plugin ID", 128, "longer than 128", |it, n| csi_volume(it, "PluginID", letters(n).into())),
+        ],
+        "A volume as JSON, with its secrets": "64 KiB" => [
+            between("volume", (63 * KIB, 64 * KIB), "64 KiB", |it, n| csi_volume(it, "Secrets", json!({ "a": letters(n) }))),
         ],
     }
     "Variables" {

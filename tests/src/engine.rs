@@ -128,6 +128,25 @@ impl Engine {
         Self::start_with("docker", init)
     }
 
+    /// The same with an engine that sees later mounts in `directory`, and whose containers can add some.
+    pub fn sharing(directory: &Path) -> Self {
+        crate::lan::shell(&format!("mount --bind {0} {0}; mount --make-shared {0}", directory.display())).unwrap();
+        let mut init = Command::new("unshare");
+        init.args([
+            "--pid",
+            "--fork",
+            "--mount-proc",
+            "--net",
+            "--propagation=unchanged",
+            "--kill-child",
+            "sh",
+            "-c",
+            INIT,
+            "init",
+        ]);
+        Self::start_with("docker", init)
+    }
+
     /// The same with Podman, which cannot be stopped or frozen, and has no [`Self::push`].
     pub fn podman() -> Self {
         let mut init = Command::new("unshare");

@@ -30,6 +30,7 @@ pub mod processes;
 
 pub mod engine;
 pub mod nomad;
+pub mod storage;
 
 pub mod chaos;
 pub mod fleet;

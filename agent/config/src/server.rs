@@ -187,7 +187,8 @@ fn detection(merged: &mut MergedSettings) -> DetectionConfig {
             "must be at least 1s: otherwise normal network delays would mark nodes as down",
         );
     }
-    DetectionConfig { silence, restart: defaults.restart.max(silence), ..defaults }
+    let force_detach = merged.duration("server.csi_force_detach_after").unwrap_or(defaults.force_detach);
+    DetectionConfig { silence, restart: defaults.restart.max(silence), force_detach, ..defaults }
 }
 
 fn rpc_limits(merged: &mut MergedSettings) -> RpcLimits {

@@ -16,6 +16,7 @@ use orch_api::usage::NodeUsageReport;
 pub use orch_api::volume::{HostVolumeInfo, HostVolumeRequest};
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth, StreamFrame};
 use orch_model::allocation::{ScheduleOverride, SchedulePause};
+use orch_model::csi::calls::{CsiFailure, CsiReply, CsiRequest};
 use orch_model::ids::Secret;
 use orch_model::node::NodeDescription;
 use orch_model::sizing::JobHistory;
@@ -154,6 +155,11 @@ pub trait LocalNode: Send + Sync + 'static {
     /// Unknown volumes count as deleted.
     async fn delete_host_volume(&self, id: HostVolumeId) -> Result<(), Error> {
         Err(no_host_volumes(&id.to_string()))
+    }
+
+    /// Makes a call to a CSI plugin of this node.
+    async fn call_csi(&self, request: CsiRequest) -> Result<CsiReply, CsiFailure> {
+        Err(CsiFailure::undecided(format!("this agent does not run the CSI plugin {:?}", request.plugin_id)))
     }
 
     /// Measures the resource usage of the machine.

@@ -175,7 +175,11 @@ fn is_unknown_region(message: &str) -> bool {
 }
 
 fn bad_token(source: &http::Error) -> &'static str {
-    if source.is::<http::header::InvalidHeaderValue>() { ": the token has a line end or control character" } else { "" }
+    if source.is::<http::header::InvalidHeaderValue>() {
+        ": the token or a secret has a line end or control character"
+    } else {
+        ""
+    }
 }
 
 fn unreachable(address: &Address, source: &std::io::Error) -> String {
@@ -193,7 +197,12 @@ mod tests {
     fn statuses_are_classified_by_their_remedy() {
         for (status, message, kind, is_temporary) in [
             (400, "Job must be specified", ErrorKind::Invalid, false),
-            (500, "No path to region \"x\": this agent is of region \"a\", to which it is not joined", ErrorKind::Invalid, false),
+            (
+                500,
+                "No path to region \"x\": this agent is of region \"a\", to which it is not joined",
+                ErrorKind::Invalid,
+                false,
+            ),
             (500, "No path to region \"x\": connection refused", ErrorKind::Server, true),
             (403, "Permission denied", ErrorKind::PermissionDenied, false),
             (404, "job not found", ErrorKind::NotFound, false),

@@ -22,6 +22,7 @@ mod acl;
 mod allocations;
 mod certificates;
 mod cluster;
+mod csi;
 mod deployments;
 mod evaluations;
 mod events;

@@ -51,6 +51,11 @@ pub enum SealedRecord {
     SigningKey(SigningKeyId),
     /// The client secret of an auth method.
     AuthMethod(String),
+    /// The secrets and mount flags of a CSI volume.
+    CsiVolume {
+        namespace: Namespace,
+        id: String,
+    },
 }
 
 impl SealedRecord {
@@ -65,6 +70,7 @@ impl SealedRecord {
             Self::CertificateAuthority(_) | Self::FormerAuthority { .. } => b"certificate authority".to_vec(),
             Self::SigningKey(id) => format!("signing key {id}").into_bytes(),
             Self::AuthMethod(name) => format!("auth method {name}").into_bytes(),
+            Self::CsiVolume { namespace, id } => format!("csi volume\0{namespace}\0{id}").into_bytes(),
         }
     }
 
@@ -77,6 +83,7 @@ impl SealedRecord {
             Self::FormerItems { .. } => "a former value of a variable",
             Self::SigningKey(_) => "a key that signs identities",
             Self::AuthMethod(_) => "the client secret of an auth method",
+            Self::CsiVolume { .. } => "the secrets of a volume",
         }
     }
 }

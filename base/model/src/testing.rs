@@ -8,8 +8,10 @@ use uuid::Uuid;
 
 use crate::acl::{AclToken, AclTokenKind, SecretHash};
 use crate::allocation::{Allocation, ClientStatus, DesiredStatus, Transition};
+use crate::csi::{CsiAccess, CsiCapability, CsiVolume, NodeService, PluginReport, VolumeKey};
 use crate::identity::{SigningAlgorithm, SigningKey};
 use crate::ids::{AclTokenId, AllocId, EvalId, HostVolumeId, Namespace, NodeId, RootKeyId, SigningKeyId, StateIndex};
+use crate::job::VolumeRequest;
 use crate::job::{Job, Task, TaskGroup};
 use crate::keyring::{RootKey, RootKeyState, Sealed, WrappedKey};
 use crate::node::{
@@ -148,6 +150,37 @@ pub fn host_volume(number: u128, name: &str) -> HostVolume {
     }
 }
 
+/// A volume of the plugin `disks` that offers one access mode, and that a controller attaches.
+pub fn csi_volume(id: &str, access: CsiAccess) -> CsiVolume {
+    CsiVolume {
+        key: VolumeKey::new(&Namespace::DEFAULT.into(), id),
+        plugin_id: "disks".into(),
+        plugin_namespace: Namespace::DEFAULT.into(),
+        external_id: format!("vol-{id}"),
+        needs_attaching: true,
+        capabilities: vec![CsiCapability { access, ..CsiCapability::default() }],
+        ..CsiVolume::default()
+    }
+}
+
+/// A group's request to write to a CSI volume.
+pub fn csi_request(source: &str, access: CsiAccess) -> VolumeRequest {
+    VolumeRequest {
+        name: source.into(),
+        r#type: "csi".into(),
+        source: source.into(),
+        access_mode: access.as_str().into(),
+        attachment_mode: "file-system".into(),
+        ..VolumeRequest::default()
+    }
+}
+
+/// The healthy node plugin `disks`, which calls its node `external_id`.
+pub fn csi_plugin(external_id: &str) -> PluginReport {
+    let node = NodeService { id: external_id.into(), ..NodeService::default() };
+    PluginReport { id: "disks".into(), healthy: true, node, ..PluginReport::default() }
+}
+
 /// Builds a ready node. Its name, id and address are derived from `number`.
 pub fn node(number: u32) -> NodeBuilder {
     let mut described = NodeDescription {
@@ -236,6 +269,13 @@ impl NodeBuilder {
             attributes: attributes.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
             instances: (0..count).map(instance).collect(),
         });
+        self
+    }
+
+    /// Adds the plugin of [`csi_volume`].
+    #[must_use]
+    pub fn csi_plugin(mut self) -> Self {
+        self.described.csi_plugins.push(csi_plugin(&self.described.name));
         self
     }
 

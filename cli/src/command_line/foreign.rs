@@ -1,6 +1,5 @@
 //! Commands and flags of Nomad that have no meaning here. Scripts may still contain them.
 
-const CSI: &str = "it is for CSI volumes, which orch does not support yet";
 const RAFT_FILES: &str =
     "the Raft log has another format here; `orch operator snapshot inspect` shows what a backup holds";
 const GOSSIP: &str = "servers do not gossip, and `orch tls ca rotate` replaces the key that secures their connections";
@@ -19,11 +18,7 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("operator raft migrate-backend", RAFT_FILES),
     ("operator raft state", RAFT_FILES),
     ("operator utilization", "orch reports no usage for licences"),
-    ("plugin", CSI),
     ("sentinel", "orch has no Sentinel; namespaces, quotas and ACL policies limit jobs"),
-    ("volume deregister", CSI),
-    ("volume detach", CSI),
-    ("volume snapshot", CSI),
     ("windows", "orch runs on Linux only"),
 ];
 
@@ -46,7 +41,6 @@ pub(super) const FLAGS: &[(&str, &str, &[&str])] = &[
     ("event-index= event-topic=", "events have job specifications, which may hold secrets", &["operator debug"]),
     ("eventlog eventlog-level=", "they are for Windows", &["agent"]),
     ("pprof-interval=", "the archive has one profile of each agent", &["operator debug"]),
-    ("secret=", "host volumes have no secrets", &["volume delete"]),
     (
         "policy-override",
         "there are no Sentinel policies",
@@ -67,6 +61,8 @@ pub(super) const FLAGS: &[(&str, &str, &[&str])] = &[
             "setup vault",
             "var put",
             "volume create",
+            "volume snapshot create",
+            "volume snapshot list",
         ],
     ),
     ("y", "the command asks no question", &["volume claim delete"]),

@@ -179,7 +179,7 @@ mod tests {
             ("job plan -diff=false web.hcl", "job plan --diff=false web.hcl"),
             ("job plan -diff web.hcl", "job plan --diff web.hcl"),
             ("job run -policy-override web.hcl", "job run web.hcl"),
-            ("volume delete -secret a=b -secret=c=d id", "volume delete id"),
+            ("operator debug -event-topic a=b -event-topic=c=d", "operator debug"),
             ("job status -- -odd", "job status -- -odd"),
             ("alloc exec -i=false abcd -task app ls -l", "alloc exec -i=false abcd --task=app -- ls -l"),
             ("exec -it abcd sh -c -i", "exec --it abcd -- sh -c -i"),

@@ -21,6 +21,7 @@ mod monitor;
 mod namespace;
 mod node;
 mod operator;
+mod plugin;
 mod quota;
 mod recommendation;
 mod region;
@@ -128,6 +129,11 @@ enum Command {
         #[command(subcommand)]
         command: operator::OperatorCommand,
     },
+    /// Show CSI plugins
+    Plugin {
+        #[command(subcommand)]
+        command: plugin::PluginCommand,
+    },
     /// Limit what namespaces may use
     Quota {
         #[command(subcommand)]
@@ -180,7 +186,7 @@ enum Command {
         #[command(subcommand)]
         command: var::VarCommand,
     },
-    /// Manage host volumes
+    /// Manage host volumes and CSI volumes
     Volume {
         #[command(subcommand)]
         command: volume::VolumeCommand,
@@ -308,6 +314,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Setup { command } => setup::run(context, command).await,
         Command::System { command } => system::run(context, command).await,
         Command::Var { command } => var::run(context, command).await,
+        Command::Plugin { command } => plugin::run(context, command).await,
         Command::Volume { command } => volume::run(context, command).await,
         Command::Status(args) => status::run(context, args).await,
         Command::Simulate(args) => simulate::run(context, args).await,

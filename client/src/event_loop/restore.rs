@@ -212,6 +212,8 @@ impl EventLoop {
                 self.context.state.delete_tasks(id, [task]);
             }
         }
+        // Their runners had ended before the agent did, or there will be none.
+        self.context.csi.mounts.end_use(|id| self.allocs.get(&id).is_none_or(|entry| entry.runner.is_none()));
         let alloc_dir = &self.context.config.alloc_dir;
         match dir::list(alloc_dir) {
             Ok(found) => {

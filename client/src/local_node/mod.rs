@@ -16,6 +16,7 @@ use orch_api::usage::NodeUsageReport;
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth};
 use orch_failure::ErrorChain;
 use orch_model::allocation::{ClientStatus, ScheduleOverride, SchedulePause};
+use orch_model::csi::calls::{CsiFailure, CsiReply, CsiRequest};
 use orch_model::ids::Secret;
 use orch_model::node::NodeDescription;
 use orch_model::sizing::JobHistory;
@@ -277,6 +278,10 @@ impl LocalNode for Handle {
 
     async fn delete_host_volume(&self, id: HostVolumeId) -> Result<(), Error> {
         Ok(self.change_volumes(move |volumes| volumes.delete(id)).await?)
+    }
+
+    async fn call_csi(&self, request: CsiRequest) -> Result<CsiReply, CsiFailure> {
+        self.context.csi.answer(request).await
     }
 
     async fn host_stats(&self) -> Result<HostStats, Error> {

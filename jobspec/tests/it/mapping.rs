@@ -258,16 +258,3 @@ fn an_audience_of_the_default_identity_is_warned_of() {
         assert_eq!(parsed.warnings.len(), warnings, "{keys}");
     }
 }
-
-#[test]
-fn a_csi_volume_is_refused() {
-    for (kind, errors) in [("host", 0), ("csi", 1)] {
-        let modes = "access_mode = \"single-node-writer\"\nattachment_mode = \"file-system\"";
-        let volume = format!("volume \"v\" {{\ntype = {kind:?}\nsource = \"v\"\n{modes}\n}}");
-        let text =
-            format!("job \"j\" {{\ngroup \"g\" {{\n{volume}\ntask \"t\" {{ driver = \"mock_driver\" }}\n}}\n}}\n");
-        let checked =
-            orch_jobspec::check(orch_jobspec::Source::new("job.hcl", text), &Default::default(), &super::context());
-        assert_eq!(checked.diagnostics.len(), errors, "{}", checked.diagnostics);
-    }
-}

@@ -95,7 +95,7 @@ impl Call {
         request: Request,
         lease: Lease,
     ) -> Self {
-        let is_complete = AtomicBool::new(!matches!(route.access, Access::Body(_)));
+        let is_complete = AtomicBool::new(!route.access.is_named_in_body());
         let permission = Box::new(Permission { lease: Mutex::new(lease), is_complete });
         Self { shared, route, params: params.with_route(route), request: Mutex::new(request), permission }
     }

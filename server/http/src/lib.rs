@@ -14,6 +14,7 @@
 
 pub mod agent;
 pub mod control;
+pub mod csi_calls;
 pub mod usage_history;
 
 mod access;
@@ -22,6 +23,7 @@ mod autoscaling;
 mod body;
 mod call;
 mod cross_site;
+mod csi_admission;
 mod denied_variables;
 mod dependencies;
 mod diagnostics;

@@ -11,6 +11,9 @@ use orch_state::State;
 /// For groups without `migrate.healthy_deadline`.
 const HEALTHY_DEADLINE: Nanos = Nanos::from_secs(300);
 
+/// Time after a drain's deadline for which a CSI plugin runs on, so that it can unmount the volumes of stopped tasks.
+const PLUGIN_GRACE: Nanos = Nanos::from_secs(60);
+
 /// The next step for all nodes that are being drained.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DrainStep {
@@ -54,6 +57,8 @@ impl DrainStep {
             self.complete.push((node.id, drain.started_at));
             return;
         }
+        let is_overdue = drain.force_at.is_some_and(|at| at.plus(PLUGIN_GRACE) <= now);
+        let left: Vec<_> = left.into_iter().filter(|alloc| is_overdue || !serves_volumes(state, alloc)).collect();
         let only_system = left.iter().all(|alloc| alloc.job.kind() == Some(JobType::System));
         if state.rules() >= orch_state::RULES_WITH_FLEETS {
             self.stop.extend(left.iter().filter(|alloc| alloc.may_stand_in()).map(|alloc| alloc.id));
@@ -73,6 +78,15 @@ impl DrainStep {
             }
         }
     }
+}
+
+/// Whether an allocation has the plugin of a volume that is attached to its node.
+pub fn serves_volumes(state: &State, alloc: &Allocation) -> bool {
+    let plugins = alloc.task_group().into_iter().flat_map(TaskGroup::csi_plugins);
+    plugins.filter(|plugin| plugin.role().mounts()).any(|plugin| {
+        let mut volumes = state.attachments_on(alloc.node_id).filter_map(|it| state.csi_volume(&it.volume));
+        volumes.any(|volume| volume.plugin_id == plugin.id)
+    })
 }
 
 fn runs_on_every_node(alloc: &Allocation) -> bool {

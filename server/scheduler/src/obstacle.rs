@@ -18,6 +18,10 @@ pub(crate) enum Obstacle {
     },
     /// A host volume is missing, or another allocation uses it exclusively.
     Volumes,
+    /// A CSI volume is missing, taken, or out of the node's reach.
+    CsiVolumes,
+    /// The node's CSI plugin has its maximum of volumes.
+    VolumeSlots,
     Exhausted(Misfit),
     /// No port of the dynamic range is free.
     NoDynamicPort,
@@ -29,8 +33,8 @@ impl Obstacle {
     /// Whether explanations count the node as filtered, not as exhausted.
     pub(crate) const fn is_filter(self) -> bool {
         match self {
-            Self::DistinctHosts | Self::DistinctProperty { .. } | Self::Volumes => true,
-            Self::Exhausted(_) | Self::NoDynamicPort | Self::NoAddress => false,
+            Self::DistinctHosts | Self::DistinctProperty { .. } | Self::Volumes | Self::CsiVolumes => true,
+            Self::Exhausted(_) | Self::VolumeSlots | Self::NoDynamicPort | Self::NoAddress => false,
         }
     }
 
@@ -44,6 +48,8 @@ impl Obstacle {
                 format!("without distinct_property on {name}")
             }
             Self::Volumes => "if they had the requested host volumes, and those were free".to_owned(),
+            Self::CsiVolumes => "if they could use the requested CSI volumes".to_owned(),
+            Self::VolumeSlots => "if their CSI plugin took more volumes".to_owned(),
             Self::NoDynamicPort => "if more dynamic ports were free".to_owned(),
             Self::NoAddress => "if they had an address on the requested network".to_owned(),
             Self::Exhausted(misfit) => match misfit {
@@ -78,6 +84,8 @@ impl Obstacle {
                 }
             }
             Self::Volumes => MISSING_VOLUMES.to_owned(),
+            Self::CsiVolumes => "missing compatible CSI volumes".to_owned(),
+            Self::VolumeSlots => "CSI plugin has the maximum number of volumes".to_owned(),
             Self::Exhausted(misfit) => misfit.dimension(),
             Self::NoDynamicPort => "network: dynamic port selection failed".to_owned(),
             Self::NoAddress => "network: no addresses available".to_owned(),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_model::allocation::{AllocDevice, AllocPort, ClientStatus, StopReason};
+use orch_model::csi::CsiAsk;
 use orch_model::job::{PortAsk, TaskGroup};
 use orch_model::node::{DeviceModel, NodeAddress};
 use orch_model::plan::{Placement, Plan};
@@ -40,6 +41,7 @@ struct PlacementQuery<'q> {
     plan: &'q Plan,
     previous: Option<&'q Arc<Allocation>>,
     volumes: &'q [VolumeAsk],
+    csi: &'q [CsiAsk],
     /// The only node allowed, for jobs that run on every node.
     pinned_to: Option<NodeId>,
 }
@@ -67,7 +69,16 @@ pub fn check(state: &State, overlay: &Overlay, seed: Seed, plan: &Plan) -> Resul
         let previous = placement.previous.and_then(|id| state.alloc(&id));
         let volumes = state.volume_asks(&job.key(), group, placement.index);
         let pinned_to = runs_on_every_node(job).then_some(placement.node_id);
-        let query = PlacementQuery { rules: &rules, group: &group.name, plan, previous, volumes: &volumes, pinned_to };
+        let csi: Vec<_> = group.csi_volumes(&job.namespace, placement.index).collect();
+        let query = PlacementQuery {
+            rules: &rules,
+            group: &group.name,
+            plan,
+            previous,
+            volumes: &volumes,
+            csi: &csi,
+            pinned_to,
+        };
         let name = format!("{}[{}]", group.name, placement.index);
         if !placement.preempts.is_empty() {
             cluster.check_victims(&query, &placement.preempts).map_err(|error| format!("{name}: {error}"))?;
@@ -253,7 +264,7 @@ impl<'a> Cluster<'a> {
 
     /// The final score of a node; `None` if it has no room.
     fn score(&self, query: &PlacementQuery<'_>, node: &Node) -> Option<Total> {
-        let PlacementQuery { rules, group, plan: _, previous, volumes, pinned_to: _ } = *query;
+        let PlacementQuery { rules, group, plan: _, previous, volumes, csi, pinned_to: _ } = *query;
         let leaving = self.leaving(query);
         let others = || self.live.iter().filter(|(id, (_, at))| *at == node.id && Some(**id) != leaving);
         let collisions = others().filter(|(_, (other, _))| other == group).count();
@@ -269,7 +280,8 @@ impl<'a> Cluster<'a> {
         let handing_over = self.handing_over(query, node);
         let holders = self.holders.get(&node.id).map_or(&[][..], Vec::as_slice);
         let (theirs, taken_over): (Vec<_>, Vec<_>) = holders.iter().partition(|holder| Some(holder.id) != handing_over);
-        if !volumes.iter().all(|ask| self.has_volume(node, ask, &theirs)) {
+        let has_csi = self.state.fits_csi_volumes(node, csi, previous.map(|previous| previous.id));
+        if !has_csi || !volumes.iter().all(|ask| self.has_volume(node, ask, &theirs)) {
             return None;
         }
         let resources = &node.described.resources;
@@ -352,7 +364,12 @@ impl<'a> Cluster<'a> {
             if rules.has_own_volumes || group.update.as_ref().is_some_and(|update| update.canary() > 0) {
                 continue;
             }
+            // The state does not have the CSI volumes that this plan takes.
+            if group.has_csi_volumes() && !plan.placements.is_empty() {
+                continue;
+            }
             let volumes = self.state.volume_asks(&job.key(), group, 0);
+            let csi: Vec<_> = group.csi_volumes(&job.namespace, 0).collect();
             let has_instance = |node: &Node| self.live.values().any(|(group, at)| group == name && *at == node.id);
             let room = self.state.nodes().find(|node| {
                 let query = PlacementQuery {
@@ -361,6 +378,7 @@ impl<'a> Cluster<'a> {
                     plan,
                     previous: None,
                     volumes: &volumes,
+                    csi: &csi,
                     pinned_to: None,
                 };
                 let may_take = node.is_ready() && !(runs_on_every_node(job) && has_instance(node));

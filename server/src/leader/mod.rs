@@ -27,6 +27,7 @@ pub mod gc;
 pub mod pools;
 pub mod scheduling;
 
+mod attachments;
 mod autoscaling;
 mod regions;
 mod server_health;
@@ -116,6 +117,7 @@ async fn lead(
         let scale = pools::scale(context.clone(), term, pool.clone(), policy.clone());
         services.spawn(ended.clone().run_until_cancelled_owned(scale));
     }
+    services.spawn(ended.clone().run_until_cancelled_owned(attachments::run(context.clone(), Arc::clone(nodes), term)));
     services.spawn(failure_detection::run(context.clone(), term, ended.clone()));
     services.spawn(ended.clone().run_until_cancelled_owned(regions::run(Arc::clone(federation))));
     for task in tasks::all(Arc::clone(nodes)).into_iter().chain(tasks::configured(&context.config)) {

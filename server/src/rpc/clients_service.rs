@@ -171,6 +171,7 @@ impl SessionContext {
             warn!(%node_id, name = description.name, "two machines have one node ID: the copy takes a new identity");
             return Err(Close { is_copy: true, ..refused("another machine runs with this node's identity".into()) });
         }
+        self.withhold_plugins(&mut description).await;
         let withholds_devices = self.withhold_devices(&mut description).await;
         let stated_interval = description.heartbeat_interval();
         let epoch = self.register(node_id, description).await?;

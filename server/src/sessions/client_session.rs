@@ -243,6 +243,7 @@ impl ServedSession<'_> {
             }
         };
         self.context.conceal_secret(&mut description);
+        self.context.withhold_plugins(&mut description).await;
         if self.context.withhold_devices(&mut description).await {
             self.withheld_until = self.withheld_until.max(RULES_WITH_DEVICES);
         }

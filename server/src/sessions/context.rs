@@ -6,7 +6,7 @@ use std::time::Duration;
 use orch_http::Routers;
 use orch_model::node::NodeDescription;
 use orch_model::node::secret::hashed;
-use orch_state::{RULES_WITH_DEVICES, RULES_WITH_HASHED_SECRETS};
+use orch_state::{RULES_WITH_CSI, RULES_WITH_DEVICES, RULES_WITH_HASHED_SECRETS};
 use orch_thread_safe::ThreadSafe;
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
@@ -49,6 +49,17 @@ impl SessionContext {
     pub(crate) fn conceal_secret(&self, description: &mut NodeDescription) {
         if self.store.snapshot().rules() >= RULES_WITH_HASHED_SECRETS {
             description.secret_id = hashed(&description.secret_id);
+        }
+    }
+
+    /// Removes the CSI plugins from the description of a node while there are servers that could not read them in the log.
+    ///
+    /// Such a cluster has admitted no plugin, so the node only runs one until it hears of that.
+    pub(crate) async fn withhold_plugins(&self, description: &mut NodeDescription) {
+        let is_early = || self.store.snapshot().rules() < RULES_WITH_CSI;
+        if !description.csi_plugins.is_empty() && is_early() {
+            drop(self.consensus.read_barrier().await);
+            description.csi_plugins.retain(|_| !is_early());
         }
     }
 

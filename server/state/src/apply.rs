@@ -43,6 +43,8 @@ pub fn apply(state: &mut State, log_index: u64, entry: &Entry) -> Applied {
     let mut tx =
         Tx { state, index, now, rules, digest, changes: Changes::default(), deployments_written: BTreeSet::new() };
     let reply = entry.command.apply(&mut tx);
+    // After the whole command, so that a replacement can take over the attachment of an allocation that it stops.
+    tx.settle_volumes();
     // Restoring a backup moves the entry to a higher index.
     let Tx { state, index, mut digest, mut changes, deployments_written, .. } = tx;
     let written = deployments_written.iter().filter_map(|id| state.deployments.get(id));

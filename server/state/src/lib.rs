@@ -5,7 +5,7 @@
 //! cannot honour gets the reply [`Reply::Rejected`]. Side effects are returned as data, in [`Changes`].
 //!
 //! Modules in the order of their dependence, which is also a good order to read them: [`rules`], `table_list`, [`scope`], [`row`],
-//! `job_change`, [`region_rollout`], `restore`, [`usage`], [`route_index`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`differences`], [`snapshot`],
+//! `job_change`, [`region_rollout`], `restore`, [`usage`], [`route_index`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`csi_fit`], [`csi_duties`], [`differences`], [`snapshot`],
 //! `region_steps`, [`commands`], [`entry`], [`forwarded`], [`apply`](mod@apply), [`invariants`].
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
@@ -16,6 +16,8 @@ mod macros;
 
 pub mod apply;
 pub mod commands;
+pub mod csi_duties;
+pub mod csi_fit;
 pub mod differences;
 pub mod digest;
 pub mod entry;
@@ -47,9 +49,9 @@ pub use fits::fits;
 pub use row::{GroupSummary, JobRow, RecommendationRow, Submission, Submitter};
 pub use rules::{
     OLDEST_RULES, RULES, RULES_WITH_ACL, RULES_WITH_AUTOPILOT, RULES_WITH_AUTOSCALING, RULES_WITH_CANARIES,
-    RULES_WITH_CANARY_ANALYSIS, RULES_WITH_CERTIFICATES, RULES_WITH_CLIENT_LIMITS, RULES_WITH_DEPENDENCIES,
-    RULES_WITH_DEVICES, RULES_WITH_DISPATCH, RULES_WITH_DRAINS, RULES_WITH_EXTENDED_CRON, RULES_WITH_FLEETS,
-    RULES_WITH_HASHED_SECRETS, RULES_WITH_JOB_CHECKS, RULES_WITH_KEYRING, RULES_WITH_PARTITIONS,
+    RULES_WITH_CANARY_ANALYSIS, RULES_WITH_CERTIFICATES, RULES_WITH_CLIENT_LIMITS, RULES_WITH_CSI,
+    RULES_WITH_DEPENDENCIES, RULES_WITH_DEVICES, RULES_WITH_DISPATCH, RULES_WITH_DRAINS, RULES_WITH_EXTENDED_CRON,
+    RULES_WITH_FLEETS, RULES_WITH_HASHED_SECRETS, RULES_WITH_JOB_CHECKS, RULES_WITH_KEYRING, RULES_WITH_PARTITIONS,
     RULES_WITH_PERIODIC_JOBS, RULES_WITH_PREEMPTION, RULES_WITH_PURGES, RULES_WITH_QUOTAS, RULES_WITH_RECOMMENDATIONS,
     RULES_WITH_REGIONS, RULES_WITH_RESTORE, RULES_WITH_SERVICE_DETAILS, RULES_WITH_SERVICES, RULES_WITH_SUBMITTERS,
     RULES_WITH_SYSTEM_JOBS, RULES_WITH_TASK_PORTS, RULES_WITH_VERSION_TAGS, RULES_WITH_WAITING_DEPLOYMENTS,

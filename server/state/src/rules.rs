@@ -129,3 +129,6 @@ pub const RULES_WITH_TASK_PORTS: u16 = 9;
 
 /// A service has a deployment while it waits for room, and scaling cancels that.
 pub const RULES_WITH_WAITING_DEPLOYMENTS: u16 = 9;
+
+/// CSI volumes, their attachments, and the reports of nodes about plugins.
+pub const RULES_WITH_CSI: u16 = 9;

@@ -1,5 +1,6 @@
 //! The parts of the state that blocking queries wait for.
 
+use orch_model::csi::VolumeKey;
 use orch_model::{AllocId, DeploymentId, EvalId, HostVolumeId, JobKey, Namespace, NodeId};
 
 pub use crate::table_list::Table;
@@ -19,6 +20,8 @@ pub enum Scope {
     Deployment(DeploymentId),
     /// A dynamic host volume.
     HostVolume(HostVolumeId),
+    /// A CSI volume, with its users and attachments.
+    CsiVolume(VolumeKey),
     /// The variable at a path.
     Variable(Namespace, String),
     /// The instances of a service, whose name is in lower case.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use orch_model::acl::{AclPolicy, AclRole, AclToken, SecretHash};
 use orch_model::acl_login::{AuthMethod, BindingRule, OneTimeToken};
+use orch_model::csi::{Attachment, CsiVolume, VolumeKey};
 use orch_model::enrolment::{AgentId, CertificateAuthority, CertificatesRequired, EnrolledAgent, JoinToken};
 use orch_model::identity::SigningKey;
 use orch_model::ids::{AclBindingRuleId, AclRoleId, AclTokenId, ClusterId, SigningKeyId};
@@ -77,6 +78,15 @@ pub struct State {
     pub(crate) host_volumes: OrdMap<HostVolumeId, Arc<HostVolume>>,
     pub(crate) host_volumes_by_node: OrdMap<NodeId, OrdSet<HostVolumeId>>,
     pub(crate) volume_claims: OrdMap<ClaimKey, Arc<VolumeClaim>>,
+    pub(crate) csi_volumes: OrdMap<VolumeKey, Arc<CsiVolume>>,
+    /// The allocations that ask for each CSI volume and have not ended on their node; derived.
+    pub(crate) csi_users: OrdSet<(VolumeKey, AllocId)>,
+    /// The nodes that report a controller of each plugin; derived.
+    pub(crate) csi_controllers: OrdSet<(String, NodeId)>,
+    pub(crate) attachments: OrdMap<(VolumeKey, NodeId), Arc<Attachment>>,
+    pub(crate) attachments_by_node: OrdSet<(NodeId, VolumeKey)>,
+    /// The attachments in another state than `attached`.
+    pub(crate) moving_attachments: OrdSet<(VolumeKey, NodeId)>,
     pub(crate) namespaces: OrdMap<Namespace, Arc<NamespaceSpec>>,
     pub(crate) node_pools: OrdMap<String, Arc<NodePool>>,
     pub(crate) quotas: OrdMap<String, Arc<Quota>>,
@@ -232,6 +242,9 @@ impl State {
             }
             Scope::HostVolume(id) => {
                 self.host_volume(id).map_or(self.table_index(Table::HostVolumes), |volume| volume.modify_index)
+            }
+            Scope::CsiVolume(key) => {
+                self.csi_volume(key).map_or(self.table_index(Table::CsiVolumes), |volume| volume.modify_index)
             }
             Scope::Variable(namespace, path) => self
                 .variable(namespace, path)

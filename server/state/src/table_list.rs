@@ -193,4 +193,24 @@ tables! {
         records: [Region = 70 => load, RegionToken = 72 => load_token, RegionRollout = 71 => load_rollout],
         save: 19,
     }
+    csi_volumes {
+        tables: [
+            /// CSI volumes, with their users and attachments.
+            CsiVolumes = 80,
+            /// The reports of nodes about CSI plugins.
+            CsiPlugins = 81,
+        ],
+        digest: [CsiVolume = 80],
+        records: [CsiVolume = 80 => load],
+        save: 20,
+        check: [check],
+        sealed: sealed,
+    }
+    attachments {
+        tables: [],
+        digest: [Attachment = 81],
+        records: [Attachment = 81 => load],
+        save: 21,
+        check: [check],
+    }
 }

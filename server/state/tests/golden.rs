@@ -92,7 +92,7 @@ fn check(state: &State, format: u16) {
             check_volumes(state);
         }
         _ => {
-            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 149][usize::from(format) - 4]));
+            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 156][usize::from(format) - 4]));
             check_volumes(state);
             check_disconnect(state);
         }
@@ -114,6 +114,8 @@ fn check(state: &State, format: u16) {
     if format >= 9 {
         let steps = state.job_row(&key("steps")).unwrap();
         assert_eq!((steps.job.task_groups[0].count, steps.progress.attempt, steps.progress.is_waiting()), (2, 1, true));
+        let left = state.moving_attachments().map(|it| (it.state.as_str(), it.publish_context["device"].as_str()));
+        assert_eq!((left.collect::<Vec<_>>(), state.csi_volumes().count()), (vec![("detaching", "sdb")], 1));
     }
     check_keyring(state, format);
     check_acl(state, format);

@@ -8,6 +8,7 @@ mod clients;
 mod commands;
 mod consul;
 mod cron;
+mod csi;
 mod differences;
 mod drains;
 mod drivers;

@@ -1,5 +1,6 @@
 //! Tests that mount file systems or create networks.
 
+mod csi;
 mod drivers;
 mod full_disk;
 mod networks;

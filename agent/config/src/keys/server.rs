@@ -6,7 +6,7 @@ const DETECTION: &str = "failure detection does not depend on the size of the cl
                          a node may be silent";
 const ENTERPRISE: &str = "this feature is not supported yet";
 const RAFT_LOG: &str = "the Raft log has its own format and keeps trailing entries by bytes";
-const NO_SUCH_OBJECTS: &str = "such objects do not exist yet, so there is no garbage to collect";
+const NO_SUCH_OBJECTS: &str = "claims and plugins are derived from allocations, so there is no garbage to collect";
 const KEEPS_TRYING: &str = "servers retry without limit";
 const JOINED: &str = "Added to `retry_join` in `server_join`";
 const EVENTS: &str = "the event stream is always there, and needs no buffer";
@@ -94,6 +94,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 "heartbeat_grace",
                 Kind::Duration,
                 "Time without a heartbeat after which a node is down; default `10s`, at least `1s`",
+            ),
+            supported(
+                "csi_force_detach_after",
+                Kind::Duration,
+                "Time after which the storage is asked to take a CSI volume from a node that is down; default `30s`",
             ),
             ignored("min_heartbeat_ttl", Kind::Duration, DETECTION),
             ignored("max_heartbeats_per_second", Kind::Float, DETECTION),

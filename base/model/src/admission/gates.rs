@@ -65,12 +65,6 @@ const fn warned(block: &'static str, sentence: &'static str, uses: fn(&Job) -> V
 
 #[rustfmt::skip]
 const GATES: &[Gate] = &[
-    refused("volume", "of type `csi` is not supported yet: it would not be mounted", |job| {
-        in_groups(job, |group, out| {
-            let csi = group.volumes.iter().filter(|(_, volume)| volume.r#type == "csi");
-            out.extend(csi.map(|(name, _)| vec![Step::block("volume", name)]));
-        })
-    }),
     refused("native", "needs Consul's mesh, which is not supported: use `sidecar_service` with `upstreams`", |job| {
         in_connect(job, |service| service.connect.as_ref().is_some_and(|connect| connect.native))
     }),
@@ -89,9 +83,6 @@ const GATES: &[Gate] = &[
             out.extend(others.map(|secret| vec![Step::block("secret", &secret.name)]));
         })
     }),
-    refused("csi_plugin", "is not supported yet: the plugin would not be used", |job| in_tasks(job, |task, out| {
-        if task.csi_plugin_config.is_some() { out.push(vec![block("csi_plugin")]) }
-    })),
     refused("numa", "is not supported: the task's cores and memory could be on different NUMA nodes", |job| in_tasks(job, |task, out| {
         let numa = task.resources.as_ref().and_then(|resources| resources.numa.as_ref());
         if numa.is_some_and(|numa| numa.affinity != "none") {

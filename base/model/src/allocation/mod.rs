@@ -385,6 +385,11 @@ impl Allocation {
         group.flat_map(|group| group.host_volumes(&self.job.namespace, self.index))
     }
 
+    /// The CSI volumes that it asks for.
+    pub fn csi_volumes(&self) -> impl Iterator<Item = crate::csi::CsiAsk> + '_ {
+        self.task_group().into_iter().flat_map(|group| group.csi_volumes(&self.job.namespace, self.index))
+    }
+
     /// `<job>.<group>[<index>]`.
     pub fn name(&self) -> String {
         format!("{}.{}[{}]", self.job.id, self.group_name(), self.index)

@@ -8,11 +8,13 @@ use orch_thread_safe::ThreadSafe;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::csi_plugins::PluginReport;
 use crate::ids::{HostVolumeId, NodeId, RaftId, Secret, StateIndex};
 use crate::time::{Nanos, Timestamp};
 use crate::units::{MebiBytes, Mhz, Usage};
 
 mod class;
+pub(crate) mod csi_plugins;
 mod devices;
 mod drain;
 mod heartbeat;
@@ -164,6 +166,9 @@ pub struct NodeDescription {
     pub max_allocs: u32,
     /// Whether the node is ineligible when it first registers.
     pub default_ineligible: bool,
+    /// The running tasks of CSI plugins, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub csi_plugins: Vec<PluginReport>,
 }
 
 /// The longest `kill_timeout` of tasks, unless a client's configuration says otherwise.
@@ -177,6 +182,16 @@ impl NodeDescription {
     pub fn max_kill_timeout(&self) -> Nanos {
         let stated = self.attributes.get(MAX_KILL_TIMEOUT_ATTRIBUTE).and_then(|text| text.parse().ok());
         stated.unwrap_or(DEFAULT_MAX_KILL_TIMEOUT)
+    }
+
+    /// The task that mounts the volumes of a plugin: the newest healthy one, or else the newest.
+    pub fn csi_node_plugin(&self, id: &str) -> Option<&PluginReport> {
+        self.csi_plugins.iter().filter(|it| it.id == id && it.role.mounts()).max_by_key(|it| it.healthy)
+    }
+
+    /// Like [`Self::csi_node_plugin`], for the controller.
+    pub fn csi_controller(&self, id: &str) -> Option<&PluginReport> {
+        self.csi_plugins.iter().filter(|it| it.id == id && it.role.controls()).max_by_key(|it| it.healthy)
     }
 
     /// Whether the driver is detected and healthy.

@@ -170,6 +170,7 @@ fn overview(node: &Node, usage: Option<&HostStats>, verbose: Verbose) -> Pairs {
         .map(|(name, info)| if info.healthy { name.clone() } else { format!("{name} (unhealthy)") })
         .collect();
     let networks: Vec<&str> = node.host_networks.keys().map(String::as_str).collect();
+    let ids = |plugins: &std::collections::BTreeMap<String, _>| plugins.keys().cloned().collect::<Vec<_>>().join(",");
     let volumes: Vec<&str> = node.host_volumes.keys().map(String::as_str).collect();
     let mut pairs = Pairs::new();
     pairs
@@ -189,6 +190,8 @@ fn overview(node: &Node, usage: Option<&HostStats>, verbose: Verbose) -> Pairs {
     }
     pairs
         .add("Host Volumes", or_none(&volumes.join(",")))
+        .add_some("CSI Controllers", &ids(&node.csi_controller_plugins))
+        .add_some("CSI Drivers", &ids(&node.csi_node_plugins))
         .add("Host Networks", or_none(&networks.join(",")))
         .add("Driver Status", or_none(&drivers.join(",")));
     pairs

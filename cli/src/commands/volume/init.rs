@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::check_type;
+use super::VolumeKind;
 use crate::commands::spec_file;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::terminal;
@@ -48,6 +48,45 @@ const JSON: &str = r#"{
 }
 "#;
 
+pub(super) const CSI_EXAMPLE: &str = r#"# A volume of a CSI plugin. Create it with `orch volume create volume.hcl`.
+type = "csi"
+
+# The `source` in jobs.
+id = "example"
+
+# The name under which the plugin creates it.
+name = "example"
+
+# The `id` in the plugin's `csi_plugin` block; see `orch plugin status`.
+plugin_id = "example"
+
+# For `orch volume register`: the ID of an existing volume in the storage.
+# external_id = "vol-1234"
+
+# A larger value expands the volume.
+capacity_min = "1GiB"
+
+# The most that jobs may ask for.
+capability {
+  access_mode     = "single-node-writer"
+  attachment_mode = "file-system"
+}
+
+# The plugin's documentation names its keys.
+# parameters { type = "ssd" }
+# secrets { password = "..." }
+"#;
+
+pub(super) const CSI_JSON: &str = r#"{
+  "type": "csi",
+  "id": "example",
+  "name": "example",
+  "plugin_id": "example",
+  "capacity_min": "1GiB",
+  "capability": [{ "access_mode": "single-node-writer", "attachment_mode": "file-system" }]
+}
+"#;
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct VolumeInitArgs {
     /// File to write; it must not exist
@@ -56,14 +95,17 @@ pub(crate) struct VolumeInitArgs {
     /// Write JSON, by default to volume.json
     #[arg(long)]
     json: bool,
-    /// Volume type; only host is supported
+    /// Volume type
     #[arg(long = "type", value_name = "type", default_value = "host")]
-    kind: String,
+    kind: VolumeKind,
 }
 
 pub(super) fn run(args: &VolumeInitArgs) -> CommandResult {
-    check_type(&args.kind)?;
-    spec_file::write_example(&args.path, if args.json { JSON } else { EXAMPLE })?;
+    let (hcl, json) = match args.kind {
+        VolumeKind::Host => (EXAMPLE, JSON),
+        VolumeKind::Csi => (CSI_EXAMPLE, CSI_JSON),
+    };
+    spec_file::write_example(&args.path, if args.json { json } else { hcl })?;
     terminal::line(format!("Example volume specification written to {}", args.path.display()));
     Ok(SUCCESS)
 }

@@ -1,35 +1,49 @@
 //! `orch volume …`.
 
 mod claim;
+mod csi_spec;
+mod csi_status;
 mod delete;
+mod detach;
 mod init;
+mod lookup;
+mod snapshot;
 mod spec;
 mod status;
 mod write;
 
-use anyhow::bail;
-use clap::Subcommand;
+use clap::{Subcommand, ValueEnum};
 
+pub(super) use self::csi_status::topology;
 use crate::context::Context;
 use crate::exit::CommandResult;
 
 #[derive(Debug, Subcommand)]
 #[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum VolumeCommand {
-    /// Create a host volume on a node
+    /// Create a volume, or update and expand one
     Create(write::VolumeWriteArgs),
-    /// Register an existing directory of a node as a host volume
+    /// Register an existing directory of a node, or an existing volume of a CSI plugin
     Register(write::VolumeWriteArgs),
-    /// List host volumes, or show one
+    /// List volumes, or show one
     Status(status::VolumeStatusArgs),
-    /// Delete an unused host volume with all its data
+    /// Delete an unused volume with all its data
     Delete(delete::VolumeDeleteArgs),
-    /// Write an example specification of a host volume
+    /// Forget an unused CSI volume, and keep its data
+    Deregister(delete::VolumeDeregisterArgs),
+    /// Take a CSI volume from a node that does not release it; make sure first that the node cannot write to it
+    Detach(detach::VolumeDetachArgs),
+    /// Write an example specification of a volume
     Init(init::VolumeInitArgs),
     /// Manage the claims of jobs on host volumes
     Claim {
         #[command(subcommand)]
         command: claim::VolumeClaimCommand,
+    },
+    /// Manage snapshots of CSI volumes
+    Snapshot {
+        #[command(subcommand)]
+        command: snapshot::VolumeSnapshotCommand,
     },
 }
 
@@ -39,16 +53,43 @@ pub(crate) async fn run(context: &Context, command: VolumeCommand) -> CommandRes
         VolumeCommand::Register(args) => write::register(context, args).await,
         VolumeCommand::Status(args) => status::run(context, args).await,
         VolumeCommand::Delete(args) => delete::run(context, args).await,
+        VolumeCommand::Deregister(args) => delete::deregister(context, args).await,
+        VolumeCommand::Detach(args) => detach::run(context, args).await,
         VolumeCommand::Init(args) => init::run(&args),
         VolumeCommand::Claim { command } => claim::run(context, command).await,
+        VolumeCommand::Snapshot { command } => snapshot::run(context, command).await,
     }
 }
 
-/// Checks a volume type; only `host` is supported.
-fn check_type(given: &str) -> anyhow::Result<()> {
-    match given {
-        "host" => Ok(()),
-        "csi" => bail!("CSI volumes are not supported yet; use -type host"),
-        other => bail!("unknown volume type {other:?}; use \"host\""),
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum VolumeKind {
+    Host,
+    Csi,
+}
+
+/// The flag `-secret` of the commands that call a CSI plugin.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Secrets {
+    /// Secret for the CSI plugin; can be repeated
+    #[arg(long = "secret", value_name = "key=value", value_parser = parse_secret)]
+    pairs: Vec<(String, String)>,
+}
+
+impl Secrets {
+    fn into_map(self) -> std::collections::BTreeMap<String, String> {
+        self.pairs.into_iter().collect()
+    }
+}
+
+fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("write it as key=value")
+}
+
+/// Secrets travel in a header, with commas between them.
+fn parse_secret(text: &str) -> Result<(String, String), &'static str> {
+    if text.contains(',') {
+        Err("a secret with a comma can only be given in the volume's file")
+    } else {
+        parse_pair(text)
     }
 }

@@ -2,29 +2,30 @@
 
 use anyhow::bail;
 use orch_api::HostVolume;
+use orch_api::csi::CsiVolume;
 use orch_api::volume::HostVolumeCapability;
 use orch_hcl::{BodyReader, Source};
 use orch_model::job::Constraint;
 
-use super::check_type;
 use crate::commands::spec_file;
 
+/// The contents of a volume's file.
+#[derive(Debug)]
+pub(super) enum VolumeSpec {
+    Host(Box<HostVolume>),
+    Csi(Box<CsiVolume>),
+}
+
 /// Decodes a volume specification.
-pub(super) fn decode(source: Source) -> anyhow::Result<HostVolume> {
+pub(super) fn decode(source: Source) -> anyhow::Result<VolumeSpec> {
     let name = source.name().to_owned();
-    let (kind, volume) = spec_file::decode_hcl(source, |body| {
-        let kind = body.opt_string("type").unwrap_or_default();
-        if kind == "csi" {
-            // Otherwise the error would be about the keys that only CSI volumes have.
-            check_type(&kind)?;
-        }
-        Ok((kind, fields(body)))
-    })?;
-    if kind.is_empty() {
-        bail!("{name}: a volume file needs `type = \"host\"`");
-    }
-    check_type(&kind)?;
-    Ok(volume)
+    spec_file::decode_hcl(source, |body| match body.opt_string("type").unwrap_or_default().to_lowercase().as_str() {
+        "host" => Ok(VolumeSpec::Host(Box::new(fields(body)))),
+        "csi" => Ok(VolumeSpec::Csi(Box::new(super::csi_spec::fields(body)))),
+        // Before any error about the keys of one type.
+        "" => bail!("{name}: a volume file needs `type = \"host\"` or `type = \"csi\"`"),
+        other => bail!("{name}: unknown volume type {other:?}; use \"host\" or \"csi\""),
+    })
 }
 
 fn fields(body: &mut BodyReader<'_>) -> HostVolume {
@@ -43,13 +44,7 @@ fn fields(body: &mut BodyReader<'_>) -> HostVolume {
     volume.requested_capacity_max_bytes = size(body, "capacity_max");
     volume.capacity_bytes = size(body, "capacity");
     volume.parameters = body.opt_string_map_or_block("parameters").unwrap_or_default();
-    for block in body.blocks("capability") {
-        let mut inside = block.reader();
-        let access_mode = inside.require_string("access_mode").unwrap_or_default();
-        let attachment_mode = inside.require_string("attachment_mode").unwrap_or_default();
-        volume.requested_capabilities.push(HostVolumeCapability { attachment_mode, access_mode });
-        inside.finish();
-    }
+    volume.requested_capabilities = capabilities(body);
     for block in body.blocks("constraint") {
         let mut inside = block.reader();
         let mut text = |key: &str| inside.opt_string(key).unwrap_or_default();
@@ -60,8 +55,20 @@ fn fields(body: &mut BodyReader<'_>) -> HostVolume {
     volume
 }
 
+pub(super) fn capabilities(body: &mut BodyReader<'_>) -> Vec<HostVolumeCapability> {
+    let mut all = Vec::new();
+    for block in body.blocks("capability") {
+        let mut inside = block.reader();
+        let access_mode = inside.require_string("access_mode").unwrap_or_default();
+        let attachment_mode = inside.require_string("attachment_mode").unwrap_or_default();
+        all.push(HostVolumeCapability { attachment_mode, access_mode });
+        inside.finish();
+    }
+    all
+}
+
 /// Reads a size: a number of bytes, or one with a unit such as `10GiB`. 0 if the key is missing.
-fn size(body: &mut BodyReader<'_>, key: &str) -> u64 {
+pub(super) fn size(body: &mut BodyReader<'_>, key: &str) -> u64 {
     let Some(text) = body.opt_string(key) else { return 0 };
     orch_config::parse_size(&text).unwrap_or_else(|| {
         body.error(body.place_of(key), format!("{text:?} is not a size: use a number of bytes, or a unit as in 10GiB"));
@@ -72,7 +79,31 @@ fn size(body: &mut BodyReader<'_>, key: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::volume::init::EXAMPLE;
+    use crate::commands::volume::init::{CSI_EXAMPLE, CSI_JSON, EXAMPLE};
+
+    fn decode(source: Source) -> anyhow::Result<HostVolume> {
+        let VolumeSpec::Host(volume) = super::decode(source)? else { bail!("it is a CSI volume") };
+        Ok(*volume)
+    }
+
+    fn csi(name: &str, text: &str) -> CsiVolume {
+        let VolumeSpec::Csi(volume) = super::decode(Source::new(name, text)).unwrap() else { panic!("{text}") };
+        *volume
+    }
+
+    #[test]
+    fn a_csi_volume_has_its_own_keys() {
+        assert_eq!(csi("volume.hcl", CSI_EXAMPLE), csi("volume.json", CSI_JSON));
+        let text = r#"type = "csi"
+            mount_options { fs_type = "ext4", mount_flags = ["noatime"] }
+            secrets { password = "a" }
+            context = { server = "nas" }
+            topology_request { required { topology { segments { "example.com/zone" = "a" } } } }"#;
+        let volume = csi("volume.hcl", text);
+        assert_eq!(volume.mount_options.unwrap().mount_flags, ["noatime"]);
+        assert_eq!((volume.secrets["password"].as_str(), volume.context["server"].as_str()), ("a", "nas"));
+        assert_eq!(volume.requested_topologies.unwrap().required[0].segments["example.com/zone"], "a");
+    }
 
     #[test]
     fn the_example_is_a_valid_volume() {
@@ -98,7 +129,7 @@ mod tests {
     fn errors_name_the_wrong_key() {
         for (text, key) in [
             ("name = \"x\"", "type"),
-            ("type = \"csi\"\nmount_options {}", "CSI volumes are not supported"),
+            ("type = \"csi\"\nhost_path = \"/\"", "host_path"),
             ("type = \"host\"\nnam = \"x\"", "nam"),
             ("type = \"host\"\ncapacity_min = \"many\"", "capacity_min"),
             ("type = \"host\"\ncapability {}", "access_mode"),

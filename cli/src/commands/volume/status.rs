@@ -1,10 +1,10 @@
 //! `orch volume status`.
 
-use anyhow::bail;
 use orch_api::client::QueryOptions;
 use orch_api::{HostVolume, HostVolumeStub};
 
-use super::check_type;
+use super::lookup::{self, FoundVolume};
+use super::{VolumeKind, csi_status};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{DataFormat, Pairs, Style, Table, Verbose, or_none};
@@ -15,13 +15,13 @@ use crate::views::allocations;
 pub(crate) struct VolumeStatusArgs {
     /// ID or name of the volume, or a unique prefix of it; lists all volumes if omitted
     volume: Option<String>,
-    /// Volume type; only host is supported
-    #[arg(long = "type", value_name = "type", default_value = "host")]
-    kind: String,
+    /// Volume type [default: both; host for a list with -json or -t]
+    #[arg(long = "type", value_name = "type")]
+    kind: Option<VolumeKind>,
     /// List only volumes of this node
     #[arg(long, value_name = "node", default_value = "", hide_default_value = true)]
     node: String,
-    /// List only volumes of this node pool
+    /// List only host volumes of this node pool
     #[arg(long = "node-pool", value_name = "pool", default_value = "", hide_default_value = true)]
     node_pool: String,
     /// Leave out the allocations of the volume
@@ -34,50 +34,62 @@ pub(crate) struct VolumeStatusArgs {
 }
 
 pub(super) async fn run(context: &Context, args: VolumeStatusArgs) -> CommandResult {
-    check_type(&args.kind)?;
-    if let Some(given) = &args.volume {
-        let found = find(context, given).await?;
-        let context = context.in_namespace(&found.namespace);
-        let (mut volume, _) = context.client.host_volume(&found.id, &QueryOptions::default()).await?;
-        if args.short {
-            volume.allocations.clear();
-        }
-        let text = if args.format.is_requested() {
-            args.format.render(&volume)?
-        } else {
-            detail(volume, args.verbose, context.style)
-        };
-        terminal::out(text);
-        return Ok(SUCCESS);
-    }
-    let params = [("node_id", args.node.as_str()), ("node_pool", args.node_pool.as_str())];
-    let (volumes, _) = context.client.host_volumes(&QueryOptions::default(), &params).await?;
-    if args.format.is_requested() {
-        terminal::out(args.format.render(&volumes)?);
-    } else if volumes.is_empty() {
-        terminal::line("No host volumes");
-    } else {
-        terminal::out(table(volumes, args.verbose).render(context.style));
-    }
+    terminal::out(match &args.volume {
+        Some(given) => one(context, &args, lookup::find(context, args.kind, given).await?).await?,
+        None => all(context, &args).await?,
+    });
     Ok(SUCCESS)
 }
 
-/// The volume whose ID or name is `given`, or the only one whose ID or name begins with it.
-pub(super) async fn find(context: &Context, given: &str) -> anyhow::Result<HostVolumeStub> {
-    let namespace = context.client.config().namespace.is_empty().then(|| "*".to_owned());
-    let options = QueryOptions { prefix: given.to_owned(), namespace, ..QueryOptions::default() };
-    let (mut found, _) = context.client.host_volumes(&options, &[]).await?;
-    if found.iter().filter(|volume| volume.name == given || volume.id == given).count() == 1 {
-        found.retain(|volume| volume.name == given || volume.id == given);
+async fn one(context: &Context, args: &VolumeStatusArgs, found: FoundVolume) -> anyhow::Result<String> {
+    let (options, is_data) = (QueryOptions::default(), args.format.is_requested());
+    match found {
+        FoundVolume::Host(found) => {
+            let (mut volume, _) =
+                context.in_namespace(&found.namespace).client.host_volume(&found.id, &options).await?;
+            volume.allocations.retain(|_| !args.short);
+            if is_data { args.format.render(&volume) } else { Ok(detail(volume, args.verbose, context.style)) }
+        }
+        FoundVolume::Csi(found) => {
+            let (mut volume, _) = context.in_namespace(&found.namespace).client.csi_volume(&found.id, &options).await?;
+            volume.allocations.retain(|_| !args.short);
+            if is_data {
+                args.format.render(&volume)
+            } else {
+                Ok(csi_status::detail(volume, args.verbose, context.style))
+            }
+        }
     }
-    if found.len() > 1 {
-        let table = table(found, Verbose { on: true }).render(Style::Plain);
-        bail!("Prefix matched multiple volumes\n\n{}", table.trim_end());
-    }
-    found.pop().ok_or_else(|| anyhow::anyhow!("No volume with the prefix or ID {given:?}"))
 }
 
-fn table(volumes: Vec<HostVolumeStub>, verbose: Verbose) -> Table {
+async fn all(context: &Context, args: &VolumeStatusArgs) -> anyhow::Result<String> {
+    let params = [("node_id", args.node.as_str()), ("node_pool", args.node_pool.as_str())];
+    // Scripts get a list of one kind. CSI volumes are in no pool.
+    let kind = args.kind.or((args.format.is_requested() || !args.node_pool.is_empty()).then_some(VolumeKind::Host));
+    let (host, csi) = lookup::list(context, kind, &QueryOptions::default(), &params).await?;
+    let is_csi = kind == Some(VolumeKind::Csi);
+    if args.format.is_requested() {
+        return if is_csi { args.format.render(&csi) } else { args.format.render(&host) };
+    }
+    let (host, csi, style) = (table(host, args.verbose), csi_status::table(csi), context.style);
+    Ok(match (host.is_empty(), csi.is_empty()) {
+        (true, true) if is_csi => "No CSI volumes\n".to_owned(),
+        (true, true) => "No host volumes\n".to_owned(),
+        (false, true) => host.render(style),
+        (true, false) => csi.render(style),
+        (false, false) => {
+            format!(
+                "{}\n{}\n{}\n{}",
+                style.bold("Host Volumes"),
+                host.render(style),
+                style.bold("CSI Volumes"),
+                csi.render(style)
+            )
+        }
+    })
+}
+
+pub(super) fn table(volumes: Vec<HostVolumeStub>, verbose: Verbose) -> Table {
     let mut table = Table::new(["ID", "Name", "Namespace", "Plugin ID", "Node ID", "Node Pool", "State"]);
     for volume in volumes {
         let (id, node) = (verbose.id(&volume.id), verbose.id(&volume.node_id));

@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
-use orch_api::HostVolume;
 use orch_api::volume::HostVolumeWriteResponse;
 
-use super::spec;
+use super::spec::{self, VolumeSpec};
 use crate::commands::spec_file;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
@@ -22,27 +21,52 @@ pub(crate) struct VolumeWriteArgs {
 }
 
 pub(super) async fn create(context: &Context, args: VolumeWriteArgs) -> CommandResult {
-    let (context, volume) = read_volume(context, &args)?;
-    print_result(context.client.create_host_volume(volume).await?, "Created")
+    match read_volume(context, &args)? {
+        (context, VolumeSpec::Host(volume)) => {
+            print_result(context.client.create_host_volume(*volume).await?, "Created")
+        }
+        (context, VolumeSpec::Csi(volume)) => {
+            for volume in context.client.create_csi_volume(*volume).await?.volumes {
+                terminal::line(format!("Created external volume {} with ID {}", volume.external_id, volume.id));
+            }
+            Ok(SUCCESS)
+        }
+    }
 }
 
 pub(super) async fn register(context: &Context, args: VolumeWriteArgs) -> CommandResult {
-    let (context, volume) = read_volume(context, &args)?;
-    print_result(context.client.register_host_volume(volume).await?, "Registered")
+    match read_volume(context, &args)? {
+        (context, VolumeSpec::Host(volume)) => {
+            print_result(context.client.register_host_volume(*volume).await?, "Registered")
+        }
+        (context, VolumeSpec::Csi(volume)) => {
+            let done = format!("Volume {:?} registered", volume.id);
+            context.client.register_csi_volume(*volume).await?;
+            terminal::line(done);
+            Ok(SUCCESS)
+        }
+    }
 }
 
 /// Reads the specification. The context is in the namespace that it names.
-fn read_volume(context: &Context, args: &VolumeWriteArgs) -> anyhow::Result<(Context, HostVolume)> {
-    let mut volume = spec::decode(spec_file::read(&args.path)?)?;
+fn read_volume(context: &Context, args: &VolumeWriteArgs) -> anyhow::Result<(Context, VolumeSpec)> {
+    let mut spec = spec::decode(spec_file::read(&args.path)?)?;
+    let (own_id, namespace) = match &mut spec {
+        VolumeSpec::Host(volume) => (&mut volume.id, &volume.namespace),
+        VolumeSpec::Csi(volume) => (&mut volume.id, &volume.namespace),
+    };
     match &args.id {
-        Some(id) if !volume.id.is_empty() && volume.id != *id => {
-            bail!("-id differs from the ID in the file, {}", volume.id)
-        }
-        Some(id) => volume.id.clone_from(id),
+        Some(id) if !own_id.is_empty() && own_id != id => bail!("-id differs from the ID in the file, {own_id}"),
+        Some(id) => own_id.clone_from(id),
         None => {}
     }
-    let context = if volume.namespace.is_empty() { context.clone() } else { context.in_namespace(&volume.namespace) };
-    Ok((context, volume))
+    let context = if namespace.is_empty() { context.clone() } else { context.in_namespace(namespace) };
+    if let VolumeSpec::Csi(volume) = &spec {
+        anyhow::ensure!(!volume.id.is_empty(), "a CSI volume needs an `id`");
+        // The ID is a part of the request's path.
+        orch_model::csi::check_id(&volume.id).map_err(|why| anyhow::anyhow!("the `id` of a CSI volume {why}"))?;
+    }
+    Ok((context, spec))
 }
 
 fn print_result(response: HostVolumeWriteResponse, action: &str) -> CommandResult {

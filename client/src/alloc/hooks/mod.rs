@@ -16,6 +16,8 @@ use tracing::warn;
 mod artifacts;
 mod consul;
 mod consul_keys;
+mod csi_plugin;
+mod csi_volumes;
 mod devices;
 mod effects;
 mod env;
@@ -38,6 +40,7 @@ mod variables;
 mod vault;
 mod volumes;
 
+pub(crate) use self::csi_plugin::supervise as supervise_plugin;
 pub(crate) use self::effects::{Changed, Effects};
 pub(crate) use self::env::restore_group_meta;
 pub(crate) use self::error::PrepareError;
@@ -48,6 +51,7 @@ pub(crate) use self::vault::{TaskVault, revoke_token as revoke_vault_token};
 
 use self::artifacts::ArtifactsHook;
 use self::consul::ConsulHook;
+use self::csi_plugin::CsiPluginHook;
 use self::devices::DevicesHook;
 use self::env::EnvInputs;
 use self::identity::IdentityHook;
@@ -150,7 +154,7 @@ trait TaskHook: Send + Sync {
     }
 }
 
-const HOOKS: [&dyn TaskHook; 13] = [
+const HOOKS: [&dyn TaskHook; 14] = [
     &NetworkHook,
     &EnvironmentHook,
     &DevicesHook,
@@ -161,6 +165,7 @@ const HOOKS: [&dyn TaskHook; 13] = [
     &ConsulHook,
     &PayloadHook,
     &VolumesHook,
+    &CsiPluginHook,
     &ArtifactsHook,
     &TemplatesHook,
     &ConfigHook,
@@ -235,6 +240,12 @@ pub(crate) async fn stop(dir: &AllocDir, alloc: &Allocation, task: &str) {
             warn!(alloc_id = %alloc.id, task, hook = hook.name(), error = ErrorChain(&error).to_string(), "task hook failed to stop");
         }
     }
+}
+
+/// Lets go of the CSI volumes and sockets of an allocation whose last task has ended.
+pub(crate) fn end_csi(context: &Context, alloc: &Allocation) {
+    context.csi.mounts.end_use(|user| user == alloc.id);
+    csi_plugin::clean_up(context, alloc);
 }
 
 /// The driver of a task.

@@ -15,6 +15,8 @@ pub(crate) enum TaskReport {
     Changed(Changed, Effects),
     /// A template can no longer be rendered. The task fails with this event.
     TemplateFailed(EventKind),
+    /// The task is a CSI plugin that has not been healthy for too long. It is restarted, which counts as a failure.
+    Unhealthy(String),
     /// The task holds off restarts and updates, or with `None` ends that.
     Hold(Option<HoldRequest>, oneshot::Sender<Result<(), TaskRequestError>>),
 }

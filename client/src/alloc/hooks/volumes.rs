@@ -1,4 +1,4 @@
-//! Mounts of host volumes.
+//! Mounts of volumes.
 
 use std::path::{Path, PathBuf};
 
@@ -8,6 +8,7 @@ use orch_model::job::{TaskGroup, VolumeMount};
 
 use super::interpolate::Variables;
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
+use crate::node::volumes::MountableVolume;
 
 /// Resolves the volume mounts of a task.
 pub(super) struct VolumesHook;
@@ -30,13 +31,15 @@ impl TaskHook for VolumesHook {
             )));
         }
         let group = setup.group()?;
-        let mounts = task.volume_mounts.iter().map(|mount| resolve(setup, group, mount, &prepared.variables));
-        prepared.mounts = mounts.collect::<Result<_, _>>()?;
+        for mount in &task.volume_mounts {
+            let resolved = resolve(setup, group, mount, &prepared.variables).await?;
+            prepared.mounts.push(resolved);
+        }
         Ok(())
     }
 }
 
-fn resolve(
+async fn resolve(
     setup: &TaskSetup,
     group: &TaskGroup,
     mount: &VolumeMount,
@@ -45,18 +48,15 @@ fn resolve(
     let invalid = PrepareError::Invalid;
     let VolumeMount { volume, destination, read_only, propagation_mode, selinux_label: _ } = mount;
     let request = group.volumes.get(volume).ok_or_else(|| invalid(format!("the group has no volume {volume:?}")))?;
-    if request.r#type != "host" {
-        return Err(invalid(format!("volume {volume:?} has the unsupported type {:?}: use \"host\"", request.r#type)));
-    }
-    let source = variables.interpolate(&request.source_for(setup.alloc.index));
-    let namespace = setup.alloc.job.namespace.as_str();
-    let found = setup.context.volumes.find(&source, namespace).ok_or_else(|| {
-        PrepareError::Setup(format!("this node has no host volume {source:?}, the source of volume {volume:?}"))
-    })?;
-    if !found.path.exists() {
-        let path = found.path.display();
-        return Err(PrepareError::Setup(format!("the directory {path} of host volume {source:?} does not exist")));
-    }
+    let found = match request.csi_ask(&setup.alloc.job.namespace, setup.alloc.index) {
+        Some(ask) => {
+            MountableVolume { path: Box::pin(super::csi_volumes::mount(setup, volume, &ask)).await?, read_only: false }
+        }
+        None if request.r#type == "host" => {
+            host_volume(setup, volume, &variables.interpolate(&request.source_for(setup.alloc.index)))?
+        }
+        None => return Err(invalid(format!("volume {volume:?} has the unsupported type {:?}", request.r#type))),
+    };
     let propagation = match propagation_mode.as_str() {
         "" | "private" => Propagation::Private,
         "host-to-task" => Propagation::HostToTask,
@@ -69,6 +69,17 @@ fn resolve(
         read_only: *read_only || request.read_only || found.read_only,
         propagation,
     })
+}
+
+fn host_volume(setup: &TaskSetup, volume: &str, source: &str) -> Result<MountableVolume, PrepareError> {
+    let found = setup.context.volumes.find(source, setup.alloc.job.namespace.as_str()).ok_or_else(|| {
+        PrepareError::Setup(format!("this node has no host volume {source:?}, the source of volume {volume:?}"))
+    })?;
+    if !found.path.exists() {
+        let path = found.path.display();
+        return Err(PrepareError::Setup(format!("the directory {path} of host volume {source:?} does not exist")));
+    }
+    Ok(found)
 }
 
 /// The destination's absolute path. Relative paths start at the task's root.

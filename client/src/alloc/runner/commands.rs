@@ -49,6 +49,7 @@ impl AllocRunner {
             TaskReport::Hold(hold, reply) => {
                 let _requester_gone = reply.send(self.hold(&[index], hold));
             }
+            TaskReport::Unhealthy(reason) => self.step(AllocInput::Task(index, TaskInput::RestartUnhealthy { reason })),
             TaskReport::TemplateFailed(event) => {
                 let reason = KillReason::Failed(Box::new(event));
                 self.step(AllocInput::Task(index, TaskInput::Kill(reason)));

@@ -249,6 +249,7 @@ impl AllocRunner {
         for member in self.machine.tasks() {
             hooks::stop(&self.dir, &self.alloc, &member.name).await;
         }
+        hooks::end_csi(&self.context, &self.alloc);
         self.share_services();
         let _set_up = self.network_turn.lock().await;
         self.context.networks.remove(&self.context.drivers, self.alloc.id).await;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use orch_driver::{Driver, ExecSpec, TaskId, TaskSpec};
 use orch_failure::ErrorChain;
 use orch_model::Nanos;
@@ -217,8 +217,14 @@ impl AllocRunner {
         let Ok(driver) = hooks::driver(&self.context, task).map(Arc::clone) else { return };
         let id = self.task_id(index, run);
         let (context, alloc) = (Arc::clone(&self.context), Arc::clone(&self.alloc));
+        let plugin =
+            task.csi_plugin_config.is_some().then(|| Box::pin(hooks::supervise_plugin(self.setup(index, run))));
         self.io.push(Box::pin(async move {
-            let status = driver.wait(&id).await.unwrap_or_else(|error| orch_driver::ExitStatus {
+            let exit = tokio::select! {
+                exit = driver.wait(&id) => exit,
+                Some(never) = OptionFuture::from(plugin) => match never {},
+            };
+            let status = exit.unwrap_or_else(|error| orch_driver::ExitStatus {
                 message: ErrorChain(&error).to_string(),
                 ..orch_driver::ExitStatus::default()
             });

@@ -75,7 +75,7 @@ async fn target(
     let name = name.to_owned();
     let Some(kind) = access.object() else {
         let namespace = Some(params.namespace()).filter(|namespace| namespace.as_str() != "*");
-        let is_named_later = matches!(access, Access::Body(_));
+        let is_named_later = access.is_named_in_body();
         return Ok(Target { namespace: namespace.filter(|_| !is_named_later), name, successor: None });
     };
     let control = shared.agent.control()?;

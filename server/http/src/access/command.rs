@@ -23,6 +23,9 @@ pub(crate) fn target(command: &Command) -> Option<Target> {
         Command::RollOutVariables(command) => &command.key.namespace,
         Command::TagJobVersion(command) => &command.key.namespace,
         Command::ChangeRollout(command) => &command.job_key()?.namespace,
+        Command::ChangeCsiVolume(command) => &command.key().namespace,
+        Command::AdvanceAttachment(command) => &command.volume.namespace,
+        Command::ForceDetach(command) => &command.volume.namespace,
         Command::PutNodePool(command) => return Some(Target { name: command.pool.name.clone(), ..Target::default() }),
         Command::ChangeVariable(command) => {
             return Some(Target { name: command.path.clone(), ..Target::in_namespace(&command.namespace) });

@@ -59,6 +59,7 @@ pub(crate) enum Access {
     Agent(Level),
     Operator(Level),
     Quota(Level),
+    Plugin(Level),
     Operation(OperatorCapability),
     /// All of these.
     All(&'static [Self]),
@@ -109,6 +110,7 @@ impl Access {
             Self::Agent(level) => acl.allows_agent(level),
             Self::Operator(level) => acl.allows_operator(level),
             Self::Quota(level) => acl.allows_quota(level),
+            Self::Plugin(level) => acl.allows_plugin(level),
             Self::Operation(capability) => acl.allows_operation(capability),
             Self::All(all) => all.iter().all(|access| access.permits(caller, target)),
             Self::Any(any) => any.iter().any(|access| access.permits(caller, target)),
@@ -142,9 +144,18 @@ impl Access {
             | Self::Agent(_)
             | Self::Operator(_)
             | Self::Quota(_)
+            | Self::Plugin(_)
             | Self::Operation(_)
             | Self::Management
             | Self::Agents => &[],
+        }
+    }
+
+    /// Whether the namespace that counts is known only once the handler has read the body.
+    pub(crate) fn is_named_in_body(self) -> bool {
+        match self {
+            Self::All(all) => all.iter().any(|access| access.is_named_in_body()),
+            other => matches!(other, Self::Body(_)),
         }
     }
 
@@ -177,6 +188,7 @@ impl fmt::Display for Access {
             Self::Node(level) => write!(f, "node:{}", level.name()),
             Self::Agent(level) => write!(f, "agent:{}", level.name()),
             Self::Quota(level) => write!(f, "quota:{}", level.name()),
+            Self::Plugin(level) => write!(f, "plugin:{}", level.name()),
             Self::Operator(level) => write!(f, "operator:{}", level.name()),
             Self::Operation(capability) => write!(f, "operator:{}", capability.name()),
             Self::All(all) => f.write_str(&join(all, " and ")),

@@ -17,7 +17,7 @@ use super::{Reasons, Weight, count, excluded, job_name};
 /// The reasons of an allocation.
 pub(crate) fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -> AllocReasons {
     let mut reasons = Reasons::default();
-    let problem = problem_of(alloc, now);
+    let problem = problem_of(alloc, now).map(|problem| problem.with_volume_command(state, alloc));
     if let Some(problem) = &problem {
         let (text, command) = (problem.cause.text.clone(), problem.cause.command.clone());
         let until = problem.restart_at.unwrap_or(Timestamp::NONE).into();

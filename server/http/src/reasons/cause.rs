@@ -35,6 +35,16 @@ pub(super) enum ProblemKind {
     DownloadWindow,
 }
 
+impl Problem {
+    /// Names the command that ends a wait for a CSI volume, which the events of the task do not have.
+    pub(super) fn with_volume_command(mut self, state: &orch_state::State, alloc: &Allocation) -> Self {
+        if let Some(command) = super::volumes::wait_command(state, alloc).filter(|_| self.kind == ProblemKind::Data) {
+            self.cause.command = command;
+        }
+        self
+    }
+}
+
 /// The most telling problem of an allocation.
 pub(super) fn problem_of(alloc: &Allocation, now: Timestamp) -> Option<Problem> {
     let all = alloc.task_group()?.tasks.iter().zip(&*alloc.tasks);

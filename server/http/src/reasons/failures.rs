@@ -49,7 +49,7 @@ impl Group<'_> {
     pub(super) fn failures(&self) -> Vec<Failure> {
         let mut troubled = Vec::new();
         for alloc in self.allocs.iter().filter(|it| it.next.is_none() && !it.desired.is_stop()) {
-            let problem = problem_of(alloc, self.now);
+            let problem = problem_of(alloc, self.now).map(|problem| problem.with_volume_command(self.state, alloc));
             troubled.extend(self.outlook(alloc, problem.as_ref()).map(|next| (alloc, problem, next)));
         }
         troubled.sort_by_key(|(alloc, ..)| std::cmp::Reverse(alloc.create_index));

@@ -23,8 +23,11 @@ impl Group<'_> {
             placed.filter(|it| it.client_status != ClientStatus::Unknown).map(|it| it.index).collect();
         let instances = if self.runs_on_every_node() { 1 } else { u32::try_from(self.spec.count).unwrap_or(0) };
         let vacant = (0..instances).filter(|index| !placed.contains(index)).take(MAX_INSTANCES);
-        let mut asks = vacant.flat_map(|index| self.state.volume_asks(&self.job.key(), self.spec, index));
+        let key = self.job.key();
+        let mut asks = vacant.clone().flat_map(|index| self.state.volume_asks(&key, self.spec, index));
+        let mut csi = vacant.flat_map(|index| self.spec.csi_volumes(&key.namespace, index));
         asks.find_map(|ask| self.unreachable(&ask))
+            .or_else(|| csi.find_map(|ask| super::volumes::unavailable(self.state, &ask, &key)))
     }
 
     fn unreachable(&self, ask: &VolumeAsk) -> Option<Reason> {

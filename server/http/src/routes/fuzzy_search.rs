@@ -25,8 +25,7 @@ const CONTEXTS: [(&str, Examine); 7] = [
     ("namespaces", namespaces),
     ("node_pools", node_pools),
     ("nodes", nodes),
-    // There are no CSI plugins.
-    ("plugins", |_, _| ()),
+    ("plugins", plugins),
     ("vars", variables),
 ];
 
@@ -187,6 +186,10 @@ fn allocs(search: &Search<'_>, finder: &mut Finder<'_>) {
     finder.examine(visible, |finder, alloc| {
         finder.offer("allocs", &alloc.name(), &[alloc.job.namespace.as_str(), alloc.id.to_string().as_str()]);
     });
+}
+
+fn plugins(search: &Search<'_>, finder: &mut Finder<'_>) {
+    finder.examine(search.plugins().into_iter(), |finder, id| finder.offer("plugins", &id, &[]));
 }
 
 fn namespaces(search: &Search<'_>, finder: &mut Finder<'_>) {

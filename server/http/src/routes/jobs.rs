@@ -213,8 +213,11 @@ async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error>
     registered(&call, &written, report.warnings_text())
 }
 
-/// Fails unless the caller may mount the host volumes of the job.
+/// Fails unless the caller may mount the volumes of the job, and run its CSI plugins.
 pub(super) fn permit_volumes(acl: &Acl, job: &Job) -> Result<(), Error> {
+    if !crate::csi_admission::is_permitted(acl, job) {
+        return Err(denied());
+    }
     for group in &job.task_groups {
         for (name, volume) in group.volumes.iter().filter(|(_, volume)| volume.r#type != "csi") {
             let mounts = group.tasks.iter().flat_map(|task| &task.volume_mounts).filter(|mount| mount.volume == *name);
@@ -335,6 +338,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
             call.agent.info.admission.metric_sources.as_deref(),
         ));
         report.warnings.extend(crate::route_claims::warnings(view, job, &call.acl()));
+        report.warnings.extend(crate::csi_admission::warnings(view, job));
         report.warnings.extend(crate::kill_timeouts::warnings(view, job));
         report.warnings.extend(crate::denied_variables::warnings(call, view, job));
     }
@@ -363,6 +367,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
         ("update.analysis", has_analysis && view.rules() < RULES_WITH_CANARY_ANALYSIS),
         ("change_mode", job.pinned_variables().next().is_some() && view.rules() < RULES_WITH_KEYRING),
         ("device", requests_devices(job) && view.rules() < RULES_WITH_DEVICES),
+        ("csi", view.rules() < orch_state::RULES_WITH_CSI && crate::csi_admission::uses_csi(job)),
         ("periodic", job.is_periodic() && view.rules() < RULES_WITH_PERIODIC_JOBS),
         ("periodic.crons", has_extended_cron && view.rules() < RULES_WITH_EXTENDED_CRON),
         ("parameterized", job.is_parameterized() && view.rules() < RULES_WITH_DISPATCH),
@@ -388,7 +393,8 @@ fn partition_errors(view: &View, job: &Job) -> Vec<FieldError> {
     let mut errors = Vec::new();
     match view.namespace(&job.namespace) {
         Some(namespace) => {
-            errors.extend(namespace.refusals(job).into_iter().map(|refusal| error("namespace", refusal)));
+            let refusals = namespace.refusals(job).into_iter().chain(view.foreign_plugin_error(job));
+            errors.extend(refusals.map(|refusal| error("namespace", refusal)));
         }
         None => errors.push(error("namespace", commands::no_namespace(job))),
     }

@@ -16,6 +16,7 @@ mod audit_log;
 mod autopilot;
 mod certificates;
 mod client;
+mod csi;
 mod cut_off;
 mod deployments;
 mod description;
@@ -113,7 +114,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Workload identities", vec![identities::routes()]),
         section("Services", vec![services::routes()]),
         section("Events", vec![events::routes()]),
-        section("Volumes", vec![volumes::routes()]),
+        section("Volumes", vec![volumes::routes(), csi::routes()]),
         section(
             "Agents and servers",
             vec![
@@ -165,6 +166,7 @@ pub(crate) static CUT_OFF: LazyLock<Vec<Route>> = LazyLock::new(cut_off::routes)
 pub(crate) static CLIENTS: LazyLock<Vec<Route>> = LazyLock::new(|| {
     [
         workload::routes(),
+        csi::routes_for_clients(),
         identities::routes_for_clients(),
         services::routes_for_clients(),
         ingress::routes_for_clients(),
@@ -181,6 +183,7 @@ pub(crate) static CLIENTS: LazyLock<Vec<Route>> = LazyLock::new(|| {
 pub(crate) static SERVERS: LazyLock<Vec<Route>> = LazyLock::new(|| {
     let routes = [
         volumes::routes_between_agents(),
+        csi::routes_between_agents(),
         fleet::routes_between_agents(),
         identity_claim::routes_between_agents(),
         job_logs::routes_between_agents(),

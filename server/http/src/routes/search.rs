@@ -20,12 +20,13 @@ use crate::{ids, limits};
 const CONTEXTS: [&str; 8] =
     ["allocs", "deployment", "evals", "host_volumes", "jobs", "namespaces", "node_pools", "nodes"];
 
-/// Contexts that `all` leaves out, so that a variable with the name of a job does not make `orch status` ambiguous. Those
-/// of CSI have no objects.
+/// Contexts that `all` leaves out, so that a variable with the name of a job does not make `orch status` ambiguous.
 const NAMED_CONTEXTS: [&str; 5] = ["plugins", "recommendations", "scaling_policy", "vars", "volumes"];
 
 /// The tables of the contexts.
-pub(super) const TABLES: [Table; 10] = [
+pub(super) const TABLES: [Table; 12] = [
+    Table::CsiPlugins,
+    Table::CsiVolumes,
     Table::Jobs,
     Table::Allocs,
     Table::Evals,
@@ -39,7 +40,14 @@ pub(super) const TABLES: [Table; 10] = [
 ];
 
 pub(super) const ANYTHING: Access = Access::Any(&[
-    Access::Namespace(&[Capability::ListJobs, Capability::ReadJob, Capability::HostVolumeRead]),
+    Access::Namespace(&[
+        Capability::ListJobs,
+        Capability::ReadJob,
+        Capability::HostVolumeRead,
+        Capability::CsiListVolume,
+        Capability::CsiReadVolume,
+    ]),
+    Access::Plugin(Level::List),
     Access::Node(Level::Read),
     Access::NodePool(NodePoolCapability::Read),
 ]);
@@ -131,6 +139,13 @@ impl Search<'_> {
                 let policies = scaling_policies::policies(self.view, |job| self.is_in(&job.namespace, &any));
                 named(policies.iter().map(|policy| policy.id.clone()).collect())
             }
+            "plugins" => named(self.plugins()),
+            "volumes" => {
+                let keys = self.view.csi_volumes().map(|volume| &volume.key);
+                named(
+                    keys.filter(|key| self.is_in(&key.namespace, super::csi::LIST)).map(|key| key.id.clone()).collect(),
+                )
+            }
             "vars" => {
                 let visible = self.view.variables().filter(|it| {
                     self.namespace.is_none_or(|wanted| *wanted == it.namespace)
@@ -140,6 +155,11 @@ impl Search<'_> {
             }
             _ => self.matches_of_uuids(context),
         }
+    }
+
+    /// The IDs of the CSI plugins, if the caller may list them.
+    pub(super) fn plugins(&self) -> Vec<String> {
+        if self.acl.allows_plugin(Level::List) { super::csi::plugin_ids(self.view) } else { Vec::new() }
     }
 
     fn matches_of_uuids(&self, context: &str) -> Vec<String> {

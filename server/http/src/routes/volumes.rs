@@ -17,9 +17,10 @@ use orch_state::{Command, commands};
 use super::allocations::node_name;
 use super::forward::{self, Routed};
 use crate::Response;
+use crate::access::denied;
 use crate::call::Call;
 use crate::control::{Consistency, DeleteHostVolume, PutHostVolume, Scope, Table, View};
-use crate::error::{Error, Kind};
+use crate::error::Error;
 use crate::ids;
 use crate::lenient::field_names;
 use crate::list::{Key, Page, Rows, page, sorted, to_value};
@@ -40,31 +41,29 @@ fn missing() -> Error {
     Error::not_found("host volume not found")
 }
 
-async fn csi(_: Call) -> Result<Response, Error> {
-    Err(Error::new(Kind::NotImplemented, "CSI volumes are not supported yet; host volumes are: use type \"host\""))
-}
-
 pub(crate) fn routes() -> Vec<Route> {
     const READ: Access = Access::Namespace(&[Capability::HostVolumeRead]);
+    const LIST: Access =
+        Access::Namespace(&[Capability::HostVolumeRead, Capability::CsiListVolume, Capability::CsiReadVolume]);
     const CREATE: Access = Access::Body(&[Capability::HostVolumeCreate]);
     const REGISTER: Access = Access::Body(&[Capability::HostVolumeRegister]);
     const READ_ONE: Access = Access::Object(Object::HostVolume, &[Capability::HostVolumeRead]);
     const DELETE: Access = Access::Object(Object::HostVolume, &[Capability::HostVolumeDelete]);
     const DELETE_CLAIM: Access = Access::Object(Object::VolumeClaim, &[Capability::HostVolumeDelete]);
-    const READ_CSI: Access = Access::Namespace(&[Capability::CsiReadVolume]);
-    const WRITE_CSI: Access = Access::Namespace(&[Capability::CsiWriteVolume]);
     let create = |path| {
         Route::put(path, CREATE, "Create a host volume on a node", |call| put(call, VolumeOrigin::Created))
             .takes::<HostVolumeWriteRequest>()
             .answers::<HostVolumeWriteResponse>()
     };
     vec![
-        Route::get("/v1/volumes", READ, "List volumes", all).lists::<HostVolumeStub>().params(&[
-            text("type", "`host`; default: `csi`, of which there are none"),
-            text("node_id", "Only volumes of nodes whose ID starts with this"),
-            text("node_pool", "Only volumes of nodes in this pool"),
-            text("plugin_id", "Only volumes of this plugin"),
-        ]),
+        Route::get("/v1/volumes", LIST, "List host volumes, or CSI volumes with their own fields", all)
+            .lists::<HostVolumeStub>()
+            .params(&[
+                text("type", "`host` or `csi`; without it, the list is empty"),
+                text("node_id", "Only volumes of nodes whose ID starts with this"),
+                text("node_pool", "Only host volumes of nodes in this pool"),
+                text("plugin_id", "Only volumes of this plugin"),
+            ]),
         create("/v1/volume/host"),
         create("/v1/volume/host/create"),
         Route::put("/v1/volume/host/register", REGISTER, "Register a directory of a node as a volume", |call| {
@@ -85,17 +84,6 @@ pub(crate) fn routes() -> Vec<Route> {
                 text("volume_name", "Only claims on volumes with this name"),
             ]),
         Route::delete("/v1/volumes/claim/{claim_id}", DELETE_CLAIM, "Delete a claim", delete_claim).answers::<()>(),
-        Route::get("/v1/plugins", READ_CSI, "List CSI plugins, of which there are none", plugins)
-            .reads::<Vec<String>>()
-            .params(&[text("type", "`csi`")]),
-        Route::put("/v1/volumes", WRITE_CSI, "Register a CSI volume; not supported yet", csi),
-        Route::get("/v1/volumes/external", READ_CSI, "List external CSI volumes; not supported yet", csi),
-        Route::get("/v1/volumes/snapshot", READ_CSI, "List CSI snapshots; not supported yet", csi),
-        Route::put("/v1/volumes/snapshot", WRITE_CSI, "Create a CSI snapshot; not supported yet", csi),
-        Route::delete("/v1/volumes/snapshot", WRITE_CSI, "Delete a CSI snapshot; not supported yet", csi),
-        Route::get("/v1/volume/csi/{path*}", READ_CSI, "Read a CSI volume; not supported yet", csi),
-        Route::put("/v1/volume/csi/{path*}", WRITE_CSI, "Create a CSI volume; not supported yet", csi),
-        Route::delete("/v1/volume/csi/{path*}", WRITE_CSI, "Delete a CSI volume; not supported yet", csi),
     ]
 }
 
@@ -116,18 +104,19 @@ pub(crate) fn routes_between_agents() -> Vec<Route> {
 async fn all(call: Call) -> Result<Response, Error> {
     match call.params.get("type") {
         "host" => list(call).await,
-        // As in Nomad, the default type is CSI, of which there are none.
-        "" | "csi" => call.answer::<Vec<HostVolumeStub>>(&Vec::new()),
+        "csi" => super::csi::list(call).await,
+        "" => call.answer::<Vec<HostVolumeStub>>(&Vec::new()),
         _ => Err(Error::not_found("No volumes of this type")),
     }
 }
 
-async fn plugins(call: Call) -> Result<Response, Error> {
-    // With an index, so that a client's blocking query waits instead of spinning.
-    query::object(&call, &[Scope::Table(Table::HostVolumes)], |_| Ok(Vec::<String>::new())).await
-}
-
 async fn list(call: Call) -> Result<Response, Error> {
+    // The route also admits callers that may only list CSI volumes.
+    const READ: &[Capability] = &[Capability::HostVolumeRead];
+    let (acl, namespace) = (call.acl(), call.read()?.namespace);
+    if !namespace.map_or_else(|| acl.allows_somewhere(READ), |namespace| acl.allows(namespace.as_str(), READ)) {
+        return Err(denied());
+    }
     let node = match call.params.get("node_id") {
         "" => None,
         prefix => Some(ids::range(prefix)?),
@@ -137,6 +126,7 @@ async fn list(call: Call) -> Result<Response, Error> {
         let volumes = view.host_volumes().filter(|volume| {
             let is_on = |(first, last)| (first..=last).contains(&volume.node_id.as_uuid());
             read.is_in(&volume.namespace)
+                && read.visible.with(READ).includes(&volume.namespace)
                 && (volume.id.to_string().starts_with(&read.prefix) || volume.name.starts_with(&read.prefix))
                 && node.is_none_or(is_on)
                 && matches!(pool, "" | "*" | "all") | (volume.node_pool == pool)
@@ -147,7 +137,7 @@ async fn list(call: Call) -> Result<Response, Error> {
     .await
 }
 
-fn scope_of(call: &Call, table: Table) -> Result<Scope, Error> {
+pub(super) fn scope_of(call: &Call, table: Table) -> Result<Scope, Error> {
     Ok(match call.read()?.namespace {
         Some(namespace) => Scope::Namespace(table, namespace),
         None => Scope::Table(table),

@@ -249,6 +249,8 @@ fn grants() -> Vec<Grant> {
             &["variables:read", "variables:list", "variables:write"],
         ),
         grant(r#"operator { capabilities = ["keyring-read"] }"#, &["operator:keyring-read"]),
+        grant(r#"plugin { policy = "list" }"#, &["plugin:list"]),
+        grant(r#"plugin { policy = "read" }"#, &["plugin:list", "plugin:read"]),
         grant(r#"host_volume "*" { policy = "write" }"#, &[]),
     ];
     for capability in NamespaceCapability::ALL {

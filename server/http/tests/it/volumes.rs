@@ -60,7 +60,7 @@ async fn an_invalid_volume_is_refused_with_the_reason() {
         assert!(answer.body.contains(told), "{body}: {}", answer.body);
     }
     let csi = put(&router, "/v1/volume/csi/x/create", "{}").await;
-    assert_eq!((csi.status.as_u16(), csi.body.contains("CSI volumes")), (501, true));
+    assert_eq!((csi.status.as_u16(), csi.body.contains("missing volume definition")), (400, true));
 }
 
 #[tokio::test]

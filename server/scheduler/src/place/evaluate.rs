@@ -6,7 +6,6 @@ use orch_model::node::DeviceModel;
 use orch_model::operator::Algorithm;
 use orch_model::plan::Misfit;
 use orch_model::units::{Mhz, Usage};
-use orch_model::volume::VolumeAsk;
 use orch_state::NodeRow;
 use orch_state::fits::{Demand, fits_space, fits_volumes};
 use smallvec::SmallVec;
@@ -114,25 +113,30 @@ pub(super) fn room(
     if !rules.ask.ports.is_empty() {
         static_ports_fit(&rules.ask.ports, &port_usage(row, delta, adjustment))?;
     }
-    if !context.volumes.is_empty() {
+    if !context.volumes.host.is_empty() || context.volumes.has_csi() {
         volumes_fit(context.volumes, row, delta, adjustment)?;
     }
     Ok((used, usage))
 }
 
-/// Checks that the host volumes are available.
+/// Checks that the volumes are available.
 pub(super) fn volumes_fit(
-    volumes: &[VolumeAsk],
+    needs: &super::VolumeNeeds<'_>,
     row: &NodeRow,
     delta: Option<&NodeDelta>,
     adjustment: &NodeAdjustment<'_>,
 ) -> Result<(), Obstacle> {
     let handed_over: Vec<_> = adjustment.predecessor.iter().flat_map(|old| old.host_volumes()).collect();
-    let asked = Demand { volumes, handed_over_volumes: &handed_over, ..Demand::default() };
+    let asked = Demand { volumes: &needs.host, handed_over_volumes: &handed_over, ..Demand::default() };
     let changes = delta.and_then(NodeDelta::exclusive);
     let (come, go) = changes.map_or((&[][..], &[][..]), |changes| (&changes.volumes, &changes.released_volumes));
     let planned = come.iter().map(|ask| (ask, true)).chain(go.iter().map(|ask| (ask, false)));
-    fits_volumes(row, &asked, planned).map_err(|_| Obstacle::Volumes)
+    fits_volumes(row, &asked, planned).map_err(|_| Obstacle::Volumes)?;
+    if !needs.has_csi() {
+        return Ok(());
+    }
+    let planned = changes.map_or(&[][..], |changes| &changes.csi_volumes);
+    needs.csi_fits(row, planned, adjustment.predecessor.map(|old| old.id))
 }
 
 /// The resources of an allocation on a node; reserved cores count with the CPU speed of that node.

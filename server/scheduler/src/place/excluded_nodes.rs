@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use orch_model::NodeId;
 use orch_model::evaluation::Unplaced;
-use orch_state::fits::has_volume;
 
 use super::evaluate::{FitCache, NodeAdjustment};
 use super::group_context::GroupContext;
 use super::{GroupVersions, Placer};
-use crate::feasible::{ClassVerdict, MISSING_VOLUMES};
+use crate::feasible::ClassVerdict;
 use crate::memo::Feasibility;
 use crate::obstacle::Obstacle;
 use crate::rank::{Candidate, NO_DELTA};
@@ -41,8 +40,7 @@ impl<'a> Placer<'a> {
         let mut examples: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
         let current = versions.newest();
         let Some(spec) = current.job.task_groups.get(usize::from(current.position)) else { return examples };
-        let index = unplaced.first().map_or(0, |request| request.index);
-        let volumes = self.state.volume_asks(&current.job.key(), spec, index);
+        let volumes = self.volume_needs(spec, unplaced.first());
         let feasibility = &current.feasibility;
         let context = GroupContext::new(group, feasibility, &volumes, &self.planned, &self.table.class_of);
         let planned = self.planned.by_row().clone();
@@ -68,7 +66,7 @@ impl<'a> Placer<'a> {
     /// The first rule that a node breaks, in the order in which a scan checks them.
     fn exclusion<'f>(
         &self,
-        context: &GroupContext<'_>,
+        context: &GroupContext<'f>,
         feasibility: &'f Feasibility,
         candidate: &Candidate<'a>,
     ) -> Option<Exclusion<'f>> {
@@ -81,8 +79,8 @@ impl<'a> Placer<'a> {
         if let Some(reason) = feasibility.rules.unmet_constraint(candidate.row.node.as_deref()?) {
             return Some(Exclusion::Rule(reason));
         }
-        if !context.volumes.iter().all(|ask| has_volume(candidate.row, ask).is_ok()) {
-            return Some(Exclusion::Rule(MISSING_VOLUMES));
+        if let Some(reason) = context.volumes.unmet(candidate.row) {
+            return Some(Exclusion::Rule(reason));
         }
         let no_room = || self.evaluate(context, candidate, &NodeAdjustment::default(), &mut FitCache::default()).err();
         context.limits.obstacle(candidate.row_id, candidate.class).or_else(no_room).map(Exclusion::NoRoom)

@@ -1,7 +1,6 @@
 //! The rules and running counts of the group that is being placed.
 
-use orch_model::volume::VolumeAsk;
-
+use super::VolumeNeeds;
 use crate::feasible::{GroupRules, RankingInputs};
 use crate::memo::Feasibility;
 use crate::rank::{PlannedChanges, PropertyLimits, Ranking, Spreads};
@@ -14,8 +13,8 @@ pub(super) struct GroupContext<'r> {
     pub(super) inputs: &'r RankingInputs,
     pub(super) spreads: Spreads<'r>,
     pub(super) limits: PropertyLimits<'r>,
-    /// Host volumes of each allocation.
-    pub(super) volumes: &'r [VolumeAsk],
+    /// Volumes of each allocation.
+    pub(super) volumes: &'r VolumeNeeds<'r>,
 }
 
 /// A node, by its row in the usage view.
@@ -30,7 +29,7 @@ impl<'r> GroupContext<'r> {
     pub(super) fn new(
         group: u16,
         feasibility: &'r Feasibility,
-        volumes: &'r [VolumeAsk],
+        volumes: &'r VolumeNeeds<'r>,
         planned: &PlannedChanges,
         class_of: &[u32],
     ) -> Self {

@@ -1,21 +1,21 @@
 //! Places the allocations that an evaluation requests.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_model::allocation::{AllocPort, ScoreEntry, StopReason};
+use orch_model::csi::{VolumeKey, VolumeUse};
 use orch_model::operator::Algorithm;
 use orch_model::plan::{Placement, Stop};
 use orch_model::seed::Seed;
 use orch_model::units::Usage;
-use orch_model::volume::VolumeAsk;
 use orch_model::{AllocId, Allocation, Job, NodeId};
 use orch_state::State;
 use orch_state::fits::has_volume;
 use smallvec::SmallVec;
 
 use crate::explain::ScanStats;
-use crate::feasible::{ClassVerdict, GroupRules, MISSING_VOLUMES, NO_CLASS, NodeTable};
+use crate::feasible::{ClassVerdict, GroupRules, NO_CLASS, NodeTable};
 use crate::memo::Feasibility;
 use crate::obstacle::Obstacle;
 use crate::overlay::Overlay;
@@ -34,6 +34,7 @@ mod quota;
 #[cfg(test)]
 mod tests;
 mod versions;
+mod volumes;
 
 use evaluate::{FitCache, NodeAdjustment, evaluate, room, usage_on};
 use group_context::{GroupContext, NodeRef};
@@ -41,6 +42,7 @@ use pruning::FillThreshold;
 use quota::QuotaBudget;
 use versions::GroupVersion;
 pub(crate) use versions::{GroupPlacements, GroupVersions};
+use volumes::VolumeNeeds;
 
 /// Nodes that need an adjustment for one placement, by the index of their candidate.
 type AdjustedNodes<'a> = SmallVec<[(u32, NodeAdjustment<'a>); 2]>;
@@ -55,6 +57,8 @@ pub(crate) struct Placer<'a> {
     job: &'a Job,
     table: Arc<NodeTable>,
     planned: PlannedChanges,
+    /// The uses of CSI volumes by `placements`.
+    planned_volumes: BTreeMap<VolumeKey, BTreeSet<VolumeUse>>,
     algorithm: Algorithm,
     /// Breaks ties between nodes of equal score; never drawn from.
     tie_seed: Seed,
@@ -110,6 +114,7 @@ impl<'a> Placer<'a> {
             job,
             table,
             planned,
+            planned_volumes: BTreeMap::new(),
             algorithm: state.algorithm_of(&job.node_pool),
             tie_seed,
             draw_seed,
@@ -152,26 +157,19 @@ impl<'a> Placer<'a> {
         requests: Vec<PlacementRequest<'a>>,
         result: &mut GroupPlacements<'a>,
     ) {
-        let GroupVersion { job, position, feasibility } = version;
-        let Some(spec) = job.task_groups.get(usize::from(*position)).filter(|_| !requests.is_empty()) else { return };
-        let key = job.key();
-        if feasibility.rules.has_own_volumes {
-            for request in requests {
-                let volumes = self.state.volume_asks(&key, spec, request.index);
-                self.place_with_volumes(group, feasibility, &volumes, vec![request], result);
-            }
-        } else {
-            let volumes = self.state.volume_asks(&key, spec, 0);
-            self.place_with_volumes(group, feasibility, &volumes, requests, result);
+        if !requests.is_empty() {
+            self.by_volumes(version, requests, &mut |placer, volumes, requests| {
+                placer.place_with_volumes(group, &version.feasibility, volumes, requests, result);
+            });
         }
     }
 
-    /// Places requests that need the same host volumes.
+    /// Places requests that need the same volumes.
     fn place_with_volumes(
         &mut self,
         group: u16,
         feasibility: &Feasibility,
-        volumes: &[VolumeAsk],
+        volumes: &VolumeNeeds<'_>,
         requests: Vec<PlacementRequest<'a>>,
         result: &mut GroupPlacements<'a>,
     ) {
@@ -249,8 +247,8 @@ impl<'a> Placer<'a> {
                 stats.filter(*class, reason);
                 continue;
             }
-            if !context.volumes.iter().all(|ask| has_volume(row, ask).is_ok()) {
-                stats.filter(*class, MISSING_VOLUMES);
+            if let Some(reason) = context.volumes.unmet(row) {
+                stats.filter(*class, reason);
                 continue;
             }
             let mut candidate =
@@ -497,7 +495,8 @@ impl<'a> Placer<'a> {
                 released_cores: adjustment.handed_over_cores.into(),
                 devices: devices.to_vec(),
                 released_devices: adjustment.handed_over_devices.to_vec(),
-                volumes: context.volumes.iter().filter(|ask| !ask.read_only).cloned().collect(),
+                volumes: context.volumes.host.iter().filter(|ask| !ask.read_only).cloned().collect(),
+                csi_volumes: context.volumes.limited_on(candidate.row),
                 released_volumes: adjustment.predecessor.iter().flat_map(|old| old.host_volumes()).collect(),
             });
             delta.add_alloc(context.group);

@@ -50,8 +50,7 @@ impl<'a> Placer<'a> {
     ) -> Vec<NearMiss> {
         let current = versions.newest();
         let Some(spec) = current.job.task_groups.get(usize::from(current.position)) else { return Vec::new() };
-        let index = unplaced.first().map_or(0, |request| request.index);
-        let volumes = self.state.volume_asks(&current.job.key(), spec, index);
+        let volumes = self.volume_needs(spec, unplaced.first());
         let feasibility = &current.feasibility;
         let context = GroupContext::new(group, feasibility, &volumes, &self.planned, &self.table.class_of);
         let bound_to: BTreeSet<NodeId> = unplaced.iter().filter_map(|request| request.node).collect();

@@ -3,13 +3,11 @@
 use std::sync::Arc;
 
 use orch_model::evaluation::Explanation;
-use orch_model::volume::VolumeAsk;
-use orch_state::fits::has_volume;
 
 use super::group_context::GroupContext;
-use super::{GroupPlacements, PlaceOutcome, Placer};
+use super::{GroupPlacements, PlaceOutcome, Placer, VolumeNeeds};
 use crate::explain::ScanStats;
-use crate::feasible::{ClassVerdict, MISSING_VOLUMES};
+use crate::feasible::ClassVerdict;
 use crate::memo::Feasibility;
 use crate::rank::{Candidate, NO_DELTA, Ranking};
 use crate::reconcile::PlacementRequest;
@@ -29,7 +27,7 @@ impl<'a> Placer<'a> {
         for request in requests {
             let row = request.node.and_then(|node| self.state.usage().place_of(&node));
             let found = row.and_then(|row| Some((row, self.state.usage().at(row)?)));
-            let Some((row_id, row)) = found.filter(|(_, row)| row.ready) else {
+            let Some((row_id, row)) = found.filter(|(_, row)| row.ready && context.volumes.unmet(row).is_none()) else {
                 result.unplaced.push(request);
                 continue;
             };
@@ -56,11 +54,11 @@ impl<'a> Placer<'a> {
 
     /// The explanation for a group that requests no placement.
     pub(crate) fn explain_nodes(&self, feasibility: &Feasibility) -> Explanation {
-        self.count_nodes(&[], feasibility).explain(self.job, &self.table, feasibility)
+        self.count_nodes(&VolumeNeeds::none(self.state), feasibility).explain(self.job, &self.table, feasibility)
     }
 
     /// Counts the nodes that accept new allocations, and those of them that the group's rules exclude individually.
-    fn count_nodes(&self, volumes: &[VolumeAsk], feasibility: &Feasibility) -> ScanStats {
+    fn count_nodes(&self, volumes: &VolumeNeeds<'_>, feasibility: &Feasibility) -> ScanStats {
         let mut stats = ScanStats::new(self.table.classes.len());
         let rows = self.state.usage().chunks().iter().flat_map(|chunk| chunk.iter());
         for (row, class) in rows.zip(&self.table.class_of).filter(|(row, _)| row.ready) {
@@ -70,10 +68,8 @@ impl<'a> Placer<'a> {
                 continue;
             }
             let reason = row.node.as_deref().and_then(|node| feasibility.rules.unmet_constraint(node));
-            if let Some(reason) = reason {
+            if let Some(reason) = reason.or_else(|| volumes.unmet(row)) {
                 stats.filter(*class, reason);
-            } else if !volumes.iter().all(|ask| has_volume(row, ask).is_ok()) {
-                stats.filter(*class, MISSING_VOLUMES);
             }
         }
         stats

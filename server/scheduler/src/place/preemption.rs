@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orch_model::volume::VolumeAsk;
 use orch_model::{Allocation, Node};
 use orch_state::RowId;
 use orch_state::fits::TakenOver;
@@ -35,17 +34,10 @@ impl<'a> Placer<'a> {
         requests: Vec<PlacementRequest<'a>>,
         result: &mut GroupPlacements<'a>,
     ) {
-        let GroupVersion { job, position, feasibility } = version;
-        let Some(spec) = job.task_groups.get(usize::from(*position)) else { return result.unplaced.extend(requests) };
-        let key = job.key();
-        if feasibility.rules.has_own_volumes {
-            for request in requests {
-                let volumes = self.state.volume_asks(&key, spec, request.index);
-                self.preempt_with_volumes(group, feasibility, &volumes, vec![request], result);
-            }
-        } else if !requests.is_empty() {
-            let volumes = self.state.volume_asks(&key, spec, 0);
-            self.preempt_with_volumes(group, feasibility, &volumes, requests, result);
+        if !requests.is_empty() {
+            self.by_volumes(version, requests, &mut |placer, volumes, requests| {
+                placer.preempt_with_volumes(group, &version.feasibility, volumes, requests, result);
+            });
         }
     }
 
@@ -53,7 +45,7 @@ impl<'a> Placer<'a> {
         &mut self,
         group: u16,
         feasibility: &Feasibility,
-        volumes: &[VolumeAsk],
+        volumes: &super::VolumeNeeds<'_>,
         requests: Vec<PlacementRequest<'a>>,
         result: &mut GroupPlacements<'a>,
     ) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use orch_model::allocation::AllocDevice;
+use orch_model::csi::VolumeKey;
 use orch_model::units::Usage;
 use orch_model::volume::VolumeAsk;
 use orch_state::NodeRow;
@@ -42,17 +43,20 @@ pub(crate) struct ExclusiveChanges {
     /// Host volumes to which planned allocations write.
     pub(crate) volumes: Vec<VolumeAsk>,
     pub(crate) released_volumes: Vec<VolumeAsk>,
+    /// CSI volumes of planned allocations, if the node limits their number.
+    pub(crate) csi_volumes: Vec<VolumeKey>,
 }
 
 impl ExclusiveChanges {
     pub(crate) fn is_empty(&self) -> bool {
-        let Self { cores, released_cores, devices, released_devices, volumes, released_volumes } = self;
+        let Self { cores, released_cores, devices, released_devices, volumes, released_volumes, csi_volumes } = self;
         cores.is_empty()
             && released_cores.is_empty()
             && devices.is_empty()
             && released_devices.is_empty()
             && volumes.is_empty()
             && released_volumes.is_empty()
+            && csi_volumes.is_empty()
     }
 }
 
@@ -84,6 +88,7 @@ impl NodeDelta {
         own.devices.extend(more.devices);
         own.released_devices.extend(more.released_devices);
         own.volumes.extend(more.volumes);
+        own.csi_volumes.extend(more.csi_volumes);
         own.released_volumes.extend(more.released_volumes);
     }
 

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod attachments;
+mod csi;
 mod dependencies;
 mod properties;
 mod scenarios;

@@ -11,7 +11,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, ServiceStatus};
-use orch_model::job::{Constraint, Operator, Port, RequestedDevice, ReschedulePolicy, UpdateStrategy, VolumeRequest};
+use orch_model::job::{
+    Constraint, Operator, Port, RequestedDevice, ReschedulePolicy, TaskCsiPluginConfig, UpdateStrategy, VolumeRequest,
+};
 use orch_model::node::{DeviceGroup, DrainDeadline, Eligibility, NodeDescription, NodeStatus, NodeVolume};
 use orch_model::testing::{job, node};
 use orch_model::time::Nanos;
@@ -140,6 +142,8 @@ impl Script {
             ("deployment", [id]) => return deployment(world, &key(id)),
             ("failures", [name]) => return failures(world, &named(world, name)),
             ("volume", [name, number, modes @ ..]) => world.make_volume(name, number.parse().unwrap(), modes),
+            ("csi-volume", [id, words @ ..]) => world.make_csi_volume(id, words),
+            ("plugins", []) => return world.plugins_obey(),
             ("claims", []) => return claims(world),
             ("devices", []) => return devices(world),
             ("why", [id]) => return unplaced(world, &key(id)),
@@ -179,6 +183,7 @@ fn register_node(world: &mut World, number: u32, settings: &[&str]) {
             "class" => described.node_class = value.into(),
             "volume" => add_volume(&mut described, value, false),
             "read-only-volume" => add_volume(&mut described, value, true),
+            "csi" => described.csi_plugins.push(crate::csi::plugin(value)),
             "without" => drop(described.drivers.remove(value)),
             "device" => described.resources.devices.extend(device(value)),
             _ => drop(described.meta.insert(key.strip_prefix("meta.").unwrap().into(), value.into())),
@@ -262,6 +267,8 @@ fn set(mut job: Job, setting: &str) -> Job {
             };
             group.volumes.insert(source.into(), request);
         }
+        "csi" => drop(group.volumes.insert("csi".into(), crate::csi::request(value))),
+        "csi-plugin" => task.csi_plugin_config = Some(TaskCsiPluginConfig { id: value.into(), ..Default::default() }),
         "no-volumes" => group.volumes.clear(),
         "device" => {
             let (name, count) = value.split_once(':').unwrap();

@@ -17,6 +17,8 @@ pub struct BlockedEvals {
     freed: BTreeMap<ComputedClass, StateIndex>,
     /// Index at which each quota last left more room.
     freed_quotas: BTreeMap<String, StateIndex>,
+    /// Index at which a CSI volume or its users last changed.
+    volumes_changed: StateIndex,
 }
 
 impl BlockedEvals {
@@ -51,6 +53,21 @@ impl BlockedEvals {
     pub fn unblock_quota(&mut self, quota: &str, index: StateIndex) -> Vec<Arc<Evaluation>> {
         self.freed_quotas.insert(quota.to_owned(), index);
         self.take(|eval| eval.waits_for.as_ref().is_some_and(|waits| waits.quota == quota))
+    }
+
+    /// Unblocks the evaluations that `uses_volumes` accepts, because CSI volumes have changed at `index`.
+    pub fn unblock_volumes(
+        &mut self,
+        index: StateIndex,
+        uses_volumes: &dyn Fn(&Evaluation) -> bool,
+    ) -> Vec<Arc<Evaluation>> {
+        self.volumes_changed = index;
+        self.take(uses_volumes)
+    }
+
+    /// Whether CSI volumes have changed since an evaluation was scheduled.
+    pub fn has_missed_volumes(&self, eval: &Evaluation) -> bool {
+        self.volumes_changed > eval.snapshot_index
     }
 
     /// Unblocks the evaluations whose plans were refused too often. They need no capacity, but another attempt.

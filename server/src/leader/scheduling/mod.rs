@@ -192,6 +192,12 @@ impl Scheduling {
             traces::record_evaluation(eval);
             self.blocked.forget(&eval.job_key(), &eval.id);
             match eval.status {
+                EvalStatus::Blocked
+                    if self.blocked.has_missed_volumes(eval)
+                        && uses_csi_volumes(&self.workers.store.snapshot(), eval) =>
+                {
+                    self.broker.offer(Arc::clone(eval), now);
+                }
                 EvalStatus::Blocked => {
                     if let Some(helped) = self.blocked.block(Arc::clone(eval)) {
                         self.broker.offer(helped, now);
@@ -204,6 +210,12 @@ impl Scheduling {
         }
         for class in change.freed.values() {
             for eval in self.blocked.unblock(*class, change.last_index) {
+                self.broker.offer(eval, now);
+            }
+        }
+        if !change.csi_volumes.is_empty() {
+            let state = self.workers.store.snapshot();
+            for eval in self.blocked.unblock_volumes(change.last_index, &|eval| uses_csi_volumes(&state, eval)) {
                 self.broker.offer(eval, now);
             }
         }
@@ -268,6 +280,10 @@ impl Scheduling {
             self.writer.put([failed, next]);
         }
     }
+}
+
+fn uses_csi_volumes(state: &orch_state::State, eval: &Evaluation) -> bool {
+    state.job(&eval.job_key()).is_some_and(|job| job.task_groups.iter().any(|group| group.has_csi_volumes()))
 }
 
 /// Evaluation concurrency, given the number of pending proposals and the time that the next evaluation has waited.

@@ -210,7 +210,7 @@ fn update_in_place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>) {
         let mut alloc = (*old).clone();
         alloc.job = Arc::clone(job);
         alloc.group = update.group;
-        if !alloc.host_volumes().eq(old.host_volumes()) {
+        if !alloc.host_volumes().eq(old.host_volumes()) || !alloc.csi_volumes().eq(old.csi_volumes()) {
             // Free volumes are only checked for placements, so a change of volumes must replace the allocation.
             continue;
         }
@@ -249,6 +249,12 @@ fn place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>, placement: &Placement) ->
     let demand = Demand::of(placement, &volumes, &taken_over);
     let row = tx.state.usage().row(&placement.node_id).ok_or(Misfit::NodeGone)?;
     fits(row, &demand)?;
+    if let Some((group, node)) = group.filter(|group| group.has_csi_volumes()).zip(row.node.as_deref()) {
+        let asks: Vec<_> = group.csi_volumes(&job.namespace, placement.index).collect();
+        if !tx.state.fits_csi_volumes(node, &asks, placement.previous) {
+            return Err(Misfit::Volume);
+        }
+    }
     let asked = || group.map(QuotaUsage::of).unwrap_or_default();
     if !tx.state.quota_excess(&plan.job.job.namespace, asked).is_empty() {
         return Err(Misfit::Quota);

@@ -16,12 +16,14 @@ mod acl;
 mod advance_job;
 mod alloc_health;
 mod apply_plans;
+mod attachments;
 mod autopilot;
 mod autoscale;
 mod change_deployment;
 mod change_login;
 mod check_digest;
 mod cluster;
+mod csi_volumes;
 mod deregister_job;
 mod dispatch_job;
 mod drain;
@@ -61,12 +63,14 @@ pub use acl::ChangeAcl;
 pub use advance_job::{AdvanceJob, RetryJob};
 pub use alloc_health::{RescheduleAllocs, SetAllocHealth};
 pub use apply_plans::ApplyPlans;
+pub use attachments::{AdvanceAttachment, ForceDetach, StepOutcome};
 pub use autopilot::SetAutopilot;
 pub use autoscale::Autoscale;
 pub use change_deployment::{ChangeDeployment, DeploymentChange, DeploymentFailure};
 pub use change_login::ChangeLogin;
 pub use check_digest::CheckDigest;
 pub use cluster::{FormCluster, RaiseVersion};
+pub use csi_volumes::ChangeCsiVolume;
 pub use dispatch_job::DispatchJob;
 pub use drain::{CompleteDrain, DrainRequest, MigrateAllocs, SetDrain};
 pub use enrolment::{ChangeAuthority, CreateAuthority, CreateJoinToken, EnrolAgent, RequireCertificates, RevokeAgent};
@@ -218,6 +222,12 @@ commands! {
     Replicate(Replicate) = "replicate",
     /// Change how the leader maintains the set of servers.
     SetAutopilot(SetAutopilot) = "set_autopilot",
+    /// Write or remove a CSI volume.
+    ChangeCsiVolume(ChangeCsiVolume) = "change_csi_volume",
+    /// Record the outcome of a call about an attachment.
+    AdvanceAttachment(Box<AdvanceAttachment>) = "advance_attachment",
+    /// Take a CSI volume from a node that does not release it.
+    ForceDetach(ForceDetach) = "force_detach",
 }
 
 /// The reply to a command.

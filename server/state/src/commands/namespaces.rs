@@ -59,6 +59,9 @@ impl DeleteNamespace {
         if let Some(volume) = state.host_volumes().find(|volume| volume.namespace == *name) {
             return Some(has("volumes", &volume.name));
         }
+        if let Some(volume) = state.csi_volumes().find(|volume| volume.key.namespace == *name) {
+            return Some(has("volumes", &volume.key.id));
+        }
         state.variables_below(name, "").next().map(|variable| has("variables", &variable.path))
     }
 }
@@ -69,8 +72,8 @@ pub(super) fn live_job(state: &State, matches: impl Fn(&Job) -> bool) -> Option<
     rows.find(|row| row.status != JobStatus::Dead && matches(&row.job)).map(|row| row.job.id.to_string())
 }
 
-/// An error message if the namespace or node pool of a job is missing, or the namespace does not permit its drivers or
-/// networks.
+/// An error message if the namespace or node pool of a job is missing, or the namespace does not permit its drivers,
+/// networks or CSI plugins.
 pub(super) fn namespace_or_pool_error(tx: &Tx<'_>, job: &Job) -> Option<String> {
     if !tx.state.has_partitions() {
         return None;
@@ -79,7 +82,9 @@ pub(super) fn namespace_or_pool_error(tx: &Tx<'_>, job: &Job) -> Option<String> 
     if tx.state.node_pool(&job.node_pool).is_none() {
         return Some(no_node_pool(job));
     }
-    Some(namespace.refusals(job).join("; ")).filter(|refusals| !refusals.is_empty())
+    Some(namespace.refusals(job).join("; "))
+        .filter(|refusals| !refusals.is_empty())
+        .or_else(|| tx.state.foreign_plugin_error(job))
 }
 
 /// Error message for a job in a missing namespace.

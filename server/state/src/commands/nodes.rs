@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Reply;
 use super::register_node::event;
 use crate::tables::allocs::has_run;
-use crate::tables::nodes::is_alloc_awaited;
+use crate::tables::nodes::{is_alloc_awaited, is_connected};
 use crate::tx::Tx;
 
 /// Mark nodes as down or disconnected, as the leader's failure detector has found.
@@ -172,11 +172,14 @@ pub struct PurgeNode {
 
 impl PurgeNode {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
-        if tx.state.node(&self.node_id).is_none() {
-            return Reply::not_found("node not found");
-        }
+        let Some(node) = tx.state.node(&self.node_id) else { return Reply::not_found("node not found") };
+        let is_silent = !is_connected(node);
         let jobs = live_jobs(tx, &self.node_id);
         set_client_status(tx, &self.node_id, ClientStatus::Lost, |_| true);
+        // The purge of a silent node says that its machine is off. A node that responds registers again, and unmounts.
+        for attachment in tx.state.attachments_on(self.node_id).filter(|_| is_silent).cloned().collect::<Vec<_>>() {
+            tx.detach(&attachment);
+        }
         tx.remove_node(&self.node_id);
         let eval_ids =
             tx.add_evals(jobs.into_iter().map(|key| (key, Trigger::NodeUpdate)), Some(self.node_id), self.seed);

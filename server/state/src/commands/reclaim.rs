@@ -57,6 +57,8 @@ fn may_go_on(alloc: &Allocation, away: &Node) -> bool {
         // One that has not started keeps its predecessor running until its downloads are complete.
         && (alloc.keeps_node() || alloc.tasks.iter().any(|task| !task.started_at.is_none()))
         && alloc.task_group().and_then(TaskGroup::stopped_after_loss).is_none()
+        // Its attachments have ended with it.
+        && alloc.csi_volumes().next().is_none()
         && !was_drained(away)
 }
 

@@ -12,7 +12,7 @@ use orch_model::node::DeviceModel;
 use orch_model::units::Usage;
 use orch_model::{AllocId, Allocation, JobKey, JobVersionKey, NodeId, StateIndex};
 
-use super::{SnapshotLoader, services};
+use super::{SnapshotLoader, csi_volumes, services};
 use crate::digest::{Digest, DigestTag};
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
 use crate::rules::RULES_WITH_FLEETS;
@@ -121,6 +121,7 @@ impl Tx<'_> {
         self.count_in_deployments(old.as_deref(), Some(&alloc));
         self.count_alloc_in_quota(old.as_deref(), Some(&alloc));
         self.index_services(old.as_deref(), Some(&mut alloc));
+        self.index_volume_user(old.as_deref(), Some(&alloc));
         fold_alloc(&mut self.digest, &alloc);
         let alloc = Arc::new(alloc);
         let key = alloc.job_key();
@@ -163,6 +164,7 @@ impl Tx<'_> {
         self.count_in_deployments(Some(&alloc), None);
         self.count_alloc_in_quota(Some(&alloc), None);
         self.index_services(Some(&alloc), None);
+        self.index_volume_user(Some(&alloc), None);
         self.digest.id(DigestTag::Gone, id.as_uuid(), &[]);
         self.state.allocs_by_creation.remove(&(alloc.create_index, *id));
         let key = alloc.job_key();
@@ -376,6 +378,7 @@ pub(crate) fn load(loader: &mut SnapshotLoader, record: Allocation<JobVersionKey
     state.allocs_by_node.entry(alloc.node_id).or_default().ids.insert(alloc.id);
     state.allocs_by_creation.insert((alloc.create_index, alloc.id));
     services::add(state, &alloc);
+    state.csi_users.extend(csi_volumes::claims_of(&alloc));
     state.allocs.insert(alloc.id, alloc);
     Ok(())
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use orch_model::csi::VolumeKey;
 use orch_model::keyring::{Sealed, SealedRecord};
 use orch_model::{Job, JobKey, JobVersionKey};
 
@@ -17,6 +18,9 @@ use crate::usage::UsageView;
 
 pub(crate) mod acl;
 pub(crate) mod allocs;
+pub(crate) mod attachments;
+mod csi_plugins;
+pub(crate) mod csi_volumes;
 pub(crate) mod deployments;
 pub(crate) mod enrolment;
 pub(crate) mod evals;
@@ -102,7 +106,7 @@ impl State {
 impl State {
     /// Whether users have stored secrets, which a new server could read.
     pub fn has_user_secrets(&self) -> bool {
-        !self.variables.is_empty() || !self.acl_tokens.is_empty()
+        !self.variables.is_empty() || !self.acl_tokens.is_empty() || csi_volumes::sealed(self).next().is_some()
     }
 
     /// All encrypted data with its records. Its root keys must not be deleted.
@@ -129,6 +133,9 @@ impl Tx<'_> {
             }
             SealedRecord::SigningKey(id) => self.reseal_signing_key(id, former, sealed),
             SealedRecord::AuthMethod(name) => self.reseal_auth_method(name, former, sealed),
+            SealedRecord::CsiVolume { namespace, id } => {
+                self.reseal_volume(&VolumeKey::new(namespace, id), former, sealed)
+            }
         }
     }
 

@@ -120,6 +120,7 @@ impl Tx<'_> {
         self.state.usage.put_node(&node);
         self.state.nodes.insert(node.id, Arc::clone(&node));
         self.update_volume_states(&node.id, old.is_none());
+        self.follow_plugins(old.as_deref(), Some(&node));
         if node.is_ready() && (!had || has_other_meta && self.rules >= RULES_WITH_UNIQUE_META) {
             evaluate_system_jobs(self, &node);
         }
@@ -138,6 +139,7 @@ impl Tx<'_> {
         }
         self.state.usage.remove_node(id);
         self.update_volume_states(id, false);
+        self.follow_plugins(Some(&node), None);
         self.remove_empty_node_allocs(id);
         self.changes.nodes.insert(*id);
         self.touch(Table::Nodes, None);
@@ -165,5 +167,6 @@ pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), S
 }
 
 pub(crate) fn load(loader: &mut SnapshotLoader, node: Node) {
+    loader.state.csi_controllers.extend(super::csi_plugins::controllers_on(&node));
     loader.state.nodes.insert(node.id, Arc::new(node));
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use orch_model::csi::VolumeKey;
 use orch_model::node::ComputedClass;
 use orch_model::{AllocId, Deployment, DeploymentId, Evaluation, NodeId, StateIndex};
 
@@ -26,6 +27,8 @@ pub struct Changes {
     pub freed: BTreeMap<NodeId, ComputedClass>,
     /// Quotas that leave room for more than before. Blocked evaluations wait for them.
     pub freed_quotas: BTreeSet<String>,
+    /// CSI volumes whose record, users or attachments have changed. Blocked evaluations wait for them.
+    pub csi_volumes: BTreeSet<VolumeKey>,
     /// Written deployments.
     pub deployments: Vec<Arc<Deployment>>,
     /// Deployments of which an allocation was placed, changed its health, or ended.
@@ -47,6 +50,7 @@ impl Changes {
             nodes,
             freed,
             freed_quotas,
+            csi_volumes,
             deployments,
             deployment_allocs,
             checkpoint,
@@ -59,6 +63,7 @@ impl Changes {
         self.nodes.extend(nodes);
         self.freed.extend(freed);
         self.freed_quotas.extend(freed_quotas);
+        self.csi_volumes.extend(csi_volumes);
         self.deployments.extend(deployments);
         self.deployment_allocs.extend(deployment_allocs);
         self.checkpoint = checkpoint.or(self.checkpoint);

@@ -38,6 +38,8 @@ use orch_state::commands::*;
 use orch_state::{Command, Entry, RULES, Submission};
 use uuid::Uuid;
 
+#[path = "csi.rs"]
+mod csi;
 #[path = "regions.rs"]
 mod regions;
 #[path = "security.rs"]
@@ -151,6 +153,7 @@ pub(crate) fn history() -> Vec<Entry> {
         security::commands_of_rules_8(),
         services::commands(131),
         [services::commands_of_rules_9(), steering::commands(136), regions::commands(), vec![autopilot]].concat(),
+        csi::commands(150),
     ];
     let commands = [first_commands()].into_iter().chain(later);
     let stamped = (1..).zip(commands.flatten());

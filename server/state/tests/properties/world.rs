@@ -446,6 +446,7 @@ fn exists(state: &State, scope: &Scope) -> bool {
         Scope::Eval(id) => state.eval(id).is_some(),
         Scope::Alloc(id) => state.alloc(id).is_some(),
         Scope::HostVolume(id) => state.host_volume(id).is_some(),
+        Scope::CsiVolume(key) => state.csi_volume(key).is_some(),
         Scope::Deployment(id) => state.deployment(id).is_some(),
         Scope::Variable(namespace, path) => state.variable(namespace, path).is_some(),
         Scope::Service(namespace, name) => state.service_index(namespace, name).is_some(),

@@ -287,7 +287,9 @@ fn small_blocks(checks: &mut Checks<'_>, task: &Task) {
     }
     if let Some(plugin) = &task.csi_plugin_config {
         checks.block("csi_plugin", "", |checks| {
-            checks.refuse_if(plugin.id.is_empty(), "id", "a plugin needs an id");
+            if let Err(problem) = crate::csi::check_id(&plugin.id) {
+                checks.refuse("id", if plugin.id.is_empty() { "a plugin needs an id" } else { problem });
+            }
             checks.choice("type", &plugin.r#type, &["node", "controller", "monolith"]);
             let nested =
                 plugin.stage_publish_base_dir.starts_with(&format!("{}/", plugin.mount_dir.trim_end_matches('/')));

@@ -1,17 +1,11 @@
 //! Rules about volumes.
 
 use super::Checks;
+use crate::csi::{CsiAccess, VolumeUse};
 use crate::job::{JobType, TaskGroup, VolumeRequest};
 
 const HOST_ACCESS: [&str; 4] =
     ["single-node-reader-only", "single-node-writer", "single-node-single-writer", "single-node-multi-writer"];
-const CSI_ACCESS: [&str; 5] = [
-    "single-node-reader-only",
-    "single-node-writer",
-    "multi-node-reader-only",
-    "multi-node-single-writer",
-    "multi-node-multi-writer",
-];
 const ATTACHMENT: [&str; 2] = ["file-system", "block-device"];
 
 pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup) {
@@ -31,7 +25,7 @@ fn check_volume(checks: &mut Checks<'_>, group: &TaskGroup, volume: &VolumeReque
         }
         "csi" => {
             checks.refuse_if(volume.sticky, "sticky", "is only possible for host volumes");
-            checks.choice("access_mode", &volume.access_mode, &CSI_ACCESS);
+            checks.choice("access_mode", &volume.access_mode, &CsiAccess::ALL.map(CsiAccess::as_str));
             checks.choice("attachment_mode", &volume.attachment_mode, &ATTACHMENT);
             let raw = volume.attachment_mode == "block-device";
             checks.refuse_if(
@@ -44,10 +38,8 @@ fn check_volume(checks: &mut Checks<'_>, group: &TaskGroup, volume: &VolumeReque
     }
     let reads_only = volume.access_mode.ends_with("reader-only");
     checks.refuse_if(reads_only && !volume.read_only, "read_only", "must be true with this access_mode");
-    let one_user = volume.access_mode.starts_with("single-node-") || volume.access_mode == "multi-node-single-writer";
-    let csi = volume.r#type == "csi";
     checks.refuse_if(
-        csi && one_user && group.count > 1 && !volume.per_alloc,
+        volume.csi_use().is_some_and(VolumeUse::is_exclusive) && group.count > 1 && !volume.per_alloc,
         "access_mode",
         "allows only one allocation: lower the group's count or set per_alloc",
     );

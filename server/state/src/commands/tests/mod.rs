@@ -22,6 +22,7 @@ mod acl;
 mod allocs;
 mod autoscaling;
 mod cluster;
+mod csi;
 mod deployments;
 mod digest;
 mod enrolment;

@@ -1,0 +1,79 @@
+//! CSI volumes as `orch volume status` shows them.
+
+use orch_api::csi::{CsiTopology, CsiVolume, CsiVolumeStub};
+
+use crate::output::{Pairs, Style, Table, Verbose, or_none, size};
+use crate::views::allocations;
+
+pub(super) fn table(volumes: Vec<CsiVolumeStub>) -> Table {
+    let mut table = Table::new(["ID", "Name", "Namespace", "Plugin ID", "Schedulable", "Access Mode"]);
+    for it in volumes {
+        let (name, mode) = (or_none(&it.name), or_none(&it.access_mode));
+        table.row([&it.id, name, &it.namespace, &it.plugin_id, &it.schedulable.to_string(), mode]);
+    }
+    table
+}
+
+/// Such as `rack=1,zone=a`.
+pub(crate) fn topology(place: &CsiTopology) -> String {
+    place.segments.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(",")
+}
+
+pub(super) fn detail(volume: CsiVolume, verbose: Verbose, style: Style) -> String {
+    let mut text = overview(&volume);
+    if !volume.attachments.is_empty() {
+        let mut table = Table::new(["Node ID", "Node Name", "State", "Since"]);
+        for it in &volume.attachments {
+            table.row([&verbose.id(&it.node_id), or_none(&it.node_name), &it.state, &verbose.time(it.since.0.0)]);
+        }
+        text += &format!("\n{}\n{}", style.bold("Attachments"), table.render(style));
+        for it in volume.attachments.iter().filter(|it| !it.wait.is_empty()) {
+            let wait = crate::output::printable(format!(
+                "It is {} on node {}: {}",
+                it.state,
+                verbose.id(&it.node_id),
+                it.wait
+            ));
+            text +=
+                &if it.command.is_empty() { format!("\n{wait}\n") } else { format!("\n{wait}\n  {}\n", it.command) };
+        }
+    }
+    if !volume.allocations.is_empty() {
+        text += &format!(
+            "\n{}\n{}",
+            style.bold("Allocations"),
+            allocations::table(volume.allocations, verbose).render(style)
+        );
+    }
+    text
+}
+
+fn overview(volume: &CsiVolume) -> String {
+    let modes =
+        volume.requested_capabilities.iter().map(|mode| format!("{}/{}", mode.access_mode, mode.attachment_mode));
+    let places = volume.topologies.iter().flatten().map(topology);
+    let options = volume.mount_options.clone().unwrap_or_default();
+    let options = [("fs_type", options.fs_type), ("flags", options.mount_flags.join(","))];
+    let options = options.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| format!("{name}: {value}"));
+    let mut pairs = Pairs::new();
+    pairs
+        .add("ID", &volume.id)
+        .add("Name", or_none(&volume.name))
+        .add("Namespace", &volume.namespace)
+        .add("External ID", &volume.external_id)
+        .add("Plugin ID", &volume.plugin_id)
+        .add("Provider", or_none(&volume.provider))
+        .add("Version", or_none(&volume.provider_version))
+        .add("Capacity", size(volume.capacity))
+        .add("Schedulable", volume.schedulable)
+        .add("Controllers Healthy", volume.controllers_healthy)
+        .add("Controllers Expected", volume.controllers_expected)
+        .add("Nodes Healthy", volume.nodes_healthy)
+        .add("Nodes Expected", volume.nodes_expected)
+        .add("Access Mode", or_none(&volume.access_mode))
+        .add("Attachment Mode", or_none(&volume.attachment_mode))
+        .add("Mount Options", or_none(&options.collect::<Vec<_>>().join(" ")))
+        .add("Capabilities", modes.collect::<Vec<_>>().join(","))
+        .add_some("Topologies", &places.collect::<Vec<_>>().join(" or "));
+    pairs.render()
+}

@@ -1,0 +1,336 @@
+//! Staging and publishing volumes for allocations, and undoing both.
+//!
+//! Each intent is recorded before its call. Mounts are looked up in the kernel's table and never touched, because a
+//! network file system may hang whoever does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use orch_model::csi::calls::{CsiFailure, MountOrder};
+use orch_model::csi::{CsiAsk, CsiVolume, NodeFeature, VolumeKey, VolumeSecrets, VolumeUse, check_id};
+use orch_model::{AllocId, StateIndex};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use crate::grpc::unless_missing;
+use crate::messages::{self as m, CapacityRange, Empty, VolumeCapability};
+use crate::plugins::{Plugin, Plugins};
+use crate::records::{MountRecord, Records, Target, staging_path};
+use crate::secrecy::without_secrets;
+use crate::turns::{Turns, uninterrupted};
+
+/// How long an unused volume stays staged, for a replacement or until the leader asks for it. Also the interval of retries.
+const LINGER: Duration = Duration::from_secs(10);
+
+/// The mounted volumes of a node.
+#[derive(Debug)]
+pub struct Mounts {
+    plugins: Arc<Plugins>,
+    records: Records,
+    turns: Turns,
+    /// The allocations that have asked for a mount, and whose tasks may run.
+    users: watch::Sender<BTreeSet<AllocId>>,
+    /// The newest epoch of each volume that was released. Orders do not outlive the agent, so this need not either.
+    released: Mutex<BTreeMap<VolumeKey, StateIndex>>,
+}
+
+impl Mounts {
+    pub(crate) fn open(dir: &Path, plugins: Arc<Plugins>) -> Self {
+        let records = Records::open(dir);
+        let users = records.all().into_iter().flat_map(|record| record.targets).map(|target| target.alloc).collect();
+        Self { plugins, records, turns: Turns::default(), users: watch::Sender::new(users), released: Mutex::default() }
+    }
+
+    /// The path on the host at which a volume is mounted for an allocation, if it is. Needs neither plugin nor server.
+    pub async fn find(&self, alloc: AllocId, ask: &CsiAsk) -> Option<PathBuf> {
+        let record = self.records.get(&ask.key)?;
+        let target = record.targets.iter().find(|it| it.is_complete && (it.alloc, it.usage) == (alloc, ask.usage))?;
+        let path = self.on_host(&record, &target.path(&ask.key));
+        is_mounted(&path).await.ok()?.then_some(path)
+    }
+
+    /// Mounts a volume for an allocation, which keeps it until [`Self::end_use`]. Returns the path on the host.
+    pub async fn mount(
+        self: &Arc<Self>,
+        alloc: AllocId,
+        usage: VolumeUse,
+        order: MountOrder,
+    ) -> Result<PathBuf, CsiFailure> {
+        self.users.send_if_modified(|users| users.insert(alloc));
+        let (this, target, secrets) =
+            (Arc::clone(self), Target { alloc, usage, is_complete: false }, order.secrets.clone());
+        let mounted = uninterrupted(async move { this.mount_now(target, &order).await }).await;
+        mounted.map_err(|failure| without_secrets(failure, &secrets))
+    }
+
+    /// Lets go of the volumes of the allocations for which `has_ended` holds: none of their tasks runs.
+    pub fn end_use(&self, has_ended: impl Fn(AllocId) -> bool) {
+        self.users.send_if_modified(|users| users.extract_if(.., |alloc| has_ended(*alloc)).count() > 0);
+    }
+
+    /// Unmounts what is no longer used, also without a server. Never returns.
+    pub async fn tidy(&self) {
+        let (mut users, mut failing) = (self.users.subscribe(), BTreeSet::new());
+        loop {
+            let untidy =
+                || self.records.all().into_iter().filter(|it| it.targets.is_empty() || self.has_ended_user(it));
+            let results =
+                futures::future::join_all(untidy().map(|it| async move { (self.tidy_one(&it.key).await, it.key) }))
+                    .await;
+            let former = std::mem::take(&mut failing);
+            for (result, volume) in results {
+                if let Err(error) = result {
+                    if !former.contains(&volume) {
+                        warn!(%volume, %error, "cannot unmount a CSI volume: retrying");
+                    }
+                    failing.insert(volume);
+                }
+            }
+            tokio::select! {
+                _ = users.changed() => {}
+                () = self.plugins.changed() => {}
+                () = tokio::time::sleep(LINGER), if !self.records.all().is_empty() => {}
+            }
+        }
+    }
+
+    async fn tidy_one(&self, volume: &VolumeKey) -> Result<(), CsiFailure> {
+        let _turn = self.turns.take(volume).await;
+        let Some(mut record) = self.records.get(volume) else { return Ok(()) };
+        self.unpublish_ended(&mut record).await?;
+        if record.targets.is_empty() && record.idle_since.elapsed() >= LINGER {
+            self.unstage(&record).await
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Succeeds once nothing of the volume is mounted under this epoch or an older one, or ever will be.
+    pub(crate) async fn release(&self, volume: &VolumeKey, epoch: StateIndex) -> Result<(), CsiFailure> {
+        self.released.lock().entry(volume.clone()).and_modify(|newest| *newest = epoch.max(*newest)).or_insert(epoch);
+        let record = || self.records.get(volume).filter(|record| record.epoch <= epoch);
+        // The servers hear of the end of an allocation a moment before its runner has cleaned up.
+        let allocs: Vec<_> = record().into_iter().flat_map(|it| it.targets).map(|target| target.alloc).collect();
+        let mut users = self.users.subscribe();
+        let ended = users.wait_for(|users| !allocs.iter().any(|alloc| users.contains(alloc)));
+        let _checked_below = tokio::time::timeout(LINGER, ended).await.is_ok();
+        let _turn = self.turns.take(volume).await;
+        match record() {
+            Some(record) => self.remove(record).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Grows the file system of a volume, if it is mounted.
+    pub(crate) async fn grow(&self, volume: &CsiVolume, secrets: &VolumeSecrets) -> Result<(), CsiFailure> {
+        let _turn = self.turns.take(&volume.key).await;
+        let Some(record) = self.records.get(&volume.key) else { return Ok(()) };
+        let plugin = self.plugins.node_plugin(&record.plugin_id)?;
+        let mounted = record.targets.iter().filter(|it| it.is_complete).max_by_key(|it| it.usage.writes);
+        let Some(target) = mounted.filter(|_| plugin.report.node.features.contains(&NodeFeature::Expand)) else {
+            return Ok(());
+        };
+        let request = m::NodeExpandRequest {
+            volume_id: record.external_id.clone(),
+            volume_path: plugin.inside(&target.path(&record.key)),
+            capacity_range: CapacityRange::of(volume),
+            staging_target_path: staging_inside(&plugin, &record),
+            volume_capability: Some(VolumeCapability::of(target.usage.capability, volume, secrets)),
+            secrets: secrets.values.reveal().clone(),
+        };
+        plugin.socket.call::<Empty>("Node/NodeExpandVolume", request).await?;
+        Ok(())
+    }
+
+    async fn mount_now(&self, target: Target, order: &MountOrder) -> Result<PathBuf, CsiFailure> {
+        let key = &order.volume.key;
+        check_id(&key.id).map_err(|why| CsiFailure::refused(format!("its ID {why}")))?;
+        let _turn = self.turns.take(key).await;
+        // Another task of the allocation may have been first.
+        if let Some(path) = self.find(target.alloc, &CsiAsk { key: key.clone(), usage: target.usage }).await {
+            return Ok(path);
+        }
+        let plugin = self.plugins.node_plugin(&order.volume.plugin_id)?;
+        let mut record = self.make_room(&plugin, &target, order).await?;
+        let was_staged = self.is_staged(&record).await?;
+        record.targets.retain(|it| (it.alloc, it.usage) != (target.alloc, target.usage));
+        record.targets.push(target.clone());
+        self.records.put(&record).await?;
+        if !was_staged {
+            self.stage(&plugin, &record, order).await?;
+        }
+        let path = self.publish(&plugin, &record, &target, order).await?;
+        record.targets.iter_mut().filter(|it| **it == target).for_each(|it| it.is_complete = true);
+        self.records.put(&record).await?;
+        info!(volume = %key, alloc_id = %target.alloc, "CSI volume mounted");
+        Ok(path)
+    }
+
+    /// The record for the order's epoch, once nothing is in the way of `target`.
+    async fn make_room(&self, plugin: &Plugin, target: &Target, order: &MountOrder) -> Result<MountRecord, CsiFailure> {
+        let (key, epoch) = (&order.volume.key, order.attachment.epoch);
+        let known = self.records.get(key);
+        let is_released = self.released.lock().get(key).is_some_and(|released| *released >= epoch);
+        if is_released || known.as_ref().is_some_and(|record| record.epoch > epoch) || !self.is_used(target) {
+            return Err(CsiFailure::refused("it has been taken from this node"));
+        }
+        match known {
+            Some(mut record) if record.epoch == epoch => {
+                self.unpublish_ended(&mut record).await?;
+                let rival =
+                    record.targets.iter().find(|it| it.alloc != target.alloc && it.usage.excludes(target.usage));
+                return rival.map(still_used).map_or(Ok(record), Err);
+            }
+            // It was fenced while this node was away, and its mounts lead to a disk that is gone.
+            Some(former) => self.remove(former).await?,
+            None => {}
+        }
+        Ok(MountRecord {
+            key: key.clone(),
+            plugin_id: order.volume.plugin_id.clone(),
+            external_id: order.volume.external_id.clone(),
+            epoch,
+            staging: plugin.report.node.features.contains(&NodeFeature::Stage).then(|| staging_path(key, target.usage)),
+            targets: Vec::new(),
+            idle_since: Instant::now(),
+        })
+    }
+
+    /// Whether another allocation has the volume mounted. In any other case, staging it once more does no harm.
+    async fn is_staged(&self, record: &MountRecord) -> Result<bool, CsiFailure> {
+        match record.targets.iter().find(|target| target.is_complete) {
+            Some(other) => is_mounted(&self.on_host(record, &other.path(&record.key))).await,
+            None => Ok(false),
+        }
+    }
+
+    async fn stage(&self, plugin: &Plugin, record: &MountRecord, order: &MountOrder) -> Result<(), CsiFailure> {
+        let Some(staging) = &record.staging else { return Ok(()) };
+        let path = self.on_host(record, staging);
+        if !is_mounted(&path).await? {
+            create_dir(&path)?;
+        }
+        let request = m::NodeStageRequest {
+            volume_id: record.external_id.clone(),
+            publish_context: order.attachment.publish_context.clone(),
+            staging_target_path: plugin.inside(staging),
+            volume_capability: Some(capability(order)),
+            secrets: order.secrets.values.reveal().clone(),
+            volume_context: order.volume.context.clone(),
+        };
+        plugin.socket.call::<Empty>("Node/NodeStageVolume", request).await?;
+        Ok(())
+    }
+
+    async fn publish(
+        &self,
+        plugin: &Plugin,
+        record: &MountRecord,
+        target: &Target,
+        order: &MountOrder,
+    ) -> Result<PathBuf, CsiFailure> {
+        let relative = target.path(&record.key);
+        let path = self.on_host(record, &relative);
+        // The plugin creates the target itself: a directory, or a file for a device.
+        path.parent().map(create_dir).transpose()?;
+        let request = m::NodePublishRequest {
+            volume_id: record.external_id.clone(),
+            publish_context: order.attachment.publish_context.clone(),
+            staging_target_path: staging_inside(plugin, record),
+            target_path: plugin.inside(&relative),
+            volume_capability: Some(capability(order)),
+            readonly: !target.usage.writes,
+            secrets: order.secrets.values.reveal().clone(),
+            volume_context: order.volume.context.clone(),
+        };
+        plugin.socket.call::<Empty>("Node/NodePublishVolume", request).await?;
+        // Otherwise the task would write to the node's own disk.
+        if !is_mounted(&path).await? {
+            return Err(CsiFailure::refused(
+                "NodePublishVolume has succeeded, but the agent sees no mount at its target",
+            ));
+        }
+        Ok(path)
+    }
+
+    /// Unmounts all of a volume.
+    async fn remove(&self, mut record: MountRecord) -> Result<(), CsiFailure> {
+        self.unpublish_ended(&mut record).await?;
+        match record.targets.first() {
+            Some(target) => Err(still_used(target)),
+            None => self.unstage(&record).await,
+        }
+    }
+
+    async fn unpublish_ended(&self, record: &mut MountRecord) -> Result<(), CsiFailure> {
+        for target in record.targets.clone().into_iter().filter(|target| !self.is_used(target)) {
+            self.unmount(record, "Node/NodeUnpublishVolume", &target.path(&record.key)).await?;
+            record.targets.retain(|other| *other != target);
+            record.idle_since = Instant::now();
+            self.records.note(record);
+        }
+        Ok(())
+    }
+
+    async fn unstage(&self, record: &MountRecord) -> Result<(), CsiFailure> {
+        if let Some(staging) = &record.staging {
+            self.unmount(record, "Node/NodeUnstageVolume", staging).await?;
+        }
+        self.records.remove(&record.key).await;
+        info!(volume = %record.key, "CSI volume unmounted");
+        Ok(())
+    }
+
+    /// Whatever the plugin answers, it has only succeeded if the mount is gone.
+    async fn unmount(&self, record: &MountRecord, method: &str, relative: &Path) -> Result<(), CsiFailure> {
+        let (plugin, path) = (self.plugins.node_plugin(&record.plugin_id)?, self.on_host(record, relative));
+        let request = m::UnmountRequest { volume_id: record.external_id.clone(), path: plugin.inside(relative) };
+        unless_missing(plugin.socket.call::<Empty>(method, request).await)?;
+        if is_mounted(&path).await? {
+            return Err(CsiFailure::refused(format!("the plugin has left a mount at {}", path.display())));
+        }
+        // Only empty directories go: that of the mode, of the volume, and of the allocation or namespace.
+        path.ancestors().take(3).for_each(|dir| drop(std::fs::remove_dir(dir)));
+        Ok(())
+    }
+
+    fn on_host(&self, record: &MountRecord, relative: &Path) -> PathBuf {
+        self.plugins.volumes_dir(&record.plugin_id).join(relative)
+    }
+
+    fn is_used(&self, target: &Target) -> bool {
+        self.users.borrow().contains(&target.alloc)
+    }
+
+    fn has_ended_user(&self, record: &MountRecord) -> bool {
+        record.targets.iter().any(|target| !self.is_used(target))
+    }
+}
+
+fn still_used(target: &Target) -> CsiFailure {
+    CsiFailure::refused(format!("allocation {:.8} has not stopped yet", target.alloc.to_string()))
+}
+
+fn capability(order: &MountOrder) -> VolumeCapability {
+    VolumeCapability::of(order.attachment.usage.capability, &order.volume, &order.secrets)
+}
+
+fn staging_inside(plugin: &Plugin, record: &MountRecord) -> String {
+    record.staging.as_deref().map(|staging| plugin.inside(staging)).unwrap_or_default()
+}
+
+fn create_dir(path: &Path) -> Result<(), CsiFailure> {
+    std::fs::create_dir_all(path)
+        .map_err(|error| CsiFailure::refused(format!("cannot create {}: {error}", path.display())))
+}
+
+async fn is_mounted(path: &Path) -> Result<bool, CsiFailure> {
+    let mounts = tokio::task::spawn_blocking(orch_host::mounts::list).await.map_err(std::io::Error::other).flatten();
+    let mounts =
+        mounts.map_err(|error| CsiFailure::refused(format!("cannot read the mounts of this node: {error}")))?;
+    Ok(mounts.iter().any(|mount| mount.target == path))
+}

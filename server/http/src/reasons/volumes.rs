@@ -1,0 +1,131 @@
+//! Why an allocation does not have its CSI volume yet, and which command ends the wait.
+
+use orch_api::why::Reason;
+use orch_model::csi::{Attachment, AttachmentState, CsiAsk};
+use orch_model::{Allocation, Namespace};
+use orch_state::State;
+use orch_state::csi_fit::{NodeRefusal, VolumeRefusal, reaches};
+
+use super::command::{command, short_id};
+
+fn reason(text: String, command: String) -> Reason {
+    Reason { text, command, ..Reason::default() }
+}
+
+fn plugin_status(plugin: &str) -> String {
+    command("plugin status", &Namespace::new(Namespace::DEFAULT), &[plugin])
+}
+
+fn node_name(state: &State, attachment: &Attachment) -> String {
+    state.node(&attachment.node_id).map_or_else(|| short_id(&attachment.node_id), |node| node.described.name.clone())
+}
+
+fn detach_command(attachment: &Attachment) -> String {
+    command("volume detach", &attachment.volume.namespace, &[&attachment.volume.id, &short_id(&attachment.node_id)])
+}
+
+/// What an attachment waits for, as a part of a sentence; `None` if it is at rest.
+pub(crate) fn attachment_wait(state: &State, attachment: &Attachment) -> Option<Reason> {
+    let plugin = &state.csi_volume(&attachment.volume)?.plugin_id;
+    let has_plugin = state.node(&attachment.node_id).is_some_and(|it| it.described.csi_node_plugin(plugin).is_some());
+    let is_failing = !attachment.failure.is_empty();
+    let or_failure = |usual: &str| if is_failing { attachment.failure.clone() } else { usual.to_owned() };
+    let if_failing = |command: String| if is_failing { command } else { String::new() };
+    Some(match (attachment.state, attachment.away_since) {
+        (AttachmentState::Attached, _) => return None,
+        (AttachmentState::Attaching | AttachmentState::Detaching, _) => {
+            reason(or_failure("the controller is at work"), if_failing(plugin_status(plugin)))
+        }
+        (AttachmentState::Releasing, None) if !has_plugin => {
+            reason(format!("the plugin {plugin:?} has to run there to unmount it"), plugin_status(plugin))
+        }
+        (AttachmentState::Releasing, None) => {
+            reason(or_failure("the node unmounts it"), if_failing(detach_command(attachment)))
+        }
+        (AttachmentState::Releasing, Some(_)) => {
+            let fence = match (attachment.has_controller, attachment.stops_after_loss) {
+                (true, _) => {
+                    "the storage takes the volume away once it has been down for csi_force_detach_after".to_owned()
+                }
+                (false, Some(limit)) => format!("its agent has stopped the tasks {limit} after it fell silent"),
+                (false, None) => "it may still write".to_owned(),
+            };
+            let text = format!("the node does not respond, and {fence}; detach it by hand only if that machine is off");
+            reason(text, detach_command(attachment))
+        }
+    })
+}
+
+/// Why the node of an allocation may not mount a volume yet. The text follows the name of the volume.
+pub(crate) fn volume_wait(state: &State, alloc: &Allocation, ask: &CsiAsk) -> Reason {
+    let own = || state.attachment(&ask.key, alloc.node_id).filter(|own| own.serves(ask.usage));
+    let Some(attachment) = state.blocking_attachment(&ask.key, alloc.node_id, ask.usage).or_else(own) else {
+        let plugin = state.csi_volume(&ask.key).map_or("", |volume| &volume.plugin_id);
+        return reason(format!("the plugin {plugin:?} is not healthy on this node"), plugin_status(plugin));
+    };
+    let (node, step) = (node_name(state, attachment), attachment.state.as_str());
+    if let Some(Reason { text, command, .. }) = attachment_wait(state, attachment) {
+        return reason(format!("it is {step} on node {node:?}: {text}"), command);
+    }
+    let user = state.users_of_attachment(attachment).next().map(|user| short_id(&user.id)).unwrap_or_default();
+    if attachment.away_since.is_some() {
+        let text = format!(
+            "allocation {user} has it on node {node:?}, which does not respond; detach it only if that machine is off"
+        );
+        return reason(text, detach_command(attachment));
+    }
+    reason(
+        format!("allocation {user} still has it on node {node:?}"),
+        command("alloc status", &ask.key.namespace, &[&user]),
+    )
+}
+
+/// The command that ends the wait of an allocation for one of its volumes, if there is one.
+pub(super) fn wait_command(state: &State, alloc: &Allocation) -> Option<String> {
+    let is_granted = |ask: &CsiAsk| {
+        state
+            .attachment(&ask.key, alloc.node_id)
+            .is_some_and(|it| it.state == AttachmentState::Attached && it.serves(ask.usage))
+    };
+    let ask = alloc.csi_volumes().find(|ask| !alloc.is_terminal() && !is_granted(ask))?;
+    Some(volume_wait(state, alloc, &ask).command).filter(|command| !command.is_empty())
+}
+
+/// Why no node can give a volume to a new allocation of `own_job`, as the end of a sentence.
+pub(super) fn unavailable(state: &State, ask: &CsiAsk, own_job: &orch_model::JobKey) -> Option<Reason> {
+    let (id, namespace) = (&ask.key.id, &ask.key.namespace);
+    let status = command("volume status", namespace, &[id]);
+    let volume = match state.usable_volume(ask, None) {
+        Ok(volume) => volume,
+        Err(VolumeRefusal::Missing) => {
+            return Some(reason(
+                format!("the CSI volume {id} does not exist"),
+                command("volume create", namespace, &["FILE"]),
+            ));
+        }
+        Err(VolumeRefusal::Deleting) => return Some(reason(format!("volume {id} is being deleted"), status)),
+        Err(VolumeRefusal::Unsupported) => {
+            return Some(reason(
+                format!("volume {id} does not offer {}: set `access_mode`", ask.usage.capability),
+                status,
+            ));
+        }
+        // Its replacement would be placed beside it.
+        Err(VolumeRefusal::Taken(user)) if user.job_key() == *own_job && user.transition.migrate => {
+            state.csi_volume(&ask.key)?
+        }
+        Err(VolumeRefusal::Taken(user)) => {
+            let text = format!("allocation {} of job {:?} uses volume {id}", short_id(&user.id), user.job.id.as_str());
+            return Some(reason(text, status));
+        }
+    };
+    let nodes = || state.nodes().filter(|node| node.is_ready()).map(|node| reaches(node, volume));
+    let plugin = &volume.plugin_id;
+    if nodes().any(|verdict| verdict.is_ok()) || nodes().next().is_none() {
+        None
+    } else if nodes().any(|verdict| verdict == Err(NodeRefusal::Topology)) {
+        Some(reason(format!("no ready node with the plugin {plugin:?} is in a topology of volume {id}"), status))
+    } else {
+        Some(reason(format!("the plugin {plugin:?} of volume {id} is healthy on no ready node"), plugin_status(plugin)))
+    }
+}

@@ -1,0 +1,88 @@
+//! What only a storage system keeps a record of: its snapshots, and all its volumes.
+
+use orch_api::csi::{CsiExternalVolume, CsiExternalVolumeList, CsiSnapshot, CsiSnapshots};
+use orch_model::csi::calls::{CsiCall, CsiRequest, ExternalSnapshot, ExternalVolume, Page, VolumeAction};
+use orch_model::csi::{ControllerFeature, VolumeSecrets};
+
+use super::{ask_controller, current, given_secrets, secrets_of};
+use crate::call::Call;
+use crate::error::Error;
+use crate::routes::forward::{Answerer, to_keyring};
+use crate::{Response, csi_calls};
+
+/// A request to the plugin in the query, with the secrets in the header.
+fn to_plugin(call: &Call, asked: CsiCall) -> Result<CsiRequest, Error> {
+    let secrets = VolumeSecrets::default().with(given_secrets(call));
+    Ok(CsiRequest { plugin_id: required(call, "plugin_id")?, secrets, call: asked })
+}
+
+fn required(call: &Call, name: &str) -> Result<String, Error> {
+    let given = Some(call.params.get(name).to_owned()).filter(|value| !value.is_empty());
+    given.ok_or_else(|| Error::invalid(format!("the parameter {name} is required")))
+}
+
+fn page(call: &Call) -> Result<Page, Error> {
+    Ok(Page { size: call.params.number("per_page")?.unwrap_or(0), token: call.params.get("next_token").to_owned() })
+}
+
+pub(super) async fn external_volumes(call: Call) -> Result<Response, Error> {
+    let request = to_plugin(&call, CsiCall::ListVolumes(page(&call)?))?;
+    let reply = ask_controller(&call, ControllerFeature::ListVolumes, "list volumes", request).await?;
+    let shape = |volume: ExternalVolume| CsiExternalVolume {
+        external_id: volume.id,
+        capacity_bytes: volume.capacity,
+        volume_context: volume.context,
+        clone_id: volume.clone_id,
+        snapshot_id: volume.snapshot_id,
+        published_external_node_ids: volume.nodes,
+        is_abnormal: volume.is_abnormal,
+        status: volume.condition,
+    };
+    let volumes = reply.volumes.into_iter().map(shape).collect();
+    call.answer(&CsiExternalVolumeList { volumes, next_token: reply.next_token, ..CsiExternalVolumeList::default() })
+}
+
+pub(super) async fn list(call: Call) -> Result<Response, Error> {
+    let request = to_plugin(&call, CsiCall::ListSnapshots(page(&call)?))?;
+    let reply = ask_controller(&call, ControllerFeature::ListSnapshots, "list snapshots", request).await?;
+    let snapshots = reply.snapshots.into_iter().map(|it| shape(it, call.params.get("plugin_id"))).collect();
+    call.answer(&CsiSnapshots { snapshots, next_token: reply.next_token, ..CsiSnapshots::default() })
+}
+
+pub(super) async fn create(call: Call) -> Result<Response, Error> {
+    let mut call = match to_keyring(call).await? {
+        Answerer::Here(call) => call,
+        Answerer::Forwarded(response) => return Ok(response),
+    };
+    let request: CsiSnapshots = call.json().await?;
+    if request.snapshots.is_empty() || request.snapshots.iter().any(|snapshot| snapshot.name.is_empty()) {
+        return Err(Error::invalid("set Snapshots, each with a Name and a SourceVolumeID"));
+    }
+    let mut created = CsiSnapshots::default();
+    for CsiSnapshot { source_volume_id, name, secrets, parameters, .. } in request.snapshots {
+        let volume = current(&call, &source_volume_id).await?;
+        let action = VolumeAction::Snapshot { name, parameters };
+        let request = csi_calls::about(&volume, secrets_of(&call, &volume)?.with(secrets), action);
+        let reply = ask_controller(&call, ControllerFeature::Snapshots, "create snapshots", request).await?;
+        created.snapshots.extend(reply.snapshots.into_iter().map(|it| shape(it, &volume.plugin_id)));
+    }
+    call.answer(&created)
+}
+
+pub(super) async fn delete(call: Call) -> Result<Response, Error> {
+    let request = to_plugin(&call, CsiCall::DeleteSnapshot { id: required(&call, "snapshot_id")? })?;
+    ask_controller(&call, ControllerFeature::Snapshots, "delete snapshots", request).await?;
+    Ok(call.done())
+}
+
+fn shape(snapshot: ExternalSnapshot, plugin: &str) -> CsiSnapshot {
+    CsiSnapshot {
+        id: snapshot.id,
+        external_source_volume_id: snapshot.source,
+        size_bytes: snapshot.size,
+        create_time: snapshot.created,
+        is_ready: snapshot.is_ready,
+        plugin_id: plugin.to_owned(),
+        ..CsiSnapshot::default()
+    }
+}

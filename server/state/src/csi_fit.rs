@@ -1,0 +1,88 @@
+//! Whether an allocation can have its CSI volumes. The scheduler and `apply` ask the same functions.
+//!
+//! This keeps allocations from waiting for ever. That a volume never has two writers rests on its attachments alone.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use orch_model::csi::{CsiAsk, CsiVolume, VolumeKey};
+use orch_model::{AllocId, Allocation, Node};
+
+use crate::state::State;
+
+/// Why no node can give a volume to an allocation.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum VolumeRefusal<'a> {
+    Missing,
+    Deleting,
+    /// The volume lacks the capability.
+    Unsupported,
+    /// This allocation uses it, and is not stopping.
+    Taken(&'a Allocation),
+}
+
+/// Why a node cannot use a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeRefusal {
+    NoPlugin,
+    Unhealthy,
+    Topology,
+}
+
+/// Checks that a node has the plugin of a volume and reaches its storage. Returns its limit on volumes; 0 for none.
+pub fn reaches(node: &Node, volume: &CsiVolume) -> Result<u64, NodeRefusal> {
+    let plugin = node.described.csi_node_plugin(&volume.plugin_id).ok_or(NodeRefusal::NoPlugin)?;
+    if !plugin.healthy {
+        return Err(NodeRefusal::Unhealthy);
+    }
+    volume.is_reachable_from(&plugin.node.topology).then_some(plugin.node.max_volumes).ok_or(NodeRefusal::Topology)
+}
+
+impl State {
+    /// The volume, if an allocation that replaces `previous` may use it.
+    ///
+    /// The replacement is placed at once and waits for the attachment. Otherwise a drain would never stop `previous`.
+    pub fn usable_volume(&self, ask: &CsiAsk, previous: Option<AllocId>) -> Result<&Arc<CsiVolume>, VolumeRefusal<'_>> {
+        let volume = self.csi_volume(&ask.key).ok_or(VolumeRefusal::Missing)?;
+        if volume.deleting {
+            return Err(VolumeRefusal::Deleting);
+        }
+        if !volume.offers(ask.usage.capability) {
+            return Err(VolumeRefusal::Unsupported);
+        }
+        let users = self.csi_users(&ask.key).filter(|(alloc, _)| !alloc.is_terminal() && Some(alloc.id) != previous);
+        // Users do not exclude each other, so for a shared use the first stands for thousands.
+        let mut rivals = users.take(if ask.usage.is_exclusive() { usize::MAX } else { 1 });
+        match rivals.find(|(_, usage)| usage.excludes(ask.usage)) {
+            Some((rival, _)) => Err(VolumeRefusal::Taken(rival)),
+            None => Ok(volume),
+        }
+    }
+
+    /// Whether a node's plugins allow all of `wanted` beside the volumes of its allocations, except for `previous`.
+    pub fn has_volume_slots(
+        &self,
+        node: &Node,
+        wanted: &mut dyn Iterator<Item = &VolumeKey>,
+        previous: Option<AllocId>,
+    ) -> bool {
+        let staying = self.allocs_of_node(&node.id).filter(|alloc| !alloc.is_terminal() && Some(alloc.id) != previous);
+        let wanted: Vec<_> = wanted.filter_map(|key| self.csi_volume(key)).collect();
+        let used = staying.flat_map(|alloc| alloc.csi_volumes()).filter_map(|ask| self.csi_volume(&ask.key));
+        let all: BTreeSet<_> = used.chain(wanted.iter().copied()).map(|it| (&it.plugin_id, &it.key)).collect();
+        wanted.iter().all(|volume| {
+            let limit = reaches(node, volume).unwrap_or(0);
+            limit == 0 || all.iter().filter(|(plugin, _)| **plugin == volume.plugin_id).count() as u64 <= limit
+        })
+    }
+
+    /// Whether an allocation that replaces `previous` can have all these volumes on `node`.
+    pub fn fits_csi_volumes(&self, node: &Node, asks: &[CsiAsk], previous: Option<AllocId>) -> bool {
+        let limit = |ask: &CsiAsk| reaches(node, self.usable_volume(ask, previous).ok()?).ok();
+        match asks.iter().map(limit).try_fold(0, |highest, limit| Some(limit?.max(highest))) {
+            None => false,
+            Some(0) => true,
+            Some(_) => self.has_volume_slots(node, &mut asks.iter().map(|ask| &ask.key), previous),
+        }
+    }
+}

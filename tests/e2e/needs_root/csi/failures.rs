@@ -1,0 +1,138 @@
+//! Volumes while plugins, agents, servers and machines fail.
+
+use nix::sys::signal::Signal;
+use orch_tests::api::Alloc;
+use orch_tests::storage::Storage;
+use orch_tests::{processes, storage};
+
+use super::{Site, WRITE};
+
+fn kill_tasks(alloc: &Alloc) {
+    processes::of_alloc(&alloc.id).iter().for_each(|process| processes::signal(process.pid, Signal::SIGKILL));
+    crate::wait_no_processes(std::slice::from_ref(alloc));
+}
+
+#[test]
+fn each_step_of_a_drain_names_its_failure_and_goes_on_under_a_new_leader() {
+    let mut site = Site::start(2, "", &[], "");
+    site.create("data", "");
+    site.submit("");
+    let first = site.writer();
+    let steps =
+        ["NodeUnpublish", "NodeUnstage", "ControllerUnpublish", "ControllerPublish", "NodeStage", "NodePublish"];
+    let steps = steps.map(|step| format!("{step}Volume"));
+    steps.iter().for_each(|method| site.storage.fail(method, "INTERNAL device is busy"));
+    site.cli().ok(["node", "drain", "-enable", "-detach", "-yes", &first.node_id]);
+    for (position, method) in steps.iter().enumerate() {
+        site.wait_shown(&["job", "why", "db"], &[method, "device is busy"]);
+        if position < 4 {
+            site.wait_shown(&["volume", "status", "data"], &[method, "device is busy", " orch "]);
+        }
+        if position == 2 {
+            site.cluster.servers[0].kill();
+            site.cluster.servers[0].start();
+        }
+        site.storage.fail(method, "lost");
+        site.wait_shown(&["job", "why", "db"], &[method, "the answer was lost"]);
+        site.storage.fail(method, "");
+    }
+    let second = site.writer();
+    assert_eq!((second.node_id == first.node_id, second.restarts), (false, 0), "waits use up no restart");
+    // The plugin of the drained node has stayed as long as it was needed.
+    Storage::wait_healthy(&site.api(), 1);
+    site.finish();
+}
+
+#[test]
+fn a_mounted_volume_needs_no_server_or_plugin_but_a_rebooted_node_needs_both() {
+    let mut site = Site::start(1, "", &[], "health_timeout = \"5s\"");
+    site.create("data", "");
+    site.cluster.run_job(&storage::user("db", "data", WRITE, "").replace("attempts = 0", "delay = \"0.1s\""));
+    let (writer, plugin) = (site.writer(), site.api().allocs("plugin").unwrap().remove(0));
+    let log = site.storage.files("data").join("log");
+    let wait_starts = |count| {
+        orch_tests::wait_for("the task has started again", crate::SOON, || {
+            let log = std::fs::read_to_string(&log)?;
+            anyhow::ensure!(log.lines().count() == count, "{log}");
+            Ok(())
+        });
+    };
+    site.storage.fail("Probe", "UNAVAILABLE not yet");
+    site.cluster.servers[0].kill();
+    site.cluster.clients[0].kill();
+    site.cluster.clients[0].start();
+    kill_tasks(&writer);
+    wait_starts(2);
+    assert_eq!(site.storage.methods(), "Create ControllerPublish NodeStage NodePublish");
+    site.cluster.servers[0].start();
+    site.wait_shown(&["alloc", "status", &plugin.id], &["the CSI plugin was not healthy for 5s", "not yet"]);
+    site.storage.fail("Probe", "");
+
+    site.cluster.servers[0].kill();
+    site.cluster.clients[0].kill();
+    processes::wipe(&site.cluster.clients[0].dir, site.cluster.cgroup_parent()).unwrap();
+    site.cluster.clients[0].start();
+    orch_tests::wait_for("the task waits for a server", crate::SOON, || {
+        let shown = site.cluster.clients[0].cli().run(["alloc", "status", &writer.id]);
+        anyhow::ensure!(shown.stdout.contains("a server has to confirm that this node may mount it"), "{shown:?}");
+        Ok(())
+    });
+    wait_starts(2);
+    site.cluster.servers[0].start();
+    wait_starts(3);
+    site.finish();
+}
+
+#[test]
+fn without_a_fence_the_volume_of_a_silent_node_waits_for_an_operator() {
+    let mut site = Site::start(2, "heartbeat_grace = \"3s\"\ncsi_force_detach_after = \"1s\"", &["--no-attach"], "");
+    site.create("data", "");
+    let run = site.cli().run(["job", "run", "-detach", &site.file(&storage::user("db", "data", WRITE, ""))]);
+    assert!((run.stdout + &run.stderr).contains("stop_on_client_after"));
+    let first = site.writer();
+    let place = site.place_of(&first);
+    site.cluster.clients[place].kill();
+    let command = format!("orch volume detach data {}", &first.node_id[..8]);
+    site.wait_shown(&["job", "why", "db"], &["it may still write", &command]);
+
+    // The machine is off, and returns later.
+    kill_tasks(&first);
+    site.storage.forget_node(&site.cluster.clients[place].name);
+    site.cli().ok(command.split(' ').skip(1));
+    assert_ne!(site.writer().node_id, first.node_id);
+    site.cluster.clients[place].start();
+    site.storage.wait_call("NodeUnpublishVolume", 1);
+    let log = std::fs::read_to_string(site.storage.files("data").join("log")).unwrap();
+    assert_eq!(log.matches(&first.id).count(), 1, "the old writer has not started again");
+    site.finish();
+}
+
+#[test]
+fn the_volume_of_a_purged_node_is_detached_by_the_id_in_its_record() {
+    let mut site = Site::start(2, "heartbeat_grace = \"3s\"\ncsi_force_detach_after = \"1h\"", &[], "");
+    site.create("data", "");
+    site.submit("");
+    let first = site.writer();
+    let place = site.place_of(&first);
+    site.cluster.clients[place].kill();
+    site.wait_shown(&["job", "why", "db"], &["the storage takes the volume away"]);
+    site.api().put(&format!("/v1/node/{}/purge", first.node_id), &serde_json::json!({})).unwrap();
+    assert_ne!(site.writer().node_id, first.node_id);
+    let detached = site.storage.wait_call("ControllerUnpublishVolume", 1).request;
+    assert!(detached.contains(&format!("node_id: \"c{}\"", place + 1)), "{detached}");
+}
+
+#[test]
+fn an_operator_detaches_what_a_restored_state_does_not_know() {
+    let site = Site::start(1, "", &[], "");
+    site.create("data", "");
+    let backup = site.cluster.dir().join("backup").display().to_string();
+    site.cli().ok(["operator", "snapshot", "save", &backup]);
+    site.submit("");
+    site.writer();
+    site.cli().ok(["operator", "snapshot", "restore", &backup]);
+    site.storage.wait_call("NodeUnstageVolume", 1);
+    Storage::wait_healthy(&site.api(), 1);
+    site.cli().ok(["volume", "detach", "data", "c1"]);
+    site.storage.assert_all_released();
+}

@@ -1,0 +1,153 @@
+//! A volume from its creation to its deletion, and what users can get wrong on the way.
+
+use std::fs;
+
+use orch_tests::lan::shell;
+use orch_tests::{processes, storage};
+
+use super::{Site, WRITE};
+use crate::SOON;
+
+const SECRETS: &str = "secrets { password = \"hunter2\" }\n";
+
+#[test]
+fn a_csi_volume_is_created_used_grown_copied_and_deleted() {
+    let site = Site::start(1, "", &["--password=hunter2", "--zone=a"], "");
+    let (cli, storage) = (site.cli(), &site.storage);
+    site.wait_shown(&["plugin", "status", "strict"], &["Provider = strict.test", "Nodes Healthy = 1"]);
+    let options = "\"file-system\"\nmount_options {\n fs_type = \"xfs\"\n}";
+    site.cluster.run_job(&storage::user("db", "data", WRITE, "").replace("\"file-system\"", options));
+    site.wait_shown(&["job", "why", "db"], &["the CSI volume data does not exist", "orch volume create"]);
+
+    let file = format!("{SECRETS}mount_options {{\n fs_type = \"ext4\"\n mount_flags = [\"pass=swordfish\"]\n}}\n");
+    assert_eq!(
+        site.create("data", &format!("{file}capacity_min = \"1MiB\"")),
+        "Created external volume vol-data with ID data\n"
+    );
+    let writer = site.writer();
+    assert_eq!(storage.methods(), "Create ControllerPublish NodeStage NodePublish");
+    let staged = storage.wait_call("NodeStageVolume", 1).request;
+    assert!(staged.contains("fs_type: \"xfs\" mount_flags: \"pass=swordfish\""), "the job overrides by key: {staged}");
+    site.wait_shown(&["volume", "status", "data"], &["c1 attached", &writer.id[..8], "flags: [REDACTED]"]);
+    let agents = format!("{0}/s1 {0}/c1", site.cluster.dir().display());
+    assert_eq!(shell(&format!("grep -rlas swordfish {agents} || true")).unwrap(), "", "secrets are stored encrypted");
+    assert!(!site.api().get_text("/v1/volume/csi/data").unwrap().contains("hunter2"));
+
+    site.cluster.run_job(&storage::user("rival", "data", WRITE, ""));
+    site.wait_shown(&["job", "why", "rival"], &["of job \"db\" uses volume data"]);
+    cli.ok(["job", "stop", "-detach", "-purge", "rival"]);
+    for command in [
+        &["volume", "delete", "data"][..],
+        &["volume", "deregister", "-force", "data"],
+        &["volume", "detach", "data", "c1"],
+    ] {
+        site.assert_refused(command, "volume in use: data");
+    }
+
+    site.create("data", &format!("{file}capacity_min = \"2MiB\""));
+    site.wait_shown(&["volume", "status", "data"], &["Capacity = 2 MiB"]);
+    assert!(storage.methods().ends_with("NodePublish ControllerExpand NodeExpand"), "{}", storage.methods());
+
+    assert!(cli.ok(["volume", "snapshot", "create", "data", "monday"]).contains("snap-monday"));
+    site.wait_shown(
+        &["volume", "snapshot", "list", "-plugin=strict", "-secret=password=hunter2"],
+        &["snap-monday vol-data"],
+    );
+    site.create("copy[0]", &format!("{SECRETS}snapshot_id = \"snap-monday\""));
+    site.create("copy[1]", &format!("{SECRETS}clone_id = \"vol-data\""));
+    let readers = storage::user("copies", "copy", "cat /data/log; touch /data/new 2>&1; exec sleep 1000", "count = 2");
+    site.cluster.run_job(&readers.replace(
+        "\"csi\"",
+        "\"csi\"\nper_alloc = true\nread_only = true\nmount_options { mount_flags = [\"nodev\"] }",
+    ));
+    for reader in site.api().wait_running("copies", 2, SOON) {
+        site.wait_shown(&["alloc", "logs", &reader.id], &[&writer.id, "Read-only file system"]);
+    }
+    assert!(storage.wait_call("NodeStageVolume", 2).request.contains("mount_flags: \"nodev\""));
+    cli.ok(["volume", "snapshot", "delete", "-secret=password=hunter2", "strict", "snap-monday"]);
+    cli.ok(["job", "stop", "-detach", "copies"]);
+
+    site.finish();
+    cli.ok([
+        "volume",
+        "register",
+        &site.file(&storage::volume("again", &format!("{SECRETS}external_id = \"vol-data\""))),
+    ]);
+    assert_eq!(fs::read_to_string(storage.files("data").join("log")).unwrap().trim(), writer.id);
+    for id in ["again", "copy[0]", "copy[1]"] {
+        cli.ok(["volume", "delete", id]);
+    }
+    assert_eq!(fs::read_dir(storage.dir.join("volumes")).unwrap().count(), 0);
+    assert_eq!(
+        processes::mounts(&site.cluster.clients[0].data_dir().join("client/csi")),
+        Vec::<std::path::PathBuf>::new()
+    );
+}
+
+#[test]
+fn a_wrong_csi_volume_is_refused_with_its_cause_and_nothing_is_lost() {
+    let site = Site::start(1, "", &["--password=hunter2"], "");
+    site.create("data", SECRETS);
+    let existing = |id: &str| storage::volume("new", &format!("{SECRETS}external_id = \"{id}\""));
+    for (verb, file, reason) in [
+        ("create", storage::volume("new", "").replace("strict", "absent"), "no CSI plugin named: absent"),
+        ("create", storage::volume("new", "secrets { password = \"guessed\" }"), "the password is wrong"),
+        ("create", storage::volume("../new", SECRETS), "must be usable as the name of a directory"),
+        ("create", storage::volume("new", &format!("{SECRETS}snapshot_id = \"none\"")), "there is no none"),
+        ("create", storage::volume("new", SECRETS).replace("single-node-writer", "mine"), "mine"),
+        ("create", storage::volume("data", "snapshot_id = \"monday\""), "cannot be filled from \"monday\""),
+        ("create", storage::volume("", ""), "needs an `id`"),
+        ("register", existing("vol-none"), "there is no volume vol-none"),
+        ("register", existing("vol-data").replace("file-system", "block-device"), "there are no block devices"),
+        ("register", existing("vol-data") + "context { array = \"one\" }", "could get two writers"),
+    ] {
+        site.assert_refused(&["volume", verb, &site.file(&file)], reason);
+    }
+    assert_eq!(site.api().get("/v1/volumes?type=csi").unwrap().as_array().unwrap().len(), 1);
+
+    // A deletion that may have happened keeps the volume from new users; a refused one does not.
+    site.assert_refused(&["volume", "delete", "-secret=password=guessed", "data"], "the password is wrong");
+    site.storage.fail("NodeStageVolume", "INTERNAL mount -o password=hunter2 failed");
+    site.submit("");
+    site.wait_shown(&["job", "why", "db"], &["mount -o password=*** failed"]);
+    site.storage.fail("NodeStageVolume", "");
+    site.writer();
+    site.cli().ok(["job", "stop", "-detach", "db"]);
+    site.storage.fail("DeleteVolume", "lost");
+    site.assert_refused(&["volume", "delete", "data"], "the answer was lost");
+    site.submit("");
+    site.wait_shown(&["job", "why", "db"], &["volume data is being deleted"]);
+    site.storage.fail("DeleteVolume", "");
+    site.cli().ok(["volume", "delete", "data"]);
+    site.storage.assert_all_released();
+}
+
+#[test]
+fn a_csi_volume_is_released_after_the_last_task_of_a_failed_allocation() {
+    let site = Site::start(1, "", &[], "");
+    site.create("data", "");
+    let group = r#"
+reschedule {
+  attempts  = 0
+  unlimited = false
+}
+task "last" {
+  driver = "exec"
+  lifecycle { hook = "poststop" }
+  config {
+    command = "/bin/sh"
+    args    = ["-c", "echo waiting; until [ -e /data/go ]; do sleep 0.05; done; echo last > /data/log"]
+  }
+  volume_mount {
+    volume      = "data"
+    destination = "/data"
+  }
+}"#;
+    site.cluster.run_job(&storage::user("db", "data", "exit 1", group));
+    site.wait_shown(&["alloc", "logs", "-job", "-task=last", "db"], &["waiting"]);
+    site.wait_shown(&["volume", "status", "data"], &["c1 attached"]);
+    assert_eq!(site.storage.methods(), "Create ControllerPublish NodeStage NodePublish");
+    fs::write(site.storage.files("data").join("go"), "").unwrap();
+    site.storage.assert_all_released();
+    assert_eq!(fs::read_to_string(site.storage.files("data").join("log")).unwrap(), "last\n");
+}
