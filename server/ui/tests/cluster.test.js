@@ -1,10 +1,14 @@
 // The pages about nodes, servers, services, variables, volumes and evaluations, on an agent without access control.
 // Its ingress listens on port 8081.
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { X509Certificate } from "node:crypto";
-import { readFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
-import { agent, api, browse, eventually, inspect, runJob } from "./harness.js";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after } from "node:test";
+import { agent, api, browse, eventually, inspect, orch, runJob } from "./harness.js";
 
 /** @import {Page} from "playwright-core" */
 
@@ -189,6 +193,30 @@ browse("a volume is created, freed of its claim, and deleted", async (page) => {
   await page.getByLabel("to confirm").fill("notes");
   await confirm(page, "Delete");
   assert.deepEqual(await api("/volumes?type=host"), []);
+});
+
+browse("a CSI volume shows why it is not attached", async (page) => {
+  const store = mkdtempSync(join(tmpdir(), "orch-csi-"));
+  after(() => rmSync(store, { recursive: true }));
+  mkdirSync(join(store, "faults"));
+  writeFileSync(join(store, "faults/ControllerPublishVolume"), "INTERNAL <b>the array</b> is offline");
+  const python = execFileSync("python3", ["-c", "import sys; print(sys.executable, end='')"]);
+  const repository = new URL("../../..", import.meta.url).pathname;
+  await orch(["job", "run", "-detach", `-var=repository=${repository}`, `-var=python=${python}`, `-var=store=${store}`, `${repository}examples/csi/plugin.hcl`]);
+  await page.goto("storage/plugins");
+  await row(page, "strict.test").getByText("1 of 1").first().waitFor();
+  await orch(["volume", "create", `${repository}examples/csi/volume.hcl`]);
+  await runJob(job("stores", `volume "data" {
+      type            = "csi"
+      source          = "pgdata"
+      access_mode     = "single-node-writer"
+      attachment_mode = "file-system"
+    }`));
+  await follow(page, "CSI volumes");
+  await follow(page, "pgdata");
+  await row(page, "<b>the array</b> is offline").getByText("orch plugin status strict").waitFor();
+  await inspect(page, "csi-volume");
+  for (const name of ["stores", "plugin"]) await api(`/job/${name}?purge=true`, { method: "DELETE" });
 });
 
 browse("servers show their leader and log, and give a backup", async (page) => {

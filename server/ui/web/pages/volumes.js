@@ -8,10 +8,11 @@ import { Action, Command, Empty, Facts, Id, loaded, Page, Section, State, Time }
 import { useRead } from "../core/read.js";
 import { html } from "../lib/core.js";
 import { byId, entered, Field, jobOf, namespaceTag, tags } from "./cluster/parts.js";
+import { CsiVolume, CsiVolumeList, PluginList, USERS } from "./storage/csi.js";
 
 /** @import {Column} from "../core/list.js" */
 /** @import {Read} from "../core/read.js" */
-/** @import {Claim, Named, NodeKey, Volume, VolumeUser} from "./cluster/types.js" */
+/** @import {Claim, Named, NodeKey, Volume} from "./cluster/types.js" */
 
 const ACCESS_MODES = [
   ["single-node-writer", "Any number of writers"],
@@ -102,13 +103,6 @@ const CLAIMS = [
   },
 ];
 
-/** @type {Column<VolumeUser>[]} */
-const USERS = [
-  { title: "Allocation", cell: (it) => html`<${Id} id=${it.ID} href=${allocationLink(it.ID)} />` },
-  { title: "State", cell: (it) => html`<${State} of=${it.ClientStatus} />` },
-  { title: "Job and group", kind: "wide", cell: (it) => html`${jobOf(it)} <span class="muted">${it.TaskGroup}</span>` },
-];
-
 /** @param {{ID: string, Namespace: string}} props */
 function One({ ID, Namespace }) {
   /** @type {Read<Volume>} */
@@ -165,12 +159,19 @@ const ClaimList = () => html`<${List} label="Claims" route="/volumes/claims" par
     <p>With <code>sticky = true</code>, each instance of a group claims the volume that it used first.</p>
   <//>`} />`;
 
-/** @param {{rest: string}} props `claims` or `volumes/dynamic/ID@NAMESPACE`. Nomad's addresses for CSI open the list. */
+/** @type {Map<string, () => unknown>} */
+const LISTS = new Map([["claims", ClaimList], ["volumes/csi", CsiVolumeList], ["plugins", PluginList]]);
+
+/** @param {{rest: string}} props The address of a list, `volumes/dynamic/ID@NAMESPACE`, or the same with `csi`. */
 export default function Volumes({ rest }) {
-  const id = /^volumes\/dynamic\/(.+)/.exec(rest)?.[1];
-  if (id) return html`<${One} ...${splitNamespace(id)} />`;
-  const tabs = [["Volumes", link(["storage"])], ["Claims", link(["storage", "claims"])]];
-  return html`<${Page} title="Volumes" tabs=${tabs} actions=${html`<${Action} kind="primary" onClick=${create}>Create a volume<//>`}>
-    <${rest === "claims" ? ClaimList : VolumeList} />
-  <//>`;
+  const [, kind, id] = /^volumes\/(dynamic|csi)\/(.+)/.exec(rest) ?? [];
+  if (id) return html`<${kind === "csi" ? CsiVolume : One} ...${splitNamespace(id)} />`;
+  const tabs = [
+    ["Host volumes", link(["storage"])],
+    ["Claims", link(["storage", "claims"])],
+    ["CSI volumes", link(["storage", "volumes", "csi"])],
+    ["Plugins", link(["storage", "plugins"])],
+  ];
+  const actions = !LISTS.has(rest) && html`<${Action} kind="primary" onClick=${create}>Create a volume<//>`;
+  return html`<${Page} title="Volumes" tabs=${tabs} actions=${actions}><${LISTS.get(rest) ?? VolumeList} /><//>`;
 }
