@@ -67,7 +67,7 @@ enum VolumeKind {
     Csi,
 }
 
-/// The flag `-secret` of the commands that call a CSI plugin.
+// The flag `-secret` of the commands that call a CSI plugin.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Secrets {
     /// Secret for the CSI plugin; can be repeated

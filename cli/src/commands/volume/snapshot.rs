@@ -34,6 +34,9 @@ pub(crate) enum VolumeSnapshotCommand {
         /// Snapshots to ask the plugin for at a time; all are listed
         #[arg(long, value_name = "n", default_value_t = 30)]
         per_page: u32,
+        /// The plugin's token for the first snapshot to list
+        #[arg(long, value_name = "token", default_value = "", hide_default_value = true)]
+        page_token: String,
         #[command(flatten)]
         secrets: Secrets,
     },
@@ -56,8 +59,9 @@ pub(super) async fn run(context: &Context, command: VolumeSnapshotCommand) -> Co
                 CsiSnapshot { source_volume_id: volume, name, parameters, secrets, ..CsiSnapshot::default() };
             context.client.create_csi_snapshot(snapshot).await?.snapshots
         }
-        VolumeSnapshotCommand::List { plugin, per_page, secrets } => {
-            list(context, &plugin::find(context, &plugin).await?, per_page, secrets).await?
+        VolumeSnapshotCommand::List { plugin, per_page, page_token, secrets } => {
+            let options = QueryOptions { per_page, next_token: page_token, ..QueryOptions::default() };
+            list(context, &plugin::find(context, &plugin).await?, options, secrets).await?
         }
         VolumeSnapshotCommand::Delete { plugin, snapshot, secrets } => {
             context.client.delete_csi_snapshot(&plugin, &snapshot, &secrets.into_map()).await?;
@@ -73,9 +77,13 @@ pub(super) async fn run(context: &Context, command: VolumeSnapshotCommand) -> Co
     Ok(SUCCESS)
 }
 
-async fn list(context: &Context, plugin: &str, per_page: u32, secrets: Secrets) -> anyhow::Result<Vec<CsiSnapshot>> {
+async fn list(
+    context: &Context,
+    plugin: &str,
+    mut options: QueryOptions,
+    secrets: Secrets,
+) -> anyhow::Result<Vec<CsiSnapshot>> {
     let (secrets, mut all) = (secrets.into_map(), Vec::new());
-    let mut options = QueryOptions { per_page, ..QueryOptions::default() };
     loop {
         let (page, _) = context.client.csi_snapshots(plugin, &secrets, &options).await?;
         all.extend(page.snapshots);

@@ -53,6 +53,9 @@ fn a_csi_volume_is_created_used_grown_copied_and_deleted() {
         &["volume", "snapshot", "list", "-plugin=strict", "-secret=password=hunter2"],
         &["snap-monday vol-data"],
     );
+    cli.ok(["volume", "snapshot", "list", "-secret=password=hunter2", "-per-page=7", "-page-token=next"]);
+    let paged = storage.calls().pop().unwrap().request;
+    assert!(paged.starts_with("max_entries: 7 starting_token: \"next\""), "{paged}");
     site.create("copy[0]", &format!("{SECRETS}snapshot_id = \"snap-monday\""));
     site.create("copy[1]", &format!("{SECRETS}clone_id = \"vol-data\""));
     let readers = storage::user("copies", "copy", "cat /data/log; touch /data/new 2>&1; exec sleep 1000", "count = 2");
