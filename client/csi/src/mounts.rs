@@ -1,7 +1,7 @@
 //! Staging and publishing volumes for allocations, and undoing both.
 //!
 //! Each intent is recorded before its call. Mounts are looked up in the kernel's table and never touched, because a
-//! network file system may hang whoever does.
+//! `stat` of a network file system can block for ever.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
