@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use orch_host::cgroup::TaskCgroup;
 use orch_model::AllocId;
 
 use crate::capabilities::Capabilities;
@@ -99,6 +100,13 @@ pub trait Driver: Send + Sync + std::fmt::Debug {
     async fn confine(&self, task: &TaskId, cores: &[u16]) -> Result<(), Error> {
         let _unused = (task, cores);
         Ok(())
+    }
+
+    /// The control group with all processes of a running task, through which the agent pauses it, or kills it without the
+    /// driver. Empty if it has none on this machine.
+    async fn cgroup(&self, task: &TaskId) -> Result<TaskCgroup, Error> {
+        let _unused = task;
+        Ok(TaskCgroup::empty())
     }
 
     /// The present resource usage of the task.

@@ -17,7 +17,7 @@ use orch_driver::{
     Capabilities, DownloadGuard, Driver, Error, ExecSession, ExecSpec, ExitStatus, FetchFrom, Fingerprint, FsIsolation,
     Health, TaskHandle, TaskId, TaskSpec, TaskStats,
 };
-use orch_host::cgroup::Quota;
+use orch_host::cgroup::{Quota, TaskCgroup};
 use orch_host::signals;
 use orch_model::{AllocId, Nanos, Timestamp};
 use orch_thread_safe::ThreadSafe;
@@ -418,6 +418,16 @@ impl Driver for DockerDriver {
         let failed =
             |error: EngineError| engine::failed(format_args!("reading the statistics of task {}", task.id()), &error);
         Ok(measured.transpose().map_err(failed)?.map(stats::convert).unwrap_or_default())
+    }
+
+    async fn cgroup(&self, task: &TaskId) -> Result<TaskCgroup, Error> {
+        let task = self.0.task(task).await?;
+        let docker = self.0.docker("inspecting a container")?;
+        let found = engine::inspect(&docker, &task.container.id).await;
+        let found = found.map_err(|error| engine::failed(format_args!("inspecting task {}", task.id()), &error))?;
+        let pid = found.state.and_then(|state| state.pid).unwrap_or_default();
+        // The process does not exist if the container has ended, or if the engine is on another machine.
+        Ok(TaskCgroup::of_container(pid, &task.container.id).unwrap_or_default())
     }
 
     async fn address(&self, task: &TaskId) -> Result<Option<IpAddr>, Error> {

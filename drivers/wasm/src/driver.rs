@@ -8,7 +8,7 @@ use orch_driver::{
     Capabilities, Driver, Error, ExitStatus, Fingerprint, FsIsolation, Health, Progress, TaskHandle, TaskId, TaskSpec,
     TaskStats,
 };
-use orch_host::cgroup::Limits;
+use orch_host::cgroup::{Limits, TaskCgroup};
 use orch_supervisor::{CgroupSpec, DriverTasks, Handle, LogSpec, NetworkSpec, SpawnSpec, TaskKey};
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
@@ -298,6 +298,10 @@ impl Driver for WasmDriver {
 
     async fn confine(&self, task: &TaskId, cores: &[u16]) -> Result<(), Error> {
         self.tasks.confine(task, cores).await
+    }
+
+    async fn cgroup(&self, task: &TaskId) -> Result<TaskCgroup, Error> {
+        self.tasks.cgroup(task).await
     }
 
     async fn stats(&self, task: &TaskId) -> Result<TaskStats, Error> {

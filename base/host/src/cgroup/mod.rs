@@ -7,6 +7,7 @@
 mod confine;
 mod detect;
 mod files;
+mod freezer;
 mod layout;
 mod limits;
 mod protection;

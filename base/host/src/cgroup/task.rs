@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::{files, protection};
+use super::{Hierarchies, files, protection};
 use crate::process::Stat;
 
 /// The purpose of one directory of a group.
@@ -60,6 +60,27 @@ impl TaskCgroup {
     /// [`Self::remove`] leave them alone.
     pub fn foreign(directories: Vec<PathBuf>) -> Self {
         Self { directories: Vec::new(), foreign: directories }
+    }
+
+    /// The group of a container, for killing or pausing it, by one of its processes.
+    ///
+    /// Only directories with `id` in their name count: a pid of another namespace must not lead to a group of the host.
+    pub fn of_container(pid: i64, id: &str) -> io::Result<Self> {
+        let hierarchies = Hierarchies::detect()?;
+        let mut group = Self::default();
+        for line in std::fs::read_to_string(format!("/proc/{pid}/cgroup"))?.lines() {
+            let (role, root, path) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+                [_, "", path] => (Role::KillOnly, hierarchies.v2.as_deref(), path),
+                [_, "freezer", path] => (Role::Freezer, hierarchies.v1_root("freezer"), path),
+                _ => continue,
+            };
+            let is_own = |path: &&Path| path.file_name().is_some_and(|name| name.to_string_lossy().contains(id));
+            let own = Path::new(path.trim_start_matches('/')).ancestors().filter(is_own).last();
+            if let Some((root, own)) = root.zip(own) {
+                group.add_if_present(role, root.join(own));
+            }
+        }
+        Ok(group)
     }
 
     pub(super) fn add(&mut self, role: Role, mut directory: PathBuf) {

@@ -8,6 +8,7 @@ use orch_driver::{
     Capabilities, Driver, Error, ExecSession, ExecSpec, ExitStatus, Fingerprint, Health, TaskHandle, TaskId, TaskSpec,
     TaskStats, start_step,
 };
+use orch_host::cgroup::TaskCgroup;
 use tokio::task::spawn_blocking;
 
 use super::{DriverTasks, ShutdownRequest};
@@ -137,6 +138,10 @@ impl<P: TaskPlanner> Driver for SupervisedDriver<P> {
 
     async fn confine(&self, task: &TaskId, cores: &[u16]) -> Result<(), Error> {
         self.tasks.confine(task, cores).await
+    }
+
+    async fn cgroup(&self, task: &TaskId) -> Result<TaskCgroup, Error> {
+        self.tasks.cgroup(task).await
     }
 
     async fn stats(&self, task: &TaskId) -> Result<TaskStats, Error> {

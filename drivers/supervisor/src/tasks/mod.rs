@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use orch_driver::{ConfigReader, Error, ExecSession, ExecSpec, ExitStatus, TaskHandle, TaskId, TaskStats};
 use orch_failure::ErrorChain;
+use orch_host::cgroup::TaskCgroup;
 use orch_host::signals;
 use orch_host::users::IdRanges;
 use orch_model::{Nanos, Timestamp};
@@ -187,6 +188,12 @@ impl DriverTasks {
         let Some(cpus) = limits::cpuset(cores) else { return Ok(()) };
         let confined = self.supervisor.confine(&self.key_of(task), cpus).await;
         confined.map_err(|error| about(task, "confining", error))
+    }
+
+    /// The control group of the task.
+    pub async fn cgroup(&self, task: &TaskId) -> Result<TaskCgroup, Error> {
+        let found = self.supervisor.find(&self.key_of(task)).await.map_err(|error| about(task, "finding", error))?;
+        found.map(|entry| entry.cgroup).ok_or_else(|| Error::UnknownTask(task.clone()))
     }
 
     /// The present resource usage of the task.
