@@ -21,7 +21,7 @@ use tracing::{error, info, warn};
 
 use crate::alloc::registry::Registry;
 use crate::alloc::usage::TaskMeter;
-use crate::alloc::{disk_watch, hooks, load, sampler, telemetry};
+use crate::alloc::{disk_watch, hooks, load, sampler, telemetry, writer_leases};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::context::Context;
@@ -48,6 +48,7 @@ use crate::services::{catalogue, consul};
 use crate::session::{AgentStatus, LoopbackFilter, ServerContact, Session, Transport};
 use crate::state::LocalState;
 use crate::usage_history::{self, UsageHistory};
+use crate::watchdog::Watchdog;
 
 /// Capacity of the queues between the event loop, the session and the handle.
 const QUEUE: usize = 16;
@@ -221,6 +222,8 @@ impl Service {
         // the local state.
         let (stop_others, stop_sync) = (CancellationToken::new(), CancellationToken::new());
         let mut others = JoinSet::new();
+        let (watchdog, contact) = (Watchdog::new(&config.state_dir), Arc::clone(&session.contact));
+        others.spawn(until(&stop_others, writer_leases::renew(watchdog, registry.clone(), contact)));
         others.spawn(session.run(stop_others.clone()));
         if config.telemetry.node {
             let meter = HostMeter::new(context.clock, config.alloc_dir.clone(), context.description.clone());

@@ -33,6 +33,7 @@ mod services;
 mod session;
 mod state;
 mod usage_history;
+pub mod watchdog;
 
 #[cfg(test)]
 mod testing;

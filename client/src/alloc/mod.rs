@@ -18,6 +18,7 @@ pub(crate) mod runner;
 pub(crate) mod sampler;
 pub(crate) mod telemetry;
 pub(crate) mod usage;
+pub(crate) mod writer_leases;
 
 /// The type of an allocation's job. An unknown type counts as a service.
 pub(crate) fn job_type(alloc: &Allocation) -> JobType {

@@ -65,8 +65,11 @@ impl Registry {
     }
 
     pub(crate) fn running(&self) -> Vec<AllocView> {
-        let views = self.views.read();
-        views.values().filter(|view| view.status == ClientStatus::Running && view.runner.is_some()).cloned().collect()
+        self.select(|view| view.status == ClientStatus::Running && view.runner.is_some())
+    }
+
+    pub(crate) fn select(&self, is_wanted: impl Fn(&AllocView) -> bool) -> Vec<AllocView> {
+        self.views.read().values().filter(|view| is_wanted(view)).cloned().collect()
     }
 
     /// Number of allocations by status.

@@ -69,6 +69,11 @@ impl ServerContact {
         self.last.lock().elapsed()
     }
 
+    /// Time since the last contact, including that in which the agent was stopped or the machine slept.
+    pub(crate) fn time_since_last(&self) -> Duration {
+        self.silence().max(wall_clock().since(self.last()).to_std())
+    }
+
     /// Whether the client has been cut off for `limit`.
     pub(crate) fn is_lost_for(&self, limit: Duration) -> bool {
         self.was_lost_for(limit, SentAt::now())

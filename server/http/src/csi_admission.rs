@@ -26,8 +26,7 @@ pub(crate) fn warnings(state: &State, job: &Job) -> Vec<String> {
             if has_no_fence && group.offline_limit().is_none() {
                 warnings.push(format!(
                     "{place}: its plugin cannot take it from a node that has failed, so it would wait for `orch volume detach`: \
-                     with `disconnect {{ stop_on_client_after = \"20s\" }}` it moves by itself, which is safe only \
-                     while no agent is stopped for that long beside its tasks"
+                     with `disconnect {{ stop_on_client_after = \"20s\" }}` it moves by itself"
                 ));
             }
             if group.update.as_ref().is_some_and(|update| update.canary() > 0) {

@@ -47,7 +47,7 @@ pub(crate) fn attachment_wait(state: &State, attachment: &Attachment) -> Option<
                 (true, _) => {
                     "the storage takes the volume away once it has been down for csi_force_detach_after".to_owned()
                 }
-                (false, Some(limit)) => format!("its agent has stopped the tasks {limit} after it fell silent"),
+                (false, Some(limit)) => format!("its tasks have ended {limit} after it fell silent"),
                 (false, None) => "it may still write".to_owned(),
             };
             let text = format!("the node does not respond, and {fence}; detach it by hand only if that machine is off");

@@ -136,3 +136,31 @@ fn an_operator_detaches_what_a_restored_state_does_not_know() {
     site.cli().ok(["volume", "detach", "data", "c1"]);
     site.storage.assert_all_released();
 }
+
+#[test]
+fn the_writer_of_a_killed_agent_has_ended_before_stop_on_client_after_moves_its_volume() {
+    let mut site = Site::start(2, "heartbeat_grace = \"3s\"", &["--no-attach"], "");
+    site.create("data", "");
+    let script = "while echo $NOMAD_ALLOC_ID >> /data/log; do sleep 0.05; done";
+    let job = storage::user("db", "data", script, "disconnect { stop_on_client_after = \"2s\" }");
+    site.cluster.run_job(&job.replace("driver = ", "kill_timeout = \"1s\"\ndriver = "));
+    let first = site.writer();
+    let place = site.place_of(&first);
+    let silent = &mut site.cluster.clients[place];
+    orch_tests::wait_for("the watchdog runs", crate::SOON, || {
+        anyhow::ensure!(processes::of_directory(&silent.dir).iter().any(|it| it.command.contains("__watchdog")));
+        Ok(())
+    });
+    silent.kill();
+    site.storage.forget_node(&silent.name);
+    orch_tests::wait_for("another allocation writes", crate::SOON, || {
+        anyhow::ensure!(site.api().allocs("db")?.iter().any(|alloc| alloc.runs() && alloc.node_id != first.node_id));
+        Ok(())
+    });
+    let second = site.writer();
+    let log = std::fs::read_to_string(site.storage.files("data").join("log")).unwrap();
+    let mut writers: Vec<_> = log.lines().collect();
+    writers.dedup();
+    assert_eq!(writers, [&first.id, &second.id]);
+    assert_eq!(processes::of_alloc(&first.id).len(), 0);
+}
