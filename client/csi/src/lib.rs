@@ -55,6 +55,7 @@ impl Csi {
             CsiCall::Release { volume, epoch } => {
                 self.mounts.release(&volume, epoch).await.map(|()| CsiReply::default())
             }
+            CsiCall::ListMounts => Ok(CsiReply { mounts: self.mounts.epochs(), ..CsiReply::default() }),
             CsiCall::Grow(volume) => self.mounts.grow(&volume, &secrets).await.map(|()| CsiReply::default()),
         }
     }

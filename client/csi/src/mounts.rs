@@ -72,6 +72,11 @@ impl Mounts {
         self.users.send_if_modified(|users| users.extract_if(.., |alloc| has_ended(*alloc)).count() > 0);
     }
 
+    /// The volumes that may be staged or published.
+    pub(crate) fn epochs(&self) -> Vec<(VolumeKey, StateIndex)> {
+        self.records.all().into_iter().map(|it| (it.key, it.epoch)).collect()
+    }
+
     /// Unmounts what is no longer used, also without a server. Never returns.
     pub async fn tidy(&self) {
         let (mut users, mut failing) = (self.users.subscribe(), BTreeSet::new());

@@ -1,8 +1,11 @@
 //! What the leader has to do next for an attachment, and the fences that free a volume of a silent node.
 
-use orch_model::csi::{Attachment, AttachmentState};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use orch_model::csi::{Attachment, AttachmentState, CsiAsk};
 use orch_model::node::NodeStatus;
-use orch_model::{Nanos, Timestamp};
+use orch_model::{Nanos, Node, NodeId, Timestamp};
 
 use crate::state::State;
 
@@ -44,5 +47,30 @@ impl State {
         let has_failed = self.node(&attachment.node_id).is_none_or(|it| it.status == NodeStatus::Down || it.given_up);
         let forced = away_since.max(attachment.since).plus(force_after);
         stopped.into_iter().chain((attachment.has_controller && has_failed).then_some(forced)).min()
+    }
+
+    /// The nodes that can mount a volume which no controller attaches, so that the storage does not keep others away.
+    pub(crate) fn nodes_without_fence(&self) -> BTreeSet<NodeId> {
+        let plugins: BTreeSet<_> =
+            self.csi_volumes().filter(|it| !it.needs_attaching).map(|it| &it.plugin_id).collect();
+        let has_one = |node: &&Arc<Node>| node.described.csi_plugins.iter().any(|it| plugins.contains(&it.id));
+        self.nodes().filter(has_one).map(|node| node.id).collect()
+    }
+
+    /// The nodes that may have mounts of which a restored state knows nothing.
+    pub fn unconfirmed_nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
+        self.meta.restored.iter().flat_map(|restored| &restored.unconfirmed).filter_map(|id| self.node(id))
+    }
+
+    /// The attachment under which a node may mount a volume now.
+    pub fn granted_attachment(&self, ask: &CsiAsk, node: NodeId) -> Option<&Arc<Attachment>> {
+        let attached = self.attachment(&ask.key, node).filter(|it| it.state == AttachmentState::Attached);
+        attached.filter(|it| it.serves(ask.usage) && self.possible_writer(it).is_none())
+    }
+
+    /// Another node that may still write to the volume of an attachment, which therefore must not be mounted yet.
+    pub fn possible_writer(&self, attachment: &Attachment) -> Option<&Arc<Node>> {
+        let is_at_risk = attachment.usage.is_exclusive() && !attachment.has_controller;
+        self.unconfirmed_nodes().find(|node| is_at_risk && node.id != attachment.node_id)
     }
 }

@@ -44,6 +44,9 @@ pub struct Restored {
     pub id: Uuid,
     /// Other clusters whose backups were restored here. Their clients belong to this cluster now.
     pub clusters: BTreeSet<ClusterId>,
+    /// Nodes that may have mounted a CSI volume after the backup was made, and have not said otherwise.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unconfirmed: BTreeSet<orch_model::NodeId>,
 }
 
 /// Reads the parts of a backup as one stream.

@@ -35,6 +35,8 @@ pub enum CsiCall {
     },
     /// For a node: let the file system fill the volume, if it is mounted there.
     Grow(Box<CsiVolume>),
+    /// For a node: list the volumes of all plugins that it may have mounted.
+    ListMounts,
 }
 
 /// What a controller does with a volume.
@@ -74,6 +76,8 @@ pub struct CsiReply {
     pub capacity: u64,
     /// Whether nodes have to grow the file system of an expanded volume.
     pub needs_growing: bool,
+    /// The volumes on a node, with the epochs of their attachments.
+    pub mounts: Vec<(VolumeKey, StateIndex)>,
 }
 
 /// A volume as its storage system describes it.

@@ -54,6 +54,7 @@ pub(crate) fn target(command: &Command) -> Option<Target> {
         | Command::DeleteHostVolume(_)
         | Command::DeleteVolumeClaim(_)
         | Command::RestoreState(_)
+        | Command::ConfirmMounts(_)
         | Command::PutNamespace(_)
         | Command::DeleteNamespace(_)
         | Command::DeleteNodePool(_)

@@ -2,11 +2,13 @@
 
 use orch_api::why::Reason;
 use orch_model::csi::{Attachment, AttachmentState, CsiAsk};
+use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Namespace};
 use orch_state::State;
 use orch_state::csi_fit::{NodeRefusal, VolumeRefusal, reaches};
 
 use super::command::{command, short_id};
+use super::nodes::status_command;
 
 fn reason(text: String, command: String) -> Reason {
     Reason { text, command, ..Reason::default() }
@@ -67,6 +69,14 @@ pub(crate) fn volume_wait(state: &State, alloc: &Allocation, ask: &CsiAsk) -> Re
     if let Some(Reason { text, command, .. }) = attachment_wait(state, attachment) {
         return reason(format!("it is {step} on node {node:?}: {text}"), command);
     }
+    if let Some(other) = state.possible_writer(attachment).filter(|_| attachment.node_id == alloc.node_id) {
+        let text = format!("node {:?} may have mounted it after the restored backup was made", other.described.name);
+        if other.status == NodeStatus::Ready {
+            return reason(format!("{text}, and is stopping what the backup does not know"), status_command(other));
+        }
+        let text = format!("{text}, and does not respond; purge it only if that machine is off");
+        return reason(text, format!("orch node purge {}", short_id(&other.id)));
+    }
     let user = state.users_of_attachment(attachment).next().map(|user| short_id(&user.id)).unwrap_or_default();
     if attachment.away_since.is_some() {
         let text = format!(
@@ -82,11 +92,7 @@ pub(crate) fn volume_wait(state: &State, alloc: &Allocation, ask: &CsiAsk) -> Re
 
 /// The command that ends the wait of an allocation for one of its volumes, if there is one.
 pub(super) fn wait_command(state: &State, alloc: &Allocation) -> Option<String> {
-    let is_granted = |ask: &CsiAsk| {
-        state
-            .attachment(&ask.key, alloc.node_id)
-            .is_some_and(|it| it.state == AttachmentState::Attached && it.serves(ask.usage))
-    };
+    let is_granted = |ask: &CsiAsk| state.granted_attachment(ask, alloc.node_id).is_some();
     let ask = alloc.csi_volumes().find(|ask| !alloc.is_terminal() && !is_granted(ask))?;
     Some(volume_wait(state, alloc, &ask).command).filter(|command| !command.is_empty())
 }

@@ -13,6 +13,7 @@ mod launches;
 mod members;
 mod region_rollouts;
 mod resealing;
+mod restored_mounts;
 mod root_keys;
 mod service_certificates;
 mod sizes;
@@ -51,6 +52,7 @@ pub(super) fn all(nodes: Arc<dyn Forwarding>) -> Vec<Box<dyn Task>> {
         Box::new(launches::LaunchJobs::default()),
         Box::new(dependencies::AdvanceJobs::default()),
         Box::new(region_rollouts::AdvanceRegionRollouts::default()),
+        Box::new(restored_mounts::ConfirmRestoredMounts(Arc::clone(&nodes))),
         Box::new(sizes::RecommendSizes::new(nodes)),
         Box::new(garbage::CollectGarbage),
         Box::new(certificates::MaintainCertificates::default()),

@@ -1,6 +1,7 @@
 //! Moving attachments on: by the outcomes of the leader's calls, and at an operator's request.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use orch_model::allocation::ClientStatus;
 use orch_model::csi::calls::CsiFailure;
@@ -8,8 +9,10 @@ use orch_model::csi::{Attachment, AttachmentState, VolumeKey};
 use orch_model::evaluation::Trigger;
 use orch_model::{Allocation, NodeId, StateIndex, Timestamp};
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::Reply;
+use crate::scope::Table;
 use crate::tx::Tx;
 
 /// Record the outcome of a step. It is ignored unless the attachment is still in that step.
@@ -98,6 +101,24 @@ impl ForceDetach {
         }
         tx.add_evals(users.iter().map(|user| (user.job_key(), Trigger::NodeUpdate)), Some(self.node_id), self.seed);
         tx.detach(&attachment);
+        Reply::Done
+    }
+}
+
+/// Record that a node has only mounts that the state knows, after the restore of a backup.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ConfirmMounts {
+    pub node_id: NodeId,
+    /// ID of the restore after which the node was asked.
+    pub restore: Uuid,
+}
+
+impl ConfirmMounts {
+    pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
+        let restored = Arc::make_mut(&mut tx.state.meta).restored.as_mut();
+        if restored.is_some_and(|restored| restored.id == self.restore && restored.unconfirmed.remove(&self.node_id)) {
+            tx.touch(Table::CsiPlugins, None);
+        }
         Reply::Done
     }
 }

@@ -63,7 +63,7 @@ pub use acl::ChangeAcl;
 pub use advance_job::{AdvanceJob, RetryJob};
 pub use alloc_health::{RescheduleAllocs, SetAllocHealth};
 pub use apply_plans::ApplyPlans;
-pub use attachments::{AdvanceAttachment, ForceDetach, StepOutcome};
+pub use attachments::{AdvanceAttachment, ConfirmMounts, ForceDetach, StepOutcome};
 pub use autopilot::SetAutopilot;
 pub use autoscale::Autoscale;
 pub use change_deployment::{ChangeDeployment, DeploymentChange, DeploymentFailure};
@@ -228,6 +228,8 @@ commands! {
     AdvanceAttachment(Box<AdvanceAttachment>) = "advance_attachment",
     /// Take a CSI volume from a node that does not release it.
     ForceDetach(ForceDetach) = "force_detach",
+    /// Record that a node has no mounts beside those of a restored state.
+    ConfirmMounts(ConfirmMounts) = "confirm_mounts",
 }
 
 /// The reply to a command.

@@ -97,6 +97,7 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
     tx.index = StateIndex(index_base.saturating_add(log_index));
     let former = [&current.restored, &restored].into_iter().flatten().flat_map(|restored| restored.clusters.clone());
     let clusters = former.chain(cluster_id).filter(|id| Some(*id) != current.cluster_id).collect();
+    let unconfirmed = backup.nodes_without_fence();
     let replaced = std::mem::replace(tx.state, backup);
     // The agents of this cluster keep their certificates. Clients of the backup's cluster are enrolled anew, by the keys that
     // it knows.
@@ -141,7 +142,7 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         purged_epoch: epoch,
         digest: current.digest,
         checkpoint: None,
-        restored: Some(Restored { id, clusters }),
+        restored: Some(Restored { id, clusters, unconfirmed }),
         certificates: current.certificates,
         acl_bootstrapped,
         is_closed: is_closed || current.is_closed,

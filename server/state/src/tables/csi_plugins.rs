@@ -62,7 +62,7 @@ impl Tx<'_> {
         if before == after && was == is {
             return;
         }
-        if !before.is_empty() || !after.is_empty() {
+        if !before.is_empty() || !after.is_empty() || new.is_none() && self.state.meta.restored.is_some() {
             for gone in old.into_iter().flat_map(controllers_on) {
                 self.state.csi_controllers.remove(&gone);
             }

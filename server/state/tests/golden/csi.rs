@@ -28,5 +28,6 @@ pub(super) fn commands(first: u64) -> Vec<Command> {
         Command::AdvanceAttachment(AdvanceAttachment::new(&asked, attached).into()),
         Command::UpdateAllocs(UpdateAllocs { updates: vec![(node_id, ended)], seed: 964 }),
         Command::ForceDetach(ForceDetach { volume: key, node_id, seed: 965 }),
+        Command::ConfirmMounts(ConfirmMounts { node_id, restore: uuid(966) }),
     ]
 }

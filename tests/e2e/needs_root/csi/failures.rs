@@ -164,3 +164,23 @@ fn the_writer_of_a_killed_agent_has_ended_before_stop_on_client_after_moves_its_
     assert_eq!(writers, [&first.id, &second.id]);
     assert_eq!(processes::of_alloc(&first.id).len(), 0);
 }
+
+#[test]
+fn after_a_restore_a_volume_without_a_fence_waits_for_the_silent_node_that_has_it() {
+    let mut site = Site::start(2, "heartbeat_grace = \"3s\"", &["--no-attach"], "");
+    site.create("data", "");
+    let backup = site.cluster.dir().join("backup").display().to_string();
+    site.cli().ok(["operator", "snapshot", "save", &backup]);
+    site.submit("");
+    let first = site.writer();
+    let place = site.place_of(&first);
+    site.cluster.clients[place].kill();
+    site.cli().ok(["operator", "snapshot", "restore", &backup]);
+    site.submit("");
+    let command = format!("orch node purge {}", &first.node_id[..8]);
+    site.wait_shown(&["job", "why", "db"], &["may have mounted it after the restored backup", &command]);
+    assert_eq!(site.storage.methods(), "Create NodeStage NodePublish");
+    site.cluster.clients[place].start();
+    assert_ne!(site.writer().node_id, first.node_id);
+    assert_eq!(processes::of_alloc(&first.id).len(), 0);
+}

@@ -1,7 +1,7 @@
 //! Internal routes about CSI volumes: servers call the plugins of nodes, and nodes ask for the volumes of allocations.
 
+use orch_model::csi::CsiAsk;
 use orch_model::csi::calls::{CsiRequest, MountAnswer, MountOrder};
-use orch_model::csi::{AttachmentState, CsiAsk};
 use orch_model::job::VolumeRequest;
 use orch_model::{AllocId, Allocation};
 use serde::Serialize;
@@ -76,8 +76,7 @@ fn mount_answer(
     ask: &CsiAsk,
 ) -> Result<MountAnswer, Error> {
     let Some(stored) = view.csi_volume(&ask.key) else { return Ok(MountAnswer::Refused("it does not exist".into())) };
-    let attachment = view.attachment(&ask.key, alloc.node_id);
-    match attachment.filter(|it| it.state == AttachmentState::Attached && it.serves(ask.usage)) {
+    match view.granted_attachment(ask, alloc.node_id) {
         Some(attachment) => {
             let (mut volume, mut secrets) = (stored.without_secrets(), secrets_of(call, stored)?);
             request.mount_options.iter().for_each(|options| volume.override_options(&mut secrets, options));
