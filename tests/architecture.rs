@@ -117,9 +117,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-tls",
         ],
     ),
-    // Devices need the library of their vendor, and no knowledge of jobs.
     // Calls CSI plugins and mounts their volumes. It knows allocations only by their IDs.
     ("orch-csi", &["orch-failure", "orch-host", "orch-model"]),
+    // Creates and copies the directories of host volumes. It knows neither their users nor the servers.
+    ("orch-volumes", &["orch-failure", "orch-host"]),
+    // Devices need the library of their vendor, and no knowledge of jobs.
     ("orch-devices", &["orch-driver", "orch-model"]),
     // Downloads and templates need large libraries, and no knowledge of jobs.
     ("orch-artifact", &["orch-failure", "orch-host"]),
@@ -161,6 +163,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-api",
             "orch-artifact",
             "orch-csi",
+            "orch-volumes",
             "orch-devices",
             "orch-template",
             "orch-catalog",

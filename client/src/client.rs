@@ -40,7 +40,7 @@ use crate::node::host_stats::HostMeter;
 use crate::node::identity::Identity;
 use crate::node::metadata::Metadata;
 use crate::node::vaults::VaultClusters;
-use crate::node::volumes::HostVolumes;
+use crate::node::volumes::{HostVolumes, upkeep};
 use crate::node::{devices, fingerprint};
 use crate::probe::Probes;
 use crate::sealed::Sealer;
@@ -90,7 +90,9 @@ impl Client {
         stored.meta.boot_id = boot_id;
         state.put_meta(&stored.meta);
 
-        let volumes = HostVolumes::new(&config, state.clone(), std::mem::take(&mut stored.volumes));
+        let volumes = HostVolumes::new(&config, identity.node_id, state.clone(), std::mem::take(&mut stored.volumes));
+        // Before any task starts, because after a reboot some volumes are not mounted.
+        volumes.keep_up(upkeep::Round::First);
         let metadata = Metadata::new(config.meta.clone(), state.clone(), std::mem::take(&mut stored.node_metadata));
         let mut node = fingerprint::describe(&config, &identity);
         node.meta = metadata.read().meta;
@@ -248,6 +250,7 @@ impl Service {
         others.spawn(until(&stop_others, context.foreign_ports.clone().publish(description.clone())));
         others.spawn(until(&stop_others, consul::keep(Arc::clone(&context), description.clone())));
         others.spawn(until(&stop_others, keep_volumes(Arc::clone(&context.csi), description.clone())));
+        others.spawn(until(&stop_others, upkeep::repeat(Arc::clone(&context), description.clone())));
         let (keeper, stop) = (Arc::clone(&context), stop_others.clone());
         others.spawn(async move { keeper.networks.keep(&keeper.drivers, stop).await });
         others.spawn(until(&stop_others, tell_drivers_of_link(Arc::clone(&context))));

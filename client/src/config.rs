@@ -113,6 +113,8 @@ pub struct Config {
     pub host_volumes: BTreeMap<String, HostVolume>,
     /// Parent directory of dynamic host volumes. The agent removes no volume outside of it.
     pub host_volumes_dir: PathBuf,
+    /// Directory of the programs that are plugins for host volumes.
+    pub host_volume_plugin_dir: PathBuf,
     /// Artifact downloads.
     pub artifacts: orch_artifact::Config,
     /// The hours in which artifacts and images are downloaded; `None` for all.
@@ -406,6 +408,7 @@ impl Config {
             user_checked_drivers: Self::USER_CHECKED_DRIVERS.iter().map(|name| (*name).to_owned()).collect(),
             devices: DevicesConfig::default(),
             host_volumes: BTreeMap::new(),
+            host_volume_plugin_dir: host_volumes_dir.with_file_name("host_volume_plugins"),
             host_volumes_dir,
             artifacts,
             download_window: None,

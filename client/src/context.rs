@@ -45,7 +45,7 @@ pub(crate) struct Context {
     pub(crate) description: watch::Receiver<Arc<NodeDescription>>,
     pub(crate) cores: Cores,
     pub(crate) devices: Devices,
-    pub(crate) volumes: HostVolumes,
+    pub(crate) volumes: Arc<HostVolumes>,
     pub(crate) csi: Arc<Csi>,
     pub(crate) metadata: Metadata,
     pub(crate) log_archive: Arc<LogArchive>,

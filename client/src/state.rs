@@ -113,6 +113,10 @@ pub(crate) struct StoredVolume {
     pub(crate) path: PathBuf,
     /// Whether the agent created the directory, and so removes it with the volume.
     pub(crate) made: bool,
+    /// Its size; 0 if that is not limited.
+    pub(crate) bytes: u64,
+    /// What its plugin was told. Older agents had only `mkdir`, and stored none.
+    pub(crate) order: Option<orch_volumes::plugins::VolumeOrder>,
 }
 
 /// The connection of an allocation's own network.
@@ -258,8 +262,12 @@ impl LocalState {
         bytes.and_then(|bytes| document::decode(&bytes).ok()).unwrap_or_default()
     }
 
-    pub(crate) fn put_volume(&self, id: HostVolumeId, stored: &StoredVolume) {
-        self.put(&volume_key(id), stored);
+    /// Returns once the record is on the disk: without it, the volume's data would be out of reach. Blocks.
+    pub(crate) fn put_volume(&self, id: HostVolumeId, stored: &StoredVolume) -> Result<(), String> {
+        let bytes = document::encode(stored).map_err(|error| error.to_string())?;
+        let written = self.journal.put(&volume_key(id), &bytes);
+        let synced = written.and_then(|()| if self.sync { self.journal.sync() } else { Ok(()) });
+        synced.map_err(|error| ErrorChain(&error).to_string())
     }
 
     pub(crate) fn delete_volume(&self, id: HostVolumeId) {

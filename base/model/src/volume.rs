@@ -62,8 +62,11 @@ pub struct HostVolume {
 }
 
 impl HostVolume {
-    /// The built-in plugin, which creates a directory below the client's `host_volumes_dir`.
+    /// The built-in plugin that creates a directory below the client's `host_volumes_dir`.
     pub const MKDIR: &'static str = "mkdir";
+
+    /// The built-in plugin that gives a volume a file system of its own, with a fixed size.
+    pub const LOOP: &'static str = "loop";
 
     /// Maximum length of a name in bytes.
     pub const MAX_NAME: usize = 128;

@@ -58,7 +58,7 @@ const FLAGS: &[AgentFlag] = agent_flags! {
     "acl-replication-token" => "acl.replication_token", "Management token of the authoritative region; better in a file, which other users cannot see";
     "alloc-mounts-dir" => "client.alloc_mounts_dir", "No effect: no driver needs it";
     "host-volumes-dir" => "client.host_volumes_dir", "Directory for the volumes of `volume create`";
-    "host-volume-plugin-dir" => "client.host_volume_plugin_dir", "No effect: there are no external plugins";
+    "host-volume-plugin-dir" => "client.host_volume_plugin_dir", "Directory of programs that create host volumes";
     "plugin-dir" => "plugin_dir", "No effect: there are no external plugins";
 };
 

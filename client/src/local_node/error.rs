@@ -118,18 +118,17 @@ impl RequestError {
             | Self::Driver(orch_driver::Error::InvalidConfig { .. } | orch_driver::Error::StartFailed { .. })
             | Self::HostVolume(
                 HostVolumeError::InvalidId(_)
-                | HostVolumeError::UnknownPlugin(_)
-                | HostVolumeError::UnknownParameter(_)
-                | HostVolumeError::InvalidParameter { .. }
+                | HostVolumeError::Files(orch_volumes::Error::Invalid(_) | orch_volumes::Error::Failed(_))
                 | HostVolumeError::NotADirectory(_),
             ) => Kind::Invalid,
             Self::SecretFile(_) | Self::FileDenied(_) | Self::ExecDisabled => Kind::Forbidden,
             Self::AllocNotEnded
             | Self::Task(TaskRequestError::NotRunning | TaskRequestError::AllocEnded | TaskRequestError::Stopping)
             | Self::Driver(orch_driver::Error::UnknownTask(_))
-            | Self::HostVolume(HostVolumeError::NameTaken(_)) => Kind::Conflict,
+            | Self::HostVolume(HostVolumeError::NameTaken(_) | HostVolumeError::Conflict(_)) => Kind::Conflict,
             Self::ExecUnsupported(_) | Self::Driver(orch_driver::Error::Unsupported { .. }) => Kind::NotImplemented,
             Self::PortUnreachable { .. }
+            | Self::HostVolume(HostVolumeError::Files(orch_volumes::Error::Interrupted(_)))
             | Self::NoSession
             | Self::Tunnel(_)
             | Self::ShuttingDown
@@ -138,7 +137,7 @@ impl RequestError {
             Self::File { .. }
             | Self::Task(TaskRequestError::Driver(_))
             | Self::Driver(orch_driver::Error::Failed { .. })
-            | Self::HostVolume(HostVolumeError::Io(_))
+            | Self::HostVolume(HostVolumeError::NotRecorded(_) | HostVolumeError::Files(orch_volumes::Error::Io { .. }))
             | Self::Panic(_) => Kind::Internal,
         }
     }

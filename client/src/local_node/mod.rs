@@ -38,6 +38,7 @@ mod leave;
 mod logs;
 mod port_forward;
 mod usage_report;
+mod volumes;
 
 pub use self::handle::Handle;
 pub(crate) use self::handle::HandleChannels;
@@ -48,7 +49,6 @@ use crate::alloc::dir::snapshot;
 use crate::alloc::runner::{AllocCommand, TaskRequestError};
 use crate::event_loop::{CollectOutcome, LoopRequest};
 use crate::node::identity;
-use crate::node::volumes::{HostVolumeError, HostVolumes};
 
 impl Handle {
     fn files(&self, alloc: AllocId) -> Result<AllocFiles, RequestError> {
@@ -136,26 +136,6 @@ impl Handle {
             CollectOutcome::StillRunning => Err(RequestError::AllocNotEnded),
             CollectOutcome::UnknownAlloc => Err(RequestError::UnknownAlloc(alloc)),
         }
-    }
-
-    /// Changes the dynamic host volumes, then updates the node's description.
-    async fn change_volumes<T: Send + 'static>(
-        &self,
-        change: impl FnOnce(&HostVolumes) -> Result<T, HostVolumeError> + Send + 'static,
-    ) -> Result<T, RequestError> {
-        let context = Arc::clone(&self.context);
-        let changed = blocking(move || Ok(change(&context.volumes)?)).await;
-        // Also after an error: a failed change may have had effects.
-        self.channels.description.send_if_modified(|current| {
-            let mut node = NodeDescription::clone(current);
-            self.context.volumes.describe(&mut node);
-            let is_changed = node != **current;
-            if is_changed {
-                *current = Arc::new(node);
-            }
-            is_changed
-        });
-        changed
     }
 }
 
@@ -273,7 +253,7 @@ impl LocalNode for Handle {
     }
 
     async fn create_host_volume(&self, request: HostVolumeRequest) -> Result<HostVolumeInfo, Error> {
-        Ok(self.change_volumes(move |volumes| volumes.create(&request)).await?)
+        Ok(self.create_volume(request).await?)
     }
 
     async fn delete_host_volume(&self, id: HostVolumeId) -> Result<(), Error> {

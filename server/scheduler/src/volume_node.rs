@@ -5,7 +5,7 @@ use std::fmt;
 
 use orch_model::job::Constraint;
 use orch_model::seed::Seed;
-use orch_model::{Node, NodeId};
+use orch_model::{HostVolume, MebiBytes, Node, NodeId};
 use orch_state::State;
 
 use crate::feasible::CompiledConstraint;
@@ -21,6 +21,19 @@ pub struct VolumeRequirements<'a> {
     pub constraints: &'a [Constraint],
     /// The only node allowed, if set.
     pub node: Option<NodeId>,
+    /// The plugin that creates it; empty for an existing directory.
+    pub plugin: &'a str,
+    /// Space that it takes from the node's disk at once.
+    pub disk: MebiBytes,
+}
+
+impl<'a> VolumeRequirements<'a> {
+    /// Those of a volume that its plugin creates on `node`, or on any.
+    pub fn of(volume: &'a HostVolume, node: Option<NodeId>) -> Self {
+        let HostVolume { name, node_pool, constraints, plugin_id, capacity_min, capacity, .. } = volume;
+        let bytes = if plugin_id == HostVolume::LOOP { *capacity_min.max(capacity) } else { 0 };
+        Self { name, pool: node_pool, constraints, node, plugin: plugin_id, disk: MebiBytes(bytes.div_ceil(1 << 20)) }
+    }
 }
 
 /// No node can hold a volume: the number of nodes checked, and how many of them each reason excludes.
@@ -71,6 +84,14 @@ fn rejection(
     if is_taken {
         return Some("a volume of that name".into());
     }
+    let VolumeRequirements { plugin, disk, .. } = *requirements;
+    let has_plugin = || node.described.attributes.contains_key(&format!("plugins.host_volume.{plugin}.version"));
+    if !matches!(plugin, "" | HostVolume::MKDIR) && !has_plugin() {
+        return Some(format!("no host volume plugin {plugin}"));
+    }
+    if state.usage().row(&node.id).is_some_and(|row| row.capacity.disk.saturating_sub(row.used.disk) < disk) {
+        return Some("too little free disk".into());
+    }
     constraints.iter().find(|constraint| !constraint.holds(node)).map(|constraint| constraint.text().to_owned())
 }
 
@@ -111,7 +132,7 @@ mod tests {
     #[test]
     fn a_volume_goes_to_the_feasible_node_with_the_fewest_volumes() {
         let state = state();
-        let requirements = VolumeRequirements { name: "logs", pool: "default", constraints: &[], node: None };
+        let requirements = VolumeRequirements { name: "logs", pool: "default", constraints: &[], node: None, plugin: "mkdir", disk: MebiBytes(0) };
         let id = |number| testing::node(number).build().id;
         for seed in 0..20 {
             let chosen = volume_node(&state, &requirements, Seed::new(seed));
@@ -127,6 +148,9 @@ mod tests {
         assert_eq!(refusal.to_string(), "no node can hold the volume: 1 looked at, 1 filtered by \"${meta.rack} = a\"");
         let taken = VolumeRequirements { name: "data", node: Some(id(1)), ..requirements };
         assert!(volume_node(&state, &taken, Seed::new(1)).unwrap_err().to_string().contains("of that name"));
+        let refusal = |requirements| volume_node(&state, &requirements, Seed::new(1)).unwrap_err().to_string();
+        assert!(refusal(VolumeRequirements { plugin: "lvm", ..requirements }).contains("no host volume plugin lvm"));
+        assert!(refusal(VolumeRequirements { disk: MebiBytes(1 << 40), ..requirements }).contains("too little free disk"));
         assert!(volume_node(&state, &VolumeRequirements { pool: "gpu", ..requirements }, Seed::new(1)).is_err());
     }
 }

@@ -12,7 +12,7 @@ use orch_http::control::{
 use orch_http::{Body, Error, FORWARDED, Kind};
 use orch_model::seed::Seed;
 use orch_model::volume::VolumeState;
-use orch_model::{HostVolume, NodeId, StateIndex};
+use orch_model::{HostVolume, MebiBytes, NodeId, StateIndex};
 use orch_scheduler::{VolumeRequirements, volume_node};
 use orch_state::commands::DeleteStep;
 use orch_state::{Command, State, commands};
@@ -21,8 +21,8 @@ use super::forwarding::response_error;
 use super::{HttpResult, ServerControlPlane, random_seed, to_http_error};
 use crate::consensus::Consensus;
 
-/// Time for a node to create or delete a volume. Requests can be repeated after a timeout.
-const NODE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for a node to create or delete a volume: more than it gives a plugin. Requests can be repeated after a timeout.
+const NODE_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// Size limit of responses from nodes.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
@@ -158,8 +158,10 @@ fn resolve(state: &State, request: PutHostVolume) -> HttpResult<HostVolume> {
     if let Some(id) = node.filter(|id| state.node(id).is_none()) {
         return Err(Error::not_found(format!("node {id} not found")));
     }
-    let requirements =
-        VolumeRequirements { name: &volume.name, pool: &volume.node_pool, constraints: &volume.constraints, node };
+    let mut requirements = VolumeRequirements::of(&volume, node);
+    if !volume.host_path.is_empty() {
+        (requirements.plugin, requirements.disk) = ("", MebiBytes(0));
+    }
     let chosen =
         volume_node(state, &requirements, Seed::new(random_seed())).map_err(|why| Error::invalid(why.to_string()))?;
     let pool = state.node(&chosen).map(|node| node.described.node_pool.clone()).unwrap_or_default();

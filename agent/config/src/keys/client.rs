@@ -2,7 +2,6 @@
 
 use super::{BlockLabel, Kind, Section, SectionContents, ignored, keys, redundant, supported};
 
-const VOLUME_PLUGINS: &str = "custom volume plugins are not supported yet; use mkdir";
 const MOUNTS: &str = "drivers mount in private namespaces, which need no such directory";
 const KEEPS_TRYING: &str = "clients retry without limit";
 const CHROOT: &str = "Paths of the host that tasks of the `exec` driver see, with their path in the task; default `/bin`, \
@@ -39,7 +38,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 Kind::Text,
                 "Directory of volumes that `orch volume create` makes; default `host_volumes` in `data_dir`",
             ),
-            ignored("host_volume_plugin_dir", Kind::Text, VOLUME_PLUGINS),
+            supported(
+                "host_volume_plugin_dir",
+                Kind::Text,
+                "Directory of programs that create host volumes; default `host_volume_plugins` in `data_dir`",
+            ),
             ignored("common_plugin_dir", Kind::Text, "external plugins are not supported yet"),
             supported(
                 "servers",

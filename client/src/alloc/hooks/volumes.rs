@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use orch_driver::{Propagation, TaskMount};
+use orch_model::allocation::EventKind;
 use orch_model::job::{TaskGroup, VolumeMount};
 
 use super::interpolate::Variables;
@@ -53,7 +54,7 @@ async fn resolve(
             MountableVolume { path: Box::pin(super::csi_volumes::mount(setup, volume, &ask)).await?, read_only: false }
         }
         None if request.r#type == "host" => {
-            host_volume(setup, volume, &variables.interpolate(&request.source_for(setup.alloc.index)))?
+            host_volume(setup, volume, &variables.interpolate(&request.source_for(setup.alloc.index))).await?
         }
         None => return Err(invalid(format!("volume {volume:?} has the unsupported type {:?}", request.r#type))),
     };
@@ -71,8 +72,13 @@ async fn resolve(
     })
 }
 
-fn host_volume(setup: &TaskSetup, volume: &str, source: &str) -> Result<MountableVolume, PrepareError> {
-    let found = setup.context.volumes.find(source, setup.alloc.job.namespace.as_str()).ok_or_else(|| {
+async fn host_volume(setup: &TaskSetup, volume: &str, source: &str) -> Result<MountableVolume, PrepareError> {
+    let volumes = &setup.context.volumes;
+    if let Some(work) = volumes.gate.work_on(source) {
+        setup.reporter.event(EventKind::TaskSetup(format!("Waiting for volume {source}: {work} is under way").into()));
+        volumes.gate.opened(source).await;
+    }
+    let found = volumes.find(source, setup.alloc.job.namespace.as_str()).ok_or_else(|| {
         PrepareError::Setup(format!("this node has no host volume {source:?}, the source of volume {volume:?}"))
     })?;
     if !found.path.exists() {

@@ -91,7 +91,7 @@ impl Machine {
             clock: self.clock,
             cores: Cores::new(vec![0, 1]),
             devices: orch_devices::Devices::new(config.devices.clone()),
-            volumes: HostVolumes::new(&config, state.clone(), BTreeMap::new()),
+            volumes: HostVolumes::new(&config, NodeId::default(), state.clone(), BTreeMap::new()).into(),
             csi: Arc::new(orch_csi::Csi::open(&config.state_dir.join("csi"))),
             log_archive: Arc::new(crate::log_archive::LogArchive::new(&config.state_dir, config.log_retention)),
             metadata: crate::node::metadata::Metadata::new(BTreeMap::new(), state.clone(), BTreeMap::new()),

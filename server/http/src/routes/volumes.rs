@@ -266,7 +266,7 @@ fn capability(requested: &HostVolumeCapability) -> Result<VolumeCapability, Erro
 fn warnings(volume: &HostVolume, origin: VolumeOrigin) -> String {
     let is_sized = volume.capacity_min > 0 || volume.capacity_max > 0;
     if origin == VolumeOrigin::Created && volume.plugin_id == HostVolume::MKDIR && is_sized {
-        return "plugin \"mkdir\" creates directories without a size limit: the requested capacity has no effect"
+        return "plugin \"mkdir\" creates directories without a size limit: the requested capacity has no effect; plugin \"loop\" enforces it"
             .into();
     }
     String::new()

@@ -21,7 +21,11 @@ pub fn validate_host_volume(volume: &HostVolume, registered: bool) -> Vec<FieldE
             "host_path",
             "is only possible for the registration of an existing directory",
         );
-        checks.choice("plugin_id", &volume.plugin_id, &[HostVolume::MKDIR]);
+        if let Err(problem) = crate::csi::check_id(&volume.plugin_id) {
+            checks.refuse("plugin_id", problem);
+        }
+        let lacks_size = volume.plugin_id == HostVolume::LOOP && volume.capacity_min == 0;
+        checks.refuse_if(lacks_size, "capacity_min", "the plugin \"loop\" needs it, as the size of the volume");
     }
     let reversed = volume.capacity_max > 0 && volume.capacity_max < volume.capacity_min;
     checks.refuse_if(reversed, "capacity_max", "must not be less than capacity_min");
@@ -55,7 +59,7 @@ mod tests {
         let valid = HostVolume { host_path: String::new(), ..host_volume(1, "data[0]") };
         assert_eq!(validate_host_volume(&valid, false), []);
         let invalid = HostVolume {
-            plugin_id: "zfs".into(),
+            plugin_id: "../zfs".into(),
             capacity_min: 2,
             capacity_max: 1,
             capabilities: Vec::new(),

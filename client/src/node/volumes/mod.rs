@@ -1,0 +1,250 @@
+//! Host volumes: static ones from the configuration, and dynamic ones created through the API.
+
+mod gate;
+#[cfg(test)]
+mod tests;
+pub(crate) mod upkeep;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use orch_api::volume::{HostVolumeInfo, HostVolumeRequest};
+use orch_model::node::{NodeDescription, NodeVolume};
+use orch_model::{HostVolumeId, MebiBytes, NodeId};
+use orch_volumes::plugins::{Created, LOOP, MKDIR, Plugins, Use, VolumeOrder};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+pub(crate) use self::gate::{ClosedVolume, Gate};
+use crate::config::{Config, HostVolume};
+use crate::state::{LocalState, StoredVolume};
+
+/// Node attributes of plugins begin with this, for constraints of jobs and volumes.
+const PLUGIN_ATTRIBUTES: &str = "plugins.host_volume.";
+
+/// Why a dynamic host volume could not be created, changed or copied.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HostVolumeError {
+    #[error("invalid volume ID {0:?}: it must be a UUID")]
+    InvalidId(String),
+    #[error("this node already has another host volume named {0:?}")]
+    NameTaken(String),
+    #[error("{0:?} is not a directory of this node: create it first, and use its absolute path")]
+    NotADirectory(String),
+    /// The volume is not in the state that the request needs.
+    #[error("{0}")]
+    Conflict(String),
+    #[error("cannot record the volume on its node: {0}")]
+    NotRecorded(String),
+    #[error(transparent)]
+    Files(#[from] orch_volumes::Error),
+}
+
+/// A volume that a task can mount.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct MountableVolume {
+    pub(crate) path: PathBuf,
+    pub(crate) read_only: bool,
+}
+
+/// The host volumes of this node.
+#[derive(Debug)]
+pub(crate) struct HostVolumes {
+    configured: BTreeMap<String, HostVolume>,
+    plugins: Plugins,
+    state: LocalState,
+    pub(crate) gate: Gate,
+    /// Held for the whole of a change, including its plugin. Readers do not wait for it.
+    changing: Mutex<()>,
+    dynamic: Mutex<BTreeMap<HostVolumeId, StoredVolume>>,
+    /// Volumes that their plugin has not made usable since the agent started.
+    unrestored: Mutex<BTreeSet<HostVolumeId>>,
+    /// The plugin programs: when each was changed, and its version if it has told one.
+    programs: Mutex<BTreeMap<String, (SystemTime, Option<String>)>>,
+    reserved_disk: MebiBytes,
+    /// Bytes of `loop` volumes that the node's free disk does not include.
+    discounted_bytes: u64,
+}
+
+impl HostVolumes {
+    /// The volumes of `config`, and the dynamic ones from the local state. Some of those need [`upkeep`] first.
+    pub(crate) fn new(
+        config: &Config,
+        node: NodeId,
+        state: LocalState,
+        stored: BTreeMap<HostVolumeId, StoredVolume>,
+    ) -> Self {
+        let needs_plugin = |volume: &StoredVolume| volume.order.as_ref().is_some_and(|order| order.plugin != MKDIR);
+        Self {
+            configured: config.host_volumes.clone(),
+            plugins: Plugins {
+                volumes_dir: config.host_volumes_dir.clone(),
+                programs_dir: config.host_volume_plugin_dir.clone(),
+                node_id: node.to_string(),
+                node_pool: config.node_pool.clone(),
+            },
+            state,
+            gate: Gate::default(),
+            changing: Mutex::default(),
+            unrestored: Mutex::new(stored.iter().filter(|(_, it)| needs_plugin(it)).map(|(id, _)| *id).collect()),
+            programs: Mutex::default(),
+            reserved_disk: config.reserved.disk,
+            discounted_bytes: if config.disk_free.is_some() { 0 } else { allocated_bytes(&stored) },
+            dynamic: Mutex::new(stored),
+        }
+    }
+
+    /// Finds a volume by the name that jobs of `namespace` use. Configured volumes come first.
+    pub(crate) fn find(&self, name: &str, namespace: &str) -> Option<MountableVolume> {
+        if let Some(HostVolume { path, read_only }) = self.configured.get(name) {
+            return Some(MountableVolume { path: path.clone(), read_only: *read_only });
+        }
+        let found = self.usable().into_values().find(|volume| volume.name == name && volume.namespace == namespace)?;
+        Some(MountableVolume { path: found.path, read_only: false })
+    }
+
+    fn usable(&self) -> BTreeMap<HostVolumeId, StoredVolume> {
+        let (mut volumes, unrestored) = (self.dynamic.lock().clone(), self.unrestored.lock());
+        volumes.retain(|id, _| !unrestored.contains(id));
+        volumes
+    }
+
+    /// Lists the volumes and plugins in the node's description. Volumes without a directory are logged and left out.
+    pub(crate) fn describe(&self, node: &mut NodeDescription) {
+        let configured = self.configured.iter();
+        let configured = configured.map(|(name, volume)| (name.clone(), &volume.path, volume.read_only, None));
+        let usable = self.usable();
+        let dynamic = usable.iter().map(|(id, volume)| (volume.name.clone(), &volume.path, false, Some(*id)));
+        node.host_volumes.clear();
+        for (name, path, read_only, id) in dynamic.chain(configured) {
+            if path.exists() {
+                node.host_volumes.insert(name, NodeVolume { path: path.to_string_lossy().into(), read_only, id });
+            } else {
+                warn!(volume = name, path = %path.display(), "host volume unavailable: its directory does not exist");
+            }
+        }
+        let programs = self.programs.lock().clone().into_iter().filter_map(|(name, (_, version))| Some((name, version?)));
+        let versions = Plugins::built_in().into_iter().chain(programs);
+        node.attributes.retain(|key, _| !key.starts_with(PLUGIN_ATTRIBUTES));
+        node.attributes.extend(versions.map(|(name, version)| (format!("{PLUGIN_ATTRIBUTES}{name}.version"), version)));
+        let allocated = allocated_bytes(&self.dynamic.lock()).saturating_sub(self.discounted_bytes);
+        node.reserved.disk = self.reserved_disk.saturating_add(MebiBytes(allocated >> 20));
+    }
+
+    /// Updates the description, if it has changed.
+    pub(crate) fn publish(&self, description: &watch::Sender<Arc<NodeDescription>>) {
+        description.send_if_modified(|current| {
+            let mut node = NodeDescription::clone(current);
+            self.describe(&mut node);
+            let is_changed = node != **current;
+            if is_changed {
+                *current = Arc::new(node);
+            }
+            is_changed
+        });
+    }
+
+    /// Creates or grows a volume, or registers an existing directory as one. Idempotent by volume ID. Blocks.
+    pub(crate) fn create(&self, request: &HostVolumeRequest, usage: Use) -> Result<HostVolumeInfo, HostVolumeError> {
+        let id: HostVolumeId = request.id.parse().map_err(|_| HostVolumeError::InvalidId(request.id.clone()))?;
+        let _turn = self.changing.lock();
+        let known = self.dynamic.lock().get(&id).cloned();
+        let volume = match known {
+            Some(known) if known.path.is_dir() && order_of(id, &known).is_none_or(|order| order.plugin == MKDIR) => known,
+            Some(known) if let Some(order) = order_of(id, &known).filter(|order| order.plugin != MKDIR) => {
+                if order.plugin == LOOP {
+                    // If its file is lost, an update must not begin an empty one.
+                    self.plugins.restore(&order, &known.path)?;
+                }
+                let StoredVolume { path, bytes, order, .. } = self.made(order_for(request, order.dir_name), usage)?;
+                StoredVolume { path, bytes, order, ..known }
+            }
+            Some(_) | None => {
+                self.check_name(id, &request.name)?;
+                if request.host_path.is_empty() {
+                    self.made(order_for(request, id.to_string()), usage)?
+                } else {
+                    registered(request)?
+                }
+            }
+        };
+        self.record(id, &volume)?;
+        info!(volume_id = %id, volume = request.name, path = %volume.path.display(), made = volume.made, "host volume created");
+        Ok(volume_info(&volume))
+    }
+
+    /// Deletes a volume, with its directory if the agent created it. Unknown volumes count as deleted. Blocks.
+    pub(crate) fn delete(&self, id: HostVolumeId) -> Result<(), HostVolumeError> {
+        let _turn = self.changing.lock();
+        let Some(volume) = self.dynamic.lock().get(&id).cloned() else { return Ok(()) };
+        if let Some(order) = order_of(id, &volume) {
+            self.plugins.delete(&order, &volume.path)?;
+        }
+        info!(volume_id = %id, volume = volume.name, path = %volume.path.display(), "host volume deleted");
+        self.forget(id);
+        Ok(())
+    }
+
+    fn check_name(&self, id: HostVolumeId, name: &str) -> Result<(), HostVolumeError> {
+        let is_taken = self.configured.contains_key(name)
+            || self.dynamic.lock().iter().any(|(other, volume)| *other != id && volume.name == name);
+        if is_taken { Err(HostVolumeError::NameTaken(name.to_owned())) } else { Ok(()) }
+    }
+
+    fn made(&self, order: VolumeOrder, usage: Use) -> Result<StoredVolume, HostVolumeError> {
+        let Created { path, bytes } = self.plugins.create(&order, usage)?;
+        let (name, namespace) = (order.name.clone(), order.namespace.clone());
+        Ok(StoredVolume { name, namespace, path, made: true, bytes, order: Some(order) })
+    }
+
+    /// Returns once the record is on the disk.
+    fn record(&self, id: HostVolumeId, volume: &StoredVolume) -> Result<(), HostVolumeError> {
+        self.state.put_volume(id, volume).map_err(HostVolumeError::NotRecorded)?;
+        self.dynamic.lock().insert(id, volume.clone());
+        self.unrestored.lock().remove(&id);
+        Ok(())
+    }
+
+    fn forget(&self, id: HostVolumeId) {
+        self.state.delete_volume(id);
+        self.dynamic.lock().remove(&id);
+    }
+}
+
+fn order_for(request: &HostVolumeRequest, dir_name: String) -> VolumeOrder {
+    VolumeOrder {
+        id: request.id.clone(),
+        name: request.name.clone(),
+        namespace: request.namespace.clone(),
+        plugin: request.plugin_id.clone(),
+        dir_name,
+        min_bytes: request.capacity_min_bytes,
+        max_bytes: request.capacity_max_bytes,
+        parameters: request.parameters.clone(),
+    }
+}
+
+/// What the plugin of a volume was told; `None` for a registered one.
+fn order_of(id: HostVolumeId, volume: &StoredVolume) -> Option<VolumeOrder> {
+    let of_older_agent = || VolumeOrder { plugin: MKDIR.into(), dir_name: id.to_string(), ..VolumeOrder::default() };
+    volume.made.then(|| volume.order.clone().unwrap_or_else(of_older_agent))
+}
+
+fn registered(request: &HostVolumeRequest) -> Result<StoredVolume, HostVolumeError> {
+    let path = PathBuf::from(&request.host_path);
+    if !path.is_absolute() || !path.is_dir() {
+        return Err(HostVolumeError::NotADirectory(request.host_path.clone()));
+    }
+    Ok(StoredVolume { name: request.name.clone(), namespace: request.namespace.clone(), path, ..StoredVolume::default() })
+}
+
+fn volume_info(volume: &StoredVolume) -> HostVolumeInfo {
+    HostVolumeInfo { path: volume.path.to_string_lossy().into(), capacity_bytes: volume.bytes }
+}
+
+fn allocated_bytes(volumes: &BTreeMap<HostVolumeId, StoredVolume>) -> u64 {
+    volumes.values().filter(|it| it.order.as_ref().is_some_and(|order| order.plugin == LOOP)).map(|it| it.bytes).sum()
+}

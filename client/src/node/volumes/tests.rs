@@ -1,0 +1,105 @@
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+use uuid::Uuid;
+
+use super::*;
+
+struct Node {
+    dir: tempfile::TempDir,
+    config: Config,
+}
+
+impl Node {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = Config::new(dir.path().join("state"), dir.path().join("alloc"));
+        fs::create_dir(&config.state_dir).unwrap();
+        let certs = HostVolume { path: dir.path().to_owned(), read_only: true };
+        config.host_volumes.insert("certs".to_owned(), certs);
+        Self { dir, config }
+    }
+
+    fn volumes(&self) -> HostVolumes {
+        let (state, stored) = LocalState::open(&self.config).unwrap();
+        HostVolumes::new(&self.config, NodeId::default(), state, stored.volumes)
+    }
+}
+
+fn request(number: u128, name: &str) -> HostVolumeRequest {
+    HostVolumeRequest {
+        id: Uuid::from_u128(number).to_string(),
+        name: name.to_owned(),
+        namespace: "default".to_owned(),
+        plugin_id: MKDIR.to_owned(),
+        parameters: BTreeMap::from([("mode".to_owned(), "0751".to_owned())]),
+        ..HostVolumeRequest::default()
+    }
+}
+
+fn id(number: u128) -> HostVolumeId {
+    HostVolumeId::from_uuid(Uuid::from_u128(number))
+}
+
+#[test]
+fn a_created_volume_survives_a_restart_and_is_deleted_with_its_data() {
+    let node = Node::new();
+    let volumes = node.volumes();
+    let first = volumes.create(&request(1, "data"), Use::Idle).unwrap();
+    let path = PathBuf::from(&first.path);
+    assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o7777, 0o751);
+    fs::write(path.join("rows"), "1").unwrap();
+    assert_eq!(volumes.create(&request(1, "data"), Use::Idle).unwrap().path, first.path);
+    drop(volumes);
+
+    let volumes = node.volumes();
+    let mut description = NodeDescription::default();
+    volumes.describe(&mut description);
+    assert_eq!(description.host_volumes["data"].id, Some(id(1)));
+    assert!(description.host_volumes["certs"].read_only);
+    assert_eq!(volumes.find("data", "default").map(|found| found.path), Some(path.clone()));
+    assert_eq!(volumes.find("data", "other"), None);
+    volumes.delete(id(1)).unwrap();
+    volumes.delete(id(1)).unwrap();
+    assert!(!path.exists());
+    drop(volumes);
+    assert!(node.volumes().find("data", "default").is_none());
+}
+
+#[test]
+fn deleting_a_registered_volume_keeps_its_directory() {
+    let node = Node::new();
+    let volumes = node.volumes();
+    let path = node.dir.path().join("existing");
+    let registered = HostVolumeRequest { host_path: path.display().to_string(), ..request(2, "existing") };
+    let missing = volumes.create(&registered, Use::Idle).unwrap_err();
+    assert!(matches!(missing, HostVolumeError::NotADirectory(_)), "{missing}");
+    fs::create_dir(&path).unwrap();
+    volumes.create(&registered, Use::Idle).unwrap();
+    volumes.delete(id(2)).unwrap();
+    assert!(path.is_dir());
+}
+
+#[test]
+fn a_rejected_request_leaves_no_directory() {
+    let node = Node::new();
+    let volumes = node.volumes();
+    volumes.create(&request(1, "data"), Use::Idle).unwrap();
+    let with = |key: &str, value: &str| HostVolumeRequest {
+        parameters: BTreeMap::from([(key.to_owned(), value.to_owned())]),
+        ..request(3, "new")
+    };
+    for (rejected, expected) in [
+        (request(3, "data"), "another host volume named \"data\""),
+        (request(3, "certs"), "another host volume named \"certs\""),
+        (HostVolumeRequest { plugin_id: "zfs".into(), ..request(3, "new") }, "no host volume plugin \"zfs\""),
+        (HostVolumeRequest { id: "../x".into(), ..request(3, "new") }, "invalid volume ID"),
+        (with("mode", "99"), "invalid mode \"99\""),
+        (with("uid", "-1"), "invalid uid \"-1\""),
+        (with("size", "1"), "no parameter \"size\""),
+    ] {
+        let error = volumes.create(&rejected, Use::Idle).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    assert_eq!(fs::read_dir(&node.config.host_volumes_dir).unwrap().count(), 1);
+}

@@ -1,0 +1,84 @@
+//! What a node does for its volumes at its start and from time to time: it finds plugins, and has them restore volumes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use orch_failure::ErrorChain;
+use orch_model::node::NodeDescription;
+use orch_volumes::plugins::Created;
+use tokio::sync::watch;
+use tracing::{debug, info, warn};
+
+use super::{HostVolumes, order_of};
+use crate::context::Context;
+use crate::state::StoredVolume;
+
+const INTERVAL: Duration = Duration::from_secs(30);
+
+/// Whether the agent has just started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Round {
+    First,
+    Later,
+}
+
+/// Never returns.
+pub(crate) async fn repeat(context: Arc<Context>, description: watch::Sender<Arc<NodeDescription>>) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let shared = Arc::clone(&context);
+        if tokio::task::spawn_blocking(move || shared.volumes.keep_up(Round::Later)).await.unwrap_or(true) {
+            context.volumes.publish(&description);
+        }
+    }
+}
+
+impl HostVolumes {
+    /// Returns whether the description may have changed. Blocks.
+    pub(crate) fn keep_up(&self, round: Round) -> bool {
+        self.find_programs() | self.restore(round)
+    }
+
+    /// Asks new and changed programs for their versions.
+    fn find_programs(&self) -> bool {
+        let known = self.programs.lock().clone();
+        let found = self.plugins.programs().into_iter().map(|(name, changed)| {
+            let same = known.get(&name).filter(|(time, _)| *time == changed);
+            let version = same.and_then(|(_, version)| version.clone()).or_else(|| {
+                let version = self.plugins.version(&name);
+                if let Err(error) = &version
+                    && same.is_none()
+                {
+                    warn!(plugin = name, %error, "host volume plugin unusable");
+                }
+                version.ok()
+            });
+            (name, (changed, version))
+        });
+        let found = found.collect();
+        let has_changed = found != known;
+        *self.programs.lock() = found;
+        has_changed
+    }
+
+    fn restore(&self, round: Round) -> bool {
+        let waiting = self.unrestored.lock().clone();
+        for &id in &waiting {
+            let _turn = self.changing.lock();
+            let Some(volume) = self.dynamic.lock().get(&id).cloned() else { continue };
+            let Some(order) = order_of(id, &volume) else { continue };
+            match self.plugins.restore(&order, &volume.path).map_err(|error| ErrorChain(&error).to_string()) {
+                Ok(Created { path, bytes }) => {
+                    info!(volume_id = %id, volume = volume.name, "host volume restored");
+                    self.dynamic.lock().insert(id, StoredVolume { path, bytes, ..volume });
+                    self.unrestored.lock().remove(&id);
+                }
+                Err(error) if round == Round::First => {
+                    warn!(volume_id = %id, volume = volume.name, error, "host volume unavailable: retrying");
+                }
+                Err(error) => debug!(volume_id = %id, error, "host volume still unavailable"),
+            }
+        }
+        *self.unrestored.lock() != waiting
+    }
+}

@@ -1,0 +1,105 @@
+//! The plugins that give a host volume its directory: `mkdir`, `loop`, and the programs in `host_volume_plugin_dir`.
+
+mod command;
+mod directory;
+mod image;
+mod program;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use self::directory::DirPermissions;
+use self::image::Image;
+use crate::Error;
+
+/// Creates a directory without a limit on its size.
+pub const MKDIR: &str = "mkdir";
+/// Creates a file system in a file.
+pub const LOOP: &str = "loop";
+
+const BUILT_IN_VERSION: &str = "1.0.0";
+
+/// All that a plugin is told about a volume. Nodes store it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumeOrder {
+    pub id: String,
+    pub name: String,
+    pub namespace: String,
+    pub plugin: String,
+    /// The name that built-in plugins give it in the directory of volumes.
+    pub dir_name: String,
+    pub min_bytes: u64,
+    pub max_bytes: u64,
+    pub parameters: BTreeMap<String, String>,
+}
+
+/// A volume that a plugin has created.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct Created {
+    /// The directory that tasks get.
+    pub path: PathBuf,
+    /// 0 if its size is not limited.
+    #[serde(default)]
+    pub bytes: u64,
+}
+
+/// Whether tasks may have a volume mounted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Use {
+    Mounted,
+    Idle,
+}
+
+/// The plugins of a node.
+#[derive(Debug, Clone)]
+pub struct Plugins {
+    pub volumes_dir: PathBuf,
+    pub programs_dir: PathBuf,
+    pub node_id: String,
+    pub node_pool: String,
+}
+
+impl Plugins {
+    /// The versions of the built-in plugins that work on this node, by name.
+    pub fn built_in() -> BTreeMap<String, String> {
+        let names = [Some(MKDIR), image::is_possible().then_some(LOOP)];
+        names.into_iter().flatten().map(|name| (name.to_owned(), BUILT_IN_VERSION.to_owned())).collect()
+    }
+
+    /// Creates a volume, or brings an existing one to the size that `order` asks for.
+    pub fn create(&self, order: &VolumeOrder, usage: Use) -> Result<Created, Error> {
+        match order.plugin.as_str() {
+            MKDIR => directory::create(&self.home(order), DirPermissions::parse(order)?),
+            LOOP => Image::at(self.home(order)).create(order.min_bytes, DirPermissions::parse(order)?, usage),
+            _ => self.create_by_program(order),
+        }
+    }
+
+    /// Makes a volume at `path` usable again, as after a reboot. Built-in plugins never replace a lost one by an empty one.
+    pub fn restore(&self, order: &VolumeOrder, path: &Path) -> Result<Created, Error> {
+        match (order.plugin.as_str(), path.parent()) {
+            (MKDIR, _) | (LOOP, None) => Ok(Created { path: path.to_owned(), bytes: 0 }),
+            (LOOP, Some(home)) => Image::at(home.to_owned()).open(),
+            _ => self.create_by_program(order),
+        }
+    }
+
+    /// Deletes a volume with its data. May be repeated.
+    pub fn delete(&self, order: &VolumeOrder, path: &Path) -> Result<(), Error> {
+        match order.plugin.as_str() {
+            // A damaged record must not make the agent remove another directory.
+            MKDIR | LOOP if order.dir_name.is_empty() || !path.starts_with(self.home(order)) => Ok(()),
+            MKDIR => directory::delete(&self.home(order)),
+            LOOP => Image::at(self.home(order)).delete(),
+            _ => self.delete_by_program(order, path),
+        }
+    }
+
+    /// Where a built-in plugin keeps a volume.
+    pub fn home(&self, order: &VolumeOrder) -> PathBuf {
+        self.volumes_dir.join(&order.dir_name)
+    }
+}
