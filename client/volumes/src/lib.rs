@@ -1,7 +1,9 @@
-//! The files of host volumes: the [`plugins`] that create their directories. All functions block.
+//! The files of host volumes: the [`plugins`] that create their directories, and [`archive`]s of what is in them.
+//! All functions block.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+pub mod archive;
 mod error;
 pub mod plugins;
 
