@@ -152,6 +152,40 @@ pub struct HostVolumeDeleteResponse {
     pub index: u64,
 }
 
+/// What an export does about the tasks that use the volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum InUse {
+    /// The export is refused.
+    #[default]
+    Refuse,
+    /// They are frozen until the archive is complete. It then has the files as a crash would leave them.
+    Pause,
+    /// They go on, so the files in the archive may not belong together.
+    Live,
+}
+
+impl InUse {
+    /// The value of the parameter `in_use`.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Refuse => "refuse",
+            Self::Pause => "pause",
+            Self::Live => "live",
+        }
+    }
+}
+
+/// Result of an import into a volume.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostVolumeImportResponse {
+    /// Number of files and symbolic links.
+    pub files: u64,
+    /// Their size in bytes.
+    pub bytes: u64,
+    /// One sentence for each kind of entry that needs attention.
+    pub warnings: Vec<String>,
+}
+
 /// Request to a client to create or register a volume.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct HostVolumeRequest {

@@ -18,6 +18,11 @@ pub(crate) fn vault_env(name: &str) -> Option<String> {
     read("VAULT", name).or_else(|| read("BAO", name))
 }
 
+/// The environment variable `AWS_<name>`.
+pub(crate) fn aws_env(name: &str) -> Option<String> {
+    read("AWS", name)
+}
+
 /// The environment variable `CONSUL_<name>`.
 pub(crate) fn consul_env(name: &str) -> Option<String> {
     read("CONSUL", name)

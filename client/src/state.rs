@@ -117,6 +117,8 @@ pub(crate) struct StoredVolume {
     pub(crate) bytes: u64,
     /// What its plugin was told. Older agents had only `mkdir`, and stored none.
     pub(crate) order: Option<orch_volumes::plugins::VolumeOrder>,
+    /// Whether an import has begun and not ended, so that it may have only a part of its files.
+    pub(crate) is_partial: bool,
 }
 
 /// The connection of an allocation's own network.

@@ -13,7 +13,7 @@ use orch_api::allocation::AllocHoldRequest;
 use orch_api::job_logs::NodeLogQuery;
 use orch_api::service::CheckResult;
 use orch_api::usage::NodeUsageReport;
-pub use orch_api::volume::{HostVolumeInfo, HostVolumeRequest};
+pub use orch_api::volume::{HostVolumeImportResponse, HostVolumeInfo, HostVolumeRequest, InUse};
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth, StreamFrame};
 use orch_model::allocation::{ScheduleOverride, SchedulePause};
 use orch_model::csi::calls::{CsiFailure, CsiReply, CsiRequest};
@@ -154,6 +154,20 @@ pub trait LocalNode: Send + Sync + 'static {
     ///
     /// Unknown volumes count as deleted.
     async fn delete_host_volume(&self, id: HostVolumeId) -> Result<(), Error> {
+        Err(no_host_volumes(&id.to_string()))
+    }
+
+    /// Archives the files of a dynamic host volume. If that fails later, the stream ends with an error.
+    ///
+    /// Errors: `Conflict` if this node does not have it, or if it is in use and `in_use` refuses that.
+    async fn export_host_volume(&self, id: HostVolumeId, _in_use: InUse) -> Result<ByteStream, Error> {
+        Err(no_host_volumes(&id.to_string()))
+    }
+
+    /// Fills a dynamic host volume from an archive. After an error, it is empty again.
+    ///
+    /// Errors: `Conflict` if it is in use or not empty; `Invalid` for a wrong archive.
+    async fn import_host_volume(&self, id: HostVolumeId, _archive: ByteStream) -> Result<HostVolumeImportResponse, Error> {
         Err(no_host_volumes(&id.to_string()))
     }
 

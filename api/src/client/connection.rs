@@ -1,10 +1,13 @@
 //! One HTTP/1.1 connection and the task that drives it.
 
+use std::os::fd::AsRawFd as _;
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
-use http_body_util::Full;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
@@ -15,11 +18,14 @@ use tokio::task::JoinHandle;
 use super::tls::{HttpsFailure, Tls};
 use super::{Address, Error};
 
+/// A body that is known in advance, or a stream.
+pub(super) type RequestBody = Either<Full<Bytes>, UnsyncBoxBody<Bytes, std::io::Error>>;
+
 /// A connection, closed when dropped.
 #[derive(Debug)]
 pub(super) struct Connection {
     address: Address,
-    sender: SendRequest<Full<Bytes>>,
+    sender: SendRequest<RequestBody>,
     driver: JoinHandle<()>,
 }
 
@@ -49,7 +55,7 @@ impl Connection {
             }
             // Only processes of this machine can listen.
             (Address::Unix(path), _) => {
-                Self::over(address, timed(within, UnixStream::connect(path)).await.map_err(unreachable)?).await
+                Self::over(address, timed(within, connect_unix(path)).await.map_err(unreachable)?).await
             }
         }
     }
@@ -78,7 +84,7 @@ impl Connection {
     }
 
     /// Sends a request and waits for the response's headers.
-    pub(super) async fn send(&mut self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Failure> {
+    pub(super) async fn send(&mut self, request: Request<RequestBody>) -> Result<Response<Incoming>, Failure> {
         self.sender.ready().await.map_err(|source| Failure { source, unsent: true })?;
         self.sender.try_send_request(request).await.map_err(|mut error| {
             let unsent = error.take_message().is_some();
@@ -103,4 +109,17 @@ impl Drop for Connection {
 
 async fn timed<T>(within: Duration, connecting: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {
     tokio::time::timeout(within, connecting).await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
+}
+
+/// The path of a socket has at most 107 bytes, which that of a task's `api.sock` can exceed. A longer one is reached
+/// through a descriptor of its directory.
+async fn connect_unix(path: &Path) -> std::io::Result<UnixStream> {
+    match path.parent().zip(path.file_name()).filter(|_| path.as_os_str().len() > 107) {
+        Some((dir, name)) => {
+            let dir = std::fs::File::open(dir)?;
+            let short = format!("/proc/self/fd/{}", dir.as_raw_fd());
+            UnixStream::connect(Path::new(&short).join(name)).await
+        }
+        None => UnixStream::connect(path).await,
+    }
 }

@@ -34,6 +34,7 @@ mod regions;
 mod services;
 mod sizing;
 mod variables;
+mod volume_archives;
 mod volumes;
 
 use std::fmt;
@@ -44,7 +45,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::{BodyExt as _, Either, Full};
 use hyper::body::Incoming;
 use orch_go_json::Layout;
 use parking_lot::Mutex;
@@ -65,8 +66,9 @@ pub use tls::Tls;
 /// The version of rustls whose configuration [`Tls`] takes.
 pub use tokio_rustls::rustls;
 pub use variables::{LockOperation, VariableWritten};
+pub use volume_archives::Archive;
 
-use connection::{Connection, Failure};
+use connection::{Connection, Failure, RequestBody};
 use query::Query;
 use tls::HttpsFailure;
 
@@ -296,7 +298,7 @@ impl Client {
     async fn send_over(
         &self,
         mut connection: Connection,
-        request: Request<Full<Bytes>>,
+        request: Request<RequestBody>,
         within: Duration,
     ) -> Result<Result<(Connection, http::Response<Incoming>), Failure>, Error> {
         let answer = tokio::time::timeout(within, connection.send(request)).await.map_err(|_| self.too_late(within))?;
@@ -315,7 +317,7 @@ impl Client {
         Error::Timeout { address: self.config.address.clone(), seconds: within.as_secs() }
     }
 
-    fn request(&self, method: Method, path: &str, query: &Query, body: Bytes) -> Result<Request<Full<Bytes>>, Error> {
+    fn request(&self, method: Method, path: &str, query: &Query, body: Bytes) -> Result<Request<RequestBody>, Error> {
         let uri = query.append_to(path);
         let mut request = Request::builder().method(method).uri(&uri).header(header::HOST, self.config.address.host());
         if !self.config.token.is_empty() {
@@ -327,7 +329,7 @@ impl Client {
         if let Some(headers) = request.headers_mut() {
             headers.extend(self.headers.clone());
         }
-        request.body(Full::new(body)).map_err(|source| Error::Request { uri, source })
+        request.body(Either::Left(Full::new(body))).map_err(|source| Error::Request { uri, source })
     }
 
     /// Reads a body to its end, and makes the connection idle again.

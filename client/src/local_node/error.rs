@@ -126,6 +126,10 @@ impl RequestError {
             | Self::Task(TaskRequestError::NotRunning | TaskRequestError::AllocEnded | TaskRequestError::Stopping)
             | Self::Driver(orch_driver::Error::UnknownTask(_))
             | Self::HostVolume(HostVolumeError::NameTaken(_) | HostVolumeError::Conflict(_)) => Kind::Conflict,
+            // Such as a full disk. Servers take status 500 for a broken connection, and would try again.
+            Self::HostVolume(
+                HostVolumeError::NotRecorded(_) | HostVolumeError::Files(orch_volumes::Error::Io { .. }),
+            ) => Kind::Conflict,
             Self::ExecUnsupported(_) | Self::Driver(orch_driver::Error::Unsupported { .. }) => Kind::NotImplemented,
             Self::PortUnreachable { .. }
             | Self::HostVolume(HostVolumeError::Files(orch_volumes::Error::Interrupted(_)))
@@ -137,7 +141,6 @@ impl RequestError {
             Self::File { .. }
             | Self::Task(TaskRequestError::Driver(_))
             | Self::Driver(orch_driver::Error::Failed { .. })
-            | Self::HostVolume(HostVolumeError::NotRecorded(_) | HostVolumeError::Files(orch_volumes::Error::Io { .. }))
             | Self::Panic(_) => Kind::Internal,
         }
     }

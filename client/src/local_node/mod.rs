@@ -23,7 +23,7 @@ use orch_model::sizing::JobHistory;
 use orch_model::{AllocId, Allocation, HostVolumeId, JobKey, NodeId};
 use orch_node_api::job_logs::{LineFilter, LogLineStream};
 use orch_node_api::local::{
-    ByteStream, Connection, ExecRequest, ExecSession, FrameStream, HostVolumeInfo, HostVolumeRequest, LogRequest,
+    ByteStream, Connection, ExecRequest, ExecSession, FrameStream, HostVolumeImportResponse, HostVolumeInfo, HostVolumeRequest, InUse, LogRequest,
     PortRequest, Position, RestartTarget,
 };
 use orch_node_api::{Error, LocalNode, Request, Response};
@@ -36,8 +36,11 @@ mod forward;
 mod handle;
 mod leave;
 mod logs;
+mod pause;
+mod pipes;
 mod port_forward;
 mod usage_report;
+mod volume_archives;
 mod volumes;
 
 pub use self::handle::Handle;
@@ -258,6 +261,14 @@ impl LocalNode for Handle {
 
     async fn delete_host_volume(&self, id: HostVolumeId) -> Result<(), Error> {
         Ok(self.change_volumes(move |volumes| volumes.delete(id)).await?)
+    }
+
+    async fn export_host_volume(&self, id: HostVolumeId, in_use: InUse) -> Result<ByteStream, Error> {
+        Ok(self.export(id, in_use).await?)
+    }
+
+    async fn import_host_volume(&self, id: HostVolumeId, archive: ByteStream) -> Result<HostVolumeImportResponse, Error> {
+        Ok(self.import(id, archive).await?)
     }
 
     async fn call_csi(&self, request: CsiRequest) -> Result<CsiReply, CsiFailure> {

@@ -15,6 +15,7 @@
 pub mod agent;
 pub mod control;
 pub mod csi_calls;
+pub mod volume_calls;
 pub mod usage_history;
 
 mod access;

@@ -59,6 +59,18 @@ pub(super) async fn find(context: &Context, kind: Option<VolumeKind>, given: &st
     found.ok_or_else(|| anyhow::anyhow!("No volume with the prefix or ID {given:?}"))
 }
 
+/// Like [`find`] for a host volume, with a context in its namespace.
+pub(super) async fn host(context: &Context, given: &str) -> anyhow::Result<(Context, HostVolumeStub)> {
+    let found = match find(context, Some(VolumeKind::Host), given).await {
+        Ok(found) => found,
+        Err(error) => find(context, Some(VolumeKind::Csi), given).await.map_err(|_| error)?,
+    };
+    match found {
+        FoundVolume::Host(volume) => Ok((context.in_namespace(&volume.namespace), volume)),
+        FoundVolume::Csi(volume) => bail!("{} is a CSI volume, and this command is for host volumes", volume.id),
+    }
+}
+
 /// Fails unless `given` names the volume in full and in the user's namespace. A slip must not hit `data-prod` for `data`.
 pub(super) fn require_exact(context: &Context, volume: &CsiVolumeStub, given: &str) -> anyhow::Result<()> {
     let CsiVolumeStub { id, namespace, .. } = volume;

@@ -1,5 +1,7 @@
 //! `orch volume …`.
 
+mod archive;
+mod bucket;
 mod claim;
 mod csi_spec;
 mod csi_status;
@@ -33,6 +35,10 @@ pub(crate) enum VolumeCommand {
     Deregister(delete::VolumeDeregisterArgs),
     /// Take a CSI volume from a node that does not release it; make sure first that the node cannot write to it
     Detach(detach::VolumeDetachArgs),
+    /// Write the files of a host volume to an archive: tar with zstd
+    Export(archive::VolumeExportArgs),
+    /// Fill an empty, unused host volume from a tar archive
+    Import(archive::VolumeImportArgs),
     /// Write an example specification of a volume
     Init(init::VolumeInitArgs),
     /// Manage the claims of jobs on host volumes
@@ -55,6 +61,8 @@ pub(crate) async fn run(context: &Context, command: VolumeCommand) -> CommandRes
         VolumeCommand::Delete(args) => delete::run(context, args).await,
         VolumeCommand::Deregister(args) => delete::deregister(context, args).await,
         VolumeCommand::Detach(args) => detach::run(context, args).await,
+        VolumeCommand::Export(args) => archive::export(context, args).await,
+        VolumeCommand::Import(args) => archive::import(context, args).await,
         VolumeCommand::Init(args) => init::run(&args),
         VolumeCommand::Claim { command } => claim::run(context, command).await,
         VolumeCommand::Snapshot { command } => snapshot::run(context, command).await,

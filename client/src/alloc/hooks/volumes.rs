@@ -51,7 +51,8 @@ async fn resolve(
     let request = group.volumes.get(volume).ok_or_else(|| invalid(format!("the group has no volume {volume:?}")))?;
     let found = match request.csi_ask(&setup.alloc.job.namespace, setup.alloc.index) {
         Some(ask) => {
-            MountableVolume { path: Box::pin(super::csi_volumes::mount(setup, volume, &ask)).await?, read_only: false }
+            let path = Box::pin(super::csi_volumes::mount(setup, volume, &ask)).await?;
+            MountableVolume { path, read_only: false, is_partial: false }
         }
         None if request.r#type == "host" => {
             host_volume(setup, volume, &variables.interpolate(&request.source_for(setup.alloc.index))).await?
@@ -84,6 +85,11 @@ async fn host_volume(setup: &TaskSetup, volume: &str, source: &str) -> Result<Mo
     if !found.path.exists() {
         let path = found.path.display();
         return Err(PrepareError::Setup(format!("the directory {path} of host volume {source:?} does not exist")));
+    }
+    if found.is_partial {
+        let message =
+            format!("an import into host volume {source:?} was interrupted: stop this job, and repeat the import");
+        return Err(PrepareError::Unplaceable(message));
     }
     Ok(found)
 }

@@ -6,6 +6,7 @@ mod tests;
 pub(crate) mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -13,6 +14,7 @@ use std::time::SystemTime;
 use orch_api::volume::{HostVolumeInfo, HostVolumeRequest};
 use orch_model::node::{NodeDescription, NodeVolume};
 use orch_model::{HostVolumeId, MebiBytes, NodeId};
+use orch_volumes::archive::{self, Unpacked};
 use orch_volumes::plugins::{Created, LOOP, MKDIR, Plugins, Use, VolumeOrder};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -48,6 +50,8 @@ pub(crate) enum HostVolumeError {
 pub(crate) struct MountableVolume {
     pub(crate) path: PathBuf,
     pub(crate) read_only: bool,
+    /// Whether the agent has died in an import.
+    pub(crate) is_partial: bool,
 }
 
 /// The host volumes of this node.
@@ -100,10 +104,38 @@ impl HostVolumes {
     /// Finds a volume by the name that jobs of `namespace` use. Configured volumes come first.
     pub(crate) fn find(&self, name: &str, namespace: &str) -> Option<MountableVolume> {
         if let Some(HostVolume { path, read_only }) = self.configured.get(name) {
-            return Some(MountableVolume { path: path.clone(), read_only: *read_only });
+            return Some(MountableVolume { path: path.clone(), read_only: *read_only, is_partial: false });
         }
         let found = self.usable().into_values().find(|volume| volume.name == name && volume.namespace == namespace)?;
-        Some(MountableVolume { path: found.path, read_only: false })
+        Some(MountableVolume { path: found.path, read_only: false, is_partial: found.is_partial })
+    }
+
+    /// A dynamic volume whose files are there.
+    pub(crate) fn get(&self, id: HostVolumeId) -> Result<StoredVolume, HostVolumeError> {
+        let found = self.usable().remove(&id).filter(|volume| volume.path.is_dir());
+        found.ok_or_else(|| HostVolumeError::Conflict(format!("the node of volume {id} does not have its directory")))
+    }
+
+    /// Fills a volume that is closed and not in use. Blocks.
+    pub(crate) fn import(&self, id: HostVolumeId, input: &mut dyn Read) -> Result<Unpacked, HostVolumeError> {
+        let volume = self.get(id)?;
+        if volume.is_partial {
+            archive::empty(&volume.path)?;
+        } else if !archive::is_empty(&volume.path)? {
+            let message = format!("volume {} is not empty, and an import replaces nothing: use a new volume", volume.name);
+            return Err(HostVolumeError::Conflict(message));
+        }
+        let mark = |is_partial| {
+            let _turn = self.changing.lock();
+            self.record(id, &StoredVolume { is_partial, ..self.get(id)? })
+        };
+        mark(true)?;
+        let imported = archive::import(&volume.path, input);
+        if imported.is_err() {
+            archive::empty(&volume.path)?;
+        }
+        mark(false)?;
+        Ok(imported?)
     }
 
     fn usable(&self) -> BTreeMap<HostVolumeId, StoredVolume> {
@@ -197,7 +229,7 @@ impl HostVolumes {
     fn made(&self, order: VolumeOrder, usage: Use) -> Result<StoredVolume, HostVolumeError> {
         let Created { path, bytes } = self.plugins.create(&order, usage)?;
         let (name, namespace) = (order.name.clone(), order.namespace.clone());
-        Ok(StoredVolume { name, namespace, path, made: true, bytes, order: Some(order) })
+        Ok(StoredVolume { name, namespace, path, made: true, bytes, order: Some(order), ..StoredVolume::default() })
     }
 
     /// Returns once the record is on the disk.

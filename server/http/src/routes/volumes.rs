@@ -180,6 +180,13 @@ async fn delete(call: Call, id: String) -> Result<Response, Error> {
     call.written(&HostVolumeDeleteResponse { index: index.0 }, index)
 }
 
+/// The volume with this ID in the namespace of the request, as it is now.
+pub(super) async fn current(call: &Call, id: &str) -> Result<Arc<HostVolume>, Error> {
+    let id: HostVolumeId = id.parse().map_err(|_| missing())?;
+    let view = call.agent.control()?.view(Consistency::Linearizable).await?;
+    view.host_volume(&id).filter(|volume| is_in(&call.params.namespace(), &volume.namespace)).cloned().ok_or_else(missing)
+}
+
 fn is_in(wanted: &Namespace, namespace: &Namespace) -> bool {
     wanted.as_str() == "*" || wanted == namespace
 }
@@ -323,7 +330,7 @@ async fn delete_on_node(call: Call, id: String) -> Result<Response, Error> {
     }
 }
 
-async fn on_node(call: Call) -> Result<Routed, Error> {
+pub(super) async fn on_node(call: Call) -> Result<Routed, Error> {
     if call.params.get("node_id").is_empty() {
         return Err(Error::invalid("must provide the node_id"));
     }

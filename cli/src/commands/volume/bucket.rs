@@ -1,0 +1,110 @@
+//! An archive in S3, with the settings in the variables of Amazon's tools.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use bytes::BytesMut;
+use futures::{StreamExt as _, TryStreamExt as _};
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::path::Path as Key;
+use object_store::{ClientOptions, MultipartUpload, ObjectStoreExt as _, RetryConfig};
+use orch_api::client::Archive;
+use orch_failure::ErrorChain;
+
+use crate::env::aws_env;
+
+/// S3 takes 10,000 parts. They grow by this after each thousand, which is enough for 850 GiB.
+const PART_BYTES: usize = 16 << 20;
+const STALL: Duration = Duration::from_secs(120);
+
+pub(super) struct Object {
+    client: AmazonS3,
+    key: Key,
+    url: String,
+}
+
+impl Object {
+    /// `None` unless `given` begins with `s3://`.
+    pub(super) fn at(given: &Path) -> anyhow::Result<Option<Self>> {
+        let Some((url, rest)) = given.to_str().and_then(|url| Some((url, url.strip_prefix("s3://")?))) else {
+            return Ok(None);
+        };
+        let named =
+            rest.split_once('/').filter(|(bucket, key)| !bucket.is_empty() && !key.is_empty() && !key.ends_with('/'));
+        let (bucket, key) = named.with_context(|| format!("{url} names no object: write s3://BUCKET/KEY"))?;
+        let required = |name| aws_env(name).with_context(|| format!("{url} needs the variable AWS_{name}"));
+        let options = ClientOptions::new().with_allow_http(true).with_timeout_disabled().with_read_timeout(STALL);
+        // With keys of its own, the builder never asks the metadata service of an instance.
+        let mut builder = AmazonS3Builder::new()
+            .with_access_key_id(required("ACCESS_KEY_ID")?)
+            .with_secret_access_key(required("SECRET_ACCESS_KEY")?)
+            .with_region(aws_env("REGION").or_else(|| aws_env("DEFAULT_REGION")).unwrap_or_else(|| "us-east-1".into()))
+            .with_bucket_name(bucket)
+            .with_retry(RetryConfig { max_retries: 3, ..RetryConfig::default() })
+            .with_client_options(options);
+        if let Some(token) = aws_env("SESSION_TOKEN") {
+            builder = builder.with_token(token);
+        }
+        builder = match aws_env("ENDPOINT_URL_S3").or_else(|| aws_env("ENDPOINT_URL")) {
+            Some(endpoint) => builder.with_endpoint(endpoint),
+            // Amazon's wildcard certificate covers one DNS label, so bucket names with dots go into the path.
+            None => builder.with_virtual_hosted_style_request(!bucket.contains('.')),
+        };
+        let unusable = || format!("cannot use {url}");
+        let (client, key) = (builder.build().with_context(unusable)?, Key::parse(key).with_context(unusable)?);
+        Ok(Some(Self { client, key, url: url.to_owned() }))
+    }
+
+    pub(super) async fn read(&self) -> anyhow::Result<Archive<io::Error>> {
+        let found = self.client.get(&self.key).await.map_err(|error| self.failed("read", &error))?;
+        Ok(found.into_stream().map_err(|error| io::Error::other(cause(&error))).boxed())
+    }
+
+    /// The object appears, or replaces an older one, only when it is complete. Returns its size.
+    pub(super) async fn write(
+        &self,
+        start: impl Future<Output = anyhow::Result<Archive<anyhow::Error>>>,
+    ) -> anyhow::Result<u64> {
+        let mut upload = self.client.put_multipart(&self.key).await.map_err(|error| self.failed("write", &error))?;
+        let sent = tokio::select! {
+            sent = async { self.send(start.await?, &mut *upload).await } => sent,
+            _ = tokio::signal::ctrl_c() => Err(anyhow!("interrupted: nothing was written")),
+        };
+        if sent.is_err() {
+            // The first error says more. Parts that stay are billed, until a rule of the bucket removes them.
+            drop(upload.abort().await);
+        }
+        sent
+    }
+
+    async fn send(&self, mut archive: Archive<anyhow::Error>, upload: &mut dyn MultipartUpload) -> anyhow::Result<u64> {
+        let (mut buffer, mut parts, mut bytes) = (BytesMut::new(), 0, 0);
+        let failed = |error| self.failed("write", &error);
+        while let Some(chunk) = archive.try_next().await? {
+            buffer.extend_from_slice(&chunk);
+            bytes += chunk.len() as u64;
+            let part_bytes = PART_BYTES * (1 + parts / 1000);
+            if buffer.len() > part_bytes {
+                upload.put_part(buffer.split_to(part_bytes).freeze().into()).await.map_err(failed)?;
+                parts += 1;
+            }
+        }
+        upload.put_part(buffer.freeze().into()).await.map_err(failed)?;
+        upload.complete().await.map(|_| bytes).map_err(failed)
+    }
+
+    fn failed(&self, verb: &str, error: &object_store::Error) -> anyhow::Error {
+        anyhow!("cannot {verb} {}: {}", self.url, cause(error))
+    }
+}
+
+/// Without the XML of the service, except its code: the other elements can repeat the session token.
+fn cause(error: &object_store::Error) -> String {
+    let text = ErrorChain(error).to_string();
+    match text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")) {
+        Some((code, _)) => format!("the service answered {}", code.escape_debug()),
+        None => text.split('<').next().unwrap_or_default().to_owned(),
+    }
+}

@@ -1,0 +1,78 @@
+//! Exports and imports of host volumes.
+
+use std::sync::Arc;
+
+use orch_failure::ErrorChain;
+use orch_model::HostVolumeId;
+use orch_node_api::local::{ByteStream, HostVolumeImportResponse, InUse};
+use orch_volumes::archive;
+use tracing::{info, warn};
+
+use super::error::RequestError;
+use super::pause::PausedTasks;
+use super::{Handle, pipes};
+use crate::node::volumes::HostVolumeError;
+use crate::state::StoredVolume;
+use crate::watchdog::Watchdog;
+
+impl Handle {
+    pub(super) async fn export(&self, id: HostVolumeId, in_use: InUse) -> Result<ByteStream, RequestError> {
+        let StoredVolume { name, path, .. } = self.complete_volume(id)?;
+        let closed = (in_use != InUse::Live).then(|| self.close_volume(&name, "an export")).transpose()?;
+        let users = self.users_of(&name);
+        let paused = match in_use {
+            InUse::Refuse => self.require_unused(&name, "use -pause or -live").map(|()| None)?,
+            InUse::Pause if !users.is_empty() => {
+                Some(PausedTasks::begin(&users, Watchdog::new(&self.context.config.state_dir), id.to_string()).await?)
+            }
+            InUse::Pause | InUse::Live => None,
+        };
+        Ok(pipes::written_by(move |out| {
+            let _closed = closed;
+            let resumed = || orch_volumes::Error::Failed("a paused task has gone on or ended".into());
+            let is_consistent = || paused.as_ref().is_none_or(PausedTasks::has_held).then_some(()).ok_or_else(resumed);
+            let exported = archive::export(&path, out, &is_consistent);
+            match &exported {
+                Ok(()) => info!(volume_id = %id, volume = name, in_use = in_use.as_str(), "host volume exported"),
+                Err(error) => {
+                    warn!(volume_id = %id, volume = name, error = %ErrorChain(error), "export of a host volume failed")
+                }
+            }
+            Ok(exported.map_err(HostVolumeError::from)?)
+        }))
+    }
+
+    pub(super) async fn import(
+        &self,
+        id: HostVolumeId,
+        input: ByteStream,
+    ) -> Result<HostVolumeImportResponse, RequestError> {
+        let name = self.context.volumes.get(id)?.name;
+        let closed = self.close_volume(&name, "an import")?;
+        self.require_unused(&name, "an import needs an empty volume that nothing uses")?;
+        let context = Arc::clone(&self.context);
+        let unpacked = pipes::read_by(input, move |input| {
+            let _closed = closed;
+            Ok(context.volumes.import(id, input)?)
+        });
+        let archive::Unpacked { files, bytes, warnings } = unpacked.await?;
+        info!(volume_id = %id, volume = name, files, bytes, "host volume imported");
+        let warnings = warnings.iter().map(|(warning, path)| format!("{warning}, such as at {path:?}")).collect();
+        Ok(HostVolumeImportResponse { files, bytes, warnings })
+    }
+
+    /// A volume that has all its files.
+    pub(super) fn complete_volume(&self, id: HostVolumeId) -> Result<StoredVolume, HostVolumeError> {
+        let volume = self.context.volumes.get(id)?;
+        let partial = || HostVolumeError::Conflict(format!("an import into volume {} has not ended", volume.name));
+        if volume.is_partial { Err(partial()) } else { Ok(volume) }
+    }
+
+    pub(super) fn require_unused(&self, name: &str, remedy: &str) -> Result<(), HostVolumeError> {
+        let Some(user) = self.users_of(name).pop() else { return Ok(()) };
+        let (alloc, job) = (user.alloc.id.short(), user.alloc.job.id.as_str());
+        Err(HostVolumeError::Conflict(format!(
+            "volume {name} is in use by allocation {alloc} of job {job:?}: {remedy}"
+        )))
+    }
+}

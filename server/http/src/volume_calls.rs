@@ -1,0 +1,61 @@
+//! Requests of servers to the node of a host volume, whose bodies are streamed.
+
+use http::{HeaderValue, Method, StatusCode, header};
+use orch_model::{HostVolumeId, NodeId};
+
+use crate::control::Forwarding;
+use crate::error::{Error, Kind};
+use crate::hop::FORWARDED;
+use crate::{Body, body};
+
+const MAX_ERROR_BYTES: usize = 64 << 10;
+
+/// A volume on one node.
+#[derive(Clone, Copy)]
+pub struct VolumeOnNode<'a> {
+    pub nodes: &'a dyn Forwarding,
+    pub node: NodeId,
+    pub volume: HostVolumeId,
+}
+
+impl std::fmt::Debug for VolumeOnNode<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "volume {} on node {}", self.volume, self.node)
+    }
+}
+
+impl VolumeOnNode<'_> {
+    /// Sends a request for `what` of the volume, and returns the body of a successful response.
+    ///
+    /// An error is `Unavailable` if another attempt may succeed.
+    pub(crate) async fn ask(self, method: Method, what: &str, query: &str, body: Body) -> Result<Body, Error> {
+        let Self { nodes, node, volume } = self;
+        let request = http::Request::builder()
+            .method(method)
+            .uri(format!("/v1/client/host-volume/{volume}/{what}?node_id={node}&{query}"))
+            .header(header::HOST, "node")
+            .header(FORWARDED, HeaderValue::from_static("1"))
+            .body(body)
+            .map_err(|error| Error::internal(error.to_string()))?;
+        let silent = |why: &str| Error::new(Kind::Unavailable, format!("node {} does not respond: {why}", node.short()));
+        let response = nodes.node_http(node, request).await.map_err(|error| silent(&error.to_string()))?;
+        let (status, body) = (response.status(), response.into_body());
+        if status.is_success() {
+            return Ok(body);
+        }
+        let text = body::read(body, MAX_ERROR_BYTES).await.map_err(|error| silent(&error.to_string()))?;
+        let text = String::from_utf8_lossy(&text);
+        let kind = match status {
+            StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN => Kind::Invalid,
+            StatusCode::CONFLICT => Kind::Conflict,
+            StatusCode::NOT_IMPLEMENTED => Kind::NotImplemented,
+            StatusCode::NOT_FOUND if text.contains("No path to node") => return Err(silent(text.trim())),
+            StatusCode::NOT_FOUND => {
+                let message = format!("node {} does not know this request: run a newer orch on it", node.short());
+                return Err(Error::new(Kind::NotImplemented, message));
+            }
+            _ => Kind::Unavailable,
+        };
+        Err(Error::new(kind, text.trim()))
+    }
+}
