@@ -55,6 +55,49 @@ pub struct HostVolume {
     /// The allocations that use it.
     #[json(omit_empty)]
     pub allocations: Vec<AllocListStub>,
+    /// Whether a drain of its node moves it to another.
+    #[json(omit_empty)]
+    pub migrate: bool,
+    /// Its move to another node, while that is in progress.
+    #[json(omit_empty)]
+    pub moving: Option<HostVolumeMove>,
+    /// Why its last move did not take place.
+    #[json(omit_empty)]
+    pub move_failure: String,
+}
+
+/// A move in progress.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostVolumeMove {
+    /// The node that it goes to.
+    #[json(rename = "NodeID")]
+    pub node_id: String,
+    /// `copying` while its users run, `switching` from their stop on.
+    pub phase: String,
+    /// When the phase began, in nanoseconds since the epoch.
+    pub since: i64,
+}
+
+/// Request to move a volume.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostVolumeMoveRequest {
+    /// The node that it goes to; empty for any where its users fit.
+    #[json(rename = "NodeID")]
+    pub node_id: String,
+}
+
+/// A move that has begun.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostVolumeMoveResponse {
+    /// The node that it goes to.
+    #[json(rename = "NodeID")]
+    pub node_id: String,
+    /// The name of that node.
+    pub node_name: String,
+    /// Names of the volume, and of those that move with it because an allocation uses them together.
+    pub volumes: Vec<String>,
+    /// Index of the write.
+    pub index: u64,
 }
 
 /// A host volume in a list.
@@ -237,6 +280,7 @@ impl HostVolume {
             host_path,
             state,
             deleting: _,
+            mobility,
             create_index,
             modify_index,
             create_time,
@@ -266,6 +310,29 @@ impl HostVolume {
             modify_index: modify_index.0,
             modify_time: modify_time.0,
             allocations,
+            migrate: mobility.migrate,
+            moving: mobility.moving.map(|moving| HostVolumeMove {
+                node_id: moving.target.to_string(),
+                phase: moving.phase.as_str().into(),
+                since: moving.since.0,
+            }),
+            move_failure: mobility.failure.as_ref().map(|failure| failure.message.clone()).unwrap_or_default(),
+        }
+    }
+}
+
+impl HostVolumeRequest {
+    /// The request for a volume as it is stored.
+    pub fn new(volume: &orch_model::HostVolume) -> Self {
+        Self {
+            id: volume.id.to_string(),
+            name: volume.name.clone(),
+            namespace: volume.namespace.to_string(),
+            plugin_id: volume.plugin_id.clone(),
+            host_path: volume.host_path.clone(),
+            capacity_min_bytes: volume.capacity_min,
+            capacity_max_bytes: volume.capacity_max,
+            parameters: volume.parameters.clone(),
         }
     }
 }

@@ -119,6 +119,8 @@ pub(crate) struct StoredVolume {
     pub(crate) order: Option<orch_volumes::plugins::VolumeOrder>,
     /// Whether an import has begun and not ended, so that it may have only a part of its files.
     pub(crate) is_partial: bool,
+    /// ID of the move that has brought it here; 0 if it was created here.
+    pub(crate) move_id: StateIndex,
 }
 
 /// The connection of an allocation's own network.

@@ -21,7 +21,7 @@ use orch_model::ids::Secret;
 use orch_model::node::NodeDescription;
 use orch_model::sizing::JobHistory;
 pub use orch_model::units::TerminalSize;
-use orch_model::{AllocId, Allocation, HostVolumeId, JobKey, NodeId};
+use orch_model::{AllocId, Allocation, HostVolumeId, JobKey, NodeId, StateIndex};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::error::{Error, Kind};
@@ -167,7 +167,36 @@ pub trait LocalNode: Send + Sync + 'static {
     /// Fills a dynamic host volume from an archive. After an error, it is empty again.
     ///
     /// Errors: `Conflict` if it is in use or not empty; `Invalid` for a wrong archive.
-    async fn import_host_volume(&self, id: HostVolumeId, _archive: ByteStream) -> Result<HostVolumeImportResponse, Error> {
+    async fn import_host_volume(
+        &self,
+        id: HostVolumeId,
+        _archive: ByteStream,
+    ) -> Result<HostVolumeImportResponse, Error> {
+        Err(no_host_volumes(&id.to_string()))
+    }
+
+    /// Prepares this node to take a volume in the move with the ID `move_id`. Returns what it has of its files already.
+    async fn prepare_volume_copy(&self, request: HostVolumeRequest, _move_id: StateIndex) -> Result<Bytes, Error> {
+        Err(no_host_volumes(&request.name))
+    }
+
+    /// Streams how a volume differs from the copy that has answered `known`. The last round needs it to be unused.
+    async fn volume_changes(&self, id: HostVolumeId, _known: Bytes, _round: CopyRound) -> Result<ByteStream, Error> {
+        Err(no_host_volumes(&id.to_string()))
+    }
+
+    /// Brings a prepared copy up to date. After the last round, the node lists the volume.
+    async fn update_volume_copy(
+        &self,
+        id: HostVolumeId,
+        _changes: ByteStream,
+        _round: CopyRound,
+    ) -> Result<HostVolumeInfo, Error> {
+        Err(no_host_volumes(&id.to_string()))
+    }
+
+    /// Gives up a volume that is on another node in the state with the index `seen`. A complete copy is kept for a day.
+    async fn drop_volume_copy(&self, id: HostVolumeId, _seen: StateIndex) -> Result<(), Error> {
         Err(no_host_volumes(&id.to_string()))
     }
 
@@ -214,6 +243,15 @@ pub trait LocalNode: Send + Sync + 'static {
 fn no_host_volumes(which: &str) -> Error {
     let message = format!("volume {which:?}: this agent does not support dynamic host volumes");
     Error::new(Kind::NotImplemented, message)
+}
+
+/// One pass over the files of a volume that moves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CopyRound {
+    /// ID of the move.
+    pub move_id: StateIndex,
+    /// Whether the users have stopped.
+    pub is_last: bool,
 }
 
 /// Reference point of an offset.

@@ -4,8 +4,8 @@ use http::Method;
 
 use super::{Client, Error, NO_BODY, QueryMeta, QueryOptions, path};
 use crate::volume::{
-    HostVolume, HostVolumeDeleteResponse, HostVolumeStub, HostVolumeWriteRequest, HostVolumeWriteResponse,
-    TaskGroupHostVolumeClaim,
+    HostVolume, HostVolumeDeleteResponse, HostVolumeMoveRequest, HostVolumeMoveResponse, HostVolumeStub,
+    HostVolumeWriteRequest, HostVolumeWriteResponse, TaskGroupHostVolumeClaim,
 };
 
 impl Client {
@@ -41,6 +41,17 @@ impl Client {
         let params = [("force", "true")];
         let params = if force { &params[..] } else { &[] };
         self.write(Method::DELETE, &path(["volume", "host", id]), params, NO_BODY).await
+    }
+
+    /// Begins to move a host volume to the node with this ID, or to any if it is empty. [`Self::host_volume`] shows the progress.
+    pub async fn move_host_volume(&self, id: &str, node_id: &str) -> Result<HostVolumeMoveResponse, Error> {
+        let request = HostVolumeMoveRequest { node_id: node_id.to_owned() };
+        self.write(Method::PUT, &path(["volume", "host", id, "move"]), &[], Some(&request)).await
+    }
+
+    /// Ends the move of a host volume, which stays on its node.
+    pub async fn cancel_host_volume_move(&self, id: &str) -> Result<(), Error> {
+        self.write_bytes(Method::DELETE, &path(["volume", "host", id, "move"]), &[], NO_BODY).await.map(drop)
     }
 
     /// The claims on host volumes; filter by `job_id`, `task_group` and `volume_name` in `params`.

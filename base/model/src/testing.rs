@@ -143,6 +143,7 @@ pub fn host_volume(number: u128, name: &str) -> HostVolume {
         host_path: format!("/volumes/{name}"),
         state: VolumeState::Ready,
         deleting: false,
+        mobility: crate::volume::Mobility::default(),
         create_index: StateIndex(0),
         modify_index: StateIndex(0),
         create_time: Timestamp::NONE,

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use crate::alloc::registry::AllocView;
 use crate::alloc::runner::HoldRequest;
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures::TryStreamExt;
 use orch_api::allocation::AllocHoldRequest;
 use orch_api::job_logs::NodeLogQuery;
@@ -20,11 +21,11 @@ use orch_model::csi::calls::{CsiFailure, CsiReply, CsiRequest};
 use orch_model::ids::Secret;
 use orch_model::node::NodeDescription;
 use orch_model::sizing::JobHistory;
-use orch_model::{AllocId, Allocation, HostVolumeId, JobKey, NodeId};
+use orch_model::{AllocId, Allocation, HostVolumeId, JobKey, NodeId, StateIndex};
 use orch_node_api::job_logs::{LineFilter, LogLineStream};
 use orch_node_api::local::{
-    ByteStream, Connection, ExecRequest, ExecSession, FrameStream, HostVolumeImportResponse, HostVolumeInfo, HostVolumeRequest, InUse, LogRequest,
-    PortRequest, Position, RestartTarget,
+    ByteStream, Connection, CopyRound, ExecRequest, ExecSession, FrameStream, HostVolumeImportResponse, HostVolumeInfo,
+    HostVolumeRequest, InUse, LogRequest, PortRequest, Position, RestartTarget,
 };
 use orch_node_api::{Error, LocalNode, Request, Response};
 
@@ -41,6 +42,7 @@ mod pipes;
 mod port_forward;
 mod usage_report;
 mod volume_archives;
+mod volume_moves;
 mod volumes;
 
 pub use self::handle::Handle;
@@ -267,8 +269,33 @@ impl LocalNode for Handle {
         Ok(self.export(id, in_use).await?)
     }
 
-    async fn import_host_volume(&self, id: HostVolumeId, archive: ByteStream) -> Result<HostVolumeImportResponse, Error> {
+    async fn import_host_volume(
+        &self,
+        id: HostVolumeId,
+        archive: ByteStream,
+    ) -> Result<HostVolumeImportResponse, Error> {
         Ok(self.import(id, archive).await?)
+    }
+
+    async fn prepare_volume_copy(&self, request: HostVolumeRequest, move_id: StateIndex) -> Result<Bytes, Error> {
+        Ok(self.change_volumes(move |volumes| volumes.prepare_copy(&request, move_id)).await?.into())
+    }
+
+    async fn volume_changes(&self, id: HostVolumeId, known: Bytes, round: CopyRound) -> Result<ByteStream, Error> {
+        Ok(self.send_changes(id, known, round).await?)
+    }
+
+    async fn update_volume_copy(
+        &self,
+        id: HostVolumeId,
+        changes: ByteStream,
+        round: CopyRound,
+    ) -> Result<HostVolumeInfo, Error> {
+        Ok(self.apply_changes(id, changes, round).await?)
+    }
+
+    async fn drop_volume_copy(&self, id: HostVolumeId, seen: StateIndex) -> Result<(), Error> {
+        Ok(self.change_volumes(move |volumes| volumes.drop_copy(id, seen)).await?)
     }
 
     async fn call_csi(&self, request: CsiRequest) -> Result<CsiReply, CsiFailure> {

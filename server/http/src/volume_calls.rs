@@ -1,14 +1,15 @@
 //! Requests of servers to the node of a host volume, whose bodies are streamed.
 
 use http::{HeaderValue, Method, StatusCode, header};
-use orch_model::{HostVolumeId, NodeId};
+use orch_model::{HostVolume, HostVolumeId, NodeId, StateIndex};
 
 use crate::control::Forwarding;
 use crate::error::{Error, Kind};
 use crate::hop::FORWARDED;
+use crate::local::{CopyRound, HostVolumeInfo, HostVolumeRequest};
 use crate::{Body, body};
 
-const MAX_ERROR_BYTES: usize = 64 << 10;
+const MAX_ANSWER_BYTES: usize = 64 << 10;
 
 /// A volume on one node.
 #[derive(Clone, Copy)]
@@ -25,6 +26,26 @@ impl std::fmt::Debug for VolumeOnNode<'_> {
 }
 
 impl VolumeOnNode<'_> {
+    /// Copies the changes of `volume` from its own node to this one. Returns the path of the copy.
+    pub async fn copy(self, volume: &HostVolume, round: CopyRound) -> Result<String, Error> {
+        let mut request = HostVolumeRequest::new(volume);
+        request.capacity_min_bytes = volume.capacity.max(volume.capacity_min);
+        let query = &format!("move={}&last={}", round.move_id, round.is_last);
+        let known = self.ask(Method::PUT, "copy", query, body::render(&request, false)?.into()).await?;
+        let changes = Self { node: volume.node_id, ..self }.ask(Method::PUT, "changes", query, known).await?;
+        let answer = self.ask(Method::PUT, "update", query, changes).await?;
+        let broken = |why: String| Error::new(Kind::Unavailable, why);
+        let answer = body::read(answer, MAX_ANSWER_BYTES).await.map_err(|error| broken(error.to_string()))?;
+        serde_json::from_slice::<HostVolumeInfo>(&answer)
+            .map(|info| info.path)
+            .map_err(|error| broken(error.to_string()))
+    }
+
+    /// Tells the node that its copy is not in force in the state with the index `seen`.
+    pub async fn drop_copy(self, seen: StateIndex) -> Result<(), Error> {
+        self.ask(Method::DELETE, "copy", &format!("seen={seen}"), Body::empty()).await.map(drop)
+    }
+
     /// Sends a request for `what` of the volume, and returns the body of a successful response.
     ///
     /// An error is `Unavailable` if another attempt may succeed.
@@ -37,13 +58,14 @@ impl VolumeOnNode<'_> {
             .header(FORWARDED, HeaderValue::from_static("1"))
             .body(body)
             .map_err(|error| Error::internal(error.to_string()))?;
-        let silent = |why: &str| Error::new(Kind::Unavailable, format!("node {} does not respond: {why}", node.short()));
+        let silent =
+            |why: &str| Error::new(Kind::Unavailable, format!("node {} does not respond: {why}", node.short()));
         let response = nodes.node_http(node, request).await.map_err(|error| silent(&error.to_string()))?;
         let (status, body) = (response.status(), response.into_body());
         if status.is_success() {
             return Ok(body);
         }
-        let text = body::read(body, MAX_ERROR_BYTES).await.map_err(|error| silent(&error.to_string()))?;
+        let text = body::read(body, MAX_ANSWER_BYTES).await.map_err(|error| silent(&error.to_string()))?;
         let text = String::from_utf8_lossy(&text);
         let kind = match status {
             StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN => Kind::Invalid,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use orch_model::allocation::ClientStatus;
 use orch_model::job::{JobType, MigrateStrategy, TaskGroup};
-use orch_model::{AllocId, Allocation, JobKey, Nanos, Node, NodeId, Timestamp};
+use orch_model::volume::VolumeState;
+use orch_model::{AllocId, Allocation, HostVolume, JobKey, Nanos, Node, NodeId, Timestamp};
 use orch_state::State;
 
 /// For groups without `migrate.healthy_deadline`.
@@ -31,6 +32,24 @@ impl DrainStep {
     /// Service allocations move first, as many at a time as their group allows. Batch and sysbatch allocations may finish
     /// until the deadline. System allocations stop last, because others may depend on them.
     pub fn next(state: &State, now: Timestamp) -> Self {
+        let mut step = Self::with_followers(state, now);
+        // The move of its volume stops it.
+        step.migrate.retain(|id| state.alloc(id).is_none_or(|alloc| !follows_volume(state, alloc)));
+        step
+    }
+
+    /// Whether the drain of their node lets the users of moving volumes stop now: batch work has ended, and it is the turn of
+    /// one of the services. Waiting for all could take for ever, because a group lets only some leave at a time.
+    pub fn releases(state: &State, users: &[Arc<Allocation>], now: Timestamp) -> bool {
+        let is_drained = |user: &&Arc<Allocation>| state.node(&user.node_id).is_some_and(|node| node.drain.is_some());
+        let running = || users.iter().filter(is_drained).filter(|user| !user.is_terminal());
+        let mut services = running().filter(|user| !runs_on_every_node(user) && !user.transition.migrate).peekable();
+        let due = Self::with_followers(state, now).migrate;
+        running().all(|user| !user.job.is_batch())
+            && (services.peek().is_none() || services.any(|user| due.contains(&user.id)))
+    }
+
+    fn with_followers(state: &State, now: Timestamp) -> Self {
         let mut step = Self::default();
         let mut groups: BTreeMap<(JobKey, String), Vec<Arc<Allocation>>> = BTreeMap::new();
         for node in state.nodes().filter(|node| node.drain.is_some()) {
@@ -53,7 +72,9 @@ impl DrainStep {
         let stays = |alloc: &Allocation| drain.ignore_system_jobs && runs_on_every_node(alloc);
         let running = state.allocs_of_node(&node.id).filter(|alloc| !alloc.is_client_terminal());
         let left: Vec<_> = running.filter(|alloc| !stays(alloc)).collect();
-        if left.is_empty() {
+        let is_due = |volume: &Arc<HostVolume>| leaves_in_drain(volume) && volume.state == VolumeState::Ready;
+        let has_time = drain.force_at.is_none_or(|at| now < at);
+        if left.is_empty() && !(has_time && state.host_volumes_of_node(&node.id).any(is_due)) {
             self.complete.push((node.id, drain.started_at));
             return;
         }
@@ -78,6 +99,15 @@ impl DrainStep {
             }
         }
     }
+}
+
+fn leaves_in_drain(volume: &HostVolume) -> bool {
+    volume.mobility.migrate || volume.mobility.moving.is_some()
+}
+
+/// Whether an allocation leaves a draining node only together with a host volume.
+pub fn follows_volume(state: &State, alloc: &Allocation) -> bool {
+    state.volumes_of_alloc(alloc).any(|volume| leaves_in_drain(volume))
 }
 
 /// Whether an allocation has the plugin of a volume that is attached to its node.

@@ -14,6 +14,7 @@ use orch_state::{Command, State};
 
 use crate::memo::Memo;
 use crate::request::Decision;
+use crate::volume_moves::{PlannedMove, drained_volumes, plan_drain};
 use crate::what_if::{commit, evaluate};
 
 /// A drain that was carried out on a copy of the state.
@@ -51,7 +52,10 @@ pub fn simulate_drain(state: &State, node: NodeId, drain: DrainRequest, mut seed
     let mut copy = state.clone();
     let set = SetDrain { node_id: node, drain: Some(drain), mark_eligible: false, meta: BTreeMap::new() };
     commit(&mut copy, Command::SetDrain(set));
-    let leaving = || allocs.iter().filter(|alloc| effect_in_place(alloc, drain).is_none());
+    let mut effects = move_volumes(&mut copy, node, Seed::new(seed.next_u64()));
+    let followers: Vec<_> = effects.keys().copied().collect();
+    let leaving =
+        || allocs.iter().filter(|alloc| effect_in_place(alloc, drain).is_none() && !followers.contains(&alloc.id));
     let migrate = leaving().map(|alloc| alloc.id).collect();
     commit(&mut copy, Command::MigrateAllocs(MigrateAllocs { migrate, stop: Vec::new(), seed: seed.next_u64() }));
     let mut jobs: BTreeMap<(Reverse<i64>, JobKey), Vec<&Allocation>> = BTreeMap::new();
@@ -60,7 +64,7 @@ pub fn simulate_drain(state: &State, node: NodeId, drain: DrainRequest, mut seed
         let priority = state.job(&key).unwrap_or(&alloc.job).priority;
         jobs.entry((Reverse(priority), key)).or_default().push(alloc);
     }
-    let (mut memo, mut effects) = (Memo::new(), BTreeMap::new());
+    let mut memo = Memo::new();
     for ((_, key), leaving) in jobs {
         let Some(decision) = evaluate(&copy, &key, Seed::new(seed.next_u64()), &mut memo) else { continue };
         effects.extend(effects_of(&decision, &leaving));
@@ -73,6 +77,18 @@ pub fn simulate_drain(state: &State, node: NodeId, drain: DrainRequest, mut seed
         (alloc, effect)
     };
     SimulatedDrain { allocs: allocs.into_iter().map(with_effect).collect(), state: copy }
+}
+
+/// Moves the volumes that a drain takes along, and returns the effects on their users.
+fn move_volumes(state: &mut State, node: NodeId, seed: Seed) -> BTreeMap<AllocId, DrainEffect> {
+    let mut effects = BTreeMap::new();
+    for volumes in drained_volumes(state, node) {
+        let Ok(PlannedMove { target, state: moved }) = plan_drain(state, &volumes, seed) else { continue };
+        let effect = DrainEffect::Moves { node: target, preempts: false };
+        effects.extend(state.users_of_volumes(&volumes).iter().map(|user| (user.id, effect.clone())));
+        *state = moved;
+    }
+    effects
 }
 
 /// The effect on an allocation that needs no other node; `None` if it does. The rules are those of

@@ -21,6 +21,7 @@ pub mod reconcile;
 pub mod request;
 pub mod schedule;
 pub mod simulation;
+pub mod volume_moves;
 pub mod volume_node;
 pub mod what_if;
 

@@ -67,6 +67,13 @@ pub fn volume_node(state: &State, requirements: &VolumeRequirements<'_>, seed: S
     best.map(|(.., node)| node).ok_or(refusal)
 }
 
+/// Why one node cannot hold a volume.
+pub(crate) fn rejection_of(state: &State, requirements: &VolumeRequirements<'_>, node: &Node) -> Option<String> {
+    let constraints: Vec<_> = requirements.constraints.iter().map(CompiledConstraint::new).collect();
+    let refusal = rejection(state, requirements, &constraints, node)?;
+    Some(if node.is_ready() { format!("filtered by {refusal:?}") } else { "it is not ready, or not eligible".into() })
+}
+
 fn rejection(
     state: &State,
     requirements: &VolumeRequirements<'_>,
@@ -132,7 +139,14 @@ mod tests {
     #[test]
     fn a_volume_goes_to_the_feasible_node_with_the_fewest_volumes() {
         let state = state();
-        let requirements = VolumeRequirements { name: "logs", pool: "default", constraints: &[], node: None, plugin: "mkdir", disk: MebiBytes(0) };
+        let requirements = VolumeRequirements {
+            name: "logs",
+            pool: "default",
+            constraints: &[],
+            node: None,
+            plugin: "mkdir",
+            disk: MebiBytes(0),
+        };
         let id = |number| testing::node(number).build().id;
         for seed in 0..20 {
             let chosen = volume_node(&state, &requirements, Seed::new(seed));
@@ -150,7 +164,9 @@ mod tests {
         assert!(volume_node(&state, &taken, Seed::new(1)).unwrap_err().to_string().contains("of that name"));
         let refusal = |requirements| volume_node(&state, &requirements, Seed::new(1)).unwrap_err().to_string();
         assert!(refusal(VolumeRequirements { plugin: "lvm", ..requirements }).contains("no host volume plugin lvm"));
-        assert!(refusal(VolumeRequirements { disk: MebiBytes(1 << 40), ..requirements }).contains("too little free disk"));
+        assert!(
+            refusal(VolumeRequirements { disk: MebiBytes(1 << 40), ..requirements }).contains("too little free disk")
+        );
         assert!(volume_node(&state, &VolumeRequirements { pool: "gpu", ..requirements }, Seed::new(1)).is_err());
     }
 }

@@ -103,16 +103,7 @@ impl ServerControlPlane {
     }
 
     async fn create_on_node(&self, volume: &HostVolume) -> HttpResult<HostVolumeInfo> {
-        let request = HostVolumeRequest {
-            id: volume.id.to_string(),
-            name: volume.name.clone(),
-            namespace: volume.namespace.to_string(),
-            plugin_id: volume.plugin_id.clone(),
-            host_path: volume.host_path.clone(),
-            capacity_min_bytes: volume.capacity_min,
-            capacity_max_bytes: volume.capacity_max,
-            parameters: volume.parameters.clone(),
-        };
+        let request = HostVolumeRequest::new(volume);
         let internal = |error: serde_json::Error| Error::internal(error.to_string());
         let body = serde_json::to_vec(&request).map_err(internal)?;
         let response = self.request_node(volume.node_id, Method::PUT, volume, Body::from(body)).await?;
@@ -146,7 +137,20 @@ impl ServerControlPlane {
 fn resolve(state: &State, request: PutHostVolume) -> HttpResult<HostVolume> {
     let PutHostVolume { volume, node, exists } = request;
     if let Some(old) = state.host_volume(&volume.id) {
+        if old.mobility.moving.is_some() {
+            return Err(Error::new(Kind::Conflict, format!("volume {} is moving: update it afterwards", old.name)));
+        }
         let node_id = node.unwrap_or(old.node_id);
+        // The state would refuse it, too, but only after the node has acted.
+        if (node_id, &volume.name, &volume.namespace, &volume.plugin_id)
+            != (old.node_id, &old.name, &old.namespace, &old.plugin_id)
+        {
+            let (id, name, node) = (old.id, &old.name, old.node_id);
+            let message = format!(
+                "volume {id} is {name:?} of node {node}: its name, namespace, plugin and node cannot be changed"
+            );
+            return Err(Error::new(Kind::Conflict, message));
+        }
         let node_pool = old.node_pool.clone();
         let host_path = if volume.host_path.is_empty() { old.host_path.clone() } else { volume.host_path };
         return Ok(HostVolume { node_id, node_pool, host_path, ..volume });

@@ -34,6 +34,7 @@ mod server_health;
 mod tasks;
 #[cfg(test)]
 mod testing;
+mod volume_moves;
 
 /// Pause between attempts of a new leader to confirm its leadership.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
@@ -118,6 +119,11 @@ async fn lead(
         services.spawn(ended.clone().run_until_cancelled_owned(scale));
     }
     services.spawn(ended.clone().run_until_cancelled_owned(attachments::run(context.clone(), Arc::clone(nodes), term)));
+    services.spawn(ended.clone().run_until_cancelled_owned(volume_moves::run(
+        context.clone(),
+        Arc::clone(nodes),
+        term,
+    )));
     services.spawn(failure_detection::run(context.clone(), term, ended.clone()));
     services.spawn(ended.clone().run_until_cancelled_owned(regions::run(Arc::clone(federation))));
     for task in tasks::all(Arc::clone(nodes)).into_iter().chain(tasks::configured(&context.config)) {

@@ -132,3 +132,6 @@ pub const RULES_WITH_WAITING_DEPLOYMENTS: u16 = 9;
 
 /// CSI volumes, their attachments, and the reports of nodes about plugins.
 pub const RULES_WITH_CSI: u16 = 9;
+
+/// Host volumes that move to other nodes.
+pub const RULES_WITH_VOLUME_MOVES: u16 = 9;

@@ -92,7 +92,7 @@ fn check(state: &State, format: u16) {
             check_volumes(state);
         }
         _ => {
-            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 156][usize::from(format) - 4]));
+            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168][usize::from(format) - 4]));
             check_volumes(state);
             check_disconnect(state);
         }
@@ -116,6 +116,8 @@ fn check(state: &State, format: u16) {
         assert_eq!((steps.job.task_groups[0].count, steps.progress.attempt, steps.progress.is_waiting()), (2, 1, true));
         let left = state.moving_attachments().map(|it| (it.state.as_str(), it.publish_context["device"].as_str()));
         assert_eq!((left.collect::<Vec<_>>(), state.csi_volumes().count()), (vec![("detaching", "sdb")], 1));
+        let moved = state.host_volumes().find(|volume| volume.name == "moves").unwrap();
+        assert_eq!((moved.node_id, moved.host_path.as_str()), (node_id(10), "/moved"));
     }
     check_keyring(state, format);
     check_acl(state, format);
@@ -246,7 +248,7 @@ fn check_disconnect(state: &State) {
 }
 
 fn check_volumes(state: &State) {
-    let volumes: Vec<_> = state.host_volumes().collect();
+    let volumes: Vec<_> = state.host_volumes().filter(|volume| volume.name != "moves").collect();
     let [volume] = &volumes[..] else { panic!("expected one volume: {volumes:#?}") };
     assert_eq!((volume.name.as_str(), volume.state, volume.deleting), ("data", VolumeState::Ready, false));
     assert_eq!((volume.create_index, volume.modify_index), (StateIndex(41), StateIndex(42)));

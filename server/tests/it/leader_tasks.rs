@@ -15,6 +15,7 @@ async fn only_the_leader_shows_the_last_run_of_each_task() {
         "advance_region_rollouts",
         "collect_garbage",
         "compare_digests",
+        "confirm_restored_mounts",
         "delete_expired_acl_tokens",
         "drain_nodes",
         "expire_variable_locks",
@@ -26,6 +27,7 @@ async fn only_the_leader_shows_the_last_run_of_each_task() {
         "recommend_sizes",
         "reseal_secrets",
         "roll_out_variables",
+        "tidy_volume_copies",
         "watch_members",
         "wrap_root_keys",
     ];

@@ -9,6 +9,7 @@ mod delete;
 mod detach;
 mod init;
 mod lookup;
+mod relocate;
 mod snapshot;
 mod spec;
 mod status;
@@ -39,6 +40,8 @@ pub(crate) enum VolumeCommand {
     Export(archive::VolumeExportArgs),
     /// Fill an empty, unused host volume from a tar archive
     Import(archive::VolumeImportArgs),
+    /// Move a host volume to another node, with its data and the allocations that use it
+    Move(relocate::VolumeMoveArgs),
     /// Write an example specification of a volume
     Init(init::VolumeInitArgs),
     /// Manage the claims of jobs on host volumes
@@ -63,6 +66,7 @@ pub(crate) async fn run(context: &Context, command: VolumeCommand) -> CommandRes
         VolumeCommand::Detach(args) => detach::run(context, args).await,
         VolumeCommand::Export(args) => archive::export(context, args).await,
         VolumeCommand::Import(args) => archive::import(context, args).await,
+        VolumeCommand::Move(args) => relocate::run(context, args).await,
         VolumeCommand::Init(args) => init::run(&args),
         VolumeCommand::Claim { command } => claim::run(context, command).await,
         VolumeCommand::Snapshot { command } => snapshot::run(context, command).await,

@@ -43,6 +43,7 @@ fn fields(body: &mut BodyReader<'_>) -> HostVolume {
     volume.requested_capacity_min_bytes = size(body, "capacity_min");
     volume.requested_capacity_max_bytes = size(body, "capacity_max");
     volume.capacity_bytes = size(body, "capacity");
+    volume.migrate = body.opt_bool("migrate").unwrap_or(false);
     volume.parameters = body.opt_string_map_or_block("parameters").unwrap_or_default();
     volume.requested_capabilities = capabilities(body);
     for block in body.blocks("constraint") {

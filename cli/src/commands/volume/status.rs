@@ -114,6 +114,14 @@ fn detail(volume: HostVolume, verbose: Verbose, style: Style) -> String {
         .add("State", &volume.state)
         .add("Host Path", or_none(&volume.host_path))
         .add("Capabilities", or_none(&modes));
+    if volume.migrate {
+        pairs.add("Migrate", "true");
+    }
+    if let Some(moving) = &volume.moving {
+        pairs.add("Moving To", format!("{} ({})", verbose.id(&moving.node_id), moving.phase));
+    } else if !volume.move_failure.is_empty() {
+        pairs.add("Not Moved", &volume.move_failure);
+    }
     let mut text = pairs.render();
     if !volume.allocations.is_empty() {
         let table = allocations::table(volume.allocations, verbose).render(style);

@@ -1,5 +1,6 @@
 //! Host volumes: static ones from the configuration, and dynamic ones created through the API.
 
+mod copies;
 mod gate;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use self::copies::Copies;
 pub(crate) use self::gate::{ClosedVolume, Gate};
 use crate::config::{Config, HostVolume};
 use crate::state::{LocalState, StoredVolume};
@@ -61,6 +63,7 @@ pub(crate) struct HostVolumes {
     plugins: Plugins,
     state: LocalState,
     pub(crate) gate: Gate,
+    copies: Copies,
     /// Held for the whole of a change, including its plugin. Readers do not wait for it.
     changing: Mutex<()>,
     dynamic: Mutex<BTreeMap<HostVolumeId, StoredVolume>>,
@@ -92,6 +95,7 @@ impl HostVolumes {
             },
             state,
             gate: Gate::default(),
+            copies: Copies::open(config.state_dir.join("volume-copies.json")),
             changing: Mutex::default(),
             unrestored: Mutex::new(stored.iter().filter(|(_, it)| needs_plugin(it)).map(|(id, _)| *id).collect()),
             programs: Mutex::default(),
@@ -122,7 +126,8 @@ impl HostVolumes {
         if volume.is_partial {
             archive::empty(&volume.path)?;
         } else if !archive::is_empty(&volume.path)? {
-            let message = format!("volume {} is not empty, and an import replaces nothing: use a new volume", volume.name);
+            let message =
+                format!("volume {} is not empty, and an import replaces nothing: use a new volume", volume.name);
             return Err(HostVolumeError::Conflict(message));
         }
         let mark = |is_partial| {
@@ -158,7 +163,8 @@ impl HostVolumes {
                 warn!(volume = name, path = %path.display(), "host volume unavailable: its directory does not exist");
             }
         }
-        let programs = self.programs.lock().clone().into_iter().filter_map(|(name, (_, version))| Some((name, version?)));
+        let programs =
+            self.programs.lock().clone().into_iter().filter_map(|(name, (_, version))| Some((name, version?)));
         let versions = Plugins::built_in().into_iter().chain(programs);
         node.attributes.retain(|key, _| !key.starts_with(PLUGIN_ATTRIBUTES));
         node.attributes.extend(versions.map(|(name, version)| (format!("{PLUGIN_ATTRIBUTES}{name}.version"), version)));
@@ -185,7 +191,9 @@ impl HostVolumes {
         let _turn = self.changing.lock();
         let known = self.dynamic.lock().get(&id).cloned();
         let volume = match known {
-            Some(known) if known.path.is_dir() && order_of(id, &known).is_none_or(|order| order.plugin == MKDIR) => known,
+            Some(known) if known.path.is_dir() && order_of(id, &known).is_none_or(|order| order.plugin == MKDIR) => {
+                known
+            }
             Some(known) if let Some(order) = order_of(id, &known).filter(|order| order.plugin != MKDIR) => {
                 if order.plugin == LOOP {
                     // If its file is lost, an update must not begin an empty one.
@@ -270,7 +278,12 @@ fn registered(request: &HostVolumeRequest) -> Result<StoredVolume, HostVolumeErr
     if !path.is_absolute() || !path.is_dir() {
         return Err(HostVolumeError::NotADirectory(request.host_path.clone()));
     }
-    Ok(StoredVolume { name: request.name.clone(), namespace: request.namespace.clone(), path, ..StoredVolume::default() })
+    Ok(StoredVolume {
+        name: request.name.clone(),
+        namespace: request.namespace.clone(),
+        path,
+        ..StoredVolume::default()
+    })
 }
 
 fn volume_info(volume: &StoredVolume) -> HostVolumeInfo {

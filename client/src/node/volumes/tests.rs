@@ -1,6 +1,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use orch_model::{Nanos, StateIndex};
 use uuid::Uuid;
 
 use super::*;
@@ -102,4 +103,49 @@ fn a_rejected_request_leaves_no_directory() {
         assert!(error.contains(expected), "{error}");
     }
     assert_eq!(fs::read_dir(&node.config.host_volumes_dir).unwrap().count(), 1);
+}
+
+/// Runs one round of the move with this ID.
+fn copy(from: &HostVolumes, to: &HostVolumes, move_id: u64, is_last: bool) -> PathBuf {
+    let round = orch_node_api::local::CopyRound { move_id: StateIndex(move_id), is_last };
+    let known = archive::Stamps::decode(&to.prepare_copy(&request(1, "data"), round.move_id).unwrap());
+    let mut changes = Vec::new();
+    archive::send_changes(&from.get(id(1)).unwrap().path, &known, &mut changes).unwrap();
+    to.update_copy(id(1), &mut changes.as_slice(), round).unwrap().path.into()
+}
+
+#[test]
+fn a_volume_that_has_left_is_removed_a_day_later_and_one_that_has_returned_never() {
+    let nodes = [Node::new(), Node::new()];
+    let [first, second] = nodes.each_ref().map(Node::volumes);
+    let old = PathBuf::from(first.create(&request(1, "data"), Use::Idle).unwrap().path);
+    fs::write(old.join("rows"), "1").unwrap();
+    copy(&first, &second, 10, false);
+    assert_eq!(second.find("data", "default"), None, "a partial copy is not used");
+    assert_eq!(copy(&first, &second, 10, true), copy(&first, &second, 10, true), "an answer was lost");
+    first.drop_copy(id(1), StateIndex(11)).unwrap();
+    let returned = copy(&second, &first, 20, true);
+    first.drop_copy(id(1), StateIndex(11)).unwrap();
+    drop(first);
+
+    let (first, now) = (nodes[0].volumes(), crate::clock::wall_clock());
+    for (hours, is_kept) in [(23, true), (25, false)] {
+        first.remove_expired_copies(now.plus(Nanos::from_secs(hours * 3600)));
+        assert_eq!(old.join("rows").exists(), is_kept, "after {hours} hours");
+    }
+    assert_eq!(first.get(id(1)).unwrap().path, returned);
+    assert_eq!(fs::read_to_string(returned.join("rows")).unwrap(), "1");
+}
+
+#[test]
+fn a_partial_copy_is_kept_while_it_is_filled_and_removed_after_a_restart() {
+    let nodes = [Node::new(), Node::new()];
+    let [first, second] = nodes.each_ref().map(Node::volumes);
+    first.create(&request(1, "data"), Use::Idle).unwrap();
+    let partial = copy(&first, &second, 10, false);
+    second.keep_up(upkeep::Round::Later);
+    assert!(partial.exists());
+    drop(second);
+    nodes[1].volumes().keep_up(upkeep::Round::Later);
+    assert!(!partial.exists());
 }

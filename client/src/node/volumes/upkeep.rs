@@ -1,4 +1,5 @@
-//! What a node does for its volumes at its start and from time to time: it finds plugins, and has them restore volumes.
+//! What a node does for its volumes at its start and from time to time: it finds plugins, has them restore volumes,
+//! and removes old copies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,6 @@ use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use super::{HostVolumes, order_of};
-use crate::context::Context;
 use crate::state::StoredVolume;
 
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -23,12 +23,12 @@ pub(crate) enum Round {
 }
 
 /// Never returns.
-pub(crate) async fn repeat(context: Arc<Context>, description: watch::Sender<Arc<NodeDescription>>) {
+pub(crate) async fn repeat(volumes: Arc<HostVolumes>, description: watch::Sender<Arc<NodeDescription>>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let shared = Arc::clone(&context);
-        if tokio::task::spawn_blocking(move || shared.volumes.keep_up(Round::Later)).await.unwrap_or(true) {
-            context.volumes.publish(&description);
+        let shared = Arc::clone(&volumes);
+        if tokio::task::spawn_blocking(move || shared.keep_up(Round::Later)).await.unwrap_or(true) {
+            volumes.publish(&description);
         }
     }
 }
@@ -36,6 +36,10 @@ pub(crate) async fn repeat(context: Arc<Context>, description: watch::Sender<Arc
 impl HostVolumes {
     /// Returns whether the description may have changed. Blocks.
     pub(crate) fn keep_up(&self, round: Round) -> bool {
+        // Not at the start, which the removal of many files would delay.
+        if round == Round::Later {
+            self.remove_expired_copies(crate::clock::wall_clock());
+        }
         self.find_programs() | self.restore(round)
     }
 

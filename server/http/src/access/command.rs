@@ -52,6 +52,7 @@ pub(crate) fn target(command: &Command) -> Option<Target> {
         | Command::CheckDigest(_)
         | Command::PutHostVolume(_)
         | Command::DeleteHostVolume(_)
+        | Command::MoveVolumes(_)
         | Command::DeleteVolumeClaim(_)
         | Command::RestoreState(_)
         | Command::ConfirmMounts(_)

@@ -6,12 +6,13 @@ use orch_api::why::{ExcludedNodes, Reason};
 use orch_model::job::JobType;
 use orch_model::node::Drain;
 use orch_model::{Allocation, NodeId, Timestamp};
-use orch_scheduler::drain::{AwaitedAlloc, awaited_by_drain};
+use orch_scheduler::drain::{AwaitedAlloc, awaited_by_drain, follows_volume};
 use orch_state::State;
 
 use super::cause::problem_of;
 use super::command::short_id;
 use super::group::Group;
+use super::volume_moves::move_of;
 use super::{Weight, count, verb};
 
 /// The drains in progress. Few nodes have one, so a lookup here is cheaper than one among all nodes.
@@ -48,6 +49,14 @@ impl Group<'_> {
             let text = format!("Allocation {} cannot move: {cause}; {then}", short_id(&stuck.id));
             let command = cancel_command(stuck);
             return Some(Draining { weight: Weight::Stuck, reason: Reason { command, ..reason(text) }, is_held: true });
+        }
+        let of_volumes = |alloc: &Allocation| {
+            let mut volumes = self.state.volumes_of_alloc(alloc).filter(|_| follows_volume(self.state, alloc));
+            Some((short_id(&alloc.id), volumes.find_map(|volume| move_of(self.state, volume))?))
+        };
+        if let Some((alloc, (weight, cause))) = staying.iter().find_map(|alloc| of_volumes(alloc)) {
+            let text = format!("Allocation {alloc} leaves a node that is drained with its data: {}", cause.text);
+            return Some(Draining { weight, reason: Reason { command: cause.command, ..reason(text) }, is_held: true });
         }
         let is_moving = staying.is_empty() || staying.iter().any(|alloc| alloc.transition.migrate);
         let leave = format!("{allocations} {} a node that is drained", verb(number, "leaves", "leave"));

@@ -20,6 +20,7 @@ mod moves;
 mod nodes;
 mod problems;
 mod tally;
+mod volume_moves;
 mod volumes;
 
 pub(crate) use alloc::explain_alloc;

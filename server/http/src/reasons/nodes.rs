@@ -33,6 +33,13 @@ impl Group<'_> {
     fn unreachable(&self, ask: &VolumeAsk) -> Option<Reason> {
         let holders: Vec<&Node> =
             self.state.nodes().map(|node| &**node).filter(|node| self.has_volume(node, ask)).collect();
+        let mut volumes = holders.iter().flat_map(|node| self.state.host_volumes_of_node(&node.id));
+        let is_drained =
+            |node| self.state.node(&node).is_some_and(|node| node.status == NodeStatus::Ready && !node.is_ready());
+        let leaving = volumes.find(|it| it.name == ask.source && (it.mobility.is_closed() || is_drained(it.node_id)));
+        if let Some((_, reason)) = leaving.and_then(|volume| super::volume_moves::move_of(self.state, volume)) {
+            return Some(reason);
+        }
         let ready = holders.iter().filter(|node| node.is_ready());
         let obstacles: Vec<_> = ready.map(|node| self.volume_obstacle(node, ask)).collect::<Option<_>>()?;
         if let Some(obstacle) = obstacles.into_iter().next() {

@@ -61,6 +61,7 @@ mod variable_use;
 mod variables;
 mod versions;
 mod volume_archives;
+mod volume_moves;
 mod volumes;
 mod why;
 mod workload;
@@ -115,7 +116,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Workload identities", vec![identities::routes()]),
         section("Services", vec![services::routes()]),
         section("Events", vec![events::routes()]),
-        section("Volumes", vec![volumes::routes(), volume_archives::routes(), csi::routes()]),
+        section("Volumes", vec![volumes::routes(), volume_archives::routes(), volume_moves::routes(), csi::routes()]),
         section(
             "Agents and servers",
             vec![
@@ -185,6 +186,7 @@ pub(crate) static SERVERS: LazyLock<Vec<Route>> = LazyLock::new(|| {
     let routes = [
         volumes::routes_between_agents(),
         volume_archives::routes_between_agents(),
+        volume_moves::routes_between_agents(),
         csi::routes_between_agents(),
         fleet::routes_between_agents(),
         identity_claim::routes_between_agents(),

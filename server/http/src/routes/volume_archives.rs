@@ -27,10 +27,20 @@ const IN_USE: Param = text("in_use", "What becomes of the volume's tasks: `pause
 pub(crate) fn routes() -> Vec<Route> {
     const ACCESS: Access = Access::Object(Object::HostVolume, &[Capability::HostVolumeCreate]);
     vec![
-        Route::get("/v1/volume/host/{volume_id}/export", ACCESS, "The files of a host volume, as tar with zstd", export)
-            .params(&[IN_USE]),
-        Route::put("/v1/volume/host/{volume_id}/import", ACCESS, "Fill an empty host volume from a tar archive", import)
-            .answers::<HostVolumeImportResponse>(),
+        Route::get(
+            "/v1/volume/host/{volume_id}/export",
+            ACCESS,
+            "The files of a host volume, as tar with zstd",
+            export,
+        )
+        .params(&[IN_USE]),
+        Route::put(
+            "/v1/volume/host/{volume_id}/import",
+            ACCESS,
+            "Fill an empty host volume from a tar archive",
+            import,
+        )
+        .answers::<HostVolumeImportResponse>(),
     ]
 }
 
@@ -39,7 +49,9 @@ pub(crate) fn routes_between_agents() -> Vec<Route> {
     const NODE: Param = text("node_id", "ID of the node");
     vec![
         Route::get(PATH, Access::Agents, "Archive the files of a volume", export_on_node).params(&[NODE, IN_USE]),
-        Route::put(PATH, Access::Agents, "Fill a volume", import_on_node).params(&[NODE]).answers::<HostVolumeImportResponse>(),
+        Route::put(PATH, Access::Agents, "Fill a volume", import_on_node)
+            .params(&[NODE])
+            .answers::<HostVolumeImportResponse>(),
     ]
 }
 
@@ -58,6 +70,9 @@ async fn import(mut call: Call, id: String) -> Result<Response, Error> {
     let volume = current(&call, &id).await?;
     if !call.acl().allows_host_volume(&volume.name, false) {
         return Err(denied());
+    }
+    if volume.mobility.moving.is_some() {
+        return Err(Error::new(Kind::Conflict, format!("volume {} is moving: import afterwards", volume.name)));
     }
     Ok(typed("application/json", ask(&call, &volume, Method::PUT, "", archive).await?))
 }
@@ -113,7 +128,10 @@ pub(super) fn streamed_body(call: &mut Call) -> ByteStream {
 struct LingeringBody(Option<BodyDataStream>);
 
 impl LingeringBody {
-    fn poll(&mut self, context: &mut std::task::Context<'_>) -> std::task::Poll<Option<Result<bytes::Bytes, axum::Error>>> {
+    fn poll(
+        &mut self,
+        context: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<Option<Result<bytes::Bytes, axum::Error>>> {
         let next = self.0.as_mut().map_or(std::task::Poll::Ready(None), |body| body.poll_next_unpin(context));
         next.map(|part| {
             self.0.take_if(|_| !matches!(part, Some(Ok(_))));
@@ -125,7 +143,8 @@ impl LingeringBody {
 impl Drop for LingeringBody {
     fn drop(&mut self) {
         if let Some((rest, runtime)) = self.0.take().zip(tokio::runtime::Handle::try_current().ok()) {
-            runtime.spawn(async { tokio::time::timeout(LINGER, rest.try_for_each(|_| std::future::ready(Ok(())))).await });
+            runtime
+                .spawn(async { tokio::time::timeout(LINGER, rest.try_for_each(|_| std::future::ready(Ok(())))).await });
         }
     }
 }

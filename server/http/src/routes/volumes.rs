@@ -10,7 +10,7 @@ use orch_api::volume::{
 use orch_api::{AllocListParts, HostVolume as HostVolumeShape, HostVolumeStub};
 use orch_model::admission::validate_host_volume;
 use orch_model::ids::VolumeClaimId;
-use orch_model::volume::{VolumeCapability, VolumeClaim, VolumeState};
+use orch_model::volume::{Mobility, VolumeCapability, VolumeClaim, VolumeState};
 use orch_model::{HostVolume, HostVolumeId, Namespace, NodeId, StateIndex, Timestamp};
 use orch_state::{Command, commands};
 
@@ -184,7 +184,10 @@ async fn delete(call: Call, id: String) -> Result<Response, Error> {
 pub(super) async fn current(call: &Call, id: &str) -> Result<Arc<HostVolume>, Error> {
     let id: HostVolumeId = id.parse().map_err(|_| missing())?;
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
-    view.host_volume(&id).filter(|volume| is_in(&call.params.namespace(), &volume.namespace)).cloned().ok_or_else(missing)
+    view.host_volume(&id)
+        .filter(|volume| is_in(&call.params.namespace(), &volume.namespace))
+        .cloned()
+        .ok_or_else(missing)
 }
 
 fn is_in(wanted: &Namespace, namespace: &Namespace) -> bool {
@@ -201,6 +204,9 @@ async fn put(mut call: Call, origin: VolumeOrigin) -> Result<Response, Error> {
     let request: HostVolumeWriteRequest = call.json().await?;
     let requested = request.volume.ok_or_else(|| Error::invalid("missing volume definition: set Volume"))?;
     let request = checked(&call, requested, origin)?;
+    if request.volume.mobility.migrate {
+        call.need_rules(orch_state::RULES_WITH_VOLUME_MOVES).await?;
+    }
     let warnings = warnings(&request.volume, origin);
     let control = call.agent.control()?;
     // The update of a volume must not take it from a namespace that the caller may not write.
@@ -249,6 +255,7 @@ fn checked(call: &Call, requested: HostVolumeShape, origin: VolumeOrigin) -> Res
         host_path: requested.host_path,
         state: VolumeState::Pending,
         deleting: false,
+        mobility: Mobility { migrate: requested.migrate, ..Mobility::default() },
         create_index: StateIndex::default(),
         modify_index: StateIndex::default(),
         create_time: Timestamp::NONE,

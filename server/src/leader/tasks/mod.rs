@@ -19,6 +19,7 @@ mod service_certificates;
 mod sizes;
 mod variable_locks;
 mod variable_rollouts;
+mod volume_copies;
 mod wrapping;
 
 use std::collections::BTreeMap;
@@ -53,6 +54,7 @@ pub(super) fn all(nodes: Arc<dyn Forwarding>) -> Vec<Box<dyn Task>> {
         Box::new(dependencies::AdvanceJobs::default()),
         Box::new(region_rollouts::AdvanceRegionRollouts::default()),
         Box::new(restored_mounts::ConfirmRestoredMounts(Arc::clone(&nodes))),
+        Box::new(volume_copies::TidyVolumeCopies::new(Arc::clone(&nodes))),
         Box::new(sizes::RecommendSizes::new(nodes)),
         Box::new(garbage::CollectGarbage),
         Box::new(certificates::MaintainCertificates::default()),

@@ -1,7 +1,7 @@
 //! Creating, updating and deleting dynamic host volumes, and deleting claims on them.
 
 use orch_model::ids::VolumeClaimId;
-use orch_model::volume::VolumeState;
+use orch_model::volume::{Mobility, VolumeState};
 use orch_model::{HostVolume, HostVolumeId};
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +52,9 @@ impl PutHostVolume {
             if old.deleting {
                 return Reply::conflict(format!("volume {} is being deleted", old.id));
             }
+            if old.mobility.moving.is_some() {
+                return is_moving(old);
+            }
             if new.state == VolumeState::Pending && old.state != VolumeState::Pending {
                 // The request was delivered twice.
                 return Reply::Done;
@@ -73,9 +76,15 @@ impl PutHostVolume {
                 new.namespace.as_str()
             ));
         }
-        tx.put_volume(HostVolume { deleting: false, ..new.clone() });
+        let kept = tx.state.host_volume(&new.id).map(|old| old.mobility.clone()).unwrap_or_default();
+        let mobility = Mobility { migrate: new.mobility.migrate, ..kept };
+        tx.put_volume(HostVolume { deleting: false, mobility, ..new.clone() });
         Reply::Done
     }
+}
+
+fn is_moving(volume: &HostVolume) -> Reply {
+    Reply::conflict(format!("volume {} is moving: wait for that, or run `orch volume move -cancel`", volume.name))
 }
 
 /// Delete a volume in steps: stop new uses, let the node delete the directory, then remove the record.
@@ -106,6 +115,7 @@ impl DeleteHostVolume {
             return Reply::not_found(format!("volume {} not found", self.id));
         };
         match self.step {
+            DeleteStep::Begin { .. } if volume.mobility.moving.is_some() => return is_moving(&volume),
             DeleteStep::Begin { force } => {
                 if let Some(user) = tx.state.users_of_volume(&volume).next() {
                     return Reply::conflict(format!("volume {} is in use by allocation {}", self.id, user.id));

@@ -32,6 +32,7 @@ mod evals;
 mod host_volumes;
 mod job_versions;
 mod launch_job;
+mod move_volumes;
 mod namespaces;
 mod node_pools;
 mod nodes;
@@ -78,6 +79,7 @@ pub use evals::{EvaluateJob, PutEvals};
 pub use host_volumes::{DeleteHostVolume, DeleteStep, DeleteVolumeClaim, PutHostVolume};
 pub use job_versions::{RevertJob, SetJobStability};
 pub use launch_job::LaunchJob;
+pub use move_volumes::{MoveStep, MoveVolumes, volume_obstacle};
 pub use namespaces::{DeleteNamespace, PutNamespace, no_namespace};
 pub use node_pools::{DeleteNodePool, PutNodePool, no_node_pool};
 pub use nodes::{EvaluateNode, NodeTransition, NodeTransitions, PurgeNode, SetEligibility};
@@ -230,6 +232,8 @@ commands! {
     ForceDetach(ForceDetach) = "force_detach",
     /// Record that a node has no mounts beside those of a restored state.
     ConfirmMounts(ConfirmMounts) = "confirm_mounts",
+    /// Begin, advance or clean up after the move of host volumes.
+    MoveVolumes(MoveVolumes) = "move_volumes",
 }
 
 /// The reply to a command.

@@ -68,7 +68,7 @@ fn was_drained(away: &Node) -> bool {
     away.eligibility == Eligibility::Ineligible && completed.any(|drain| drain.updated_at >= away.status_updated_at)
 }
 
-/// Whether nothing has taken its place, and its volumes are not being deleted.
+/// Whether nothing has taken its place, and its volumes are not being deleted or switched to another node.
 fn is_wanted(state: &State, alloc: &Allocation) -> bool {
     let key = alloc.job_key();
     if alloc.next.is_some() || alloc.handed_over {
@@ -83,6 +83,7 @@ fn is_wanted(state: &State, alloc: &Allocation) -> bool {
                 // A canary runs beside the stable allocation of its index.
                 && (alloc.canary || !other.canary)
         });
-    let mut deleted = state.host_volumes_of_node(&alloc.node_id).filter(|volume| volume.deleting);
+    let mut deleted =
+        state.host_volumes_of_node(&alloc.node_id).filter(|volume| volume.deleting || volume.mobility.is_closed());
     !is_replaced && !deleted.any(|volume| alloc.host_volumes().any(|ask| ask.source == volume.name))
 }

@@ -162,6 +162,7 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         tx.add_predecessors(theirs.values().flat_map(|authority| former_authorities(authority)));
     }
     reset_nodes(tx, epoch);
+    super::move_volumes::forget_moves(tx);
     restart_deadlines(tx, made);
     Reply::Done
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use orch_model::ids::VolumeClaimId;
 use orch_model::job::TaskGroup;
+use orch_model::node::NodeStatus;
 use orch_model::seed::Seed;
 use orch_model::volume::{VolumeAsk, VolumeClaim, VolumeState};
-use orch_model::{Allocation, HostVolume, HostVolumeId, JobKey, Node, NodeId};
+use orch_model::{Allocation, HostVolume, HostVolumeId, JobKey, Node, NodeId, StateIndex};
 
 use super::SnapshotLoader;
 use super::allocs::regained_resources;
@@ -43,6 +44,43 @@ impl State {
             let uses = |ask: VolumeAsk| ask.source == volume.name && ask.namespace == volume.namespace;
             !alloc.is_client_terminal() && alloc.host_volumes().any(uses)
         })
+    }
+
+    /// The users of any of these volumes, each once.
+    pub fn users_of_volumes(&self, volumes: &[Arc<HostVolume>]) -> Vec<Arc<Allocation>> {
+        let users = volumes.iter().flat_map(|volume| self.users_of_volume(volume));
+        users.map(|user| (user.id, Arc::clone(user))).collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+
+    /// The dynamic volumes of an allocation on its node.
+    pub fn volumes_of_alloc<'a>(&'a self, alloc: &'a Allocation) -> impl Iterator<Item = &'a Arc<HostVolume>> {
+        alloc.host_volumes().filter_map(|ask| {
+            self.host_volumes_of_node(&alloc.node_id).find(|it| it.name == ask.source && it.namespace == ask.namespace)
+        })
+    }
+
+    /// The volumes that are in the move with this ID. Visits all volumes.
+    pub fn volumes_of_move(&self, id: StateIndex) -> impl Iterator<Item = &Arc<HostVolume>> {
+        self.host_volumes().filter(move |volume| volume.mobility.moving.is_some_and(|moving| moving.id == id))
+    }
+
+    /// Another node that has a volume in force, with its path, while the volume's own node says that it does not.
+    pub fn stray_copy(&self, volume: &HostVolume) -> Option<(NodeId, String)> {
+        let is_back = self.node(&volume.node_id).is_none_or(|node| node.status == NodeStatus::Ready);
+        let is_missing =
+            volume.state == VolumeState::Unavailable && !volume.deleting && volume.mobility.moving.is_none();
+        if !(self.meta.restored.is_some() && is_back && is_missing) {
+            return None;
+        }
+        let others =
+            self.nodes().filter(|node| node.id != volume.node_id && !volume.mobility.leftovers.contains(&node.id));
+        others.filter(|node| self.host_volumes_of_node(&node.id).all(|other| other.name != volume.name)).find_map(
+            |node| {
+                let listed =
+                    node.described.host_volumes.get(&volume.name).filter(|listed| listed.id == Some(volume.id))?;
+                Some((node.id, listed.path.clone()))
+            },
+        )
     }
 
     /// All claims by job, group, instance index and volume name.
@@ -92,6 +130,14 @@ impl Tx<'_> {
         self.touch_volume(&volume);
     }
 
+    /// Writes a volume with another node.
+    pub(crate) fn rehome_volume(&mut self, volume: HostVolume, node: NodeId) {
+        self.unlist_volume(&volume);
+        let mut moved = HostVolume { node_id: node, ..volume };
+        moved.state = state_by_node(self.state.nodes.get(&node).map(|node| &**node), &moved);
+        self.put_volume(moved);
+    }
+
     /// Cancels the deletion of a volume.
     pub(crate) fn cancel_volume_deletion(&mut self, volume: &HostVolume) {
         let mut revived = HostVolume { deleting: false, ..volume.clone() };
@@ -103,16 +149,21 @@ impl Tx<'_> {
     pub(crate) fn remove_volume(&mut self, id: &HostVolumeId) {
         let Some(volume) = self.state.host_volumes.remove(id) else { return };
         self.digest.id(DigestTag::Gone, id.as_uuid(), &[]);
-        self.state.usage.remove_volume(&volume);
+        self.unlist_volume(&volume);
         self.count_volume_in_quota(Some(&volume), None);
+        self.remove_claims(|claim| claim.volume_id == *id);
+        self.touch_volume(&volume);
+    }
+
+    /// Removes a volume from what is known by its node.
+    fn unlist_volume(&mut self, volume: &HostVolume) {
+        self.state.usage.remove_volume(volume);
         if let Some(ids) = self.state.host_volumes_by_node.get_mut(&volume.node_id) {
-            ids.remove(id);
+            ids.remove(&volume.id);
             if ids.is_empty() {
                 self.state.host_volumes_by_node.remove(&volume.node_id);
             }
         }
-        self.remove_claims(|claim| claim.volume_id == *id);
-        self.touch_volume(&volume);
     }
 
     fn touch_volume(&mut self, volume: &HostVolume) {

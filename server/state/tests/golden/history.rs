@@ -48,6 +48,8 @@ mod security;
 mod services;
 #[path = "steering.rs"]
 mod steering;
+#[path = "volume_moves.rs"]
+mod volume_moves;
 
 pub(crate) fn uuid(number: u128) -> Uuid {
     Uuid::from_u128(number)
@@ -154,6 +156,7 @@ pub(crate) fn history() -> Vec<Entry> {
         services::commands(131),
         [services::commands_of_rules_9(), steering::commands(136), regions::commands(), vec![autopilot]].concat(),
         csi::commands(150),
+        volume_moves::commands(158),
     ];
     let commands = [first_commands()].into_iter().chain(later);
     let stamped = (1..).zip(commands.flatten());

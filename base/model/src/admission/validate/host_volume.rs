@@ -27,6 +27,8 @@ pub fn validate_host_volume(volume: &HostVolume, registered: bool) -> Vec<FieldE
         let lacks_size = volume.plugin_id == HostVolume::LOOP && volume.capacity_min == 0;
         checks.refuse_if(lacks_size, "capacity_min", "the plugin \"loop\" needs it, as the size of the volume");
     }
+    let is_fixed = volume.mobility.migrate && (registered || !volume.can_move());
+    checks.refuse_if(is_fixed, "migrate", "only volumes that \"mkdir\" or \"loop\" has created can move");
     let reversed = volume.capacity_max > 0 && volume.capacity_max < volume.capacity_min;
     checks.refuse_if(reversed, "capacity_max", "must not be less than capacity_min");
     checks.refuse_if(volume.capabilities.is_empty(), "capability", "a volume needs at least one capability");

@@ -181,3 +181,71 @@ fn an_instance_keeps_its_claimed_volume_until_the_claim_or_the_job_is_deleted() 
     log.apply(deregister("db", true, 5));
     assert_eq!(claim(&log), None);
 }
+
+/// Allocation 11 on node 1 with a sticky volume, which has begun to move to node 2.
+fn moving() -> (Log, HostVolumeId, StateIndex) {
+    let mut log = Log::with_nodes(2);
+    let data = volume(1, "data", 1, AccessMode::SingleNodeWriter);
+    make(&mut log, &data);
+    log.register(using("db", "data", AccessMode::SingleNodeWriter, true), 1);
+    log.place("db", 1, &[(11, 1)]);
+    let begin = MoveVolumes::Begin { volumes: vec![data.id], target: node_id(2), is_of_drain: false };
+    assert_eq!(log.apply(Command::MoveVolumes(begin.clone())).reply, Reply::Done);
+    let id = log.state.last_index();
+    assert_eq!(kind(&log.apply(Command::MoveVolumes(begin)).reply), Some(RejectionKind::Conflict));
+    (log, data.id, id)
+}
+
+fn advance(log: &mut Log, id: StateIndex, step: MoveStep) -> Option<RejectionKind> {
+    kind(&log.apply(Command::MoveVolumes(MoveVolumes::Advance { id, step })).reply)
+}
+
+#[test]
+fn a_volume_changes_its_node_only_without_users_and_is_used_there_once_that_node_lists_it() {
+    let (mut log, data, id) = moving();
+    let switch = MoveStep::Switch { paths: [(data, "/new".into())].into() };
+    assert_eq!(kind(&step(&mut log, data, DeleteStep::Begin { force: true })), Some(RejectionKind::Conflict));
+    advance(&mut log, id, MoveStep::Stop { seed: 1 });
+    assert!(log.alloc(11).desired.is_stop());
+    assert_eq!(advance(&mut log, id, switch.clone()), Some(RejectionKind::Conflict), "its user has not ended");
+    log.report(11, ClientStatus::Complete);
+    assert_eq!(misfits(&log.place("db", 2, &[(12, 1)])), [Misfit::Volume], "it is closed");
+    assert_eq!(advance(&mut log, id, switch), None);
+    assert_eq!(misfits(&log.place("db", 3, &[(13, 1), (14, 2)])), [Misfit::Volume; 2]);
+
+    let mut description = testing::node(2).description();
+    description
+        .host_volumes
+        .insert("data".into(), NodeVolume { path: "/new".into(), read_only: false, id: Some(data) });
+    log.apply(register_node(2, description));
+    assert_eq!(misfits(&log.place("db", 4, &[(15, 2)])), [], "the claim has moved with it");
+    assert_eq!(log.state.host_volume(&data).unwrap().mobility.leftovers, [node_id(1)].into());
+}
+
+#[test]
+fn a_failed_move_opens_the_volume_where_it_was_and_ignores_late_steps() {
+    let (mut log, data, id) = moving();
+    advance(&mut log, id, MoveStep::Stop { seed: 1 });
+    log.report(11, ClientStatus::Complete);
+    let before = log.state.last_index();
+    advance(&mut log, id, MoveStep::Fail { message: "full".into() });
+    let late = MoveStep::Switch { paths: [(data, "/new".into())].into() };
+    assert_eq!(advance(&mut log, id, late), Some(RejectionKind::Conflict));
+    assert_eq!(misfits(&log.place("db", 2, &[(12, 1)])), []);
+    for (seen, left) in [(before, 1), (log.state.last_index(), 0)] {
+        log.apply(Command::MoveVolumes(MoveVolumes::Cleared { volume: data, node: node_id(2), seen }));
+        assert_eq!(log.state.host_volume(&data).unwrap().mobility.leftovers.len(), left);
+    }
+}
+
+#[test]
+fn a_move_fails_if_its_target_has_got_a_volume_of_that_name() {
+    let (mut log, data, id) = moving();
+    advance(&mut log, id, MoveStep::Stop { seed: 1 });
+    log.report(11, ClientStatus::Complete);
+    make(&mut log, &volume(2, "data", 2, AccessMode::SingleNodeWriter));
+    advance(&mut log, id, MoveStep::Switch { paths: [(data, "/new".into())].into() });
+    let stored = log.state.host_volume(&data).unwrap();
+    assert_eq!((stored.node_id, stored.mobility.moving), (node_id(1), None));
+    assert!(stored.mobility.failure.as_ref().unwrap().message.contains("has another volume named data"));
+}

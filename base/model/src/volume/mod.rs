@@ -13,9 +13,13 @@ use crate::ids::{AllocId, HostVolumeId, JobKey, Namespace, NodeId, StateIndex, V
 use crate::job::{Constraint, TaskGroup, VolumeRequest};
 use crate::time::Timestamp;
 
+mod mobility;
+
+pub use mobility::{Mobility, MoveFailure, MovePhase, VolumeMove};
+
 /// A dynamic host volume: a directory on one node that jobs request by name.
 ///
-/// The name is unique on the node. The requested properties do not change after the creation; `state` follows the node.
+/// The name is unique on the node. `state` follows the node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HostVolume {
     pub id: HostVolumeId,
@@ -51,6 +55,8 @@ pub struct HostVolume {
     /// Whether its deletion was requested from the node.
     #[serde(default)]
     pub deleting: bool,
+    #[serde(default, skip_serializing_if = "Mobility::is_default")]
+    pub mobility: Mobility,
     #[serde(default)]
     pub create_index: StateIndex,
     #[serde(default)]
@@ -71,9 +77,15 @@ impl HostVolume {
     /// Maximum length of a name in bytes.
     pub const MAX_NAME: usize = 128;
 
+    /// Whether its plugin lets it move. A program could give another node the same storage, which a move would then delete.
+    pub fn can_move(&self) -> bool {
+        matches!(self.plugin_id.as_str(), Self::MKDIR | Self::LOOP)
+    }
+
     /// Whether the volume satisfies a request. Does not check whether other allocations use it exclusively.
     pub fn allows(&self, ask: &VolumeAsk) -> bool {
         self.state == VolumeState::Ready
+            && !self.mobility.is_closed()
             && self.namespace == ask.namespace
             && ask.claimed.is_none_or(|claimed| claimed == self.id)
             && self.capabilities.contains(&ask.capability)

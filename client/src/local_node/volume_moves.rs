@@ -1,0 +1,64 @@
+//! The parts of both nodes in the move of a host volume.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use orch_model::HostVolumeId;
+use orch_node_api::Error;
+use orch_node_api::local::{ByteStream, CopyRound, HostVolumeInfo};
+use orch_volumes::archive::{self, Stamps};
+
+use super::error::RequestError;
+use super::{Handle, pipes};
+use crate::node::volumes::HostVolumeError;
+
+impl Handle {
+    pub(super) async fn send_changes(
+        &self,
+        id: HostVolumeId,
+        known: Bytes,
+        round: CopyRound,
+    ) -> Result<ByteStream, RequestError> {
+        let volume = self.complete_volume(id)?;
+        if !volume.made {
+            let message =
+                format!("volume {} is a registered directory, which cannot move: export and import it", volume.name);
+            return Err(HostVolumeError::Conflict(message).into());
+        }
+        if round.is_last {
+            self.wait_unused(&volume.name).await?;
+        }
+        Ok(pipes::written_by(move |out| {
+            Ok(archive::send_changes(&volume.path, &Stamps::decode(&known), out).map_err(HostVolumeError::from)?)
+        }))
+    }
+
+    /// The servers take a lost allocation for ended, and hear of the end of others a moment before their runners have gone.
+    async fn wait_unused(&self, name: &str) -> Result<(), RequestError> {
+        let mut changes = self.registry.subscribe();
+        let ended = async { while !self.users_of(name).is_empty() && changes.changed().await.is_ok() {} };
+        let _checked_below = tokio::time::timeout(self.context.config.max_kill_timeout, ended).await.is_ok();
+        Ok(self.require_unused(name, "it has not stopped")?)
+    }
+
+    pub(super) async fn apply_changes(
+        &self,
+        id: HostVolumeId,
+        changes: ByteStream,
+        round: CopyRound,
+    ) -> Result<HostVolumeInfo, RequestError> {
+        let (context, description) = (Arc::clone(&self.context), self.channels.description.clone());
+        let interrupt = context.volumes.copy_interrupt(id);
+        let changes = changes.take_until(interrupt.clone().cancelled_owned());
+        let taken_over =
+            async move { interrupt.is_cancelled().then(|| Err(Error::internal("another round has begun"))) };
+        let changes = changes.chain(stream::once(taken_over).filter_map(std::future::ready));
+        pipes::read_by(Box::pin(changes), move |changes| {
+            let updated = context.volumes.update_copy(id, changes, round);
+            context.volumes.publish(&description);
+            Ok(updated?)
+        })
+        .await
+    }
+}
