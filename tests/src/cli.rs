@@ -66,6 +66,27 @@ impl Cli {
         assert_eq!(output.status, Some(0), "{output:?}");
         output.stdout
     }
+
+    /// Waits until the output of a command has all these parts, whatever the spaces between its words.
+    #[track_caller]
+    pub fn wait_shown(&self, command: &[&str], parts: &[&str]) {
+        crate::wait_for(
+            &format!("`{}` shows {parts:?}", command.join(" ")),
+            std::time::Duration::from_secs(60),
+            || {
+                let output = self.run(command);
+                let words = output.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+                anyhow::ensure!(parts.iter().all(|part| words.contains(part)), "{}{}", output.stdout, output.stderr);
+                Ok(())
+            },
+        );
+    }
+
+    #[track_caller]
+    pub fn assert_refused(&self, command: &[&str], reason: &str) {
+        let output = self.run(command);
+        assert!(output.status == Some(1) && output.stderr.contains(reason), "{command:?}: {output:?}");
+    }
 }
 
 /// Runs `command` and waits for its exit.

@@ -6,4 +6,5 @@ mod full_disk;
 mod networks;
 mod outages;
 mod released;
+mod rows;
 mod site;

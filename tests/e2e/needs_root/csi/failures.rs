@@ -24,16 +24,16 @@ fn each_step_of_a_drain_names_its_failure_and_goes_on_under_a_new_leader() {
     steps.iter().for_each(|method| site.storage.fail(method, "INTERNAL device is busy"));
     site.cli().ok(["node", "drain", "-enable", "-detach", "-yes", &first.node_id]);
     for (position, method) in steps.iter().enumerate() {
-        site.wait_shown(&["job", "why", "db"], &[method, "device is busy"]);
+        site.cli().wait_shown(&["job", "why", "db"], &[method, "device is busy"]);
         if position < 4 {
-            site.wait_shown(&["volume", "status", "data"], &[method, "device is busy", " orch "]);
+            site.cli().wait_shown(&["volume", "status", "data"], &[method, "device is busy", " orch "]);
         }
         if position == 2 {
             site.cluster.servers[0].kill();
             site.cluster.servers[0].start();
         }
         site.storage.fail(method, "lost");
-        site.wait_shown(&["job", "why", "db"], &[method, "the answer was lost"]);
+        site.cli().wait_shown(&["job", "why", "db"], &[method, "the answer was lost"]);
         site.storage.fail(method, "");
     }
     let second = site.writer();
@@ -65,7 +65,7 @@ fn a_mounted_volume_needs_no_server_or_plugin_but_a_rebooted_node_needs_both() {
     wait_starts(2);
     assert_eq!(site.storage.methods(), "Create ControllerPublish NodeStage NodePublish");
     site.cluster.servers[0].start();
-    site.wait_shown(&["alloc", "status", &plugin.id], &["the CSI plugin was not healthy for 5s", "not yet"]);
+    site.cli().wait_shown(&["alloc", "status", &plugin.id], &["the CSI plugin was not healthy for 5s", "not yet"]);
     site.storage.fail("Probe", "");
 
     site.cluster.servers[0].kill();
@@ -93,7 +93,7 @@ fn without_a_fence_the_volume_of_a_silent_node_waits_for_an_operator() {
     let place = site.place_of(&first);
     site.cluster.clients[place].kill();
     let command = format!("orch volume detach data {}", &first.node_id[..8]);
-    site.wait_shown(&["job", "why", "db"], &["it may still write", &command]);
+    site.cli().wait_shown(&["job", "why", "db"], &["it may still write", &command]);
 
     // The machine is off, and returns later.
     kill_tasks(&first);
@@ -115,7 +115,7 @@ fn the_volume_of_a_purged_node_is_detached_by_the_id_in_its_record() {
     let first = site.writer();
     let place = site.place_of(&first);
     site.cluster.clients[place].kill();
-    site.wait_shown(&["job", "why", "db"], &["the storage takes the volume away"]);
+    site.cli().wait_shown(&["job", "why", "db"], &["the storage takes the volume away"]);
     site.api().put(&format!("/v1/node/{}/purge", first.node_id), &serde_json::json!({})).unwrap();
     assert_ne!(site.writer().node_id, first.node_id);
     let detached = site.storage.wait_call("ControllerUnpublishVolume", 1).request;
@@ -178,7 +178,7 @@ fn after_a_restore_a_volume_without_a_fence_waits_for_the_silent_node_that_has_i
     site.cli().ok(["operator", "snapshot", "restore", &backup]);
     site.submit("");
     let command = format!("orch node purge {}", &first.node_id[..8]);
-    site.wait_shown(&["job", "why", "db"], &["may have mounted it after the restored backup", &command]);
+    site.cli().wait_shown(&["job", "why", "db"], &["may have mounted it after the restored backup", &command]);
     assert_eq!(site.storage.methods(), "Create NodeStage NodePublish");
     site.cluster.clients[place].start();
     assert_ne!(site.writer().node_id, first.node_id);

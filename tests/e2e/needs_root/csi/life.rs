@@ -14,10 +14,10 @@ const SECRETS: &str = "secrets { password = \"hunter2\" }\n";
 fn a_csi_volume_is_created_used_grown_copied_and_deleted() {
     let site = Site::start(1, "", &["--password=hunter2", "--zone=a"], "");
     let (cli, storage) = (site.cli(), &site.storage);
-    site.wait_shown(&["plugin", "status", "strict"], &["Provider = strict.test", "Nodes Healthy = 1"]);
+    site.cli().wait_shown(&["plugin", "status", "strict"], &["Provider = strict.test", "Nodes Healthy = 1"]);
     let options = "\"file-system\"\nmount_options {\n fs_type = \"xfs\"\n}";
     site.cluster.run_job(&storage::user("db", "data", WRITE, "").replace("\"file-system\"", options));
-    site.wait_shown(&["job", "why", "db"], &["the CSI volume data does not exist", "orch volume create"]);
+    site.cli().wait_shown(&["job", "why", "db"], &["the CSI volume data does not exist", "orch volume create"]);
 
     let file = format!("{SECRETS}mount_options {{\n fs_type = \"ext4\"\n mount_flags = [\"pass=swordfish\"]\n}}\n");
     assert_eq!(
@@ -28,28 +28,28 @@ fn a_csi_volume_is_created_used_grown_copied_and_deleted() {
     assert_eq!(storage.methods(), "Create ControllerPublish NodeStage NodePublish");
     let staged = storage.wait_call("NodeStageVolume", 1).request;
     assert!(staged.contains("fs_type: \"xfs\" mount_flags: \"pass=swordfish\""), "the job overrides by key: {staged}");
-    site.wait_shown(&["volume", "status", "data"], &["c1 attached", &writer.id[..8], "flags: [REDACTED]"]);
+    site.cli().wait_shown(&["volume", "status", "data"], &["c1 attached", &writer.id[..8], "flags: [REDACTED]"]);
     let agents = format!("{0}/s1 {0}/c1", site.cluster.dir().display());
     assert_eq!(shell(&format!("grep -rlas swordfish {agents} || true")).unwrap(), "", "secrets are stored encrypted");
     assert!(!site.api().get_text("/v1/volume/csi/data").unwrap().contains("hunter2"));
 
     site.cluster.run_job(&storage::user("rival", "data", WRITE, ""));
-    site.wait_shown(&["job", "why", "rival"], &["of job \"db\" uses volume data"]);
+    site.cli().wait_shown(&["job", "why", "rival"], &["of job \"db\" uses volume data"]);
     cli.ok(["job", "stop", "-detach", "-purge", "rival"]);
     for command in [
         &["volume", "delete", "data"][..],
         &["volume", "deregister", "-force", "data"],
         &["volume", "detach", "data", "c1"],
     ] {
-        site.assert_refused(command, "volume in use: data");
+        site.cli().assert_refused(command, "volume in use: data");
     }
 
     site.create("data", &format!("{file}capacity_min = \"2MiB\""));
-    site.wait_shown(&["volume", "status", "data"], &["Capacity = 2 MiB"]);
+    site.cli().wait_shown(&["volume", "status", "data"], &["Capacity = 2 MiB"]);
     assert!(storage.methods().ends_with("NodePublish ControllerExpand NodeExpand"), "{}", storage.methods());
 
     assert!(cli.ok(["volume", "snapshot", "create", "data", "monday"]).contains("snap-monday"));
-    site.wait_shown(
+    site.cli().wait_shown(
         &["volume", "snapshot", "list", "-plugin=strict", "-secret=password=hunter2"],
         &["snap-monday vol-data"],
     );
@@ -64,7 +64,7 @@ fn a_csi_volume_is_created_used_grown_copied_and_deleted() {
         "\"csi\"\nper_alloc = true\nread_only = true\nmount_options { mount_flags = [\"nodev\"] }",
     ));
     for reader in site.api().wait_running("copies", 2, SOON) {
-        site.wait_shown(&["alloc", "logs", &reader.id], &[&writer.id, "Read-only file system"]);
+        site.cli().wait_shown(&["alloc", "logs", &reader.id], &[&writer.id, "Read-only file system"]);
     }
     assert!(storage.wait_call("NodeStageVolume", 2).request.contains("mount_flags: \"nodev\""));
     cli.ok(["volume", "snapshot", "delete", "-secret=password=hunter2", "strict", "snap-monday"]);
@@ -104,22 +104,22 @@ fn a_wrong_csi_volume_is_refused_with_its_cause_and_nothing_is_lost() {
         ("register", existing("vol-data").replace("file-system", "block-device"), "there are no block devices"),
         ("register", existing("vol-data") + "context { array = \"one\" }", "could get two writers"),
     ] {
-        site.assert_refused(&["volume", verb, &site.file(&file)], reason);
+        site.cli().assert_refused(&["volume", verb, &site.file(&file)], reason);
     }
     assert_eq!(site.api().get("/v1/volumes?type=csi").unwrap().as_array().unwrap().len(), 1);
 
     // A deletion that may have happened keeps the volume from new users; a refused one does not.
-    site.assert_refused(&["volume", "delete", "-secret=password=guessed", "data"], "the password is wrong");
+    site.cli().assert_refused(&["volume", "delete", "-secret=password=guessed", "data"], "the password is wrong");
     site.storage.fail("NodeStageVolume", "INTERNAL mount -o password=hunter2 failed");
     site.submit("");
-    site.wait_shown(&["job", "why", "db"], &["mount -o password=*** failed"]);
+    site.cli().wait_shown(&["job", "why", "db"], &["mount -o password=*** failed"]);
     site.storage.fail("NodeStageVolume", "");
     site.writer();
     site.cli().ok(["job", "stop", "-detach", "db"]);
     site.storage.fail("DeleteVolume", "lost");
-    site.assert_refused(&["volume", "delete", "data"], "the answer was lost");
+    site.cli().assert_refused(&["volume", "delete", "data"], "the answer was lost");
     site.submit("");
-    site.wait_shown(&["job", "why", "db"], &["volume data is being deleted"]);
+    site.cli().wait_shown(&["job", "why", "db"], &["volume data is being deleted"]);
     site.storage.fail("DeleteVolume", "");
     site.cli().ok(["volume", "delete", "data"]);
     site.storage.assert_all_released();
@@ -147,8 +147,8 @@ task "last" {
   }
 }"#;
     site.cluster.run_job(&storage::user("db", "data", "exit 1", group));
-    site.wait_shown(&["alloc", "logs", "-job", "-task=last", "db"], &["waiting"]);
-    site.wait_shown(&["volume", "status", "data"], &["c1 attached"]);
+    site.cli().wait_shown(&["alloc", "logs", "-job", "-task=last", "db"], &["waiting"]);
+    site.cli().wait_shown(&["volume", "status", "data"], &["c1 attached"]);
     assert_eq!(site.storage.methods(), "Create ControllerPublish NodeStage NodePublish");
     fs::write(site.storage.files("data").join("go"), "").unwrap();
     site.storage.assert_all_released();

@@ -5,7 +5,6 @@ mod failures;
 mod life;
 mod postgres;
 
-use anyhow::ensure;
 use orch_tests::api::Alloc;
 use orch_tests::storage::{self, Storage};
 use orch_tests::{Agent, Api, Cli, Cluster, wait_for};
@@ -68,23 +67,6 @@ impl Site {
     /// The position of an allocation's node among the clients.
     fn place_of(&self, alloc: &Alloc) -> usize {
         self.cluster.clients.iter().position(|it: &Agent| it.node_id(&self.api()) == alloc.node_id).unwrap()
-    }
-
-    /// Waits until the output of a command has all these parts.
-    #[track_caller]
-    fn wait_shown(&self, command: &[&str], parts: &[&str]) {
-        wait_for(&format!("`{}` shows {parts:?}", command.join(" ")), SOON, || {
-            let output = self.cli().run(command);
-            let words = output.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
-            ensure!(parts.iter().all(|part| words.contains(part)), "{}{}", output.stdout, output.stderr);
-            Ok(())
-        });
-    }
-
-    #[track_caller]
-    fn assert_refused(&self, command: &[&str], reason: &str) {
-        let output = self.cli().run(command);
-        assert!(output.status == Some(1) && output.stderr.contains(reason), "{command:?}: {output:?}");
     }
 
     /// Purges `db`, and asserts that nothing of its volume is left.
