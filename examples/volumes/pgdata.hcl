@@ -3,6 +3,9 @@ name      = "pgdata"
 type      = "host"
 plugin_id = "mkdir"
 
+# A drain of its node takes it to another one, with the database.
+migrate = true
+
 capability {
   access_mode     = "single-node-single-writer"
   attachment_mode = "file-system"

@@ -1,0 +1,134 @@
+//! `volume move`, and drains that take volumes along.
+
+use std::fs;
+
+use anyhow::ensure;
+use nix::mount::{MsFlags, mount};
+use nix::sys::signal::Signal;
+use orch_tests::api::Alloc;
+use orch_tests::wait_for;
+
+use super::{Site, WRITE, user};
+use crate::SOON;
+
+/// Asserts that the log of the volume `data` has the lines of these allocations, one after the other.
+#[track_caller]
+fn assert_writers(site: &Site, expected: &[&Alloc]) {
+    let log = fs::read_to_string(site.path("data").join("log")).unwrap();
+    let mut writers: Vec<_> = log.lines().collect();
+    writers.dedup();
+    assert_eq!(writers, expected.iter().map(|alloc| &alloc.id).collect::<Vec<_>>());
+}
+
+#[test]
+fn volumes_move_together_with_their_user_and_back() {
+    let site = Site::start(2);
+    let old = site.create("data", "");
+    fs::write(site.create("wal", "plugin_id = \"loop\"\ncapacity_min = \"8MiB\"").join("segment"), "1").unwrap();
+    site.cluster.run_job(&user(WRITE, "volume \"wal\" {\ntype = \"host\"\nsource = \"wal\"\n}"));
+    let [one, two] = &site.cluster.clients[..] else { panic!("two clients") };
+    let first = site.writer_on(one);
+    site.cli().assert_refused(&["volume", "move", "data", "c1"], "it is there already");
+    assert!(site.cli().ok(["volume", "move", "data"]).ends_with("Moved data and wal to node c2\n"));
+    let second = site.writer_on(two);
+    let kept = fs::read_to_string(old.join("log")).unwrap();
+    assert!(fs::read_to_string(site.path("data").join("log")).unwrap().starts_with(&kept));
+    wait_for("the first node has given the volumes up", SOON, || {
+        let node = site.cluster.api().get(&format!("/v1/node/{}", first.node_id))?;
+        ensure!(node["HostVolumes"].as_object().is_none_or(serde_json::Map::is_empty));
+        Ok(())
+    });
+    site.cli().ok(["volume", "move", "wal", "c1"]);
+    assert_writers(&site, &[&first, &second, &site.writer_on(one)]);
+    assert_eq!(fs::read_to_string(site.path("wal").join("segment")).unwrap(), "1");
+}
+
+#[test]
+fn a_drain_says_why_a_volume_stays_and_takes_it_when_a_node_has_room() {
+    let site = Site::start(3);
+    site.create("data", "migrate = true");
+    site.create("unused", "migrate = true");
+    let fixed = site.create("fixed", "");
+    site.cluster.run_job(&user(
+        WRITE,
+        "constraint {\nattribute = \"${node.unique.name}\"\noperator = \"!=\"\nvalue = \"c2\"\n}",
+    ));
+    let first = site.writer_on(&site.cluster.clients[0]);
+    site.cli().wait_shown(&["node", "drain", "-enable", "-dry-run", "c1"], &["moves to node \"c3\""]);
+    site.cli().ok(["node", "eligibility", "-disable", "c3"]);
+    site.cli().ok(["node", "drain", "-enable", "-detach", "-yes", "c1"]);
+    let cause = "node \"c2\": job \"db\" has no room there, or its constraints exclude it";
+    site.cli().wait_shown(&["job", "why", "db"], &["volume data has not moved", cause]);
+    site.cli().wait_shown(&["volume", "status", "data"], &[cause]);
+    site.cli().ok(["node", "eligibility", "-enable", "c3"]);
+    assert_writers(&site, &[&first, &site.writer_on(&site.cluster.clients[2])]);
+    site.cli().wait_shown(&["node", "status", "-verbose", "c1"], &["Node drain complete"]);
+    assert!(site.volume("unused")["NodeID"] != first.node_id && site.path("fixed") == fixed);
+}
+
+#[test]
+fn a_volume_stays_if_its_user_could_take_another_of_its_name() {
+    let site = Site::start(3);
+    site.create("data", "");
+    site.cluster.run_job(&user(WRITE, ""));
+    site.writer_on(&site.cluster.clients[0]);
+    let id = orch_tests::api::text(&site.volume("data")["ID"]);
+    site.cli().ok(["volume", "create", &site.file(&super::volume_file("data", ""))]);
+    site.cli().assert_refused(&["volume", "move", &id], "set `sticky = true`");
+}
+
+#[test]
+fn a_full_disk_in_either_round_leaves_the_volume_and_its_user_where_they_were() {
+    let site = Site::start(2);
+    let (data, small) = (site.create("data", ""), site.cluster.clients[1].data_dir().join("host_volumes"));
+    fs::create_dir_all(&small).unwrap();
+    mount(Some("tmpfs"), &small, Some("tmpfs"), MsFlags::empty(), Some("size=1m")).unwrap();
+    let grow = "trap 'yes | head -c 2000000 > /data/large; exit' TERM INT";
+    site.cluster.run_job(&user(&format!("{grow}; {WRITE}"), ""));
+    let first = site.writer_on(&site.cluster.clients[0]);
+    let mut writers = Vec::new();
+    for _round in ["last", "first"] {
+        site.cli().assert_refused(&["volume", "move", "data"], "No space left on device");
+        writers.push(site.writer_on(&site.cluster.clients[0]));
+        wait_for("the partial copy is removed", SOON, || {
+            ensure!(fs::read_dir(&small)?.count() == 0);
+            Ok(())
+        });
+    }
+    assert_eq!((site.path("data"), &writers[0]), (data, &writers[1]), "a failed first round stops nothing");
+    assert_writers(&site, &[&first, &writers[0]]);
+}
+
+#[test]
+fn a_move_waits_for_a_silent_node_and_can_be_cancelled() {
+    let site = Site::start(2);
+    site.create("data", "");
+    site.cluster.run_job(&user(WRITE, ""));
+    let [one, two] = &site.cluster.clients[..] else { panic!("two clients") };
+    let first = site.writer_on(one);
+    two.signal(Signal::SIGSTOP);
+    site.cli().ok(["volume", "move", "-detach", "data"]);
+    site.cli().assert_refused(&["volume", "delete", "data"], "is moving");
+    site.cli().wait_shown(&["volume", "status", "data"], &["Moving To", "(copying)"]);
+    site.cli().ok(["volume", "move", "-cancel", "data"]);
+    two.signal(Signal::SIGCONT);
+    site.cli().wait_shown(&["volume", "status", "data"], &["it was cancelled"]);
+    assert_eq!(site.writer_on(one), first);
+}
+
+#[test]
+fn a_restored_backup_finds_a_volume_that_has_moved_since() {
+    let site = Site::start(2);
+    fs::write(site.create("data", "").join("rows"), "1").unwrap();
+    let backup = site.cluster.dir().join("backup").display().to_string();
+    site.cli().ok(["operator", "snapshot", "save", &backup]);
+    site.cli().ok(["volume", "move", "data"]);
+    wait_for("the first node has given it up", SOON, || {
+        ensure!(site.cluster.clients[0].log().contains("host volume has left"));
+        Ok(())
+    });
+    site.cli().ok(["operator", "snapshot", "restore", &backup]);
+    site.cluster.run_job(&user(WRITE, ""));
+    site.writer_on(&site.cluster.clients[1]);
+    assert!(site.path("data").join("rows").exists());
+}
