@@ -19,7 +19,7 @@ help:
 	@echo 'make demo-stop  end that agent and its tasks'
 	@echo 'make test       every test, in a fresh clone too'
 	@echo 'make test-wasm-toolchains  components built by the toolchains of Python and JavaScript'
-	@echo 'make test-guest  tests of control groups in an emulated machine that has version 2 alone'
+	@echo 'make test-guest  control groups of version 2 alone, and mounts of NFS and SMB, in an emulated machine'
 	@echo 'make test-kms   keys of real key management services, and secrets of OpenBao'
 	@echo 'make test-upgrade  upgrades a cluster of each release agent by agent, under writes'
 	@echo 'make test-limits  each limit of docs/limits.md, on an agent with 1 GiB; LIMIT=HCL for the cases with that in their name'
@@ -83,6 +83,8 @@ test-guest: setup-tests
 	@set -o pipefail; built=$$(cargo test --workspace --locked --test it --no-run --message-format=json-render-diagnostics \
 	    | sed -nE '/(base\/host|drivers\/(supervisor|raw_exec|exec))\/tests\/it\/main.rs/s/.*"executable":"([^"]*)".*/\1/p') \
 	    && tests/guest/run $$built
+	cargo build --locked
+	tests/guest/shares $(DEBUG_BIN)
 
 test-reboot: setup
 	cargo build --locked

@@ -30,6 +30,7 @@ pub fn run_helper(args: &mut Vec<OsString>, edition: Edition) -> anyhow::Result<
         Some(orch_driver_wasm::CHILD) => (edition.wasm.context("this binary was built without Wasm")?.task_main)(),
         Some(orch_artifact::CHILD) => orch_artifact::child_main(),
         Some(orch_client::watchdog::CHILD) => orch_client::watchdog::child_main(),
+        Some(orch_csi::CHILD) => orch_csi::child_main(),
         Some(orch_ingress::CHILD) => orch_ingress::child_main(),
         Some(orch_relay::CHILD) => orch_relay::child_main(),
         Some(AGENT) if std::process::id() == 1 => run_as_container_init(std::mem::take(args))?,

@@ -98,6 +98,7 @@ impl Client {
         node.meta = metadata.read().meta;
         node.attributes.extend(copies::origin(&config.state_dir).map(|id| ("orch.copy_of".to_owned(), id.to_string())));
         volumes.describe(&mut node);
+        node.csi_plugins = orch_csi::Plugins::built_in();
         fingerprint::add_fast_drivers(&drivers, clock, &mut node).await;
         let devices = Devices::new(config.devices.clone());
         node.resources.devices = devices::first(&devices).await;
@@ -132,7 +133,7 @@ impl Client {
             description: description_receiver.clone(),
             cores: Cores::new(fingerprint::online_cores()),
             devices,
-            volumes,
+            volumes: volumes.into(),
             csi: Arc::new(orch_csi::Csi::open(&config.state_dir.join("csi"))),
             metadata,
             log_archive: Arc::new(LogArchive::new(&config.state_dir, config.log_retention)),
@@ -250,7 +251,7 @@ impl Service {
         others.spawn(until(&stop_others, context.foreign_ports.clone().publish(description.clone())));
         others.spawn(until(&stop_others, consul::keep(Arc::clone(&context), description.clone())));
         others.spawn(until(&stop_others, keep_volumes(Arc::clone(&context.csi), description.clone())));
-        others.spawn(until(&stop_others, upkeep::repeat(Arc::clone(&context), description.clone())));
+        others.spawn(until(&stop_others, upkeep::repeat(Arc::clone(&context.volumes), description.clone())));
         let (keeper, stop) = (Arc::clone(&context), stop_others.clone());
         others.spawn(async move { keeper.networks.keep(&keeper.drivers, stop).await });
         others.spawn(until(&stop_others, tell_drivers_of_link(Arc::clone(&context))));

@@ -1,7 +1,7 @@
 //! A node's side of the Container Storage Interface: it watches the tasks of plugins, passes the calls of servers to them,
-//! and mounts volumes for allocations.
+//! and mounts volumes for allocations. For NFS and SMB, it is the plugin itself.
 //!
-//! Reading order: `messages`, `grpc`, `secrecy`, `turns`, `plugins`, `controller`, `records`, `mounts`.
+//! Reading order: `messages`, `grpc`, `secrecy`, `turns`, `plugins`, `controller`, `share_process`, `shares`, `records`, `mounts`.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
@@ -12,16 +12,20 @@ mod mounts;
 mod plugins;
 mod records;
 mod secrecy;
+mod share_process;
+mod shares;
 mod turns;
 
 use std::path::Path;
 use std::sync::Arc;
 
+use orch_model::csi::Protocol;
 use orch_model::csi::calls::{CsiCall, CsiFailure, CsiReply, CsiRequest};
 
 use controller::Controllers;
 pub use mounts::Mounts;
 pub use plugins::{PluginDirs, PluginTask, Plugins};
+pub use share_process::{CHILD, child_main};
 
 /// The plugins and mounted volumes of a node.
 #[derive(Debug)]
@@ -48,6 +52,10 @@ impl Csi {
     async fn carry_out(&self, CsiRequest { plugin_id, secrets, call }: CsiRequest) -> Result<CsiReply, CsiFailure> {
         let controller = || self.plugins.controller(&plugin_id);
         match call {
+            CsiCall::Volume { volume, action } if let Some(protocol) = Protocol::of_plugin(&plugin_id) => {
+                shares::act(protocol, &volume, &secrets, action, &self.plugins.volumes_dir(&plugin_id).join("scratch"))
+                    .await
+            }
             CsiCall::Volume { volume, action } => self.controllers.act(&controller()?, &volume, &secrets, action).await,
             CsiCall::ListVolumes(page) => controller::list_volumes(&controller()?, page).await,
             CsiCall::ListSnapshots(page) => controller::list_snapshots(&controller()?, page, &secrets).await,

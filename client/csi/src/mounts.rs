@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_model::csi::calls::{CsiFailure, MountOrder};
-use orch_model::csi::{CsiAsk, CsiVolume, NodeFeature, VolumeKey, VolumeSecrets, VolumeUse, check_id};
+use orch_model::csi::{CsiAsk, CsiVolume, NodeFeature, Protocol, VolumeKey, VolumeSecrets, VolumeUse, check_id};
 use orch_model::{AllocId, StateIndex};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -21,10 +21,23 @@ use crate::messages::{self as m, CapacityRange, Empty, VolumeCapability};
 use crate::plugins::{Plugin, Plugins};
 use crate::records::{MountRecord, Records, Target, staging_path};
 use crate::secrecy::without_secrets;
+use crate::shares;
 use crate::turns::{Turns, uninterrupted};
 
 /// How long an unused volume stays staged, for a replacement or until the leader asks for it. Also the interval of retries.
 const LINGER: Duration = Duration::from_secs(10);
+
+/// What mounts the volumes of a plugin.
+enum Provider {
+    Task(Box<Plugin>),
+    BuiltIn(Protocol),
+}
+
+impl Provider {
+    fn stages(&self) -> bool {
+        matches!(self, Self::Task(plugin) if plugin.report.node.features.contains(&NodeFeature::Stage))
+    }
+}
 
 /// The mounted volumes of a node.
 #[derive(Debug)]
@@ -159,16 +172,29 @@ impl Mounts {
         if let Some(path) = self.find(target.alloc, &CsiAsk { key: key.clone(), usage: target.usage }).await {
             return Ok(path);
         }
-        let plugin = self.plugins.node_plugin(&order.volume.plugin_id)?;
-        let mut record = self.make_room(&plugin, &target, order).await?;
+        let provider = self.provider(&order.volume.plugin_id)?;
+        let mut record = self.make_room(&provider, &target, order).await?;
         let was_staged = self.is_staged(&record).await?;
         record.targets.retain(|it| (it.alloc, it.usage) != (target.alloc, target.usage));
         record.targets.push(target.clone());
         self.records.put(&record).await?;
-        if !was_staged {
-            self.stage(&plugin, &record, order).await?;
+        let path = self.on_host(&record, &target.path(key));
+        match provider {
+            Provider::Task(plugin) => {
+                if !was_staged {
+                    self.stage(&plugin, &record, order).await?;
+                }
+                self.publish(&plugin, &record, &target, order).await?;
+            }
+            Provider::BuiltIn(_) if is_mounted(&path).await? => {}
+            Provider::BuiltIn(protocol) => shares::mount(protocol, order, target.usage.writes, &path).await?,
         }
-        let path = self.publish(&plugin, &record, &target, order).await?;
+        // Otherwise the task would write to the node's own disk.
+        if !is_mounted(&path).await? {
+            return Err(CsiFailure::refused(
+                "NodePublishVolume has succeeded, but the agent sees no mount at its target",
+            ));
+        }
         record.targets.iter_mut().filter(|it| **it == target).for_each(|it| it.is_complete = true);
         self.records.put(&record).await?;
         info!(volume = %key, alloc_id = %target.alloc, "CSI volume mounted");
@@ -176,7 +202,12 @@ impl Mounts {
     }
 
     /// The record for the order's epoch, once nothing is in the way of `target`.
-    async fn make_room(&self, plugin: &Plugin, target: &Target, order: &MountOrder) -> Result<MountRecord, CsiFailure> {
+    async fn make_room(
+        &self,
+        provider: &Provider,
+        target: &Target,
+        order: &MountOrder,
+    ) -> Result<MountRecord, CsiFailure> {
         let (key, epoch) = (&order.volume.key, order.attachment.epoch);
         let known = self.records.get(key);
         let is_released = self.released.lock().get(key).is_some_and(|released| *released >= epoch);
@@ -199,7 +230,7 @@ impl Mounts {
             plugin_id: order.volume.plugin_id.clone(),
             external_id: order.volume.external_id.clone(),
             epoch,
-            staging: plugin.report.node.features.contains(&NodeFeature::Stage).then(|| staging_path(key, target.usage)),
+            staging: provider.stages().then(|| staging_path(key, target.usage)),
             targets: Vec::new(),
             idle_since: Instant::now(),
         })
@@ -237,7 +268,7 @@ impl Mounts {
         record: &MountRecord,
         target: &Target,
         order: &MountOrder,
-    ) -> Result<PathBuf, CsiFailure> {
+    ) -> Result<(), CsiFailure> {
         let relative = target.path(&record.key);
         let path = self.on_host(record, &relative);
         // The plugin creates the target itself: a directory, or a file for a device.
@@ -253,13 +284,7 @@ impl Mounts {
             volume_context: order.volume.context.clone(),
         };
         plugin.socket.call::<Empty>("Node/NodePublishVolume", request).await?;
-        // Otherwise the task would write to the node's own disk.
-        if !is_mounted(&path).await? {
-            return Err(CsiFailure::refused(
-                "NodePublishVolume has succeeded, but the agent sees no mount at its target",
-            ));
-        }
-        Ok(path)
+        Ok(())
     }
 
     /// Unmounts all of a volume.
@@ -292,15 +317,26 @@ impl Mounts {
 
     /// Whatever the plugin answers, it has only succeeded if the mount is gone.
     async fn unmount(&self, record: &MountRecord, method: &str, relative: &Path) -> Result<(), CsiFailure> {
-        let (plugin, path) = (self.plugins.node_plugin(&record.plugin_id)?, self.on_host(record, relative));
-        let request = m::UnmountRequest { volume_id: record.external_id.clone(), path: plugin.inside(relative) };
-        unless_missing(plugin.socket.call::<Empty>(method, request).await)?;
+        let path = self.on_host(record, relative);
+        match self.provider(&record.plugin_id)? {
+            Provider::Task(plugin) => {
+                let request =
+                    m::UnmountRequest { volume_id: record.external_id.clone(), path: plugin.inside(relative) };
+                unless_missing(plugin.socket.call::<Empty>(method, request).await)?;
+            }
+            Provider::BuiltIn(_) => shares::unmount(&path).await?,
+        }
         if is_mounted(&path).await? {
             return Err(CsiFailure::refused(format!("the plugin has left a mount at {}", path.display())));
         }
         // Only empty directories go: that of the mode, of the volume, and of the allocation or namespace.
         path.ancestors().take(3).for_each(|dir| drop(std::fs::remove_dir(dir)));
         Ok(())
+    }
+
+    fn provider(&self, plugin: &str) -> Result<Provider, CsiFailure> {
+        let of_task = || self.plugins.node_plugin(plugin).map(|plugin| Provider::Task(plugin.into()));
+        Protocol::of_plugin(plugin).map_or_else(of_task, |protocol| Ok(Provider::BuiltIn(protocol)))
     }
 
     fn on_host(&self, record: &MountRecord, relative: &Path) -> PathBuf {

@@ -145,11 +145,17 @@ impl Plugins {
         }
     }
 
-    /// Calls `publish` with the reports of all tasks, whenever they have changed. Never returns.
+    /// The reports of the plugins that need no task. Blocks.
+    pub fn built_in() -> Vec<PluginReport> {
+        crate::shares::reports()
+    }
+
+    /// Calls `publish` with the reports of all plugins, whenever they have changed. Never returns.
     pub async fn follow(&self, publish: impl Fn(Vec<PluginReport>)) {
-        let mut changes = self.running.subscribe();
+        let (mut changes, built_in) = (self.running.subscribe(), Self::built_in());
         loop {
-            let reports = changes.borrow_and_update().iter().map(|plugin| plugin.report.clone()).collect();
+            let reports =
+                changes.borrow_and_update().iter().map(|plugin| &plugin.report).chain(&built_in).cloned().collect();
             publish(reports);
             let _sender_is_in_self = changes.changed().await;
         }

@@ -110,7 +110,11 @@ impl Records {
     async fn save(&self) -> Result<(), CsiFailure> {
         let _turn = self.writing.lock().await;
         let (file, records) = (self.file.clone(), self.all());
-        let write = move || files::replace(&file, &serde_json::to_vec(&records)?, Mode::OwnerOnly, Durability::Synced);
+        let write = move || {
+            // A node that only mounts shares has no plugin that has created it.
+            file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+            files::replace(&file, &serde_json::to_vec(&records)?, Mode::OwnerOnly, Durability::Synced)
+        };
         let written = tokio::task::spawn_blocking(write).await.map_err(io::Error::other).flatten();
         written.map_err(|error| CsiFailure::refused(format!("cannot write {}: {error}", self.file.display())))
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::HeaderValue;
 use orch_model::NodeId;
 use orch_model::csi::calls::{CsiCall, CsiFailure, CsiReply, CsiRequest, VolumeAction};
-use orch_model::csi::{CsiVolume, VolumeSecrets};
+use orch_model::csi::{CsiVolume, Protocol, VolumeSecrets};
 use orch_model::keyring::Sealed;
 
 use crate::Body;
@@ -39,7 +39,15 @@ pub fn about(volume: &CsiVolume, secrets: VolumeSecrets, action: VolumeAction) -
 }
 
 pub fn no_controller(plugin: &str) -> CsiFailure {
-    CsiFailure::undecided(format!("the CSI plugin {plugin:?} has no healthy controller"))
+    let hint = built_in_hint(plugin);
+    CsiFailure::undecided(format!("the CSI plugin {plugin:?} has no healthy controller{hint}"))
+}
+
+/// What a node needs for a plugin, if it is built in, as an addition to a sentence.
+pub(crate) fn built_in_hint(plugin: &str) -> String {
+    let hint =
+        |protocol: Protocol| format!(" (it needs an agent as root, and {} in the kernel)", protocol.file_system());
+    Protocol::of_plugin(plugin).map(hint).unwrap_or_default()
 }
 
 /// Sends a request to a node, and waits for the answer of its plugin.

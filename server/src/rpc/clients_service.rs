@@ -13,7 +13,7 @@ use orch_proto::v1::clients_server::Clients;
 use orch_proto::v1::server_frame::Frame;
 use orch_proto::v1::{Bytes, ClientFrame, Close, Hello, ServerFrame, Welcome, client_frame};
 use orch_state::commands::RegisterNode;
-use orch_state::{Command, RULES_WITH_DEVICES, RULES_WITH_FLEETS, RejectionKind, Reply};
+use orch_state::{Command, RULES_WITH_FLEETS, RejectionKind, Reply};
 use orch_tls::{Peer, Role};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -106,8 +106,7 @@ impl SessionContext {
             Ok(_) | Err(_) => return,
         };
         match self.open(hello, &frames, peer).await {
-            Ok((session, inventory_index, withholds_devices)) => {
-                let withheld_until = if withholds_devices { RULES_WITH_DEVICES } else { 0 };
+            Ok((session, inventory_index, withheld_until)) => {
                 let is_certified = matches!(peer, Peer::Member(_));
                 let opened = OpenedSession { inventory_index, withheld_until, is_certified };
                 ServedSession::serve(self, &session, opened, incoming).await;
@@ -128,7 +127,7 @@ impl SessionContext {
         hello: Hello,
         frames: &mpsc::Sender<ServerFrame>,
         peer: &Peer,
-    ) -> Result<(Arc<Session>, StateIndex, bool), Close> {
+    ) -> Result<(Arc<Session>, StateIndex, u16), Close> {
         let refused = |reason: String| Close { reason, go_elsewhere: false, refused: true, is_copy: false };
         let own = self.identity.cluster_id_text();
         if own.is_empty() {
@@ -171,8 +170,7 @@ impl SessionContext {
             warn!(%node_id, name = description.name, "two machines have one node ID: the copy takes a new identity");
             return Err(Close { is_copy: true, ..refused("another machine runs with this node's identity".into()) });
         }
-        self.withhold_plugins(&mut description).await;
-        let withholds_devices = self.withhold_devices(&mut description).await;
+        let withheld_until = self.withhold(&mut description).await;
         let stated_interval = description.heartbeat_interval();
         let epoch = self.register(node_id, description).await?;
         if self.store.snapshot().node(&node_id).is_none_or(|node| node.session.epoch < epoch) {
@@ -202,7 +200,7 @@ impl SessionContext {
         let state = self.store.snapshot();
         session.send(Frame::Welcome(welcome)).await;
         session.send(Frame::Inventory(inventory(&state, &node_id))).await;
-        Ok((session, state.last_index(), withholds_devices))
+        Ok((session, state.last_index(), withheld_until))
     }
 
     /// Fails if this server cannot reach a leader. Another server may still belong to a quorum.

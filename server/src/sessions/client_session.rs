@@ -13,7 +13,7 @@ use orch_proto::v1::{
     Allocs, ClientFrame, Close, Drain, Empty, Inventory, InventoryItem, Need, Security, Updates, client_frame,
 };
 use orch_state::commands::{DescribeNode, DrainRequest, NodeTransition, NodeTransitions, SetDrain};
-use orch_state::{Command, RULES_WITH_DEVICES, RULES_WITH_DRAINS, State};
+use orch_state::{Command, RULES_WITH_DRAINS, State};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, mpsc, watch};
 use tonic::Streaming;
@@ -243,10 +243,7 @@ impl ServedSession<'_> {
             }
         };
         self.context.conceal_secret(&mut description);
-        self.context.withhold_plugins(&mut description).await;
-        if self.context.withhold_devices(&mut description).await {
-            self.withheld_until = self.withheld_until.max(RULES_WITH_DEVICES);
-        }
+        self.withheld_until = self.withheld_until.max(self.context.withhold(&mut description).await);
         let command = Command::DescribeNode(DescribeNode {
             node_id: self.session.node_id,
             epoch: self.session.epoch,

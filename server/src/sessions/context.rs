@@ -53,19 +53,27 @@ impl SessionContext {
     }
 
     /// Removes the CSI plugins from the description of a node while there are servers that could not read them in the log.
-    ///
-    /// Such a cluster has admitted no plugin, so the node only runs one until it hears of that.
-    pub(crate) async fn withhold_plugins(&self, description: &mut NodeDescription) {
+    /// Returns whether there were any.
+    async fn withhold_plugins(&self, description: &mut NodeDescription) -> bool {
         let is_early = || self.store.snapshot().rules() < RULES_WITH_CSI;
-        if !description.csi_plugins.is_empty() && is_early() {
-            drop(self.consensus.read_barrier().await);
-            description.csi_plugins.retain(|_| !is_early());
+        if description.csi_plugins.is_empty() || !is_early() {
+            return false;
         }
+        drop(self.consensus.read_barrier().await);
+        description.csi_plugins.retain(|_| !is_early());
+        description.csi_plugins.is_empty()
+    }
+
+    /// Removes from a description what some server could not read. Returns the rules under which the client must send it again, or 0.
+    pub(crate) async fn withhold(&self, description: &mut NodeDescription) -> u16 {
+        let for_plugins = if self.withhold_plugins(description).await { RULES_WITH_CSI } else { 0 };
+        // The lower rules come first. The next session withholds the plugins again.
+        if self.withhold_devices(description).await { RULES_WITH_DEVICES } else { for_plugins }
     }
 
     /// Removes the devices from the description of a node while there are servers that could not read them in the log.
     /// Returns whether there were any.
-    pub(crate) async fn withhold_devices(&self, description: &mut NodeDescription) -> bool {
+    async fn withhold_devices(&self, description: &mut NodeDescription) -> bool {
         let is_early = || self.store.snapshot().rules() < RULES_WITH_DEVICES;
         if description.resources.devices.is_empty() || !is_early() {
             return false;

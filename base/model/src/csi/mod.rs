@@ -16,10 +16,12 @@ use crate::time::Timestamp;
 mod attachment;
 pub mod calls;
 mod plugin;
+mod share;
 mod usage;
 
 pub use crate::node::csi_plugins::{ControllerFeature, NodeFeature, NodeService, PluginReport, PluginRole, Topology};
 pub use attachment::{Attachment, AttachmentState};
+pub use share::{BUILT_IN_PREFIX, Protocol, Share};
 pub use usage::{CsiAccess, CsiAsk, CsiCapability, VolumeUse};
 
 /// Maximum length in bytes of the ID of a volume or a plugin.

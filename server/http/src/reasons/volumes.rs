@@ -132,6 +132,10 @@ pub(super) fn unavailable(state: &State, ask: &CsiAsk, own_job: &orch_model::Job
     } else if nodes().any(|verdict| verdict == Err(NodeRefusal::Topology)) {
         Some(reason(format!("no ready node with the plugin {plugin:?} is in a topology of volume {id}"), status))
     } else {
-        Some(reason(format!("the plugin {plugin:?} of volume {id} is healthy on no ready node"), plugin_status(plugin)))
+        let hint = crate::csi_calls::built_in_hint(plugin);
+        Some(reason(
+            format!("the plugin {plugin:?} of volume {id} is healthy on no ready node{hint}"),
+            plugin_status(plugin),
+        ))
     }
 }

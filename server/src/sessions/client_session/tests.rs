@@ -96,7 +96,7 @@ async fn devices_are_stored_once_all_servers_know_them() {
     let devices = || consensus.store.snapshot().node(&id).unwrap().described.resources.devices.len();
     let (_frames, mut incoming) = connect(addr.clone()).await;
     assert_eq!(devices(), 0);
-    let raise = Command::RaiseVersion(RaiseVersion { version: RULES_WITH_DEVICES });
+    let raise = Command::RaiseVersion(RaiseVersion { version: orch_state::RULES_WITH_DEVICES });
     consensus.propose(raise).await.unwrap();
     assert!(matches!(next(&mut incoming).await, Frame::Close(Close { refused: false, .. })));
     let _reopened = connect(addr).await;

@@ -1,6 +1,6 @@
 //! Writing and removing CSI volumes.
 
-use orch_model::csi::{CsiCapability, CsiVolume, VolumeKey, VolumeUse};
+use orch_model::csi::{CsiCapability, CsiVolume, Protocol, VolumeKey, VolumeUse};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
@@ -101,7 +101,8 @@ fn rejection(state: &State, new: &CsiVolume) -> Option<Reply> {
         volume.capabilities.iter().filter(|it| !it.access.is_read_only()).any(is_exclusive)
     };
     let is_alias = |other: &CsiVolume| {
-        (&other.external_id, &other.plugin_id, &other.context) == (&new.external_id, &new.plugin_id, &new.context)
+        (&other.external_id, &other.plugin_id) == (&new.external_id, &new.plugin_id)
+            && (other.context == new.context || Protocol::of_plugin(&new.plugin_id).is_some())
             && (has_one_writer(other) || has_one_writer(new))
     };
     let other = state.csi_volumes().find(|other| is_alias(other))?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use orch_model::csi::PluginReport;
+use orch_model::csi::{PluginReport, Protocol};
 use orch_model::node::NodeStatus;
 use orch_model::{Job, Namespace, Node, NodeId};
 
@@ -21,8 +21,12 @@ impl State {
         })
     }
 
-    /// Whether the servers have placed this plugin on the node. Otherwise any node could get the secrets of volumes.
+    /// Whether the servers have placed this plugin on the node. Otherwise any node could get the secrets of volumes, as it can
+    /// those of the built-in plugins.
     fn is_genuine(&self, node: &Node, report: &PluginReport) -> bool {
+        if Protocol::of_plugin(&report.id).is_some() {
+            return true;
+        }
         let alloc =
             self.alloc(&report.alloc_id).filter(|alloc| alloc.node_id == node.id && !alloc.is_client_terminal());
         let mut plugins = alloc.and_then(|alloc| alloc.task_group()).into_iter().flat_map(|group| group.csi_plugins());

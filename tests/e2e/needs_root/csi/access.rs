@@ -44,6 +44,8 @@ fn each_use_of_csi_needs_its_capability() {
     let foreign = run(manager, &["job", "run", "-detach", "-namespace=other", &plugin]);
     assert!(foreign.stderr.contains("belongs to another namespace"), "{foreign:?}");
     needs(&["volume", "create", &volume], &["csi-read-volume"], "csi-write-volume", true);
+    let share = storage::repository().join("examples/shares/smb.hcl").display().to_string();
+    needs(&["volume", "register", &share], &["csi-write-volume"], "csi-register-plugin", true);
     needs(&["volume", "status", "-type=csi", "data"], &["csi-list-volume"], "csi-read-volume", false);
     needs(&["volume", "snapshot", "create", "data", "monday"], &["csi-read-volume"], "csi-write-volume", true);
     needs(&["job", "run", "-detach", &user], &["submit-job"], "csi-mount-volume", true);

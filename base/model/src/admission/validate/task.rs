@@ -290,6 +290,8 @@ fn small_blocks(checks: &mut Checks<'_>, task: &Task) {
             if let Err(problem) = crate::csi::check_id(&plugin.id) {
                 checks.refuse("id", if plugin.id.is_empty() { "a plugin needs an id" } else { problem });
             }
+            let is_reserved = plugin.id.starts_with(crate::csi::BUILT_IN_PREFIX);
+            checks.refuse_if(is_reserved, "id", "must not begin with \"builtin-\", as the plugins inside orch do");
             checks.choice("type", &plugin.r#type, &["node", "controller", "monolith"]);
             let nested =
                 plugin.stage_publish_base_dir.starts_with(&format!("{}/", plugin.mount_dir.trim_end_matches('/')));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orch_api::csi::{CsiInfo, CsiPlugin, CsiPluginJob, CsiPluginStub};
 use orch_api::{AllocListParts, AllocListStub};
-use orch_model::csi::PluginRole;
+use orch_model::csi::{PluginRole, Protocol};
 use orch_model::job::{JobType, TaskGroup};
 use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Job};
@@ -30,7 +30,7 @@ pub(crate) fn ids(state: &State) -> Vec<String> {
 }
 
 pub(super) fn exists(state: &State, id: &str) -> bool {
-    ids(state).iter().any(|known| known == id)
+    Protocol::of_plugin(id).is_some() || ids(state).iter().any(|known| known == id)
 }
 
 /// Clients match on the text.
@@ -69,6 +69,10 @@ pub(super) fn describe(state: &State, id: &str) -> CsiPlugin {
                 described.entry(namespace).or_default().insert(entry.id.clone(), entry);
             }
         }
+    }
+    if Protocol::of_plugin(id).is_some() {
+        (plugin.controllers_expected, plugin.nodes_expected) =
+            (plugin.controllers.len() as u64, plugin.nodes.len() as u64);
     }
     plugin.controller_required = !plugin.controller_jobs.is_empty() || !plugin.controllers.is_empty();
     if let Some(first) = jobs().min_by_key(|job| job.create_index) {

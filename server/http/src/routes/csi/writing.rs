@@ -4,10 +4,11 @@ use orch_api::csi::{CsiTopology, CsiVolume as VolumeShape, CsiVolumeWriteRequest
 use orch_api::volume::HostVolumeCapability;
 use orch_model::csi::calls::{CsiCall, CsiRequest, VolumeAction};
 use orch_model::csi::{
-    AttachmentState, CapacityRange, ControllerFeature, CsiAccess, CsiCapability, CsiVolume, VolumeKey, VolumeSecrets,
-    check_id,
+    AttachmentState, CapacityRange, ControllerFeature, CsiAccess, CsiCapability, CsiVolume, Protocol, Share, VolumeKey,
+    VolumeSecrets, check_id,
 };
 use orch_model::ids::Secret;
+use orch_model::volume::AttachmentMode;
 use orch_model::{Namespace, StateIndex};
 use orch_state::commands::ChangeCsiVolume;
 use orch_state::{Command, RULES_WITH_CSI};
@@ -16,6 +17,7 @@ use super::{ask_controller, failed, plugins, reading, secrets_of};
 use crate::call::Call;
 use crate::control::{Consistency, View};
 use crate::error::{Error, Kind};
+use crate::route::Capability;
 use crate::routes::forward::{Answerer, to_keyring};
 use crate::{Response, csi_calls};
 
@@ -40,7 +42,8 @@ pub(super) async fn put(call: Call, origin: Origin) -> Result<Response, Error> {
     if request.volumes.is_empty() {
         return Err(Error::invalid("missing volume definition: set Volumes"));
     }
-    let volumes = request.volumes.into_iter().map(|given| checked(&call, given)).collect::<Result<Vec<_>, _>>()?;
+    let volumes =
+        request.volumes.into_iter().map(|given| checked(&call, given, origin)).collect::<Result<Vec<_>, _>>()?;
     let mut response = CsiVolumeWriteResponse { known_leader: true, ..CsiVolumeWriteResponse::default() };
     for (volume, secrets) in volumes {
         let key = volume.key.clone();
@@ -52,7 +55,7 @@ pub(super) async fn put(call: Call, origin: Origin) -> Result<Response, Error> {
 }
 
 /// Validates a requested volume. Fields that the state or the plugin sets are ignored.
-fn checked(call: &Call, given: VolumeShape) -> Result<(CsiVolume, VolumeSecrets), Error> {
+fn checked(call: &Call, given: VolumeShape, origin: Origin) -> Result<(CsiVolume, VolumeSecrets), Error> {
     let namespace = if given.namespace.is_empty() { call.params.namespace() } else { Namespace::new(&given.namespace) };
     call.permit(&namespace)?;
     let mut problems = Vec::new();
@@ -84,7 +87,7 @@ fn checked(call: &Call, given: VolumeShape) -> Result<(CsiVolume, VolumeSecrets)
     }
     let (options, places) = (given.mount_options.unwrap_or_default(), given.requested_topologies.unwrap_or_default());
     let segments = |places: Vec<CsiTopology>| places.into_iter().map(|place| place.segments).collect::<Vec<_>>();
-    let volume = CsiVolume {
+    let mut volume = CsiVolume {
         key: VolumeKey { namespace, id: given.id },
         name: given.name,
         plugin_id: given.plugin_id,
@@ -100,7 +103,42 @@ fn checked(call: &Call, given: VolumeShape) -> Result<(CsiVolume, VolumeSecrets)
         fs_type: options.fs_type,
         ..CsiVolume::default()
     };
-    Ok((volume, VolumeSecrets { values: Secret::new(given.secrets), mount_flags: Secret::new(options.mount_flags) }))
+    let secrets = VolumeSecrets { values: Secret::new(given.secrets), mount_flags: Secret::new(options.mount_flags) };
+    if let Some(protocol) = Protocol::of_plugin(&volume.plugin_id) {
+        // Nodes mount it as root, as a plugin would.
+        if !call.acl().allows(volume.key.namespace.as_str(), &[Capability::CsiRegisterPlugin]) {
+            return Err(crate::access::denied());
+        }
+        locate_share(protocol, &mut volume, &secrets, origin)
+            .map_err(|why| Error::invalid(format!("validation: {why}")))?;
+    }
+    Ok((volume, secrets))
+}
+
+/// Checks a volume of a built-in plugin, and derives its external ID and context from where it is.
+fn locate_share(
+    protocol: Protocol,
+    volume: &mut CsiVolume,
+    secrets: &VolumeSecrets,
+    origin: Origin,
+) -> Result<(), String> {
+    let share = match origin {
+        Origin::Created => {
+            Share::parse(protocol, &volume.parameters, &volume.name).map_err(|why| format!("parameters: {why}"))
+        }
+        Origin::Registered => Share::parse(protocol, &volume.context, "").map_err(|why| format!("context: {why}")),
+    }?;
+    share.options(secrets)?;
+    let has_device = volume.capabilities.iter().any(|it| it.attachment == AttachmentMode::BlockDevice);
+    if has_device
+        || !volume.snapshot_id.is_empty()
+        || !volume.clone_id.is_empty()
+        || !volume.required_topologies.is_empty()
+    {
+        return Err(format!("{} has no block devices, snapshots, clones or topologies", protocol.plugin_id()));
+    }
+    (volume.external_id, volume.context) = (share.source(), share.context());
+    Ok(())
 }
 
 fn capability(given: &HostVolumeCapability) -> Result<CsiCapability, String> {
@@ -146,7 +184,9 @@ async fn write(
             checked.map_err(|failure| failed("register the volume", &failure))?;
         }
     }
-    let known_size = stored.map(|stored| stored.capacity.max(stored.range.min));
+    let known_size = stored
+        .filter(|_| Protocol::of_plugin(&volume.plugin_id).is_none())
+        .map(|stored| stored.capacity.max(stored.range.min));
     if known_size.is_some_and(|size| volume.range.min > size) {
         expand(call, &mut volume, &secrets).await?;
     }
@@ -165,6 +205,9 @@ fn take_plugin(view: &View, volume: &mut CsiVolume) -> Result<(), Error> {
     }
     if view.namespace(&volume.key.namespace).is_none() {
         return Err(Error::invalid(format!("namespace {:?} does not exist", volume.key.namespace.as_str())));
+    }
+    if Protocol::of_plugin(&volume.plugin_id).is_some() {
+        return Ok(());
     }
     let owner = view.csi_plugin_namespace(&volume.plugin_id).filter(|_| plugins::exists(view, &volume.plugin_id));
     volume.plugin_namespace = owner.ok_or_else(|| plugins::missing(&volume.plugin_id))?.clone();
