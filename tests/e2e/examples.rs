@@ -29,6 +29,7 @@ fn every_example_file_is_tested() {
         "broken.hcl",
         "clock.hcl",
         "container.hcl",
+        "export.hcl",
         "java.hcl",
         "migration.hcl",
         "mixed.hcl",
