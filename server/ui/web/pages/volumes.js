@@ -29,7 +29,7 @@ const capacity = (it) => (it.CapacityBytes ? bytes(it.CapacityBytes) : "not limi
 function useNodeNames() {
   /** @type {Read<NodeKey[]>} */
   const { data = [] } = useRead("/nodes", { params: { per_page: 200 } });
-  const nodeOf = (/** @type {Volume} */ { NodeID }) => {
+  const nodeOf = (/** @type {{NodeID: string}} */ { NodeID }) => {
     const name = data.find((node) => node.ID === NodeID)?.Name;
     return name ? html`<a href=${nodeLink(NodeID)}>${name}</a>` : html`<${Id} id=${NodeID} href=${nodeLink(NodeID)} />`;
   };
@@ -117,6 +117,9 @@ function One({ ID, Namespace }) {
         ["ID", html`<${Id} id=${it.ID} />`],
         ["Namespace", it.Namespace],
         ["Node", nodeOf(it)],
+        ["In a drain", it.Migrate ? "moves to another node" : "stays"],
+        ["Moving to", it.Moving && html`${nodeOf(it.Moving)} <span class="muted">${it.Moving.Phase}</span>`],
+        ["Not moved", it.MoveFailure],
         ["Capacity", capacity(it)],
         ["Requested", !!it.RequestedCapacityMinBytes && bytes(it.RequestedCapacityMinBytes)],
         ["Access", tags(it.RequestedCapabilities?.map((mode) => mode.AccessMode))],

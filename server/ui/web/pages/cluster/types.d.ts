@@ -76,7 +76,7 @@ export interface VolumeUser { ID: string; JobID: string; Namespace: string; Task
 export interface Volume {
   ID: string; Name: string; Namespace: string; PluginID: string; NodeID: string; NodePool: string; State: string; CapacityBytes: number;
   CreateTime: number; HostPath?: string; RequestedCapacityMinBytes?: number; RequestedCapabilities?: { AccessMode: string }[] | null;
-  Allocations?: VolumeUser[];
+  Allocations?: VolumeUser[]; Migrate?: boolean; Moving?: { NodeID: string; Phase: string }; MoveFailure?: string;
 }
 export interface Claim { ID: string; Namespace: string; JobID: string; TaskGroupName: string; AllocID: string; VolumeID: string; VolumeName: string }
 
