@@ -118,7 +118,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     // Calls CSI plugins and mounts their volumes. It knows allocations only by their IDs.
-    ("orch-csi", &["orch-failure", "orch-host", "orch-model"]),
+    ("orch-csi", &["orch-failure", "orch-host", "orch-model", "orch-proto"]),
     // Creates and copies the directories of host volumes. It knows neither their users nor the servers.
     ("orch-volumes", &["orch-failure", "orch-host"]),
     // Devices need the library of their vendor, and no knowledge of jobs.

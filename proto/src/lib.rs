@@ -3,6 +3,7 @@
 //! They are envelopes: session frames, Raft RPCs, stream chunks. Jobs, allocations and the like travel inside them as
 //! model documents (`orch_model::document`), so there is no logic and no second `Job` here.
 
+pub mod encoded;
 pub mod heartbeat;
 
 /// Version 1 of the wire protocol.
