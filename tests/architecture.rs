@@ -186,6 +186,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-supervisor", &["orch-failure", "orch-driver", "orch-model", "orch-host"]),
     ("orch-driver-raw-exec", &["orch-failure", "orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
     ("orch-driver-qemu", &["orch-failure", "orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
+    // Plugins describe their options in HCL, and are called by gRPC.
+    (
+        "orch-driver-external",
+        &["orch-failure", "orch-driver", "orch-model", "orch-host", "orch-supervisor", "orch-hcl", "orch-proto"],
+    ),
     ("orch-driver-mock", &["orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
     ("orch-driver-exec", &["orch-failure", "orch-driver", "orch-model", "orch-host", "orch-supervisor"]),
     ("orch-driver-docker", &["orch-failure", "orch-driver", "orch-model", "orch-host"]),
@@ -229,6 +234,7 @@ const ALLOWED_DEV_DEPENDENCIES: &[(&str, &str)] = &[
     ("orch-client", "orch-driver-mock"),
     // Starts a Docker engine, as for the end-to-end tests.
     ("orch-driver-docker", "orch-tests"),
+    ("orch-driver-external", "orch-tests"),
     // Checks that `apply` accepts every plan that the scheduler makes from the same snapshot.
     ("orch-state", "orch-scheduler"),
     // Answers its questions as the servers do.
@@ -281,8 +287,10 @@ const WITHOUT_CYCLES: &[&str] = &[
     "client/network",
     "client/relay",
     "client/template",
+    "client/volumes",
     "drivers/docker",
     "drivers/exec",
+    "drivers/external",
     "base/host",
     "drivers/mock",
     "drivers/upgrade",
@@ -366,7 +374,7 @@ const FOLDERS: &[(&str, &[&str])] = &[
     ("jobspec", &["base"]),
     ("api", &["base"]),
     ("integrations", &["base", "api"]),
-    ("drivers", &["base"]),
+    ("drivers", &["base", "proto"]),
     ("server", &["base", "proto", "api", "integrations"]),
     ("client", &["base", "proto", "api", "integrations", "drivers"]),
 ];

@@ -94,6 +94,10 @@ fn no_driver_is_missing() {
     let entries = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../drivers")).unwrap().map(Result::unwrap);
     for name in entries.filter(|entry| entry.path().join("src/driver.rs").exists()).map(|entry| entry.file_name()) {
         let name = name.to_str().unwrap();
-        assert!(TASKS.iter().any(|(driver, _)| driver.contains(name)), "add {name} to TASKS and PLUGINS");
+        // The options of a plugin are its own.
+        assert!(
+            name == "external" || TASKS.iter().any(|(driver, _)| driver.contains(name)),
+            "add {name} to TASKS and PLUGINS"
+        );
     }
 }

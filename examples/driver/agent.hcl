@@ -1,0 +1,2 @@
+# orch agent -dev -config=examples/driver/agent.hcl -plugin-dir="$PWD/examples/driver/plugins"
+plugin "process" {}
