@@ -11,6 +11,7 @@ mod consul_api;
 mod cpu_profile;
 mod described;
 mod diagnostics;
+mod driver_plugins;
 mod drivers;
 mod edition;
 mod expiry;

@@ -44,6 +44,6 @@ pub use config::Config;
 pub use error::Error;
 pub use local_node::Handle;
 pub use node::copies::discard_identity;
-pub use node::fingerprint::{Interface, hostname, interfaces};
+pub use node::fingerprint::{Interface, core_speeds, hostname, interfaces};
 pub use node::identity::node_id;
 pub use state::FORMAT as STATE_FORMAT;

@@ -24,6 +24,7 @@ mod dev;
 mod devices;
 mod diagnostics;
 mod dispatch;
+mod driver_plugins;
 mod edge;
 mod every_node;
 mod examples;

@@ -5,7 +5,7 @@ use std::path::Path;
 use orch_hcl::{Block, BodyReader, Diagnostic, Diagnostics, FileAccess, Labels, Scope, Severity, Source, UnknownRoots};
 
 use crate::keys::{self, BlockLabel, Key, Section, SectionContents, Support};
-use crate::merged::{MergedSettings, Setting};
+use crate::merged::{MergedSettings, PluginBlock, Setting};
 use crate::stand_in;
 use crate::value::SettingValue;
 
@@ -150,25 +150,10 @@ impl FileReader<'_> {
     }
 
     fn plugin(&mut self, mut body: BodyReader<'_>, block: &Block<'_>) {
-        let name = match block.label(0) {
-            // The plugin's program, by which Nomad names it.
-            "nomad-device-nvidia" => "nvidia-gpu",
-            "nomad-driver-podman" => "podman",
-            name => name,
-        };
-        if let Some(args) = body.opt_string_list("args")
-            && !args.is_empty()
-        {
-            body.warning(body.place_of("args"), "`plugin.args` has no effect: plugins are built into the agent");
-        }
+        let args = body.opt_string_list("args").unwrap_or_default();
         let config = body.opt_free_form("config").unwrap_or_default();
-        if CONFIGURABLE_PLUGINS.contains(&name) {
-            let config = config.into_iter().map(|(key, value)| (key, value.to_json())).collect();
-            self.merged.plugins.insert(name.to_owned(), config);
-        } else {
-            let why = "there is no plugin of that name with a configuration";
-            body.warning(block.span(), format!("{} has no effect: {why}", block.title()));
-        }
+        let config = config.into_iter().map(|(key, value)| (key, value.to_json())).collect();
+        self.merged.plugin_blocks.push(PluginBlock { label: block.label(0).to_owned(), args, config });
         body.finish();
     }
 }
@@ -184,10 +169,6 @@ fn cluster_name(block: &Block<'_>, body: &mut BodyReader<'_>) -> String {
     let name = body.opt_string("name").unwrap_or_default();
     [block.label(0), &name].into_iter().find(|name| !name.is_empty()).unwrap_or("default").to_owned()
 }
-
-/// Drivers that have a configuration, and the plugin for GPUs.
-const CONFIGURABLE_PLUGINS: [&str; 10] =
-    ["agent_upgrade", "docker", "exec", "java", "mock_driver", "nvidia-gpu", "podman", "qemu", "raw_exec", "wasm"];
 
 /// The last component of `path`, if it is a direct child of `parent`.
 fn child_of(parent: &str, path: &'static str) -> Option<&'static str> {

@@ -33,6 +33,7 @@ mod ingress;
 mod keyring;
 mod logging;
 mod merged;
+mod plugins;
 #[cfg(test)]
 mod reference;
 mod scaled_pools;
@@ -52,6 +53,7 @@ pub use host::Host;
 pub use http::{ConnectionLimit, HttpConfig};
 pub use https::HttpsConfig;
 pub use logging::{LogFile, LogFormat, LogLevel, LoggingConfig};
+pub use plugins::DriverProgram;
 pub use source::{DevExtra, Flag, Sources};
 pub use telemetry::TelemetryConfig;
 pub use value::parse_size;

@@ -13,6 +13,13 @@ pub(crate) struct Setting {
     pub(crate) origin: String,
 }
 
+#[derive(Debug, Clone)]
+pub(crate) struct PluginBlock {
+    pub(crate) label: String,
+    pub(crate) args: Vec<String>,
+    pub(crate) config: BTreeMap<String, serde_json::Value>,
+}
+
 /// The merged settings of all sources, with the errors and warnings found so far.
 #[derive(Debug, Default)]
 pub(crate) struct MergedSettings {
@@ -42,6 +49,8 @@ pub(crate) struct MergedSettings {
     pub(crate) audit_filters: BTreeMap<String, BTreeMap<String, Setting>>,
     /// Configuration of drivers and of NVIDIA GPUs, by the name of the plugin.
     pub(crate) plugins: BTreeMap<String, BTreeMap<String, serde_json::Value>>,
+    /// All `plugin` blocks, until they are sorted out.
+    pub(crate) plugin_blocks: Vec<PluginBlock>,
     /// Paths of the blocks that are present, also if they are empty.
     blocks: BTreeSet<&'static str>,
     pub(crate) warnings: Vec<String>,

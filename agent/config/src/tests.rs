@@ -319,7 +319,7 @@ fn disabled_features_are_not_rejected() {
 #[test]
 fn ignored_keys_and_blocks_cause_one_warning_each() {
     let server = SERVER.replace("}", "  min_heartbeat_ttl = \"30s\"\n}");
-    let text = format!("{server}consul {{ name = \"eu\" }}\nplugin \"virt\" {{ }}\n");
+    let text = format!("{server}consul {{ name = \"eu\" }}\n");
     let files = ConfigFiles::new().with("a.hcl", &text);
     let warnings = files.load().unwrap().warnings;
     let shown: Vec<&str> = warnings.iter().map(|warning| warning.rsplit_once("a.hcl:").unwrap().1).collect();
@@ -329,7 +329,6 @@ fn ignored_keys_and_blocks_cause_one_warning_each() {
             "6:23: `server.min_heartbeat_ttl` has no effect: failure detection does not depend on the size of the cluster: \
              only `heartbeat_grace` sets how long a node may be silent",
             "8:1: `consul` has no effect: only the cluster `default` is used",
-            "9:1: `plugin \"virt\"` has no effect: there is no plugin of that name with a configuration",
         ]
     );
 }

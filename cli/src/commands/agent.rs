@@ -59,7 +59,7 @@ const FLAGS: &[AgentFlag] = agent_flags! {
     "alloc-mounts-dir" => "client.alloc_mounts_dir", "No effect: no driver needs it";
     "host-volumes-dir" => "client.host_volumes_dir", "Directory for the volumes of `volume create`";
     "host-volume-plugin-dir" => "client.host_volume_plugin_dir", "Directory of programs that create host volumes";
-    "plugin-dir" => "plugin_dir", "No effect: there are no external plugins";
+    "plugin-dir" => "plugin_dir", "Directory of task drivers that are programs";
 };
 
 macro_rules! block_flags {

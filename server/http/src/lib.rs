@@ -15,8 +15,8 @@
 pub mod agent;
 pub mod control;
 pub mod csi_calls;
-pub mod volume_calls;
 pub mod usage_history;
+pub mod volume_calls;
 
 mod access;
 mod audit;
@@ -29,6 +29,7 @@ mod denied_variables;
 mod dependencies;
 mod diagnostics;
 mod exec;
+mod external_drivers;
 mod filter;
 mod gzip;
 mod hcl;

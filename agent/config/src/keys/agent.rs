@@ -16,7 +16,11 @@ pub(super) const SECTIONS: &[Section] = &[
             supported("datacenter", Kind::Text, "Datacenter of the agent; default `dc1`"),
             supported("name", Kind::Text, "Name of the agent and its node; default the host name"),
             supported("data_dir", Kind::Text, "Directory for all data, an absolute path; required, except with `-dev`"),
-            ignored("plugin_dir", Kind::Text, "external driver plugins are not supported yet"),
+            supported(
+                "plugin_dir",
+                Kind::Text,
+                "Directory of task drivers that are programs; each needs a `plugin` block. Default `plugins` in `data_dir`",
+            ),
             supported(
                 "join_token",
                 Kind::Text,

@@ -43,7 +43,7 @@ pub(super) const SECTIONS: &[Section] = &[
                 Kind::Text,
                 "Directory of programs that create host volumes; default `host_volume_plugins` in `data_dir`",
             ),
-            ignored("common_plugin_dir", Kind::Text, "external plugins are not supported yet"),
+            ignored("common_plugin_dir", Kind::Text, "plugins for secrets are not supported yet"),
             supported(
                 "servers",
                 Kind::List,

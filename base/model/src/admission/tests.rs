@@ -240,7 +240,7 @@ fn tasks_are_accepted_or_refused_as_specified() {
             with("service", &[("t/Driver", json!(""))]),
             Refused("task \"t\" > driver: a task needs a driver"),
         ),
-        ("plugin", with("service", &[("t/Driver", json!("exec2"))]), Warned("does not have the plugin \"exec2\"")),
+        ("plugin", with("service", &[("t/Driver", json!("exec2"))]), Warned("no node has the plugin \"exec2\"")),
         ("unknown driver", with("service", &[("t/Driver", json!("java"))]), Refused("there is no driver \"java\"")),
         ("cpu and cores", resources(json!({"CPU": 500, "Cores": 2})), Refused("cannot be combined with cores")),
         ("cores only", resources(json!({"Cores": 2})), Accepted),

@@ -1,5 +1,6 @@
 //! CPU model, cores and capacity.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -42,6 +43,15 @@ pub(super) fn describe(config: &Config, node: &mut NodeDescription) {
         set(&format!("numa.node{number}.cores"), list);
     }
     node.resources.reservable_cores = reservable;
+}
+
+/// The speed of each online core in MHz. A configured total is shared evenly.
+pub fn core_speeds(config: &Config) -> BTreeMap<u16, u64> {
+    let cores = online_cores();
+    let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let speeds = speeds(Path::new("/sys/devices/system/cpu"), &cores, &info);
+    let share = config.cpu_total_compute.map(|total| u64::from(total.0) / cores.len().max(1) as u64);
+    cores.into_iter().zip(speeds).map(|(core, speed)| (core, share.unwrap_or(speed.into()))).collect()
 }
 
 /// The architecture's name in job constraints, which is Go's.

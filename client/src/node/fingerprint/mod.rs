@@ -25,6 +25,7 @@ pub(crate) mod machine;
 mod network;
 pub(crate) mod vault;
 
+pub use cpu::core_speeds;
 pub(crate) use cpu::online_cores;
 pub use host::hostname;
 pub use interfaces::{Interface, interfaces};

@@ -324,7 +324,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
     stored.inspect(|stored| admission::keep_stored_forms(job, stored));
     admission::move_task_ports(job, |_| view.rules() < RULES_WITH_TASK_PORTS);
     context.memory_oversubscription = view.oversubscribes_memory(&job.node_pool);
-    let mut report = admission::validate(job, stored, &context);
+    let mut report = crate::external_drivers::validate(view, job, stored, &context);
     report.errors.extend(region_errors);
     report.errors.extend(partition_errors(view, job));
     if let Some(namespace) = view.namespace(&job.namespace) {

@@ -112,7 +112,7 @@ fn driver(checks: &mut Checks<'_>, task: &Task) {
         if PLUGINS.contains(&driver) {
             return checks.warn_of(
                 "driver",
-                &format!("orch does not have the plugin {driver:?}: the group will wait for a node"),
+                &format!("no node has the plugin {driver:?} in its `plugin_dir`: the group will wait for one"),
             );
         }
         let known = checks.ctx.drivers.join(", ");

@@ -1,0 +1,46 @@
+//! `plugin` blocks. Each names a program in `plugin_dir`, or else something that is built in.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::merged::{MergedSettings, PluginBlock};
+
+const BUILT_IN: [&str; 10] =
+    ["agent_upgrade", "docker", "exec", "java", "mock_driver", "nvidia-gpu", "podman", "qemu", "raw_exec", "wasm"];
+
+/// A program that is to be loaded as a task driver.
+#[derive(Debug, Clone, PartialEq)]
+pub struct DriverProgram {
+    pub path: PathBuf,
+    pub args: Vec<String>,
+    pub config: BTreeMap<String, serde_json::Value>,
+}
+
+/// Returns the programs by name, and leaves the other blocks in `merged.plugins`. A later block replaces an earlier one.
+pub(crate) fn sort_out(merged: &mut MergedSettings, data_dir: &Path) -> BTreeMap<String, DriverProgram> {
+    let dir = merged.text("plugin_dir").map_or_else(|| data_dir.join("plugins"), Into::into);
+    let (dir, mut programs) = (std::path::absolute(&dir).unwrap_or(dir), BTreeMap::new());
+    for PluginBlock { label, args, config } in std::mem::take(&mut merged.plugin_blocks) {
+        // The programs, by which Nomad names these.
+        let name = match label.as_str() {
+            "nomad-device-nvidia" => "nvidia-gpu",
+            "nomad-driver-podman" => "podman",
+            name => name,
+        };
+        let path = dir.join(&label);
+        if name != "nvidia-gpu" && !label.contains('/') && path.is_file() {
+            programs.insert(label, DriverProgram { path, args, config });
+        } else if BUILT_IN.contains(&name) {
+            merged.warnings.extend(
+                (!args.is_empty()).then(|| format!("`args` of `plugin {label:?}` has no effect: it is built in")),
+            );
+            merged.plugins.insert(name.to_owned(), config);
+        } else {
+            merged.warnings.push(format!(
+                "`plugin {label:?}` has no effect: it is neither built in nor a file in {}",
+                dir.display()
+            ));
+        }
+    }
+    programs
+}
