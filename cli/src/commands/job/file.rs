@@ -48,8 +48,13 @@ pub(crate) struct ReadJob {
     pub(crate) path: PathBuf,
     /// Warnings of admission, with their lines. They are not printed, because an agent answers with its own.
     pub(crate) advice: Vec<Diagnostic>,
-    /// Drivers and options that this version does not know, with their lines. A newer agent may accept them.
+    /// Drivers and options that this version does not know, with their lines. A newer agent or a plugin may
+    /// know them, so they are printed only if no agent has accepted the job.
     pub(crate) doubts: Vec<Diagnostic>,
+}
+
+pub(crate) fn print_doubts(doubts: &[Diagnostic]) {
+    doubts.iter().for_each(|doubt| terminal::err(doubt.to_string()));
 }
 
 impl JobFileArgs {
@@ -70,13 +75,6 @@ impl JobFileArgs {
     ///
     /// Mistakes in the file are returned as [`Diagnostics`](orch_jobspec::Diagnostics).
     pub(crate) fn read(&self) -> anyhow::Result<ReadJob> {
-        let read = self.read_keeping_doubts()?;
-        read.doubts.iter().for_each(|doubt| terminal::err(doubt.to_string()));
-        Ok(read)
-    }
-
-    /// As [`Self::read`], but leaves the doubts to the caller.
-    pub(crate) fn read_keeping_doubts(&self) -> anyhow::Result<ReadJob> {
         let source = spec_file::read(&self.path)?;
         let mut read = if self.json { self.read_json(&source)? } else { self.read_hcl(source)? };
         read.job.consul_namespace = self.consul_namespace.clone().unwrap_or(read.job.consul_namespace);

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use orch_api::job::{DesiredUpdates, JobPlanRequest, JobPlanResponse};
 use orch_model::diff::DiffType;
 
-use super::file::JobFileArgs;
+use super::file::{JobFileArgs, print_doubts};
 use super::{diff, print_warnings};
 use crate::context::Context;
 use crate::exit::{CommandResult, PLAN_HAS_CHANGES, SUCCESS};
@@ -36,7 +36,8 @@ pub(crate) async fn run(context: &Context, args: JobPlanArgs) -> CommandResult {
     let job = Arc::new(read.job);
     let context = context.for_job(&job).await;
     let request = JobPlanRequest { job: Some(Arc::clone(&job)), diff: true, policy_override: false };
-    let plan = context.client.plan_job(job.id.as_str(), &request).await.context("cannot plan the job")?;
+    let planned = context.client.plan_job(job.id.as_str(), &request).await;
+    let plan = planned.inspect_err(|_| print_doubts(&read.doubts)).context("cannot plan the job")?;
     let code = if has_changes(&plan) { PLAN_HAS_CHANGES } else { SUCCESS };
     if args.json_output || args.template.is_some() {
         terminal::out(apply_template(args.template.as_deref(), to_json(&plan)?)?);

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use orch_api::client::Error;
 use orch_api::job::JobRegisterRequest;
 
-use super::file::JobFileArgs;
+use super::file::{JobFileArgs, print_doubts};
 use super::{follow, print_warnings};
 use crate::browser::{Page, UiFlag};
 use crate::context::Context;
@@ -46,6 +46,7 @@ pub(crate) async fn run(context: &Context, args: JobRunArgs) -> CommandResult {
     let read = args.file.read()?;
     let job = Arc::new(read.job);
     if args.output {
+        print_doubts(&read.doubts);
         terminal::out(to_json(&serde_json::json!({ "Job": *job }))?);
         return Ok(SUCCESS);
     }
@@ -64,7 +65,7 @@ pub(crate) async fn run(context: &Context, args: JobRunArgs) -> CommandResult {
     // Registering the same job twice creates one version. With -check-index the second try would fail.
     let registered =
         if args.check_index.is_some() { retry::write(register).await } else { retry::idempotent_write(register).await };
-    let response = match registered {
+    let response = match registered.inspect_err(|_| print_doubts(&read.doubts)) {
         Ok(response) => response,
         Err(Error::Status { message, .. }) if args.check_index.is_some() && message.contains("job modify index") => {
             terminal::err(&message);

@@ -18,7 +18,7 @@ pub(crate) struct JobValidateArgs {
 }
 
 pub(crate) async fn run(context: &Context, args: JobValidateArgs) -> CommandResult {
-    let read = match args.file.read_keeping_doubts() {
+    let read = match args.file.read() {
         Ok(read) => read,
         Err(error) if error.is::<Diagnostics>() => {
             terminal::err(format!("{}\n\n{error}", context.style.red("Job validation errors:")));
