@@ -119,6 +119,11 @@ pub trait Fixture: Send + Sync {
         Some(command.in_shell())
     }
 
+    /// What the task has written to `stream`, which is `stdout` or `stderr`, as far as it has reached the logs.
+    fn output(&self, spec: &crate::TaskSpec, stream: &str) -> std::io::Result<String> {
+        std::fs::read_to_string(bench::log_file(spec, stream))
+    }
+
     /// The path of the task's directory `local` inside the task.
     fn local_dir(&self, spec: &crate::TaskSpec) -> PathBuf {
         spec.dirs.local.clone()

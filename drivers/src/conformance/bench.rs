@@ -145,9 +145,8 @@ impl<'f> Bench<'f> {
     /// Starts a new task and waits until it has printed `ready`.
     pub(super) async fn run_until_ready(&mut self, program: &Program) -> Result<TaskSpec, EarlyExit> {
         let (spec, _) = self.run(program).await?;
-        let file = log_file(&spec, "stdout");
-        eventually("the task prints \"ready\"", || std::fs::read_to_string(&file).is_ok_and(|text| text == "ready\n"))
-            .await?;
+        let is_ready = || self.fixture.output(&spec, "stdout").is_ok_and(|text| text == "ready\n");
+        eventually("the task prints \"ready\"", is_ready).await?;
         Ok(spec)
     }
 

@@ -10,7 +10,7 @@ pub(super) async fn output_goes_to_the_log_files(bench: &mut Bench<'_>) -> Check
     let (spec, _) = bench.run(&program).await?;
     bench.wait(&spec.id).await?;
     for (stream, text) in [("stdout", "to stdout\n"), ("stderr", "to stderr\n")] {
-        ensure_log(&spec, stream, text).await?;
+        ensure_log(bench, &spec, stream, text).await?;
     }
     Ok(())
 }
@@ -37,7 +37,7 @@ pub(super) async fn the_task_gets_its_environment_and_working_directory(bench: &
     let status = bench.wait(&spec.id).await?;
     ensure!(status.success(), "the task ended with {status:?}");
     let directory = bench.fixture().work_dir(&spec);
-    ensure_log(&spec, "stdout", &format!("a value = with \"all\" kinds\n{}\n", directory.display())).await
+    ensure_log(bench, &spec, "stdout", &format!("a value = with \"all\" kinds\n{}\n", directory.display())).await
 }
 
 fn require_logs(bench: &Bench<'_>) -> CheckResult {
@@ -45,9 +45,9 @@ fn require_logs(bench: &Bench<'_>) -> CheckResult {
 }
 
 /// Asserts on a log file. Output may reach it a moment after the end of the task.
-async fn ensure_log(spec: &TaskSpec, stream: &str, expected: &str) -> CheckResult {
+async fn ensure_log(bench: &Bench<'_>, spec: &TaskSpec, stream: &str, expected: &str) -> CheckResult {
     let file = log_file(spec, stream);
-    let read = || std::fs::read_to_string(&file);
+    let read = || bench.fixture().output(spec, stream);
     let arrived = eventually("the output arrives", || read().is_ok_and(|text| text.len() >= expected.len())).await;
     let text = read();
     ensure!(
