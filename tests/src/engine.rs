@@ -66,6 +66,7 @@ rm -rf "$dir"
 const PODMAN_INIT: &str = r#"
 dir=$1
 ip link set lo up
+for path in /run /dev/shm /var/lib "$dir"; do mount --make-private "$(findmnt -no TARGET -T "$path" | tail -n 1)"; done
 for path in /run /dev/shm /var/lib; do mount -t tmpfs none $path; done
 export CONTAINERS_CONF=$dir/containers.conf
 # The default ulimits are higher than a host without CAP_SYS_RESOURCE can set.
@@ -130,7 +131,7 @@ impl Engine {
 
     /// The same with an engine that sees later mounts in `directory`, and whose containers can add some.
     pub fn sharing(directory: &Path) -> Self {
-        crate::lan::shell(&format!("mount --bind {0} {0}; mount --make-shared {0}", directory.display())).unwrap();
+        share_mounts(directory);
         let mut init = Command::new("unshare");
         init.args([
             "--pid",
@@ -149,9 +150,19 @@ impl Engine {
 
     /// The same with Podman, which cannot be stopped or frozen, and has no [`Self::push`].
     pub fn podman() -> Self {
+        Self::podman_with("--propagation=private")
+    }
+
+    /// Like [`Self::sharing`].
+    pub fn podman_sharing(directory: &Path) -> Self {
+        share_mounts(directory);
+        Self::podman_with("--propagation=unchanged")
+    }
+
+    fn podman_with(propagation: &str) -> Self {
         let mut init = Command::new("unshare");
         // In a process group of its own, so that it outlives a test that is killed.
-        init.args(["--net", "--mount", "sh", "-c", PODMAN_INIT, "init"]).process_group(0);
+        init.args(["--net", "--mount", propagation, "sh", "-c", PODMAN_INIT, "init"]).process_group(0);
         Self::start_with("podman", init)
     }
 
@@ -331,6 +342,10 @@ impl Engine {
         let of_name = digests.split(' ').find(|digest| digest.starts_with(REGISTRY)).unwrap();
         of_name.split_once('@').unwrap().1.to_owned()
     }
+}
+
+fn share_mounts(directory: &Path) {
+    crate::lan::shell(&format!("mount --bind {0} {0}; mount --make-shared {0}", directory.display())).unwrap();
 }
 
 impl Drop for Engine {

@@ -13,7 +13,7 @@ use crate::SOON;
 
 /// A controller and a node plugin. They run the Python of this machine, whose directories they mount.
 /// They are not `privileged`, which a machine cannot grant if it lacks a capability itself.
-fn plugin_job(storage: &Storage) -> String {
+fn plugin_job(storage: &Storage, driver: &str) -> String {
     let prefixes = shell("python3 -c 'import grpc, sys; print(sys.base_prefix, sys.prefix, *grpc.__path__)'").unwrap();
     let prefixes = prefixes.split(' ').map(|path| path.trim_end_matches("/grpc"));
     let own = [storage::repository(), &storage.dir].map(|path| path.to_str().unwrap());
@@ -24,7 +24,7 @@ fn plugin_job(storage: &Storage) -> String {
         format!(
             r#"
 task "{role}" {{
-  driver = "docker"
+  driver = "{driver}"
   restart {{ delay = "0.1s" }}
   config {{
     image      = "{IMAGE}"
@@ -48,21 +48,30 @@ task "{role}" {{
 
 #[test]
 fn a_csi_plugin_in_a_container_mounts_for_another_and_its_successor_unmounts() {
+    assert_mounts_for_another("docker", Engine::sharing, "allow_caps = [\"all\"]");
+}
+
+#[test]
+fn a_csi_plugin_under_podman_does_the_same() {
+    assert_mounts_for_another("podman", Engine::podman_sharing, "");
+}
+
+fn assert_mounts_for_another(driver: &str, start_engine: fn(&Path) -> Engine, option: &str) {
     let cluster = Cluster::empty();
-    let (engine, storage) = (Engine::sharing(cluster.dir()), Storage::new(&cluster, "storage"));
+    let (engine, storage) = (start_engine(cluster.dir()), Storage::new(&cluster, "storage"));
     let mut agent = cluster.agent("both", address::claim(), Role::Both, "");
     agent.configure(
-        &engine.agent_hcl().replace("config {", "config {\nallow_caps = [\"all\"]\nvolumes { enabled = true }"),
+        &engine.agent_hcl().replace("config {", &format!("config {{\n{option}\nvolumes {{ enabled = true }}")),
     );
     agent.start();
     let (api, cli) = (agent.api(), agent.cli());
     api.wait_nodes(1, SOON);
-    cluster.run_job_on(&agent, &plugin_job(&storage));
+    cluster.run_job_on(&agent, &plugin_job(&storage, driver));
     Storage::wait_healthy(&api, 1);
     cli.ok(["volume", "create", cluster.write_job(&storage::volume("data", "")).to_str().unwrap()]);
     let user = storage::user("db", "data", "echo written > /data/log; exec sleep 1000", "");
     let user = user
-        .replace("\"exec\"", "\"docker\"\nkill_signal = \"SIGKILL\"")
+        .replace("\"exec\"", &format!("{driver:?}\nkill_signal = \"SIGKILL\""))
         .replace("config {", &format!("config {{\nimage = {IMAGE:?}"));
     cluster.run_job_on(&agent, &user);
     wait_for("the container has written", SOON, || {

@@ -1,7 +1,7 @@
 //! The container of a task of `podman`: the one that `docker` would create, and the differences. Without I/O.
 
 use bollard::models::{HostConfig, HostConfigLogConfig};
-use orch_driver::{Error, TaskId, TaskSpec};
+use orch_driver::{Error, Propagation, TaskId, TaskSpec};
 
 use super::plugin::FILE_LOG_DRIVER;
 use crate::config::{Config, Logging};
@@ -35,10 +35,29 @@ pub(crate) fn plan_container(
         endpoints.insert("podman".to_owned(), settings);
         host.network_mode = Some("podman".to_owned());
     }
+    bind_recursively(host, spec);
     memory(host, task).map_err(Error::permanent)?;
     host.tmpfs = plan::some_map(&task.podman.tmpfs);
     host.log_config = Some(logging(spec, task, node.config));
     Ok(plan)
+}
+
+/// Podman includes the mounts below a source only for `Binds`. A restarted CSI plugin has to see those of its predecessor.
+fn bind_recursively(host: &mut HostConfig, spec: &TaskSpec) {
+    for mount in &spec.mounts {
+        let propagation = match mount.propagation {
+            Propagation::Private => continue,
+            Propagation::HostToTask => "rslave",
+            Propagation::Bidirectional => "rshared",
+        };
+        let [source, target] = [&mount.host_path, &mount.task_path].map(|path| path.to_string_lossy());
+        // `Binds` have no way to quote a colon.
+        if !source.contains(':') && !target.contains(':') {
+            host.mounts.get_or_insert_default().retain(|other| other.target.as_deref() != Some(&target));
+            let access = if mount.read_only { "ro" } else { "rw" };
+            host.binds.get_or_insert_default().push(format!("{source}:{target}:{access},{propagation}"));
+        }
+    }
 }
 
 /// Through Docker's API, Podman would create a missing path of the host, and a database would start empty.
