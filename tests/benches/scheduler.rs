@@ -11,16 +11,20 @@ use anyhow::Result;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeVal;
 use orch_model::allocation::{AllocUpdate, ClientStatus, TaskState};
+use orch_model::csi::CsiAccess;
 use orch_model::evaluation::{EvalStatus, Evaluation};
-use orch_model::ids::RaftId;
-use orch_model::job::{Affinity, Constraint, NetworkResource, Operator, Port, Spread};
+use orch_model::ids::{ClusterId, RaftId};
+use orch_model::job::{Affinity, Constraint, NetworkResource, Operator, Port, Spread, VolumeRequest};
 use orch_model::plan::PlanResult;
 use orch_model::seed::Seed;
-use orch_model::testing::{job, node};
-use orch_model::{EvalId, Job, JobKey, NodeId, Timestamp};
+use orch_model::testing::{NodeBuilder, csi_request, csi_volume, host_volume, job, node};
+use orch_model::volume::VolumeState;
+use orch_model::{EvalId, HostVolume, Job, JobKey, NodeId, Timestamp};
 use orch_scheduler::simulation::{Scenario, simulate};
 use orch_scheduler::{Decision, Memo, Overlay, Request, schedule, unplaced};
-use orch_state::commands::{ApplyPlans, RegisterJob, RegisterNode, UpdateAllocs};
+use orch_state::commands::{
+    ApplyPlans, ChangeCsiVolume, FormCluster, PutHostVolume, RegisterJob, RegisterNode, UpdateAllocs,
+};
 use orch_state::{Command, Entry, RULES, Reply, State, apply};
 use orch_tests::report;
 
@@ -46,6 +50,9 @@ fn main() -> Result<()> {
     }
     if is_selected("system") {
         every_node()?;
+    }
+    if is_selected("volumes") {
+        with_volumes()?;
     }
     if is_selected("why") {
         why()?;
@@ -178,6 +185,41 @@ fn changes() -> Result<()> {
     Ok(())
 }
 
+/// Places groups on 10,000 nodes: without volumes, and with one of 10,000 volumes for each instance.
+fn with_volumes() -> Result<()> {
+    const COUNT: u32 = 10_000;
+    for kind in ["no", "csi", "host"] {
+        let mut cluster = Cluster::with(COUNT, NodeBuilder::csi_plugin);
+        // Volumes need their namespace.
+        cluster.apply(Command::FormCluster(FormCluster { cluster_id: ClusterId::default(), version: RULES }));
+        let nodes: Vec<_> = cluster.state.nodes().cloned().collect();
+        for (index, node) in (0..).zip(nodes).filter(|_| kind != "no") {
+            let name = format!("data[{index}]");
+            if kind == "csi" {
+                let volume = csi_volume(&name, CsiAccess::SingleNodeWriter);
+                cluster.apply(Command::ChangeCsiVolume(ChangeCsiVolume::Put(volume.into())));
+            } else {
+                for state in [VolumeState::Pending, VolumeState::Ready] {
+                    let volume = HostVolume { node_id: node.id, state, ..host_volume(index + 1, &name) };
+                    cluster.apply(Command::PutHostVolume(Box::new(PutHostVolume { volume })));
+                }
+            }
+        }
+        for count in [1, 100, COUNT] {
+            let (mut job, request) = (sized(count.into()), csi_request("data", CsiAccess::SingleNodeWriter));
+            let request = VolumeRequest { r#type: kind.into(), per_alloc: true, ..request };
+            job.task_groups[0].volumes.extend((kind != "no").then(|| ("data".into(), request)));
+            let eval = cluster.register(job);
+            let mut placed = 0;
+            let elapsed = repeat(|| placed = cluster.decide(&eval, &mut Memo::new()).plan.placements.len())?;
+            anyhow::ensure!(placed == count as usize, "{kind} volumes: placed {placed} of {count}");
+            let target = if kind == "no" { "none" } else { "≤ 2 × without" };
+            report::figure(&format!("{COUNT} nodes, group of {count}, {kind} volumes"), &report::ms(elapsed), target);
+        }
+    }
+    Ok(())
+}
+
 /// Explains why a job finds no room on 10,000 nodes.
 fn why() -> Result<()> {
     let mut cluster = Cluster::of(10_000);
@@ -284,10 +326,14 @@ struct Cluster {
 impl Cluster {
     /// Nodes of three sizes in 25 racks. Every tenth node has an allocation.
     fn of(nodes: u32) -> Self {
+        Self::with(nodes, |node| node)
+    }
+
+    fn with(nodes: u32, equip: fn(NodeBuilder) -> NodeBuilder) -> Self {
         let mut cluster = Self { state: State::default(), ids: Seed::new(1), log: 0, jobs: 0 };
         for number in 0..nodes {
             let size = 1 + number % 3;
-            let mut described = node(number)
+            let mut described = equip(node(number))
                 .size(4000 * size, 8192 * u64::from(size))
                 .attribute("os.version", "22.04")
                 .meta("rack", &format!("r{}", number % 25))
