@@ -134,8 +134,8 @@ impl Drivers {
         running.spawn(service.run());
         if has_supervisor || !config.driver_programs.is_empty() {
             // Last, so that they take the place of built-in drivers with their names.
-            let loaded = crate::driver_plugins::load(config, client, &handle).await;
-            loaded.into_iter().filter(|driver| is_allowed(config, driver.name())).for_each(|driver| self.add(driver));
+            let loaded = crate::driver_plugins::load(config, client, &handle, &|name| is_allowed(config, name)).await?;
+            loaded.into_iter().for_each(|driver| self.add(driver));
         }
         self.supervisor = Some(RunningSupervisor { handle, service: running });
         Ok(())

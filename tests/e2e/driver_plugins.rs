@@ -27,7 +27,16 @@ fn a_configured_program_is_a_driver_whose_tasks_outlive_the_agent() {
     cli.wait_shown(&["alloc", "logs", &alloc.id], &["hello from a plugin"]);
     let tasks = || orch_tests::processes::of_alloc(&alloc.id).iter().map(|process| process.pid).collect::<Vec<_>>();
     let before = tasks();
-    restart(&mut cluster, "");
+    cluster.clients[0].kill();
+    let file = cluster.clients[0].dir.join("agent.hcl");
+    let configured = std::fs::read_to_string(&file).unwrap();
+    for (block, cause) in [("", "is missing"), ("plugin \"process\" {\nconfig { a = 1 }\n}", "a is unknown")] {
+        std::fs::write(&file, configured.replace("plugin \"process\" {}", block)).unwrap();
+        let log = orch_tests::cli::output(&mut cluster.clients[0].command()).stderr;
+        assert!(log.contains("may still run 1 of this node's tasks") && log.contains(cause), "{log}");
+    }
+    std::fs::write(&file, configured).unwrap();
+    cluster.clients[0].start();
 
     cluster.run_job(&std::fs::read_to_string(&job).unwrap().replace("plugged", "wrong").replace("args ", "arguments "));
     cli.wait_shown(&["job", "why", "wrong"], &["arguments is unknown: there are args, command"]);

@@ -19,6 +19,7 @@ mod task;
 
 pub use driver::ExternalDriver;
 pub use process::{NodeFacts, PluginProgram, stop_unconfigured};
+pub use records::count_unfinished_tasks;
 
 #[allow(unreachable_pub, clippy::all, reason = "generated")]
 mod messages {

@@ -55,3 +55,8 @@ impl Records {
         self.dir.join(hash(&task.to_string())).with_extension(extension)
     }
 }
+
+/// The number of tasks in the directory of a plugin that have started, and that it has not seen end.
+pub fn count_unfinished_tasks(plugin_dir: &Path) -> usize {
+    Records::below(plugin_dir).all().iter().filter(|record| record.exit.is_none()).count()
+}
