@@ -242,8 +242,9 @@ pub(crate) async fn stop(dir: &AllocDir, alloc: &Allocation, task: &str) {
     }
 }
 
-/// Lets go of the CSI volumes and sockets of an allocation whose last task has ended.
-pub(crate) fn end_csi(context: &Context, alloc: &Allocation) {
+/// Lets go of the volumes and CSI sockets of an allocation whose last task has ended.
+pub(crate) fn release_volumes(context: &Context, alloc: &Allocation) {
+    context.volumes.release(alloc.id);
     context.csi.mounts.end_use(|user| user == alloc.id);
     csi_plugin::clean_up(context, alloc);
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use orch_driver::{Propagation, TaskMount};
+use orch_model::AllocId;
 use orch_model::allocation::EventKind;
 use orch_model::job::{TaskGroup, VolumeMount};
 
@@ -31,6 +32,11 @@ impl TaskHook for VolumesHook {
                 task.name, task.driver
             )));
         }
+        let announce = |volume: &str, holder: AllocId| {
+            let text = format!("Waiting for volume {volume}: allocation {} has not ended yet", holder.short());
+            setup.reporter.event(EventKind::TaskSetup(text.into()));
+        };
+        setup.context.volumes.hold(&setup.alloc, &announce).await;
         let group = setup.group()?;
         for mount in &task.volume_mounts {
             let resolved = resolve(setup, group, mount, &prepared.variables).await?;

@@ -152,6 +152,9 @@ impl AllocRunner {
         let group = alloc.task_group().unwrap_or(&default);
         let now = context.clock.now();
         let is_new = initial.tasks.iter().all(Option::is_none);
+        if initial.tasks.iter().flatten().any(|task| task.handle.is_some()) {
+            context.volumes.hold_again(&alloc);
+        }
         let mut stored = initial.tasks.into_iter();
         let members = group.tasks.iter().enumerate().map(|(index, task)| {
             let kind = lifecycle::kind_of(task);
@@ -249,7 +252,7 @@ impl AllocRunner {
         for member in self.machine.tasks() {
             hooks::stop(&self.dir, &self.alloc, &member.name).await;
         }
-        hooks::end_csi(&self.context, &self.alloc);
+        hooks::release_volumes(&self.context, &self.alloc);
         self.share_services();
         let _set_up = self.network_turn.lock().await;
         self.context.networks.remove(&self.context.drivers, self.alloc.id).await;

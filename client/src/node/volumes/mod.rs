@@ -2,6 +2,7 @@
 
 mod copies;
 mod gate;
+mod holders;
 #[cfg(test)]
 mod tests;
 pub(crate) mod upkeep;
@@ -23,6 +24,7 @@ use tracing::{info, warn};
 
 use self::copies::Copies;
 pub(crate) use self::gate::{ClosedVolume, Gate};
+use self::holders::Holders;
 use crate::config::{Config, HostVolume};
 use crate::state::{LocalState, StoredVolume};
 
@@ -63,6 +65,7 @@ pub(crate) struct HostVolumes {
     plugins: Plugins,
     state: LocalState,
     pub(crate) gate: Gate,
+    holders: Holders,
     copies: Copies,
     /// Held for the whole of a change, including its plugin. Readers do not wait for it.
     changing: Mutex<()>,
@@ -95,6 +98,7 @@ impl HostVolumes {
             },
             state,
             gate: Gate::default(),
+            holders: Holders::default(),
             copies: Copies::open(config.state_dir.join("volume-copies.json")),
             changing: Mutex::default(),
             unrestored: Mutex::new(stored.iter().filter(|(_, it)| needs_plugin(it)).map(|(id, _)| *id).collect()),
