@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use orch_model::evaluation::Trigger;
 use orch_model::ids::VolumeClaimId;
-use orch_model::job::TaskGroup;
+use orch_model::job::{JobType, TaskGroup};
 use orch_model::node::NodeStatus;
 use orch_model::seed::Seed;
 use orch_model::volume::{VolumeAsk, VolumeClaim, VolumeState};
-use orch_model::{Allocation, HostVolume, HostVolumeId, JobKey, Node, NodeId, StateIndex};
+use orch_model::{Allocation, HostVolume, HostVolumeId, Job, JobKey, Node, NodeId, StateIndex};
 
 use super::SnapshotLoader;
 use super::allocs::regained_resources;
 use super::nodes::is_connected;
+use crate::RULES_WITH_VOLUME_MOVES;
 use crate::digest::DigestTag;
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
 use crate::scope::{Scope, Table};
@@ -128,6 +130,23 @@ impl Tx<'_> {
         let former = self.state.host_volumes.insert(volume.id, Arc::clone(&volume));
         self.count_volume_in_quota(former.as_deref(), Some(&volume));
         self.touch_volume(&volume);
+        let is_open = |it: &HostVolume| it.state == VolumeState::Ready && !it.mobility.is_closed();
+        let was_open = former.is_some_and(|former| is_open(&former) && former.node_id == volume.node_id);
+        if is_open(&volume) && !was_open && self.rules >= RULES_WITH_VOLUME_MOVES {
+            self.evaluate_system_users(&volume);
+        }
+    }
+
+    /// A system job has no blocked evaluation for a node that lacks its volume.
+    fn evaluate_system_users(&mut self, volume: &HostVolume) {
+        let asks = |job: &Job| {
+            let mut all = job.task_groups.iter().flat_map(|group| group.host_volumes(&job.namespace, 0));
+            job.kind() == Some(JobType::System) && all.any(|ask| ask.source == volume.name)
+        };
+        let jobs = self.state.system_jobs.iter().filter(|key| key.namespace == volume.namespace);
+        let jobs = jobs.filter(|key| self.state.job(key).is_some_and(|job| asks(job)));
+        let jobs: Vec<_> = jobs.map(|key| (key.clone(), Trigger::NodeUpdate)).collect();
+        self.add_evals(jobs, Some(volume.node_id), Seed::of(volume.id.as_uuid(), self.index.0).next_u64());
     }
 
     /// Writes a volume with another node.

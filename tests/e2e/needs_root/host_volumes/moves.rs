@@ -132,3 +132,31 @@ fn a_restored_backup_finds_a_volume_that_has_moved_since() {
     site.writer_on(&site.cluster.clients[1]);
     assert!(site.path("data").join("rows").exists());
 }
+
+#[test]
+fn a_system_job_starts_with_its_new_volume_and_follows_it() {
+    let site = Site::start(2);
+    let job = user(WRITE, "").replace("migrate { min_healthy_time = \"0s\" }", "");
+    site.cluster.run_job(&job.replace("  group ", "type = \"system\"\ngroup "));
+    site.create("data", "");
+    site.writer_on(&site.cluster.clients[0]);
+    site.cli().ok(["volume", "move", "data"]);
+    site.writer_on(&site.cluster.clients[1]);
+}
+
+#[test]
+fn a_single_writer_waits_for_one_that_a_restored_backup_does_not_know() {
+    let site = Site::start(1);
+    let single = |text: String| text.replace("single-node-writer", "single-node-single-writer");
+    site.cli().ok(["volume", "create", &site.file(&single(super::volume_file("data", "")))]);
+    let backup = site.cluster.dir().join("backup").display().to_string();
+    site.cli().ok(["operator", "snapshot", "save", &backup]);
+    let job = single(user(&format!("trap '' INT TERM; {WRITE}"), ""));
+    site.cluster.run_job(&job);
+    let first = site.writer_on(&site.cluster.clients[0]);
+    site.cli().ok(["operator", "snapshot", "restore", &backup]);
+    site.cluster.run_job(&job);
+    crate::wait_no_processes(std::slice::from_ref(&first));
+    let second = site.writer_on(&site.cluster.clients[0]);
+    assert_writers(&site, &[&first, &second]);
+}
