@@ -23,12 +23,17 @@ pub(crate) fn warnings(state: &State, job: &Job) -> Vec<String> {
         for ask in group.csi_volumes(&job.namespace, 0).filter(|ask| ask.usage.is_exclusive()) {
             let place = format!("group {:?} > volume {:?}", group.name, ask.key.id);
             let has_no_fence = state.csi_volume(&ask.key).is_some_and(|volume| !volume.needs_attaching);
-            if has_no_fence && group.offline_limit().is_none() {
-                warnings.push(format!(
-                    "{place}: its plugin cannot take it from a node that has failed, so it would wait for `orch volume detach`: \
-                     with `disconnect {{ stop_on_client_after = \"20s\" }}` it moves by itself"
-                ));
-            }
+            let has_plugin_task = || group.tasks.iter().any(|it| crate::external_drivers::is_plugin(state, &it.driver));
+            let advice = match (has_no_fence, group.offline_limit()) {
+                (true, _) if has_plugin_task() => {
+                    Some("`stop_on_client_after` is no fence for the tasks of a driver plugin")
+                }
+                (true, None) => Some("with `disconnect { stop_on_client_after = \"20s\" }` it moves by itself"),
+                (true, Some(_)) | (false, _) => None,
+            };
+            warnings.extend(advice.map(|advice| {
+                format!("{place}: its plugin cannot take it from a node that has failed, so it would wait for `orch volume detach`: {advice}")
+            }));
             if group.update.as_ref().is_some_and(|update| update.canary() > 0) {
                 warnings
                     .push(format!("{place}: it admits one allocation, so a canary cannot run beside the stable one"));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use orch_model::csi::{Attachment, AttachmentState, CsiAsk};
 use orch_model::node::NodeStatus;
-use orch_model::{Nanos, Node, NodeId, Timestamp};
+use orch_model::{Allocation, Nanos, Node, NodeId, Timestamp};
 
 use crate::state::State;
 
@@ -47,6 +47,15 @@ impl State {
         let has_failed = self.node(&attachment.node_id).is_none_or(|it| it.status == NodeStatus::Down || it.given_up);
         let forced = away_since.max(attachment.since).plus(force_after);
         stopped.into_iter().chain((attachment.has_controller && has_failed).then_some(forced)).min()
+    }
+
+    /// The time after which an allocation of a silent node has stopped, also if its agent is dead. The node's watchdog
+    /// cannot kill the tasks of a driver plugin.
+    pub(crate) fn enforced_stop(&self, alloc: &Allocation) -> Option<Nanos> {
+        let (group, node) = (alloc.task_group()?, self.node(&alloc.node_id)?);
+        group
+            .stopped_after_loss()
+            .filter(|_| !group.tasks.iter().any(|it| node.described.has_driver_plugin(&it.driver)))
     }
 
     /// The nodes that can mount a volume which no controller attaches, so that the storage does not keep others away.

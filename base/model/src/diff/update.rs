@@ -38,7 +38,10 @@ fn replaces(old_job: &Job, old: &TaskGroup, new_job: &Job, new: &TaskGroup) -> b
     if names(old) != names(new) || old.tasks.len() != new.tasks.len() {
         return true;
     }
-    shape_replaces(&GROUP, &tree(old), &tree(new))
+    // Servers trust this promise to fence a volume only if the allocation has begun with it.
+    let adds_fence = new.has_csi_volumes() && old.offline_limit().is_none() && new.offline_limit().is_some();
+    adds_fence
+        || shape_replaces(&GROUP, &tree(old), &tree(new))
         || old.tasks.iter().any(|task| {
             let Some(after) = new.task(&task.name) else { return true };
             shape_replaces(&TASK, &tree(task), &tree(after))

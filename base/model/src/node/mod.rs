@@ -184,6 +184,11 @@ impl NodeDescription {
         stated.unwrap_or(DEFAULT_MAX_KILL_TIMEOUT)
     }
 
+    /// Whether a program in the node's `plugin_dir` runs the tasks of a driver.
+    pub fn has_driver_plugin(&self, driver: &str) -> bool {
+        self.attributes.contains_key(&format!("driver.{driver}.external"))
+    }
+
     /// The task that mounts the volumes of a plugin: the newest healthy one, or else the newest.
     pub fn csi_node_plugin(&self, id: &str) -> Option<&PluginReport> {
         self.csi_plugins.iter().filter(|it| it.id == id && it.role.mounts()).max_by_key(|it| it.healthy)

@@ -41,7 +41,8 @@ impl ChangeCsiVolume {
             (_, None) => return Reply::not_found(format!("volume not found: {}", key.id)),
             (Self::AbortDelete(_), Some(old)) => tx.put_csi_volume(CsiVolume { deleting: false, ..(*old).clone() }),
             (Self::BeginDelete(_), Some(old)) => {
-                if let Some(rejection) = user_of(tx.state, key).or_else(|| attachment_of(tx.state, key)) {
+                let known_use = user_of(tx.state, key).or_else(|| attachment_of(tx.state, key));
+                if let Some(rejection) = known_use.or_else(|| unknown_use(tx.state, &old)) {
                     return rejection;
                 }
                 tx.put_csi_volume(CsiVolume { deleting: true, ..(*old).clone() });
@@ -74,6 +75,15 @@ fn attachment_of(state: &State, key: &VolumeKey) -> Option<Reply> {
     let attachment = state.attachments_of(key).next()?;
     let (id, step, node) = (&key.id, attachment.state.as_str(), attachment.node_id);
     Some(Reply::conflict(format!("volume in use: {id}, {step} on node {node}; `orch volume status` shows why")))
+}
+
+/// A plugin that does not attach cannot know that the volume is in use.
+fn unknown_use(state: &State, volume: &CsiVolume) -> Option<Reply> {
+    let node = state.unconfirmed_nodes().find(|_| !volume.needs_attaching)?;
+    Some(Reply::conflict(format!(
+        "volume in use: {}, perhaps by node {:?}, which has not reported since the restore; if that machine is off, run `orch node purge {}`",
+        volume.key.id, node.described.name, node.id
+    )))
 }
 
 fn rejection(state: &State, new: &CsiVolume) -> Option<Reply> {

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_model::csi::{Attachment, AttachmentState, ControllerFeature, CsiVolume, VolumeKey, VolumeUse};
-use orch_model::job::TaskGroup;
 use orch_model::node::NodeStatus;
 use orch_model::{Allocation, NodeId};
 
@@ -143,8 +142,14 @@ impl Tx<'_> {
         if !attachment.serves(usage) && !may_write() {
             return;
         }
-        let own_limit = alloc.task_group().and_then(TaskGroup::stopped_after_loss);
-        let stops_after_loss = attachment.stops_after_loss.zip(own_limit).map(|(known, own)| known.max(own));
+        let own_limit = self.state.enforced_stop(alloc);
+        // After an update in place, the node may still follow the earlier version.
+        let is_new_and_alone = alloc.job.job_modify_index <= alloc.create_index
+            && self.state.users_of_attachment(attachment).all(|user| user.id == alloc.id);
+        let stops_after_loss = match is_new_and_alone {
+            true => own_limit,
+            false => attachment.stops_after_loss.zip(own_limit).map(|(known, own)| known.max(own)),
+        };
         let usage = VolumeUse { writes: usage.writes || attachment.usage.writes, ..usage };
         if (usage, stops_after_loss) != (attachment.usage, attachment.stops_after_loss) {
             self.put_attachment(Attachment { usage, stops_after_loss, ..attachment.clone() });
@@ -167,7 +172,7 @@ impl Tx<'_> {
             external_node_id: plugin.node.id.clone(),
             usage,
             has_controller,
-            stops_after_loss: alloc.task_group().and_then(TaskGroup::stopped_after_loss),
+            stops_after_loss: self.state.enforced_stop(alloc),
             ..Attachment::default()
         };
         self.put_attachment(attachment);

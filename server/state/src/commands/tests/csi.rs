@@ -180,6 +180,19 @@ fn a_silent_node_is_fenced_by_the_storage_or_by_its_own_promise() {
 }
 
 #[test]
+fn a_task_of_a_driver_plugin_makes_no_promise_to_stop() {
+    let mut job = user("db", SingleNodeWriter);
+    job.task_groups[0].disconnect.get_or_insert_default().stop_on_client_after = Some(Nanos::from_secs(100));
+    let mark = format!("driver.{}.external", job.task_groups[0].tasks[0].driver);
+    let mut log =
+        Log::using(CsiVolume { needs_attaching: false, ..testing::csi_volume("data", SingleNodeWriter) }, job);
+    let alloc = log.state.users_of_attachment(&log.attachment(1)).next().unwrap().clone();
+    assert!(log.state.enforced_stop(&alloc).is_some());
+    log.apply(register_node(1, testing::node(1).csi_plugin().attribute(&mark, "true").description()));
+    assert_eq!(log.state.enforced_stop(&alloc), None);
+}
+
+#[test]
 fn a_fence_does_not_hold_against_a_node_that_has_returned() {
     let mut log = Log::with_writer();
     log.step(1);
