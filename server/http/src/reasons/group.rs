@@ -176,11 +176,7 @@ impl Group<'_> {
         self.add_evicted(reasons);
         self.add_stand_ins(reasons);
         self.add_rollout(reasons);
-        let unknown = self.tally.unknown;
-        if unknown > 0 {
-            let text = format!("{} {} on disconnected nodes", count(unknown, "allocation"), verb(unknown, "is", "are"));
-            reasons.add(Weight::Waiting, text, Timestamp::NONE);
-        }
+        self.add_disconnected(reasons);
         let paused = self.tally.paused;
         if paused > 0 {
             self.add_paused(reasons, paused);

@@ -28,7 +28,7 @@ pub(crate) use drain::drains;
 pub(crate) use job::{excluded_nodes, explain_job};
 pub(crate) use moves::explain_drain;
 pub(crate) use problems::{NodeLoad, job_problem, leader_problem, node_problem};
-pub(crate) use volumes::{attachment_wait, volume_wait};
+pub(crate) use volumes::{attachment_wait, mount_wait, volume_wait};
 
 /// How important a reason is. The lowest weight comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orch_api::why::Reason;
-use orch_model::Node;
 use orch_model::allocation::ClientStatus;
 use orch_model::node::NodeStatus;
 use orch_model::volume::{VolumeAsk, VolumeCapability, VolumeState};
+use orch_model::{Node, Timestamp};
 
 use super::command::{command, short_id};
 use super::group::Group;
@@ -24,6 +24,9 @@ impl Group<'_> {
         let instances = if self.runs_on_every_node() { 1 } else { u32::try_from(self.spec.count).unwrap_or(0) };
         let vacant = (0..instances).filter(|index| !placed.contains(index)).take(MAX_INSTANCES);
         let key = self.job.key();
+        // A canary, and a system job on its next node, repeat an index that is placed.
+        let has_canaries = self.spec.update.as_ref().is_some_and(|update| update.canary() > 0);
+        let vacant = vacant.chain((has_canaries || self.runs_on_every_node()).then_some(0));
         let mut asks = vacant.clone().flat_map(|index| self.state.volume_asks(&key, self.spec, index));
         let mut csi = vacant.flat_map(|index| self.spec.csi_volumes(&key.namespace, index));
         asks.find_map(|ask| self.unreachable(&ask))
@@ -122,6 +125,23 @@ impl Group<'_> {
         let weight = if is_cause { Weight::Stuck } else { Weight::Waiting };
         let text = if is_cause { format!("{text}, and no other node can take over") } else { text };
         reasons.push(weight, Reason { text, command: status_command(first), ..Reason::default() });
+    }
+
+    pub(super) fn add_disconnected(&self, reasons: &mut Reasons) {
+        let unknown = self.tally.unknown;
+        if unknown == 0 {
+            return;
+        }
+        let mut text = format!("{} {} on disconnected nodes", count(unknown, "allocation"), verb(unknown, "is", "are"));
+        let mut silent = self.allocs.iter().filter(|it| it.client_status == ClientStatus::Unknown && it.next.is_none());
+        if let Some((node, limit)) = silent.find_map(|it| Some((it.node_id, it.task_group()?.stopped_after_loss()?))) {
+            text += &format!(
+                ", and replaced after {limit} of silence, once stopped by stop_on_client_after; \
+                 if the machine is off, `orch node purge {}` ends the wait",
+                short_id(&node)
+            );
+        }
+        reasons.add(Weight::Waiting, text, Timestamp::NONE);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Why an allocation does not have its CSI volume yet, and which command ends the wait.
 
 use orch_api::why::Reason;
+use orch_model::allocation::{EventKind, TaskRunState};
 use orch_model::csi::{Attachment, AttachmentState, CsiAsk};
 use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Namespace};
@@ -35,6 +36,11 @@ pub(crate) fn attachment_wait(state: &State, attachment: &Attachment) -> Option<
     let if_failing = |command: String| if is_failing { command } else { String::new() };
     Some(match (attachment.state, attachment.away_since) {
         (AttachmentState::Attached, _) => return None,
+        (AttachmentState::Attaching, _) if is_failing && state.meta().restored.is_some() => {
+            let detach = command("volume detach", &attachment.volume.namespace, &[&attachment.volume.id, "NODE"]);
+            let text = format!("{}; if a node has had it since before the restore, run `{detach}`", attachment.failure);
+            reason(text, plugin_status(plugin))
+        }
         (AttachmentState::Attaching | AttachmentState::Detaching, _) => {
             reason(or_failure("the controller is at work"), if_failing(plugin_status(plugin)))
         }
@@ -49,12 +55,26 @@ pub(crate) fn attachment_wait(state: &State, attachment: &Attachment) -> Option<
                 (true, _) => {
                     "the storage takes the volume away once it has been down for csi_force_detach_after".to_owned()
                 }
-                (false, Some(limit)) => format!("its tasks have ended {limit} after it fell silent"),
+                (false, Some(limit)) => format!("the volume moves when it has been silent for {limit}"),
                 (false, None) => "it may still write".to_owned(),
             };
             let text = format!("the node does not respond, and {fence}; detach it by hand only if that machine is off");
             reason(text, detach_command(attachment))
         }
+    })
+}
+
+/// Why a node has not mounted a volume that is attached to it, as the tasks that wait for it have reported.
+pub(crate) fn mount_wait(state: &State, attachment: &Attachment) -> Option<Reason> {
+    let prefix = format!("Waiting for volume {}: ", attachment.volume.id);
+    state.users_of_attachment(attachment).find_map(|user| {
+        let waiting = user.tasks.iter().filter(|task| task.state == TaskRunState::Pending);
+        let cause = waiting.filter_map(|task| task.events.last()).find_map(|event| match &event.kind {
+            EventKind::TaskSetup(text) => text.strip_prefix(&prefix),
+            _ => None,
+        })?;
+        let plugin = &state.csi_volume(&attachment.volume)?.plugin_id;
+        Some(reason(cause.to_owned(), wait_command(state, user).unwrap_or_else(|| plugin_status(plugin))))
     })
 }
 
@@ -133,9 +153,7 @@ pub(super) fn unavailable(state: &State, ask: &CsiAsk, own_job: &orch_model::Job
         Some(reason(format!("no ready node with the plugin {plugin:?} is in a topology of volume {id}"), status))
     } else {
         let hint = crate::csi_calls::built_in_hint(plugin);
-        Some(reason(
-            format!("the plugin {plugin:?} of volume {id} is healthy on no ready node{hint}"),
-            plugin_status(plugin),
-        ))
+        let command = if hint.is_empty() { plugin_status(plugin) } else { "orch node status".to_owned() };
+        Some(reason(format!("the plugin {plugin:?} of volume {id} is healthy on no ready node{hint}"), command))
     }
 }

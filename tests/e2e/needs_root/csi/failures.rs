@@ -25,9 +25,7 @@ fn each_step_of_a_drain_names_its_failure_and_goes_on_under_a_new_leader() {
     site.cli().ok(["node", "drain", "-enable", "-detach", "-yes", &first.node_id]);
     for (position, method) in steps.iter().enumerate() {
         site.cli().wait_shown(&["job", "why", "db"], &[method, "device is busy"]);
-        if position < 4 {
-            site.cli().wait_shown(&["volume", "status", "data"], &[method, "device is busy", " orch "]);
-        }
+        site.cli().wait_shown(&["volume", "status", "data"], &[method, "device is busy", " orch "]);
         if position == 2 {
             site.cluster.servers[0].kill();
             site.cluster.servers[0].start();
@@ -142,8 +140,12 @@ fn the_writer_of_a_killed_agent_has_ended_before_stop_on_client_after_moves_its_
     let mut site = Site::start(2, "heartbeat_grace = \"3s\"", &["--no-attach"], "");
     site.create("data", "");
     let script = "while echo $NOMAD_ALLOC_ID >> /data/log; do sleep 0.05; done";
-    let job = storage::user("db", "data", script, "disconnect { stop_on_client_after = \"2s\" }");
-    site.cluster.run_job(&job.replace("driver = ", "kill_timeout = \"1s\"\ndriver = "));
+    let job =
+        |group| storage::user("db", "data", script, group).replace("driver = ", "kill_timeout = \"1s\"\ndriver = ");
+    site.cluster.run_job(&job(""));
+    let unfenced = site.writer();
+    site.cluster.run_job(&job("disconnect { stop_on_client_after = \"2s\" }"));
+    crate::wait_no_processes(std::slice::from_ref(&unfenced));
     let first = site.writer();
     let place = site.place_of(&first);
     let silent = &mut site.cluster.clients[place];
@@ -153,6 +155,7 @@ fn the_writer_of_a_killed_agent_has_ended_before_stop_on_client_after_moves_its_
     });
     silent.kill();
     site.storage.forget_node(&silent.name);
+    site.cli().wait_shown(&["job", "why", "db"], &["by stop_on_client_after", "orch node purge"]);
     orch_tests::wait_for("another allocation writes", crate::SOON, || {
         anyhow::ensure!(site.api().allocs("db")?.iter().any(|alloc| alloc.runs() && alloc.node_id != first.node_id));
         Ok(())
@@ -161,7 +164,7 @@ fn the_writer_of_a_killed_agent_has_ended_before_stop_on_client_after_moves_its_
     let log = std::fs::read_to_string(site.storage.files("data").join("log")).unwrap();
     let mut writers: Vec<_> = log.lines().collect();
     writers.dedup();
-    assert_eq!(writers, [&first.id, &second.id]);
+    assert_eq!(writers, [&unfenced.id, &first.id, &second.id]);
     assert_eq!(processes::of_alloc(&first.id).len(), 0);
 }
 
@@ -176,11 +179,30 @@ fn after_a_restore_a_volume_without_a_fence_waits_for_the_silent_node_that_has_i
     let place = site.place_of(&first);
     site.cluster.clients[place].kill();
     site.cli().ok(["operator", "snapshot", "restore", &backup]);
+    site.cli().assert_refused(&["volume", "delete", "data"], "has not reported since the restore");
     site.submit("");
     let command = format!("orch node purge {}", &first.node_id[..8]);
     site.cli().wait_shown(&["job", "why", "db"], &["may have mounted it after the restored backup", &command]);
+    site.cli().wait_shown(&["volume", "status", "data"], &["may have mounted it", &command]);
     assert_eq!(site.storage.methods(), "Create NodeStage NodePublish");
     site.cluster.clients[place].start();
     assert_ne!(site.writer().node_id, first.node_id);
     assert_eq!(processes::of_alloc(&first.id).len(), 0);
+}
+
+#[test]
+fn a_canary_that_would_be_a_second_writer_names_the_first() {
+    let site = Site::start(1, "", &[], "");
+    site.create("data", "");
+    let job = |script| {
+        storage::user("db", "data", script, "")
+            .replace("update {", "update {\ncanary = 1\n")
+            .replace("\"0s\" }\n    migrate", "\"0s\"\n}\nmigrate")
+    };
+    site.cluster.run_job(&job(WRITE));
+    let holder = format!("allocation {:.8} of job \"db\" uses volume data", site.writer().id);
+    site.cli().wait_shown(&["job", "status", "db"], &["successful"]);
+    site.cluster.run_job(&job("exec sleep 1001"));
+    site.cli().wait_shown(&["job", "why", "db"], &[&holder]);
+    site.finish();
 }

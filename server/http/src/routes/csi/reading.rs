@@ -79,7 +79,8 @@ pub(super) fn full(view: &View, volume: &CsiVolume) -> VolumeShape {
 }
 
 fn attachment(view: &View, attachment: &Attachment) -> CsiAttachment {
-    let wait = reasons::attachment_wait(view, attachment).unwrap_or_default();
+    let wait = reasons::attachment_wait(view, attachment).or_else(|| reasons::mount_wait(view, attachment));
+    let wait = wait.unwrap_or_default();
     CsiAttachment {
         node_id: attachment.node_id.to_string(),
         node_name: node_name(view, attachment.node_id),
