@@ -4,10 +4,11 @@
 #   orch var put nomad/jobs/postgres password=-
 job "postgres" {
   group "db" {
-    # The group runs only on the node that has this volume.
+    # The group runs only on the node that has this volume. `sticky` keeps it from another of that name.
     volume "data" {
       type            = "host"
       source          = "pgdata"
+      sticky          = true
       access_mode     = "single-node-single-writer"
       attachment_mode = "file-system"
     }
