@@ -24,7 +24,10 @@ pub(crate) async fn load(
     if let Ok(known) = std::fs::read_dir(&dir) {
         for former in known.flatten().map(|it| it.path()).filter(|it| programs.iter().all(|program| program.dir != *it))
         {
-            ensure_no_tasks(&former, "its `plugin` block or its file in `plugin_dir` is missing")?;
+            ensure_no_tasks(
+                &former,
+                &format!("its `plugin` block or its file in {} is missing", config.plugin_dir.display()),
+            )?;
         }
         stop_unconfigured(supervisor, &programs).await;
     }

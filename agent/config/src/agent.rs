@@ -63,6 +63,7 @@ pub struct Agent {
     pub vault: VaultConfig,
     /// Configuration of drivers, by their name.
     pub plugins: BTreeMap<String, BTreeMap<String, serde_json::Value>>,
+    pub plugin_dir: PathBuf,
     /// The programs in `plugin_dir` that a `plugin` block names, by that name.
     pub driver_programs: BTreeMap<String, crate::plugins::DriverProgram>,
     /// Enabled drivers; `None` enables all.
@@ -119,7 +120,8 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
     let keeps_nothing = dev || !is_server && !is_client && sources.as_nomad;
     let scratch_dir = (keeps_nothing && merged.text("data_dir").is_none()).then(|| host.scratch_dir.clone());
     let common = CommonSettings::read(merged, host, dev, scratch_dir.as_deref());
-    let driver_programs = crate::plugins::sort_out(merged, &common.data_dir);
+    let plugin_dir = crate::plugins::directory(merged, &common.data_dir);
+    let driver_programs = crate::plugins::sort_out(merged, &plugin_dir);
     let logging = logging::build(merged);
     let telemetry = telemetry::build(merged, &common);
     let audit = audit::build(merged, &common.data_dir);
@@ -195,6 +197,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
         consul: consul::build(merged, host),
         vault,
         plugins,
+        plugin_dir,
         driver_programs,
         driver_allowlist,
         driver_denylist,

@@ -16,10 +16,14 @@ pub struct DriverProgram {
     pub config: BTreeMap<String, serde_json::Value>,
 }
 
-/// Returns the programs by name, and leaves the other blocks in `merged.plugins`. A later block replaces an earlier one.
-pub(crate) fn sort_out(merged: &mut MergedSettings, data_dir: &Path) -> BTreeMap<String, DriverProgram> {
+pub(crate) fn directory(merged: &MergedSettings, data_dir: &Path) -> PathBuf {
     let dir = merged.text("plugin_dir").map_or_else(|| data_dir.join("plugins"), Into::into);
-    let (dir, mut programs) = (std::path::absolute(&dir).unwrap_or(dir), BTreeMap::new());
+    std::path::absolute(&dir).unwrap_or(dir)
+}
+
+/// Returns the programs by name, and leaves the other blocks in `merged.plugins`. A later block replaces an earlier one.
+pub(crate) fn sort_out(merged: &mut MergedSettings, dir: &Path) -> BTreeMap<String, DriverProgram> {
+    let mut programs = BTreeMap::new();
     for PluginBlock { label, args, config } in std::mem::take(&mut merged.plugin_blocks) {
         // The programs, by which Nomad names these.
         let name = match label.as_str() {
