@@ -28,6 +28,7 @@ fn check_usage(state: &State, breaches: &mut Vec<String>) {
             || kept.cores != made.cores
             || kept.devices != made.devices
             || kept.volumes != made.volumes
+            || (kept.volume_filter, kept.csi_profile) != (made.volume_filter, made.csi_profile)
             || kept.ready != made.ready
             || kept.capacity != made.capacity
         {

@@ -4,6 +4,7 @@
 //! commits by it, so both agree on what fits.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -52,6 +53,25 @@ pub struct NodeRow {
     pub devices: DevicesInUse,
     /// `None` if it has neither dynamic host volumes nor writers of volumes.
     pub volumes: Option<Arc<NodeVolumes>>,
+    /// The [`volume_bits`] of all its host volumes, so that a scan need not visit a node that lacks one.
+    pub volume_filter: u32,
+    /// Equal for nodes whose CSI plugins reach the same volumes, with the same limits.
+    pub csi_profile: u64,
+}
+
+/// The bits of a host volume's name in a Bloom filter.
+pub fn volume_bits(name: &str) -> u32 {
+    let hash = hash_of(name);
+    (1 << (hash % 32)) | (1 << (hash / 32 % 32))
+}
+
+fn hash_of(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
+
+fn csi_profile(node: &Node) -> u64 {
+    let mounting = node.described.csi_plugins.iter().filter(|it| it.role.mounts());
+    mounting.fold(0, |hash, it| hash_of((hash, &it.id, it.healthy, &it.node.topology, it.node.max_volumes)))
 }
 
 /// Dynamic host volumes of a node by name, and the number of writers of all its host volumes.
@@ -100,6 +120,8 @@ impl NodeRow {
             cores: CoresInUse(None),
             devices: DevicesInUse(None),
             volumes: None,
+            volume_filter: 0,
+            csi_profile: 0,
         }
     }
 
@@ -120,6 +142,12 @@ impl NodeRow {
         if *volumes == NodeVolumes::default() {
             self.volumes = None;
         }
+    }
+
+    fn update_volume_filter(&mut self) {
+        let listed = self.node.iter().flat_map(|node| node.described.host_volumes.keys());
+        let names = listed.chain(self.volumes.iter().flat_map(|volumes| volumes.dynamic.keys()));
+        self.volume_filter = names.fold(0, |filter, name| filter | volume_bits(name));
     }
 
     /// Cores that allocations can reserve, ascending. Cores reserved for the host are not among them.
@@ -324,6 +352,8 @@ impl UsageView {
             row.capacity = node.capacity();
             row.max_allocs = node.described.max_allocs;
             row.node = Some(Arc::clone(node));
+            row.csi_profile = csi_profile(node);
+            row.update_volume_filter();
         }
     }
 
@@ -343,6 +373,7 @@ impl UsageView {
             row.edit_volumes(|volumes| {
                 volumes.dynamic.insert(volume.name.clone(), Arc::clone(volume));
             });
+            row.volume_filter |= volume_bits(&volume.name);
         }
     }
 
@@ -351,6 +382,7 @@ impl UsageView {
             row.edit_volumes(|volumes| {
                 volumes.dynamic.remove(&volume.name);
             });
+            row.update_volume_filter();
         }
     }
 

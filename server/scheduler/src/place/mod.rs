@@ -180,7 +180,9 @@ impl<'a> Placer<'a> {
             return self.place_pinned(&mut context, feasibility, requests, result);
         }
         let prunes = pruning::applies(&context, self.algorithm, &requests);
-        let (candidates, stats) = self.scan(&context, feasibility, prunes);
+        // Instances with host volumes of their own each need a scan. Only those that explain the group count all nodes.
+        let bits = if result.placed.is_some() || result.failed.is_some() { volumes.host_bits } else { 0 };
+        let (candidates, stats) = self.scan(&context, feasibility, prunes, bits);
         let floor = if prunes { stats.lowest_top_score() } else { None };
         let combinations = feasibility.inputs.combinations.len();
         let mut ranking =
@@ -191,7 +193,7 @@ impl<'a> Placer<'a> {
         for request in requests {
             let mut outcome = self.place(&mut context, &request, &mut ranking);
             if outcome == PlaceOutcome::NeedsFullScan {
-                let (candidates, _) = self.scan(&context, feasibility, false);
+                let (candidates, _) = self.scan(&context, feasibility, false, bits);
                 ranking = Ranking::new(candidates, 1, combinations, &table, self.tie_seed);
                 outcome = self.place(&mut context, &request, &mut ranking);
             }
@@ -199,14 +201,16 @@ impl<'a> Placer<'a> {
                 continue;
             }
             result.unplaced.push(request);
-            if !has_failed {
+            if !has_failed && (bits == 0 || result.failed.is_none()) {
                 has_failed = true;
-                let mut stats = stats.without_obstacles();
+                let all = (bits != 0).then(|| self.scan(&context, feasibility, false, 0).1);
+                let mut stats = all.as_ref().unwrap_or(&stats).without_obstacles();
                 self.recount(&context, &ranking, &mut stats);
                 result.failed = Some(stats.explain(self.job, &table, feasibility));
             }
         }
         if self.placements.len() > before && result.placed.is_none() {
+            let stats = if bits == 0 { stats } else { self.scan(&context, feasibility, false, 0).1 };
             result.placed = Some(stats.explain(self.job, &table, feasibility));
         }
     }
@@ -216,24 +220,26 @@ impl<'a> Placer<'a> {
         std::mem::take(&mut self.has_freed)
     }
 
-    /// Scores every feasible node. With `prunes`, nodes that cannot be among the best are left out.
+    /// Scores every feasible node. With `prunes`, nodes that cannot be among the best are left out. Nodes whose
+    /// `volume_filter` lacks one of `bits` are not even counted.
     fn scan(
         &mut self,
         context: &GroupContext<'_>,
         feasibility: &Feasibility,
         prunes: bool,
+        bits: u32,
     ) -> (Vec<Candidate<'a>>, ScanStats) {
         let table = Arc::clone(&self.table);
         let mut stats = ScanStats::new(table.classes.len());
         let changed: Vec<(u32, u32)> = self.planned.by_row().iter().map(|(row_id, delta)| (*row_id, *delta)).collect();
         let mut changed = changed.into_iter().peekable();
-        let mut candidates = Vec::with_capacity(if prunes { 0 } else { table.class_of.len() });
+        let mut candidates = Vec::with_capacity(if prunes || bits != 0 { 0 } else { table.class_of.len() });
         let rows = self.state.usage().chunks().iter().flat_map(|chunk| chunk.iter());
         let mut cache = FitCache::default();
         let has_limits = !context.limits.is_empty();
         let mut threshold = None;
         for ((row, row_id), class) in rows.zip(0_u32..).zip(&table.class_of) {
-            if !row.ready {
+            if !row.ready || row.volume_filter & bits != bits {
                 continue;
             }
             let Some(ready) = stats.ready.get_mut(*class as usize) else { continue };

@@ -1,13 +1,15 @@
 //! The volumes of new allocations: which nodes can provide them, and which requests can be placed together.
 
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 
+use orch_model::AllocId;
 use orch_model::csi::{CsiAsk, CsiVolume, VolumeKey};
 use orch_model::job::TaskGroup;
 use orch_model::volume::VolumeAsk;
-use orch_model::{AllocId, Node};
 use orch_state::csi_fit::{NodeRefusal, VolumeRefusal, reaches};
 use orch_state::fits::has_volume;
+use orch_state::usage::volume_bits;
 use orch_state::{NodeRow, State};
 
 use super::{GroupVersion, Placer};
@@ -15,12 +17,22 @@ use crate::feasible::MISSING_VOLUMES;
 use crate::obstacle::Obstacle;
 use crate::reconcile::PlacementRequest;
 
+/// Kinds of nodes whose verdicts are remembered. Most clusters have one for each zone.
+const CACHED_VERDICTS: usize = 16;
+
+/// Whether a node limits its number of CSI volumes, or the position of a volume that it refuses.
+type CsiVerdict = Result<bool, (usize, NodeRefusal)>;
+
 /// The volumes that an allocation needs.
 #[derive(Debug)]
 pub(super) struct VolumeNeeds<'a> {
     state: &'a State,
     pub(super) host: Vec<VolumeAsk>,
+    /// The bits that a node's `volume_filter` must have.
+    pub(super) host_bits: u32,
     csi: Vec<CsiNeed<'a>>,
+    /// By `csi_profile`: reading the plugins of each node would take most of a scan's time.
+    verdicts: [Cell<Option<(u64, CsiVerdict)>>; CACHED_VERDICTS],
     /// Why no node can provide them.
     refusal: Option<String>,
 }
@@ -29,21 +41,23 @@ pub(super) struct VolumeNeeds<'a> {
 struct CsiNeed<'a> {
     volume: &'a Arc<CsiVolume>,
     /// The reasons for nodes without the plugin, and with an unhealthy one.
-    texts: [String; 2],
+    texts: OnceCell<[String; 2]>,
 }
 
 impl<'a> VolumeNeeds<'a> {
-    pub(super) const fn none(state: &'a State) -> Self {
-        Self { state, host: Vec::new(), csi: Vec::new(), refusal: None }
+    pub(super) fn none(state: &'a State) -> Self {
+        Self { state, host: Vec::new(), host_bits: 0, csi: Vec::new(), verdicts: Default::default(), refusal: None }
     }
 
     /// Why a node lacks one of the volumes, as the API names it.
     #[inline]
     pub(super) fn unmet(&self, row: &NodeRow) -> Option<&str> {
-        if !self.host.iter().all(|ask| has_volume(row, ask).is_ok()) {
+        if row.volume_filter & self.host_bits != self.host_bits
+            || !self.host.iter().all(|ask| has_volume(row, ask).is_ok())
+        {
             return Some(MISSING_VOLUMES);
         }
-        if self.has_csi() { self.unmet_csi(row.node.as_deref()?) } else { None }
+        if self.has_csi() { self.unmet_csi(row) } else { None }
     }
 
     #[inline]
@@ -51,15 +65,32 @@ impl<'a> VolumeNeeds<'a> {
         !self.csi.is_empty() || self.refusal.is_some()
     }
 
-    fn unmet_csi(&self, node: &Node) -> Option<&str> {
-        let of_node = self.csi.iter().filter_map(|need| {
-            Some(match reaches(node, need.volume).err()? {
-                NodeRefusal::NoPlugin => need.texts[0].as_str(),
-                NodeRefusal::Unhealthy => need.texts[1].as_str(),
+    fn verdict(&self, row: &NodeRow) -> CsiVerdict {
+        let slot = usize::try_from(row.csi_profile % CACHED_VERDICTS as u64).ok().and_then(|at| self.verdicts.get(at));
+        if let Some((_, verdict)) = slot.and_then(Cell::get).filter(|(profile, _)| *profile == row.csi_profile) {
+            return verdict;
+        }
+        let verdict = self.csi.iter().enumerate().try_fold(false, |is_limited, (position, need)| {
+            let limit = row.node.as_deref().map_or(Err(NodeRefusal::NoPlugin), |node| reaches(node, need.volume));
+            limit.map(|limit| is_limited || limit > 0).map_err(|refusal| (position, refusal))
+        });
+        slot.inspect(|slot| slot.set(Some((row.csi_profile, verdict))));
+        verdict
+    }
+
+    fn unmet_csi(&self, row: &NodeRow) -> Option<&str> {
+        self.refusal.as_deref().or_else(|| {
+            let (position, refusal) = self.verdict(row).err()?;
+            let CsiNeed { volume, texts } = self.csi.get(position)?;
+            let [missing, unhealthy] = texts.get_or_init(|| {
+                ["missing", "unhealthy"].map(|how| format!("CSI plugin {} is {how}", volume.plugin_id))
+            });
+            Some(match refusal {
+                NodeRefusal::NoPlugin => missing.as_str(),
+                NodeRefusal::Unhealthy => unhealthy.as_str(),
                 NodeRefusal::Topology => "did not meet topology requirement",
             })
-        });
-        self.refusal.as_deref().into_iter().chain(of_node).next()
+        })
     }
 
     /// Checks that a node can mount the CSI volumes beside those of its allocations and of `planned` ones.
@@ -69,19 +100,16 @@ impl<'a> VolumeNeeds<'a> {
         planned: &[VolumeKey],
         leaving: Option<AllocId>,
     ) -> Result<(), Obstacle> {
-        let node = row.node.as_deref().filter(|node| self.unmet_csi(node).is_none()).ok_or(Obstacle::CsiVolumes)?;
+        let is_limited = self.verdict(row).ok().filter(|_| self.refusal.is_none()).ok_or(Obstacle::CsiVolumes)?;
         let mut wanted = self.csi.iter().map(|need| &need.volume.key).chain(planned);
-        let has_slots = !self.is_limited_on(node) || self.state.has_volume_slots(node, &mut wanted, leaving);
+        let has_slots = !is_limited
+            || row.node.as_deref().is_some_and(|node| self.state.has_volume_slots(node, &mut wanted, leaving));
         has_slots.then_some(()).ok_or(Obstacle::VolumeSlots)
-    }
-
-    fn is_limited_on(&self, node: &Node) -> bool {
-        self.csi.iter().any(|need| reaches(node, need.volume).is_ok_and(|limit| limit > 0))
     }
 
     /// The CSI volumes, if the node has a limit that they count against.
     pub(super) fn limited_on(&self, row: &NodeRow) -> Vec<VolumeKey> {
-        let is_limited = self.has_csi() && row.node.as_deref().is_some_and(|node| self.is_limited_on(node));
+        let is_limited = self.has_csi() && self.verdict(row) == Ok(true);
         self.csi.iter().filter(|_| is_limited).map(|need| need.volume.key.clone()).collect()
     }
 
@@ -114,18 +142,16 @@ impl<'a> Placer<'a> {
     /// The volumes of a request, or of the first instance, given the placements so far.
     pub(super) fn volume_needs(&self, spec: &TaskGroup, request: Option<&PlacementRequest<'a>>) -> VolumeNeeds<'a> {
         let (state, index) = (self.state, request.map_or(0, |request| request.index));
-        let mut needs =
-            VolumeNeeds { host: state.volume_asks(&self.job.key(), spec, index), ..VolumeNeeds::none(state) };
+        let host = state.volume_asks(&self.job.key(), spec, index);
+        let host_bits = host.iter().fold(0, |bits, ask| bits | volume_bits(&ask.source));
+        let mut needs = VolumeNeeds { host, host_bits, ..VolumeNeeds::none(state) };
         let previous = request.and_then(|request| request.previous).map(|previous| previous.id);
         for ask in spec.csi_volumes(&self.job.namespace, index) {
             let mut planned = self.planned_volumes.get(&ask.key).into_iter().flatten();
             match state.usable_volume(&ask, previous) {
                 Err(refusal) => needs.refusal = Some(refusal_text(&ask, refusal)),
                 Ok(_) if planned.any(|usage| usage.excludes(ask.usage)) => needs.refusal = Some(exhausted(&ask)),
-                Ok(volume) => {
-                    let texts = ["missing", "unhealthy"].map(|how| format!("CSI plugin {} is {how}", volume.plugin_id));
-                    needs.csi.push(CsiNeed { volume, texts });
-                }
+                Ok(volume) => needs.csi.push(CsiNeed { volume, texts: OnceCell::new() }),
             }
         }
         needs
@@ -150,8 +176,9 @@ impl<'a> Placer<'a> {
         let mut requests = requests.into_iter().peekable();
         while let Some(first) = requests.next() {
             let needs = self.volume_needs(spec, Some(&first));
-            let is_limited = || self.state.nodes().any(|node| needs.is_limited_on(node));
-            let is_alone = needs.refusal.is_none() && (is_contended || has_own_csi && is_limited());
+            let is_limited = || self.state.usage().rows().any(|(_, row)| needs.verdict(row) == Ok(true));
+            let is_alone =
+                needs.refusal.is_none() && (is_contended || has_own_csi && requests.peek().is_some() && is_limited());
             let mut run = vec![first];
             while let Some(next) =
                 requests.next_if(|next| !is_alone && needs.is_like(&self.volume_needs(spec, Some(next))))
