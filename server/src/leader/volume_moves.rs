@@ -106,12 +106,16 @@ impl Mover {
     async fn attempt(&self, volumes: &[Arc<HostVolume>], moving: VolumeMove) -> Result<(), Setback> {
         let stop = || self.advance(MoveStep::Stop { seed: rand::random() });
         if moving.phase == MovePhase::Copying {
+            let mut previous = Duration::MAX;
             for _ in 0..MAX_ROUNDS {
                 let began = Instant::now();
                 self.copy(volumes, moving).await?;
-                if began.elapsed() < QUICK_ROUND {
+                // A large file that keeps changing takes as long in each round.
+                let took = began.elapsed();
+                if took < QUICK_ROUND || took > previous - previous / 3 {
                     break;
                 }
+                previous = took;
             }
             let may_stop = |state: &State| {
                 let now = wall_clock().max(state.now());
