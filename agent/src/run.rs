@@ -81,8 +81,7 @@ pub fn run(sources: &Sources, ui: UiFiles, edition: Edition) -> anyhow::Result<O
     let result = runtime.block_on(async {
         let mut signals = Signals::install().context("cannot handle signals")?;
         banner::loaded(&config);
-        let parts = AgentParts::start(&config, &process, Arc::new(logging.clone())).await?;
-        banner::started(&config, &parts);
+        // Before the start, which may fail for one of these reasons.
         for detail in &config.warnings {
             warn!(detail, "configuration warning");
         }
@@ -94,6 +93,8 @@ pub fn run(sources: &Sources, ui: UiFiles, edition: Edition) -> anyhow::Result<O
             Ok((limit, _)) => debug!(limit, "limit of open files"),
             Err(error) => warn!(%error, "cannot raise the limit of open files"),
         }
+        let parts = AgentParts::start(&config, &process, Arc::new(logging.clone())).await?;
+        banner::started(&config, &parts);
         notify(&[NotifyState::Ready]);
         let (outcome, mode) = tokio::select! {
             stop = wait_for_stop(sources, &config, &logging, &parts, &mut signals) => stop,
