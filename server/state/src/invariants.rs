@@ -28,12 +28,18 @@ fn check_usage(state: &State, breaches: &mut Vec<String>) {
             || kept.cores != made.cores
             || kept.devices != made.devices
             || kept.volumes != made.volumes
-            || (kept.volume_filter, kept.csi_profile) != (made.volume_filter, made.csi_profile)
+            || kept.csi_profile != made.csi_profile
             || kept.ready != made.ready
             || kept.capacity != made.capacity
         {
             breaches.push(format!("the usage of node {} is {kept:?}, but should be {made:?}", node.id));
         }
+    }
+    let is_indexed = |id, name: &String| state.usage().rows_with_volume(name).binary_search(&id).is_ok();
+    if state.usage().indexed_volumes() != rebuilt.indexed_volumes()
+        || !state.usage().rows().all(|(id, row)| row.volume_names().all(|name| is_indexed(id, name)))
+    {
+        breaches.push("the index of host volumes by name differs from the usage view".into());
     }
     if rebuilt.rows().count() != state.usage().rows().count() {
         breaches.push("the usage view has rows of removed nodes".into());

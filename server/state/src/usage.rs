@@ -4,7 +4,7 @@
 //! commits by it, so both agree on what fits.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -30,6 +30,8 @@ pub struct UsageView {
     row_ids: OrdMap<NodeId, RowId>,
     /// Rows of removed nodes, to be reused.
     vacant: OrdMap<RowId, ()>,
+    /// The rows that have a host volume of each name, ascending.
+    volume_rows: OrdMap<String, Arc<Vec<RowId>>>,
 }
 
 /// Capacity and usage of a node.
@@ -53,25 +55,14 @@ pub struct NodeRow {
     pub devices: DevicesInUse,
     /// `None` if it has neither dynamic host volumes nor writers of volumes.
     pub volumes: Option<Arc<NodeVolumes>>,
-    /// The [`volume_bits`] of all its host volumes, so that a scan need not visit a node that lacks one.
-    pub volume_filter: u32,
     /// Equal for nodes whose CSI plugins reach the same volumes, with the same limits.
     pub csi_profile: u64,
 }
 
-/// The bits of a host volume's name in a Bloom filter.
-pub fn volume_bits(name: &str) -> u32 {
-    let hash = hash_of(name);
-    (1 << (hash % 32)) | (1 << (hash / 32 % 32))
-}
-
-fn hash_of(value: impl Hash) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
-}
-
 fn csi_profile(node: &Node) -> u64 {
     let mounting = node.described.csi_plugins.iter().filter(|it| it.role.mounts());
-    mounting.fold(0, |hash, it| hash_of((hash, &it.id, it.healthy, &it.node.topology, it.node.max_volumes)))
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+    mounting.fold(0, |hash, it| hasher.hash_one((hash, &it.id, it.healthy, &it.node.topology, it.node.max_volumes)))
 }
 
 /// Dynamic host volumes of a node by name, and the number of writers of all its host volumes.
@@ -120,7 +111,6 @@ impl NodeRow {
             cores: CoresInUse(None),
             devices: DevicesInUse(None),
             volumes: None,
-            volume_filter: 0,
             csi_profile: 0,
         }
     }
@@ -144,10 +134,15 @@ impl NodeRow {
         }
     }
 
-    fn update_volume_filter(&mut self) {
+    /// Names of the host volumes that the node lists, and of its dynamic ones. A name may come twice.
+    pub(crate) fn volume_names(&self) -> impl Iterator<Item = &String> {
         let listed = self.node.iter().flat_map(|node| node.described.host_volumes.keys());
-        let names = listed.chain(self.volumes.iter().flat_map(|volumes| volumes.dynamic.keys()));
-        self.volume_filter = names.fold(0, |filter, name| filter | volume_bits(name));
+        listed.chain(self.volumes.iter().flat_map(|volumes| volumes.dynamic.keys()))
+    }
+
+    fn knows_volume(&self, name: &str) -> bool {
+        self.dynamic_volume(name).is_some()
+            || self.node.as_ref().is_some_and(|node| node.described.host_volumes.contains_key(name))
     }
 
     /// Cores that allocations can reserve, ascending. Cores reserved for the host are not among them.
@@ -325,6 +320,16 @@ impl UsageView {
             .map(|(row, position)| (RowId(position), row))
     }
 
+    /// The rows that have a host volume of this name, ascending.
+    pub fn rows_with_volume(&self, name: &str) -> &[RowId] {
+        self.volume_rows.get(name).map_or(&[], |rows| rows.as_slice())
+    }
+
+    /// Number of pairs of a row and the name of one of its host volumes.
+    pub(crate) fn indexed_volumes(&self) -> usize {
+        self.volume_rows.values().map(|rows| rows.len()).sum()
+    }
+
     /// Computes the view from nodes, dynamic host volumes and allocations.
     pub fn rebuild<'a>(
         nodes: impl Iterator<Item = &'a Arc<Node>>,
@@ -347,13 +352,14 @@ impl UsageView {
     /// Adds or updates a node.
     pub(crate) fn put_node(&mut self, node: &Arc<Node>) {
         let id = self.claim_row(node.id);
-        if let Some(row) = self.row_mut(id) {
-            row.ready = node.is_ready();
-            row.capacity = node.capacity();
-            row.max_allocs = node.described.max_allocs;
-            row.node = Some(Arc::clone(node));
-            row.csi_profile = csi_profile(node);
-            row.update_volume_filter();
+        let Some(row) = self.row_mut(id) else { return };
+        row.ready = node.is_ready();
+        row.capacity = node.capacity();
+        row.max_allocs = node.described.max_allocs;
+        row.csi_profile = csi_profile(node);
+        let former = row.node.replace(Arc::clone(node));
+        for name in former.iter().chain([node]).flat_map(|node| node.described.host_volumes.keys()) {
+            self.index_volume(id, name);
         }
     }
 
@@ -361,7 +367,8 @@ impl UsageView {
     pub(crate) fn remove_node(&mut self, node: &NodeId) {
         if let Some(id) = self.row_ids.remove(node) {
             if let Some(row) = self.row_mut(id) {
-                *row = NodeRow::vacant(Arc::default());
+                let former = std::mem::replace(row, NodeRow::vacant(Arc::default()));
+                former.volume_names().for_each(|name| self.index_volume(id, name));
             }
             self.vacant.insert(id, ());
         }
@@ -369,20 +376,39 @@ impl UsageView {
 
     /// Adds or updates a dynamic host volume, unless its node is missing.
     pub(crate) fn put_volume(&mut self, volume: &Arc<HostVolume>) {
-        if let Some(row) = self.row_of_mut(&volume.node_id) {
-            row.edit_volumes(|volumes| {
-                volumes.dynamic.insert(volume.name.clone(), Arc::clone(volume));
-            });
-            row.volume_filter |= volume_bits(&volume.name);
-        }
+        self.set_volume(&volume.node_id, &volume.name, Some(volume));
     }
 
     pub(crate) fn remove_volume(&mut self, volume: &HostVolume) {
-        if let Some(row) = self.row_of_mut(&volume.node_id) {
-            row.edit_volumes(|volumes| {
-                volumes.dynamic.remove(&volume.name);
-            });
-            row.update_volume_filter();
+        self.set_volume(&volume.node_id, &volume.name, None);
+    }
+
+    fn set_volume(&mut self, node: &NodeId, name: &str, volume: Option<&Arc<HostVolume>>) {
+        let Some(id) = self.place_of(node) else { return };
+        let Some(row) = self.row_mut(id) else { return };
+        row.edit_volumes(|volumes| {
+            match volume {
+                Some(volume) => volumes.dynamic.insert(name.to_owned(), Arc::clone(volume)),
+                None => volumes.dynamic.remove(name),
+            };
+        });
+        self.index_volume(id, name);
+    }
+
+    /// Brings `volume_rows` up to date for a row and a name.
+    fn index_volume(&mut self, id: RowId, name: &str) {
+        let is_known = self.at(id).is_some_and(|row| row.knows_volume(name));
+        let found = self.rows_with_volume(name).binary_search(&id);
+        if found.is_ok() == is_known {
+            return;
+        }
+        let rows = Arc::make_mut(self.volume_rows.entry(name.to_owned()).or_default());
+        match found {
+            Ok(_) => rows.retain(|other| *other != id),
+            Err(at) => rows.insert(at, id),
+        }
+        if rows.is_empty() {
+            self.volume_rows.remove(name);
         }
     }
 

@@ -31,6 +31,7 @@ mod pinned;
 mod preemption;
 mod pruning;
 mod quota;
+mod scan;
 #[cfg(test)]
 mod tests;
 mod versions;
@@ -38,7 +39,6 @@ mod volumes;
 
 use evaluate::{FitCache, NodeAdjustment, evaluate, room, usage_on};
 use group_context::{GroupContext, NodeRef};
-use pruning::FillThreshold;
 use quota::QuotaBudget;
 use versions::GroupVersion;
 pub(crate) use versions::{GroupPlacements, GroupVersions};
@@ -181,8 +181,8 @@ impl<'a> Placer<'a> {
         }
         let prunes = pruning::applies(&context, self.algorithm, &requests);
         // Instances with host volumes of their own each need a scan. Only those that explain the group count all nodes.
-        let bits = if result.placed.is_some() || result.failed.is_some() { volumes.host_bits } else { 0 };
-        let (candidates, stats) = self.scan(&context, feasibility, prunes, bits);
+        let only = volumes.holders.filter(|_| result.placed.is_some() || result.failed.is_some());
+        let (candidates, stats) = self.scan(&context, feasibility, prunes, only);
         let floor = if prunes { stats.lowest_top_score() } else { None };
         let combinations = feasibility.inputs.combinations.len();
         let mut ranking =
@@ -193,7 +193,7 @@ impl<'a> Placer<'a> {
         for request in requests {
             let mut outcome = self.place(&mut context, &request, &mut ranking);
             if outcome == PlaceOutcome::NeedsFullScan {
-                let (candidates, _) = self.scan(&context, feasibility, false, bits);
+                let (candidates, _) = self.scan(&context, feasibility, false, only);
                 ranking = Ranking::new(candidates, 1, combinations, &table, self.tie_seed);
                 outcome = self.place(&mut context, &request, &mut ranking);
             }
@@ -201,16 +201,16 @@ impl<'a> Placer<'a> {
                 continue;
             }
             result.unplaced.push(request);
-            if !has_failed && (bits == 0 || result.failed.is_none()) {
+            if !has_failed && (only.is_none() || result.failed.is_none()) {
                 has_failed = true;
-                let all = (bits != 0).then(|| self.scan(&context, feasibility, false, 0).1);
+                let all = only.is_some().then(|| self.scan(&context, feasibility, false, None).1);
                 let mut stats = all.as_ref().unwrap_or(&stats).without_obstacles();
                 self.recount(&context, &ranking, &mut stats);
                 result.failed = Some(stats.explain(self.job, &table, feasibility));
             }
         }
         if self.placements.len() > before && result.placed.is_none() {
-            let stats = if bits == 0 { stats } else { self.scan(&context, feasibility, false, 0).1 };
+            let stats = if only.is_none() { stats } else { self.scan(&context, feasibility, false, None).1 };
             result.placed = Some(stats.explain(self.job, &table, feasibility));
         }
     }
@@ -218,83 +218,6 @@ impl<'a> Placer<'a> {
     /// Whether a replacement has freed resources since the last call.
     pub(crate) fn take_freed_room(&mut self) -> bool {
         std::mem::take(&mut self.has_freed)
-    }
-
-    /// Scores every feasible node. With `prunes`, nodes that cannot be among the best are left out. Nodes whose
-    /// `volume_filter` lacks one of `bits` are not even counted.
-    fn scan(
-        &mut self,
-        context: &GroupContext<'_>,
-        feasibility: &Feasibility,
-        prunes: bool,
-        bits: u32,
-    ) -> (Vec<Candidate<'a>>, ScanStats) {
-        let table = Arc::clone(&self.table);
-        let mut stats = ScanStats::new(table.classes.len());
-        let changed: Vec<(u32, u32)> = self.planned.by_row().iter().map(|(row_id, delta)| (*row_id, *delta)).collect();
-        let mut changed = changed.into_iter().peekable();
-        let mut candidates = Vec::with_capacity(if prunes || bits != 0 { 0 } else { table.class_of.len() });
-        let rows = self.state.usage().chunks().iter().flat_map(|chunk| chunk.iter());
-        let mut cache = FitCache::default();
-        let has_limits = !context.limits.is_empty();
-        let mut threshold = None;
-        for ((row, row_id), class) in rows.zip(0_u32..).zip(&table.class_of) {
-            if !row.ready || row.volume_filter & bits != bits {
-                continue;
-            }
-            let Some(ready) = stats.ready.get_mut(*class as usize) else { continue };
-            *ready += 1;
-            if feasibility.verdicts.get(*class as usize) != Some(&ClassVerdict::Feasible) {
-                continue;
-            }
-            if feasibility.rules.escapes_classes()
-                && let Some(reason) = row.node.as_deref().and_then(|node| feasibility.rules.unmet_constraint(node))
-            {
-                stats.filter(*class, reason);
-                continue;
-            }
-            if let Some(reason) = context.volumes.unmet(row) {
-                stats.filter(*class, reason);
-                continue;
-            }
-            let mut candidate =
-                Candidate::new(row, row_id, *class, feasibility.inputs.spread_combination(row_id, *class));
-            while changed.next_if(|(changed, _)| *changed < row_id).is_some() {}
-            if let Some((_, delta)) = changed.next_if(|(changed, _)| *changed == row_id) {
-                candidate.delta = delta;
-            } else if prunes
-                && let Some(worst) = stats.lowest_top_score()
-                && FillThreshold::excludes(
-                    &mut threshold,
-                    worst,
-                    row.used.saturating_add(context.rules.ask.usage),
-                    row.capacity,
-                )
-            {
-                if let Err(obstacle) = self.check_room(context, &candidate) {
-                    stats.obstruct(*class, obstacle);
-                }
-                continue;
-            }
-            let scores = self.evaluate(context, &candidate, &NodeAdjustment::default(), &mut cache);
-            if let Ok(scores) = &scores {
-                candidate.base_score = scores.base_score();
-            }
-            let at_limit = if has_limits { context.limits.obstacle(row_id, *class) } else { None };
-            match (at_limit, &scores) {
-                (Some(obstacle), _) => stats.obstruct(*class, obstacle),
-                (None, Err(obstacle)) => stats.obstruct(*class, *obstacle),
-                (None, Ok(scores)) => {
-                    let total = candidate.base_score.total(scores.spread.unwrap_or_default());
-                    stats.note_score(scores, total, || {
-                        let id = table.ids.get(row_id as usize).copied().unwrap_or_default();
-                        (self.tie_seed.rank(id.as_uuid()), id)
-                    });
-                }
-            }
-            candidates.push(candidate);
-        }
-        (candidates, stats)
     }
 
     /// Counts the current obstacle of each candidate.

@@ -9,7 +9,7 @@ use orch_model::job::TaskGroup;
 use orch_model::volume::VolumeAsk;
 use orch_state::csi_fit::{NodeRefusal, VolumeRefusal, reaches};
 use orch_state::fits::has_volume;
-use orch_state::usage::volume_bits;
+use orch_state::usage::RowId;
 use orch_state::{NodeRow, State};
 
 use super::{GroupVersion, Placer};
@@ -28,8 +28,8 @@ type CsiVerdict = Result<bool, (usize, NodeRefusal)>;
 pub(super) struct VolumeNeeds<'a> {
     state: &'a State,
     pub(super) host: Vec<VolumeAsk>,
-    /// The bits that a node's `volume_filter` must have.
-    pub(super) host_bits: u32,
+    /// The rows that have the rarest of `host`, ascending. `None` if that is empty.
+    pub(super) holders: Option<&'a [RowId]>,
     csi: Vec<CsiNeed<'a>>,
     /// By `csi_profile`: reading the plugins of each node would take most of a scan's time.
     verdicts: [Cell<Option<(u64, CsiVerdict)>>; CACHED_VERDICTS],
@@ -46,15 +46,20 @@ struct CsiNeed<'a> {
 
 impl<'a> VolumeNeeds<'a> {
     pub(super) fn none(state: &'a State) -> Self {
-        Self { state, host: Vec::new(), host_bits: 0, csi: Vec::new(), verdicts: Default::default(), refusal: None }
+        Self { state, host: Vec::new(), holders: None, csi: Vec::new(), verdicts: Default::default(), refusal: None }
+    }
+
+    /// As [`Self::unmet`], but does not read the volumes of a node that is not among the holders.
+    #[inline]
+    pub(super) fn unmet_at(&self, row_id: RowId, row: &NodeRow) -> Option<&str> {
+        let lacks = self.holders.is_some_and(|holders| holders.binary_search(&row_id).is_err());
+        if lacks { Some(MISSING_VOLUMES) } else { self.unmet(row) }
     }
 
     /// Why a node lacks one of the volumes, as the API names it.
     #[inline]
     pub(super) fn unmet(&self, row: &NodeRow) -> Option<&str> {
-        if row.volume_filter & self.host_bits != self.host_bits
-            || !self.host.iter().all(|ask| has_volume(row, ask).is_ok())
-        {
+        if !self.host.iter().all(|ask| has_volume(row, ask).is_ok()) {
             return Some(MISSING_VOLUMES);
         }
         if self.has_csi() { self.unmet_csi(row) } else { None }
@@ -143,8 +148,8 @@ impl<'a> Placer<'a> {
     pub(super) fn volume_needs(&self, spec: &TaskGroup, request: Option<&PlacementRequest<'a>>) -> VolumeNeeds<'a> {
         let (state, index) = (self.state, request.map_or(0, |request| request.index));
         let host = state.volume_asks(&self.job.key(), spec, index);
-        let host_bits = host.iter().fold(0, |bits, ask| bits | volume_bits(&ask.source));
-        let mut needs = VolumeNeeds { host, host_bits, ..VolumeNeeds::none(state) };
+        let holders = host.iter().map(|ask| state.usage().rows_with_volume(&ask.source)).min_by_key(|rows| rows.len());
+        let mut needs = VolumeNeeds { host, holders, ..VolumeNeeds::none(state) };
         let previous = request.and_then(|request| request.previous).map(|previous| previous.id);
         for ask in spec.csi_volumes(&self.job.namespace, index) {
             let mut planned = self.planned_volumes.get(&ask.key).into_iter().flatten();
