@@ -10,6 +10,7 @@ use anyhow::ensure;
 use serde_json::Value;
 
 use crate::api::{Api, text};
+use crate::engine::{Engine, IMAGE};
 use crate::{Cluster, lan, wait_for};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,6 +42,11 @@ pub fn repository() -> &'static Path {
 /// The interpreter that has `grpcio`. The `PATH` of a task may lead to another.
 pub fn python() -> String {
     lan::shell("python3 -c 'import sys; print(sys.executable)'").unwrap()
+}
+
+/// The `plugin` block that [`Storage::container_job`] needs, with `options` in it.
+pub fn engine_hcl(engine: &Engine, options: &str) -> String {
+    engine.agent_hcl().replace("config {", &format!("config {{\n{options}\nvolumes {{ enabled = true }}"))
 }
 
 /// A volume file for one writer, with `extra` in it. The plugin calls the volume `vol-ID`.
@@ -136,6 +142,46 @@ job "plugin" {{
 }}
 "#
         )
+    }
+
+    /// The job `plugin`: a controller and a node plugin, whose mounts are in `/mounts`. They run the Python of this
+    /// machine, whose directories they mount. They are not `privileged`, which a machine cannot grant if it
+    /// lacks a capability itself.
+    pub fn container_job(&self, driver: &str, flags: &[&str]) -> String {
+        let prefixes =
+            lan::shell("python3 -c 'import grpc, sys; print(sys.base_prefix, sys.prefix, *grpc.__path__)'").unwrap();
+        let prefixes = prefixes.split(' ').map(|path| path.trim_end_matches("/grpc"));
+        let own = [repository(), &self.dir].map(|path| path.to_str().unwrap());
+        let paths = prefixes.chain(own).chain(["/usr", "/lib", "/lib64"]).filter(|path| Path::new(path).exists());
+        let volumes: std::collections::BTreeSet<_> = paths.map(|path| format!("{path}:{path}")).collect();
+        let (python, arguments, volumes) = (python(), self.arguments(flags), Vec::from_iter(volumes));
+        let group = |role: &str| {
+            format!(
+                r#"
+group "{role}" {{
+task "{role}" {{
+  driver = "{driver}"
+  restart {{ delay = "0.1s" }}
+  config {{
+    image      = "{IMAGE}"
+    cap_add    = ["sys_admin"]
+    security_opt = ["apparmor=unconfined"]
+    command    = "{python}"
+    args       = {arguments:?}
+    volumes    = {volumes:?}
+  }}
+  csi_plugin {{
+    id                     = "strict"
+    type                   = "{role}"
+    mount_dir              = "/socket"
+    stage_publish_base_dir = "/mounts"
+  }}
+}}
+}}"#
+            )
+        };
+        // Nomad gives the tasks of a group one socket.
+        format!("job \"plugin\" {{{}{}\n}}\n", group("controller"), group("node"))
     }
 
     /// Waits until the plugin is healthy on `nodes` nodes.
