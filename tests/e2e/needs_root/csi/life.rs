@@ -48,7 +48,11 @@ fn a_csi_volume_is_created_used_grown_copied_and_deleted() {
     site.cli().wait_shown(&["volume", "status", "data"], &["Capacity = 2 MiB"]);
     assert!(storage.methods().ends_with("NodePublish ControllerExpand NodeExpand"), "{}", storage.methods());
 
-    assert!(cli.ok(["volume", "snapshot", "create", "data", "monday"]).contains("snap-monday"));
+    assert!(cli.ok(["volume", "snapshot", "create", "-parameter=tier=cold", "data", "monday"]).contains("snap-monday"));
+    let taken = storage.wait_call("CreateSnapshot", 1).request;
+    assert!(taken.contains("parameters { key: \"tier\" value: \"cold\" }"), "{taken}");
+    let external = site.api().get("/v1/volumes/external?plugin_id=strict").unwrap();
+    assert_eq!(external["Volumes"][0]["ExternalID"], "vol-data", "{external}");
     site.cli().wait_shown(
         &["volume", "snapshot", "list", "-plugin=strict", "-secret=password=hunter2"],
         &["snap-monday vol-data"],
@@ -57,7 +61,10 @@ fn a_csi_volume_is_created_used_grown_copied_and_deleted() {
     let paged = storage.calls().pop().unwrap().request;
     assert!(paged.starts_with("max_entries: 7 starting_token: \"next\""), "{paged}");
     site.create("copy[0]", &format!("{SECRETS}snapshot_id = \"snap-monday\""));
-    site.create("copy[1]", &format!("{SECRETS}clone_id = \"vol-data\""));
+    let preferred = "topology_request {\npreferred {\ntopology {\nsegments { zone = \"a\" }\n}\n}\n}";
+    site.create("copy[1]", &format!("{SECRETS}clone_id = \"vol-data\"\n{preferred}"));
+    let cloned = storage.calls().pop().unwrap().request;
+    assert!(cloned.contains("preferred { segments { key: \"zone\" value: \"a\" } }"), "{cloned}");
     let readers = storage::user("copies", "copy", "cat /data/log; touch /data/new 2>&1; exec sleep 1000", "count = 2");
     site.cluster.run_job(&readers.replace(
         "\"csi\"",
