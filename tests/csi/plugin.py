@@ -106,7 +106,7 @@ class Plugin:
 
     def serve(self, method: str, request: Any, context: grpc.ServicerContext) -> Any:
         fault, outcome = self.store / "faults" / method, Refusal(StatusCode.OK, "")
-        planned = ""
+        planned, began = "", time.time()
         with suppress(FileNotFoundError):
             planned = fault.read_text().strip()
         try:
@@ -126,7 +126,7 @@ class Plugin:
             sent = " ".join(str(request).split())
             line = {"method": method, "node": self.options.node, "request": sent, "code": outcome.code.name}
             with open(self.store / "calls", "a") as calls:
-                print(json.dumps(line | {"error": outcome.text, "time": time.time()}), file=calls)
+                print(json.dumps(line | {"error": outcome.text, "began": began, "time": time.time()}), file=calls)
 
     def check_secrets(self, method: str, request: Any) -> None:
         has_field = hasattr(request, "secrets") and method != "ListVolumes"
