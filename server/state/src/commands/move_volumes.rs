@@ -194,8 +194,9 @@ fn fail(tx: &mut Tx<'_>, volumes: &[Arc<HostVolume>], target: NodeId, message: &
 
 /// After a restore, nobody knows which copy is in force but by what the nodes list. So none is removed.
 pub(super) fn forget_moves(tx: &mut Tx<'_>) {
-    let is_open = |volume: &&Arc<HostVolume>| volume.mobility.moving.is_some() || !volume.mobility.leftovers.is_empty();
+    let at_rest = |volume: &HostVolume| Mobility { migrate: volume.mobility.migrate, ..Mobility::default() };
+    let is_open = |volume: &&Arc<HostVolume>| volume.mobility != at_rest(volume);
     for id in tx.state.host_volumes().filter(is_open).map(|volume| volume.id).collect::<Vec<_>>() {
-        edit(tx, &id, |volume| volume.mobility = Mobility { migrate: volume.mobility.migrate, ..Mobility::default() });
+        edit(tx, &id, |volume| volume.mobility = at_rest(volume));
     }
 }
