@@ -125,7 +125,8 @@ fn rival(state: &State, volume: &HostVolume, users: &[Arc<Allocation>]) -> Optio
     let other = state.nodes().find(|node| node.described.host_volumes.get(&volume.name).is_some_and(is_rival))?;
     let (job, name, node) = (user.job.id.as_str(), &volume.name, &other.described.name);
     Some(format!(
-        "job {job:?} could start on the other volume {name}, of node {node:?}: set `sticky = true` in its `volume` block"
+        "job {job:?} could start on the other volume {name}, of node {node:?}, as it will at a drain's deadline: set \
+         `sticky = true` in its `volume` block"
     ))
 }
 

@@ -48,8 +48,9 @@ pub(super) async fn export(context: &Context, args: VolumeExportArgs) -> Command
     // Each destination is opened first, so that no task is paused in vain.
     let start = async || {
         let archive = context.client.export_host_volume(&found.id, in_use.unwrap_or_default()).await?;
-        let broken =
-            |error| anyhow::Error::new(error).context("the export broke off: the log of the volume's node may say why");
+        let broken = |error| {
+            anyhow::Error::new(error).context("the export broke off and is not complete: an agent on its way has stopped, or the log of the volume's node says why")
+        };
         anyhow::Ok(archive.map_err(broken).boxed())
     };
     let bytes = if let Some(object) = Object::at(&destination)? {
