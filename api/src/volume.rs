@@ -7,6 +7,7 @@ use orch_model::job::Constraint;
 use orch_model::volume::VolumeClaim;
 
 use crate::allocation::AllocListStub;
+use crate::why::Reason;
 
 /// A host volume.
 #[derive(Debug, Clone, PartialEq, GoJson)]
@@ -64,6 +65,9 @@ pub struct HostVolume {
     /// Why its last move did not take place.
     #[json(omit_empty)]
     pub move_failure: String,
+    /// Why tasks cannot use it now, and where nodes keep old copies. Only when it is read alone.
+    #[json(omit_empty)]
+    pub notices: Vec<Reason>,
 }
 
 /// A move in progress.
@@ -317,6 +321,7 @@ impl HostVolume {
                 since: moving.since.0,
             }),
             move_failure: mobility.failure.as_ref().map(|failure| failure.message.clone()).unwrap_or_default(),
+            notices: Vec::new(),
         }
     }
 }

@@ -11,14 +11,15 @@ use tracing::{info, warn};
 use super::error::RequestError;
 use super::pause::PausedTasks;
 use super::{Handle, pipes};
-use crate::node::volumes::HostVolumeError;
+use crate::node::volumes::{HostVolumeError, VolumeWork};
 use crate::state::StoredVolume;
 use crate::watchdog::Watchdog;
 
 impl Handle {
     pub(super) async fn export(&self, id: HostVolumeId, in_use: InUse) -> Result<ByteStream, RequestError> {
         let StoredVolume { name, path, .. } = self.complete_volume(id)?;
-        let closed = (in_use != InUse::Live).then(|| self.close_volume(&name, "an export")).transpose()?;
+        let work = if in_use == InUse::Pause { VolumeWork::PausingExport } else { VolumeWork::Export };
+        let closed = (in_use != InUse::Live).then(|| self.close_volume(&name, work)).transpose()?;
         let users = self.users_of(&name);
         let paused = match in_use {
             InUse::Refuse => self.require_unused(&name, "use -pause or -live").map(|()| None)?,
@@ -48,7 +49,7 @@ impl Handle {
         input: ByteStream,
     ) -> Result<HostVolumeImportResponse, RequestError> {
         let name = self.context.volumes.get(id)?.name;
-        let closed = self.close_volume(&name, "an import")?;
+        let closed = self.close_volume(&name, VolumeWork::Import)?;
         self.require_unused(&name, "an import needs an empty volume that nothing uses")?;
         let context = Arc::clone(&self.context);
         let unpacked = pipes::read_by(input, move |input| {

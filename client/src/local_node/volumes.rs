@@ -9,12 +9,12 @@ use super::Handle;
 use super::error::RequestError;
 use super::files::blocking;
 use crate::alloc::registry::AllocView;
-use crate::node::volumes::{ClosedVolume, HostVolumeError, HostVolumes};
+use crate::node::volumes::{ClosedVolume, HostVolumeError, HostVolumes, VolumeWork};
 
 impl Handle {
     pub(super) async fn create_volume(&self, request: HostVolumeRequest) -> Result<HostVolumeInfo, RequestError> {
         // Growing may unmount it for a moment.
-        let closed = self.close_volume(&request.name, "an update")?;
+        let closed = self.close_volume(&request.name, VolumeWork::Update)?;
         let usage = if self.users_of(&request.name).is_empty() { Use::Idle } else { Use::Mounted };
         self.change_volumes(move |volumes| {
             let _closed = closed;
@@ -39,7 +39,7 @@ impl Handle {
     }
 
     /// Lets no further task start on a volume.
-    pub(super) fn close_volume(&self, name: &str, work: &'static str) -> Result<ClosedVolume, HostVolumeError> {
+    pub(super) fn close_volume(&self, name: &str, work: VolumeWork) -> Result<ClosedVolume, HostVolumeError> {
         let busy =
             |other| HostVolumeError::Conflict(format!("{other} of volume {name} is under way: try again after it"));
         self.context.volumes.gate.close(name, work).map_err(busy)

@@ -10,9 +10,10 @@ use orch_http::control::{
     DeleteHostVolume, Forwarding as _, HostVolumeWritten, PutHostVolume, StateAccess as _, VolumeManagement,
 };
 use orch_http::{Body, Error, FORWARDED, Kind};
+use orch_model::node::NodeStatus;
 use orch_model::seed::Seed;
 use orch_model::volume::VolumeState;
-use orch_model::{HostVolume, MebiBytes, NodeId, StateIndex};
+use orch_model::{HostVolume, MebiBytes, Node, NodeId, StateIndex};
 use orch_scheduler::{VolumeRequirements, volume_node};
 use orch_state::commands::DeleteStep;
 use orch_state::{Command, State, commands};
@@ -79,6 +80,9 @@ impl VolumeManagement for ServerControlPlane {
         let volume = known.ok_or_else(|| Error::not_found("host volume not found"))?;
         self.delete_step(&volume, DeleteStep::Begin { force }).await?;
         let deleted = self.request_node(volume.node_id, Method::DELETE, &volume, Body::empty()).await;
+        if deleted.is_ok() {
+            self.delete_old_copies(&volume).await;
+        }
         if let Err(error) = deleted.map(drop)
             && !force
         {
@@ -95,6 +99,20 @@ impl ServerControlPlane {
     async fn store_volume(&self, volume: HostVolume) -> HttpResult<StateIndex> {
         let command = Command::PutHostVolume(Box::new(commands::PutHostVolume { volume }));
         self.propose(command).await.map(|committed| committed.index)
+    }
+
+    /// A node that does not answer removes its copy when the time for that has come.
+    async fn delete_old_copies(&self, volume: &HostVolume) {
+        let keeps = |node: &Node| {
+            volume.mobility.leftovers.contains(&node.id)
+                || node.described.volume_notices.iter().any(|notice| notice.volume == volume.id)
+        };
+        let state = self.node.store().snapshot();
+        let others = state.nodes().filter(|node| node.id != volume.node_id && node.status == NodeStatus::Ready);
+        let keepers: Vec<_> = others.filter(|node| keeps(node)).map(|node| node.id).collect();
+        drop(state);
+        let requests = keepers.into_iter().map(|node| self.request_node(node, Method::DELETE, volume, Body::empty()));
+        futures::future::join_all(requests).await;
     }
 
     async fn delete_step(&self, volume: &HostVolume, step: DeleteStep) -> HttpResult<StateIndex> {

@@ -169,6 +169,9 @@ pub struct NodeDescription {
     /// The running tasks of CSI plugins, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub csi_plugins: Vec<PluginReport>,
+    /// What only the node knows about dynamic host volumes, also those that it cannot offer or has given up.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volume_notices: Vec<VolumeNotice>,
 }
 
 /// The longest `kill_timeout` of tasks, unless a client's configuration says otherwise.
@@ -290,6 +293,17 @@ pub struct NodeVolume {
     pub read_only: bool,
     /// Id of a dynamic volume; `None` for a volume from the agent's configuration.
     pub id: Option<HostVolumeId>,
+}
+
+/// Something about a dynamic host volume that its users or operators should know.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumeNotice {
+    pub volume: HostVolumeId,
+    /// A clause that can follow the volume's name and a colon.
+    pub text: String,
+    /// Set if it is about an old copy, to the time of its removal.
+    pub kept_until: Timestamp,
 }
 
 /// A task driver on a node.

@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{DataFormat, Pairs, Style, Table, Verbose, or_none};
 use crate::terminal;
-use crate::views::allocations;
+use crate::views::{allocations, reasons};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct VolumeStatusArgs {
@@ -121,6 +121,9 @@ fn detail(volume: HostVolume, verbose: Verbose, style: Style) -> String {
         pairs.add("Moving To", format!("{} ({})", verbose.id(&moving.node_id), moving.phase));
     } else if !volume.move_failure.is_empty() {
         pairs.add("Not Moved", &volume.move_failure);
+    }
+    for notice in &volume.notices {
+        pairs.add("Notice", reasons::sentence(notice));
     }
     let mut text = pairs.render();
     if !volume.allocations.is_empty() {

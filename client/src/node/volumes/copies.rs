@@ -175,8 +175,23 @@ impl HostVolumes {
     }
 
     pub(super) fn remove_expired_copies(&self, now: Timestamp) {
-        let expired: Vec<_> = self.copies.spare.lock().iter().filter(|copy| copy.remove_at <= now).cloned().collect();
-        for SpareCopy { order, .. } in expired {
+        self.remove_copies(&|copy| copy.remove_at <= now);
+    }
+
+    pub(super) fn remove_copies_of(&self, id: HostVolumeId) {
+        self.remove_copies(&|copy| copy.order.id.parse() == Ok(id));
+    }
+
+    /// The copies that volumes have left: whose each is, where it lies, and until when.
+    pub(super) fn old_copies(&self) -> Vec<(HostVolumeId, PathBuf, Timestamp)> {
+        let spare = self.copies.spare.lock();
+        let kept = spare.iter().filter(|copy| !copy.remove_at.is_none());
+        kept.filter_map(|it| Some((it.order.id.parse().ok()?, self.plugins.home(&it.order), it.remove_at))).collect()
+    }
+
+    fn remove_copies(&self, which: &dyn Fn(&SpareCopy) -> bool) {
+        let chosen: Vec<_> = self.copies.spare.lock().iter().filter(|copy| which(copy)).cloned().collect();
+        for SpareCopy { order, .. } in chosen {
             let _turn = self.changing.lock();
             let is_filled = self.copies.incoming.lock().values().any(|copy| copy.volume.order.as_ref() == Some(&order));
             if !is_filled && let Err(error) = self.remove_copy(&order) {

@@ -3,11 +3,12 @@
 mod copies;
 mod gate;
 mod holders;
+mod notices;
 #[cfg(test)]
 mod tests;
 pub(crate) mod upkeep;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use self::copies::Copies;
-pub(crate) use self::gate::{ClosedVolume, Gate};
+pub(crate) use self::gate::{ClosedVolume, Gate, VolumeWork};
 use self::holders::Holders;
 use crate::config::{Config, HostVolume};
 use crate::state::{LocalState, StoredVolume};
@@ -70,8 +71,8 @@ pub(crate) struct HostVolumes {
     /// Held for the whole of a change, including its plugin. Readers do not wait for it.
     changing: Mutex<()>,
     dynamic: Mutex<BTreeMap<HostVolumeId, StoredVolume>>,
-    /// Volumes that their plugin has not made usable since the agent started.
-    unrestored: Mutex<BTreeSet<HostVolumeId>>,
+    /// Volumes that their plugin has not made usable since the agent started, with its last error.
+    unrestored: Mutex<BTreeMap<HostVolumeId, String>>,
     /// The plugin programs: when each was changed, and its version if it has told one.
     programs: Mutex<BTreeMap<String, (SystemTime, Option<String>)>>,
     reserved_disk: MebiBytes,
@@ -101,7 +102,9 @@ impl HostVolumes {
             holders: Holders::default(),
             copies: Copies::open(config.state_dir.join("volume-copies.json")),
             changing: Mutex::default(),
-            unrestored: Mutex::new(stored.iter().filter(|(_, it)| needs_plugin(it)).map(|(id, _)| *id).collect()),
+            unrestored: Mutex::new(
+                stored.iter().filter(|(_, it)| needs_plugin(it)).map(|(id, _)| (*id, String::new())).collect(),
+            ),
             programs: Mutex::default(),
             reserved_disk: config.reserved.disk,
             discounted_bytes: if config.disk_free.is_some() { 0 } else { allocated_bytes(&stored) },
@@ -149,7 +152,7 @@ impl HostVolumes {
 
     fn usable(&self) -> BTreeMap<HostVolumeId, StoredVolume> {
         let (mut volumes, unrestored) = (self.dynamic.lock().clone(), self.unrestored.lock());
-        volumes.retain(|id, _| !unrestored.contains(id));
+        volumes.retain(|id, _| !unrestored.contains_key(id));
         volumes
     }
 
@@ -167,6 +170,7 @@ impl HostVolumes {
                 warn!(volume = name, path = %path.display(), "host volume unavailable: its directory does not exist");
             }
         }
+        node.volume_notices = self.notices();
         let programs =
             self.programs.lock().clone().into_iter().filter_map(|(name, (_, version))| Some((name, version?)));
         let versions = Plugins::built_in().into_iter().chain(programs);
@@ -220,8 +224,10 @@ impl HostVolumes {
         Ok(volume_info(&volume))
     }
 
-    /// Deletes a volume, with its directory if the agent created it. Unknown volumes count as deleted. Blocks.
+    /// Deletes a volume, with its old copy, and with its directory if the agent created it. Unknown volumes count as
+    /// deleted. Blocks.
     pub(crate) fn delete(&self, id: HostVolumeId) -> Result<(), HostVolumeError> {
+        self.remove_copies_of(id);
         let _turn = self.changing.lock();
         let Some(volume) = self.dynamic.lock().get(&id).cloned() else { return Ok(()) };
         if let Some(order) = order_of(id, &volume) {

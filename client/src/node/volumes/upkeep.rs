@@ -24,23 +24,33 @@ pub(crate) enum Round {
 
 /// Never returns.
 pub(crate) async fn repeat(volumes: Arc<HostVolumes>, description: watch::Sender<Arc<NodeDescription>>) {
-    loop {
-        tokio::time::sleep(INTERVAL).await;
-        let shared = Arc::clone(&volumes);
-        if tokio::task::spawn_blocking(move || shared.keep_up(Round::Later)).await.unwrap_or(true) {
+    let rounds = async {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let shared = Arc::clone(&volumes);
+            if tokio::task::spawn_blocking(move || shared.keep_up(Round::Later)).await.unwrap_or(true) {
+                volumes.publish(&description);
+            }
+        }
+    };
+    let mut gate = volumes.gate.subscribe();
+    let work = async {
+        while gate.changed().await.is_ok() {
             volumes.publish(&description);
         }
-    }
+    };
+    tokio::join!(rounds, work);
 }
 
 impl HostVolumes {
     /// Returns whether the description may have changed. Blocks.
     pub(crate) fn keep_up(&self, round: Round) -> bool {
+        let notices = self.notices();
         // Not at the start, which the removal of many files would delay.
         if round == Round::Later {
             self.remove_expired_copies(crate::clock::wall_clock());
         }
-        self.find_programs() | self.restore(round)
+        self.find_programs() | self.restore(round) | (self.notices() != notices)
     }
 
     /// Asks new and changed programs for their versions.
@@ -67,7 +77,7 @@ impl HostVolumes {
 
     fn restore(&self, round: Round) -> bool {
         let waiting = self.unrestored.lock().clone();
-        for &id in &waiting {
+        for &id in waiting.keys() {
             let _turn = self.changing.lock();
             let Some(volume) = self.dynamic.lock().get(&id).cloned() else { continue };
             let Some(order) = order_of(id, &volume) else { continue };
@@ -77,10 +87,14 @@ impl HostVolumes {
                     self.dynamic.lock().insert(id, StoredVolume { path, bytes, ..volume });
                     self.unrestored.lock().remove(&id);
                 }
-                Err(error) if round == Round::First => {
-                    warn!(volume_id = %id, volume = volume.name, error, "host volume unavailable: retrying");
+                Err(error) => {
+                    if round == Round::First {
+                        warn!(volume_id = %id, volume = volume.name, error, "host volume unavailable: retrying");
+                    } else {
+                        debug!(volume_id = %id, error, "host volume still unavailable");
+                    }
+                    self.unrestored.lock().entry(id).and_modify(|last| *last = error);
                 }
-                Err(error) => debug!(volume_id = %id, error, "host volume still unavailable"),
             }
         }
         *self.unrestored.lock() != waiting

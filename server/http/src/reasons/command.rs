@@ -1,6 +1,6 @@
 //! Commands that reasons suggest, written so that they can be pasted into a shell.
 
-use orch_model::Namespace;
+use orch_model::{Namespace, Node};
 
 /// `orch VERB ARGUMENTS`, for an object in `namespace`.
 pub(super) fn command(verb: &str, namespace: &Namespace, arguments: &[&str]) -> String {
@@ -8,6 +8,10 @@ pub(super) fn command(verb: &str, namespace: &Namespace, arguments: &[&str]) -> 
     let flag = (namespace.as_str() != "default").then_some(flag.as_str());
     let words: Vec<_> = flag.into_iter().chain(arguments.iter().copied()).map(quoted).collect();
     format!("orch {verb} {}", words.join(" "))
+}
+
+pub(super) fn status_command(node: &Node) -> String {
+    format!("orch node status {}", short_id(&node.id))
 }
 
 /// The start of an ID, as the tables of the command line show it.

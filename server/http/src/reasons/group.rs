@@ -177,6 +177,7 @@ impl Group<'_> {
         self.add_stand_ins(reasons);
         self.add_rollout(reasons);
         self.add_disconnected(reasons);
+        self.add_volume_notice(reasons);
         let paused = self.tally.paused;
         if paused > 0 {
             self.add_paused(reasons, paused);

@@ -8,7 +8,7 @@ use orch_model::node::NodeStatus;
 use orch_model::volume::{VolumeAsk, VolumeCapability, VolumeState};
 use orch_model::{Node, Timestamp};
 
-use super::command::{command, short_id};
+use super::command::{command, short_id, status_command};
 use super::group::Group;
 use super::{Reasons, Weight, count, verb};
 
@@ -74,7 +74,8 @@ impl Group<'_> {
             other.source == *name && !ask.read_only && !other.read_only && is_exclusive
         };
         let text = if volume.state != VolumeState::Ready {
-            format!("volume {name} is {}", volume.state)
+            let cause = super::volume_notices::condition(self.state, volume).map(|it| format!(": {}", it.text));
+            format!("volume {name} is {}{}", volume.state, cause.unwrap_or_default())
         } else if !volume.capabilities.contains(&ask.capability) {
             let offered = volume.capabilities.iter().map(modes).collect::<Vec<_>>().join(" or ");
             format!(
@@ -100,6 +101,26 @@ impl Group<'_> {
         // Nodes list the dynamic volumes of all namespaces.
         node.described.host_volumes.get(&ask.source).is_some_and(|volume| volume.id.is_none())
             || dynamic.any(|volume| volume.name == ask.source && volume.namespace == ask.namespace)
+    }
+
+    /// What has happened to the volume of a running allocation. Those that start tell it themselves.
+    pub(super) fn add_volume_notice(&self, reasons: &mut Reasons) {
+        if self.spec.volumes.is_empty() {
+            return;
+        }
+        let running = self.allocs.iter().filter(|alloc| alloc.is_up());
+        let found = running.flat_map(|alloc| self.state.volumes_of_alloc(alloc)).find_map(|volume| {
+            let text = format!(
+                "Volume {}: {}",
+                volume.name,
+                super::volume_notices::reported(self.state.node(&volume.node_id)?, volume)?
+            );
+            let command = command("volume status", &volume.namespace, &[&short_id(&volume.id)]);
+            Some(Reason { text, command, ..Reason::default() })
+        });
+        if let Some(reason) = found {
+            reasons.push(Weight::Waiting, reason);
+        }
     }
 
     /// Allocations that were lost with their nodes, and have no replacement.
@@ -154,8 +175,4 @@ pub(super) fn unavailability(node: &Node) -> &'static str {
         NodeStatus::Ready if node.drain.is_some() => "being drained",
         NodeStatus::Ready => "ineligible",
     }
-}
-
-pub(super) fn status_command(node: &Node) -> String {
-    format!("orch node status {}", short_id(&node.id))
 }

@@ -10,8 +10,8 @@ use orch_model::{Deployment, Job, Node, Timestamp};
 use orch_state::State;
 
 use super::command::command;
+use super::command::status_command;
 use super::group::{pause_reason, promotion_reason};
-use super::nodes::status_command;
 use super::{count, verb};
 
 /// Share of its CPU or memory, in percent, from which a node counts as full.

@@ -8,8 +8,7 @@ use orch_model::{Allocation, Namespace};
 use orch_state::State;
 use orch_state::csi_fit::{NodeRefusal, VolumeRefusal, reaches};
 
-use super::command::{command, short_id};
-use super::nodes::status_command;
+use super::command::{command, short_id, status_command};
 
 fn reason(text: String, command: String) -> Reason {
     Reason { text, command, ..Reason::default() }

@@ -197,7 +197,8 @@ fn is_in(wanted: &Namespace, namespace: &Namespace) -> bool {
 fn full(view: &View, volume: &HostVolume) -> HostVolumeShape {
     let parts = AllocListParts { resources: false, task_states: false };
     let stub = |alloc: &Arc<orch_model::Allocation>| AllocListStub::of(alloc, &node_name(view, alloc.node_id), parts);
-    HostVolumeShape::new(volume, view.users_of_volume(volume).map(stub).collect())
+    let notices = crate::reasons::volume_notices(view, volume);
+    HostVolumeShape { notices, ..HostVolumeShape::new(volume, view.users_of_volume(volume).map(stub).collect()) }
 }
 
 async fn put(mut call: Call, origin: VolumeOrigin) -> Result<Response, Error> {

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Reply;
 use super::reclaim::reclaim_lost;
+use crate::rules::RULES_WITH_VOLUME_MOVES;
 use crate::tx::Tx;
 
 /// Register a node that has opened a session.
@@ -51,7 +52,7 @@ impl RegisterNode {
         };
         let class = ComputedClass::of(&self.description);
         let changed = old.as_ref().is_none_or(|old| old.computed_class != class);
-        node.described = Arc::clone(&self.description);
+        node.described = storable(tx, &self.description);
         node.computed_class = class;
         node.session = SessionRef { server: self.server, epoch };
         if node.status != NodeStatus::Ready {
@@ -109,11 +110,19 @@ impl DescribeNode {
             return refusal;
         }
         let mut node = (*old).clone();
-        node.described = Arc::clone(&self.description);
+        node.described = storable(tx, &self.description);
         node.computed_class = ComputedClass::of(&self.description);
         tx.put_node(node);
         Reply::Done
     }
+}
+
+/// The description without what older servers would drop.
+fn storable(tx: &Tx<'_>, description: &Arc<NodeDescription>) -> Arc<NodeDescription> {
+    if tx.rules >= RULES_WITH_VOLUME_MOVES || description.volume_notices.is_empty() {
+        return Arc::clone(description);
+    }
+    Arc::new(NodeDescription { volume_notices: Vec::new(), ..(**description).clone() })
 }
 
 /// The refusal of a node that has left the node pool for which its join token was made.

@@ -106,7 +106,7 @@ const CLAIMS = [
 /** @param {{ID: string, Namespace: string}} props */
 function One({ ID, Namespace }) {
   /** @type {Read<Volume>} */
-  const read = useRead(path`/volume/host/${ID}`, { params: { namespace: Namespace }, watch: [`HostVolume:${ID}`, "Allocation"] });
+  const read = useRead(path`/volume/host/${ID}`, { params: { namespace: Namespace }, watch: [`HostVolume:${ID}`, "Allocation", "Node"] });
   /** @type {Read<Claim[]>} */
   const claims = useRead("/volumes/claims", { params: { namespace: Namespace, filter: `VolumeID == ${quote(ID)}` }, watch: [`VolumeClaim:${ID}`] });
   const { nodeOf } = useNodeNames();
@@ -120,6 +120,7 @@ function One({ ID, Namespace }) {
         ["In a drain", it.Migrate ? "moves to another node" : "stays"],
         ["Moving to", it.Moving && html`${nodeOf(it.Moving)} <span class="muted">${it.Moving.Phase}</span>`],
         ["Not moved", it.MoveFailure],
+        ["Notices", it.Notices?.map(({ Text }) => html`<div key=${Text}>${Text}</div>`)],
         ["Capacity", capacity(it)],
         ["Requested", !!it.RequestedCapacityMinBytes && bytes(it.RequestedCapacityMinBytes)],
         ["Access", tags(it.RequestedCapabilities?.map((mode) => mode.AccessMode))],

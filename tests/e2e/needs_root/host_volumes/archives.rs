@@ -67,6 +67,8 @@ fn paused_tasks_go_on_after_the_export_and_also_if_their_agent_dies() {
         let (mut out, mut archive) = (export.stdout.take().unwrap(), vec![0]);
         out.read_exact(&mut archive).unwrap();
         let paused = log();
+        site.cli()
+            .wait_shown(&["job", "why", "db"], &["Volume data: an export is under way, and has paused its users"]);
         if is_killed {
             site.cluster.clients[0].kill();
         }
@@ -98,8 +100,13 @@ fn no_task_starts_on_a_part_of_an_import() {
     assert!(!import.wait().unwrap().success());
     site.cluster.clients[0].start();
     site.cli().wait_shown(&["job", "why", "db"], &["was interrupted"]);
+    site.cli().wait_shown(&["volume", "status", "data"], &["an import was interrupted, and has to be repeated"]);
     site.stop_user();
     site.cli().ok(["volume", "import", "data", &file]);
+    wait_for("the notice is gone", SOON, || {
+        ensure!(site.volume("data")["Notices"].is_null());
+        Ok(())
+    });
     site.cluster.run_job(&user(WRITE, ""));
     site.writer_on(&site.cluster.clients[0]);
 }

@@ -38,9 +38,33 @@ fn volumes_move_together_with_their_user_and_back() {
         ensure!(node["HostVolumes"].as_object().is_none_or(serde_json::Map::is_empty));
         Ok(())
     });
+    site.cli().wait_shown(&["volume", "status", "data"], &[&format!("an old copy is kept in {}", old.display())]);
     site.cli().ok(["volume", "move", "wal", "c1"]);
     assert_writers(&site, &[&first, &second, &site.writer_on(one)]);
     assert_eq!(fs::read_to_string(site.path("wal").join("segment")).unwrap(), "1");
+}
+
+#[test]
+fn a_deleted_volume_takes_its_old_copy_along() {
+    let site = Site::start(2);
+    let old = site.create("data", "");
+    site.cli().ok(["volume", "move", "data"]);
+    site.cli().wait_shown(&["volume", "status", "data"], &["on node \"c1\", an old copy"]);
+    assert!(old.exists());
+    site.cli().ok(["volume", "delete", "data"]);
+    assert!(!old.exists());
+}
+
+#[test]
+fn a_canary_that_cannot_have_the_single_writers_volume_names_its_holder() {
+    let site = Site::start(1);
+    let single = |text: String| text.replace("single-node-writer", "single-node-single-writer");
+    site.cli().ok(["volume", "create", &site.file(&single(super::volume_file("data", "")))]);
+    let job = single(user(WRITE, "")).replace("update { min_healthy_time = \"0s\" }", "update { canary = 1 }");
+    site.cluster.run_job(&job);
+    let first = site.writer_on(&site.cluster.clients[0]);
+    site.cluster.run_job(&job.replace("0.02", "0.03"));
+    site.cli().wait_shown(&["job", "why", "db"], &[&format!("allocation {} writes to it", &first.id[..8])]);
 }
 
 #[test]

@@ -40,6 +40,13 @@ fn a_loop_volume_holds_its_size_grows_and_is_mounted_again_after_a_reboot() {
     assert!(path.join("fill").exists());
 
     site.stop_user();
+    site.cluster.clients[0].kill();
+    processes::wipe(&site.cluster.clients[0].dir, site.cluster.cgroup_parent()).unwrap();
+    let home = site.cluster.clients[0].data_dir().join("host_volumes");
+    orch_tests::lan::shell(&format!("find {} -type f -delete", home.display())).unwrap();
+    site.cluster.clients[0].start();
+    site.cluster.run_job(&user(WRITE, ""));
+    site.cli().wait_shown(&["job", "why", "db"], &["volume data is unavailable: its plugin cannot restore it"]);
     site.cli().ok(["volume", "delete", "data"]);
     assert_eq!(fs::read_dir(site.cluster.clients[0].data_dir().join("host_volumes")).unwrap().count(), 0);
 }

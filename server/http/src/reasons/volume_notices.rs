@@ -1,0 +1,45 @@
+//! What keeps tasks from a host volume, and which copies it has left, as its nodes report it.
+
+use orch_api::why::Reason;
+use orch_model::node::NodeStatus;
+use orch_model::volume::VolumeState;
+use orch_model::{HostVolume, Node};
+use orch_state::State;
+
+use super::command::{command, short_id, status_command};
+
+/// The condition of a volume, and then its old copies.
+pub(crate) fn volume_notices(state: &State, volume: &HostVolume) -> Vec<Reason> {
+    let copies = state.nodes().flat_map(|node| {
+        let own = node.described.volume_notices.iter().filter(|it| it.volume == volume.id && !it.kept_until.is_none());
+        own.map(|notice| Reason {
+            text: format!("on node {:?}, {}", node.described.name, notice.text),
+            until: notice.kept_until.into(),
+            command: String::new(),
+        })
+    });
+    condition(state, volume).into_iter().chain(copies).collect()
+}
+
+/// Why tasks cannot use a volume now, as a clause.
+pub(super) fn condition(state: &State, volume: &HostVolume) -> Option<Reason> {
+    let reason = |text, command| Some(Reason { text, command, ..Reason::default() });
+    let delete = || command("volume delete -force", &volume.namespace, &[&short_id(&volume.id)]);
+    let Some(node) = state.node(&volume.node_id) else { return reason("its node was purged".into(), delete()) };
+    if volume.deleting {
+        reason("it is being deleted".into(), String::new())
+    } else if node.status != NodeStatus::Ready {
+        reason(format!("its node {:?} is {}", node.described.name, node.status), status_command(node))
+    } else if let Some(text) = reported(node, volume) {
+        reason(text.to_owned(), String::new())
+    } else if volume.state == VolumeState::Unavailable {
+        reason(format!("its node {:?} does not list it", node.described.name), status_command(node))
+    } else {
+        None
+    }
+}
+
+pub(super) fn reported<'n>(node: &'n Node, volume: &HostVolume) -> Option<&'n str> {
+    let mut notices = node.described.volume_notices.iter();
+    notices.find(|it| it.volume == volume.id && it.kept_until.is_none()).map(|it| it.text.as_str())
+}
