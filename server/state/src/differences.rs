@@ -6,6 +6,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use orch_model::acl::{AclPolicy, AclRole, AclToken};
+use orch_model::csi::CsiVolume;
 use orch_model::namespace::NamespaceSpec;
 use orch_model::node_pool::NodePool;
 use orch_model::variable::Variable;
@@ -89,6 +90,11 @@ impl State {
     /// Dynamic host volumes that differ from those in `old`.
     pub fn changed_host_volumes<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, HostVolume>> {
         between(&old.host_volumes, &self.host_volumes)
+    }
+
+    /// CSI volumes that differ from those in `old`.
+    pub fn changed_csi_volumes<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, CsiVolume>> {
+        between(&old.csi_volumes, &self.csi_volumes)
     }
 
     /// Claims on volumes that differ from those in `old`.

@@ -1,9 +1,12 @@
 //! A volume from its creation to its deletion, and what users can get wrong on the way.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
 
 use orch_tests::lan::shell;
 use orch_tests::{processes, storage};
+use serde_json::Value;
 
 use super::{Site, WRITE};
 use crate::SOON;
@@ -160,4 +163,27 @@ task "last" {
     fs::write(site.storage.files("data").join("go"), "").unwrap();
     site.storage.assert_all_released();
     assert_eq!(fs::read_to_string(site.storage.files("data").join("log")).unwrap(), "last\n");
+}
+
+#[test]
+fn the_event_stream_follows_a_csi_volume_and_its_plugin() {
+    let site = Site::start(1, "", &[], "");
+    let url = format!("http://{}/v1/event/stream?index=1&topic=CSIVolume:data&topic=CSIPlugin", site.api().address());
+    let mut curl =
+        Command::new("curl").args(["-sN", "--max-time", "100", &url]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(curl.stdout.take().unwrap()).lines();
+    let mut next = |kind: &str| {
+        let batches = lines.by_ref().map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
+        let mut events = batches.flat_map(|batch| batch["Events"].as_array().cloned().unwrap_or_default());
+        events.find(|event| event["Type"] == kind).unwrap()["Payload"].clone()
+    };
+    assert_eq!(next("NodeRegistration")["Plugin"]["NodesHealthy"], 1);
+    site.create("data", "");
+    assert_eq!(next("CSIVolumeRegistered")["Volume"]["ExternalID"], "vol-data");
+    site.submit("");
+    assert_eq!(next("CSIVolumeClaim")["Volume"]["AccessMode"], "single-node-writer");
+    site.finish();
+    assert_eq!(next("CSIVolumeDeregistered")["Volume"]["ID"], "data");
+    curl.kill().unwrap();
+    curl.wait().unwrap();
 }

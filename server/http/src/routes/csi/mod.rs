@@ -19,8 +19,8 @@ use orch_model::csi::{ControllerFeature, CsiVolume, VolumeKey, VolumeSecrets};
 use orch_state::State;
 
 pub(super) use self::nodes::{routes_between_agents, routes_for_clients};
-pub(super) use self::plugins::ids as plugin_ids;
-pub(super) use self::reading::list;
+pub(super) use self::plugins::{describe as describe_plugin, ids as plugin_ids};
+pub(super) use self::reading::{alone as volume_shape, list};
 use self::writing::Origin;
 use crate::call::Call;
 use crate::control::Consistency;

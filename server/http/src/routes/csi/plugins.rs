@@ -41,7 +41,7 @@ pub(super) fn missing(id: &str) -> Error {
 type HasRole = fn(PluginRole) -> bool;
 
 /// A plugin without its allocations. Visits all jobs and nodes.
-pub(super) fn describe(state: &State, id: &str) -> CsiPlugin {
+pub(crate) fn describe(state: &State, id: &str) -> CsiPlugin {
     let mut plugin = CsiPlugin { id: id.to_owned(), ..CsiPlugin::default() };
     for node in state.nodes().filter(|node| node.status != NodeStatus::Down) {
         let reachable = |info: CsiInfo| CsiInfo { healthy: info.healthy && node.status == NodeStatus::Ready, ..info };

@@ -9,6 +9,7 @@ use orch_api::csi::{
 use orch_api::volume::HostVolumeCapability;
 use orch_model::csi::{Attachment, CsiCapability, CsiVolume, Topology, VolumeKey};
 use orch_model::job::CsiMountOptions;
+use orch_state::State;
 use serde_json::Value;
 
 use super::{LIST, plugins};
@@ -74,8 +75,13 @@ pub(super) fn full(view: &View, volume: &CsiVolume) -> VolumeShape {
     VolumeShape {
         allocations: users.into_values().map(|alloc| plugins::alloc_stub(view, alloc)).collect(),
         attachments: view.attachments_of(&volume.key).map(|it| attachment(view, it)).collect(),
-        ..shape(view, volume, &plugins::describe(view, &volume.plugin_id))
+        ..alone(view, volume)
     }
+}
+
+/// A volume without its allocations and attachments.
+pub(crate) fn alone(state: &State, volume: &CsiVolume) -> VolumeShape {
+    shape(state, volume, &plugins::describe(state, &volume.plugin_id))
 }
 
 fn attachment(view: &View, attachment: &Attachment) -> CsiAttachment {
@@ -91,12 +97,12 @@ fn attachment(view: &View, attachment: &Attachment) -> CsiAttachment {
     }
 }
 
-fn shape(view: &View, volume: &CsiVolume, plugin: &CsiPlugin) -> VolumeShape {
+fn shape(state: &State, volume: &CsiVolume, plugin: &CsiPlugin) -> VolumeShape {
     let users = |writes| {
-        let users = view.csi_users(&volume.key).filter(move |(_, usage)| usage.writes == writes);
+        let users = state.csi_users(&volume.key).filter(move |(_, usage)| usage.writes == writes);
         users.map(|(alloc, _)| (alloc.id.to_string(), Value::Null)).collect()
     };
-    let in_use = view.csi_users(&volume.key).next().map(|(_, usage)| modes(usage.capability)).unwrap_or_default();
+    let in_use = state.csi_users(&volume.key).next().map(|(_, usage)| modes(usage.capability)).unwrap_or_default();
     let (required, preferred) = (topologies(&volume.required_topologies), topologies(&volume.preferred_topologies));
     let has_request = !required.is_empty() || !preferred.is_empty();
     let mount_flags = if volume.has_mount_flags { vec![REDACTED.to_owned()] } else { Vec::new() };

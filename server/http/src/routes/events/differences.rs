@@ -9,12 +9,14 @@ use orch_api::acl::{AclPolicy, AclRole, AclToken};
 use orch_api::event::Event;
 use orch_api::{Allocation, Deployment, Evaluation, HostVolume, Node, Variable};
 use orch_model::allocation::ServiceInstance;
+use orch_model::csi::CsiVolume;
 use orch_model::job::JobStatus;
 use orch_state::{State, Table};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::collector::Collector;
+use crate::routes::csi;
 
 /// Finds the events between two states that the caller may see. It is called only if the topic is permitted.
 type Collect = fn(&State, &State, &Acl, &mut Collector<'_>) -> ControlFlow<()>;
@@ -35,6 +37,7 @@ const fn topic(name: &'static str, table: Table, is_permitted: fn(&Acl) -> bool,
 
 const READ_JOB: &[NamespaceCapability] = &[NamespaceCapability::ReadJob];
 const READ_VOLUME: &[NamespaceCapability] = &[NamespaceCapability::HostVolumeRead];
+const READ_CSI_VOLUME: &[NamespaceCapability] = &[NamespaceCapability::CsiReadVolume];
 
 fn reads_jobs(acl: &Acl) -> bool {
     acl.allows_somewhere(READ_JOB)
@@ -54,6 +57,8 @@ pub(super) const TOPICS: &[Topic] = &[
     topic("Node", Table::Nodes, |acl| acl.allows_node(Level::Read), nodes),
     topic("NodePool", Table::NodePools, |acl| acl.allows_some_node_pool(NodePoolCapability::Read), node_pools),
     topic("HostVolume", Table::HostVolumes, reads_volumes, host_volumes),
+    topic("CSIVolume", Table::CsiVolumes, |acl| acl.allows_somewhere(READ_CSI_VOLUME), csi_volumes),
+    topic("CSIPlugin", Table::CsiPlugins, reads_jobs, csi_plugins),
     topic("Variable", Table::Variables, |acl| acl.allows_some_variable(VariableCapability::List), variables),
     topic("ACLPolicy", Table::AclPolicies, Acl::is_management, acl_policies),
     topic("ACLRole", Table::AclRoles, Acl::is_management, acl_roles),
@@ -252,6 +257,47 @@ fn host_volumes(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) 
             let event = event_in(volume.namespace.as_str(), happened, id.clone(), &related);
             found.add(index, event, &|| payload("Volume", HostVolume::new(volume, Vec::new())))?;
         }
+    }
+    Continue(())
+}
+
+fn csi_volumes(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
+    for difference in new.changed_csi_volumes(old) {
+        let Some(volume) = difference.new.or(difference.old) else { continue };
+        let (namespace, id) = (volume.key.namespace.as_str(), &volume.key.id);
+        if acl.allows(namespace, READ_CSI_VOLUME) {
+            // Its users and attachments change nothing but the index.
+            let is_unedited =
+                |old: &CsiVolume| CsiVolume { modify_index: volume.modify_index, ..old.clone() } == **volume;
+            let (happened, index) = match (difference.old, difference.new) {
+                (_, None) => ("CSIVolumeDeregistered", new.table_index(Table::CsiVolumes)),
+                (Some(old), _) if is_unedited(old) => ("CSIVolumeClaim", volume.modify_index),
+                _ => ("CSIVolumeRegistered", volume.modify_index),
+            };
+            let event = event_in(namespace, happened, id.clone(), &[id, &volume.name, &volume.plugin_id]);
+            found.add(index, event, &|| payload("Volume", csi::volume_shape(new, volume)))?;
+        }
+    }
+    Continue(())
+}
+
+/// A plugin is what nodes report, so it changes with them.
+fn csi_plugins(old: &State, new: &State, _: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
+    let mut changed = BTreeMap::new();
+    for difference in new.changed_nodes(old) {
+        let index = difference.new.map_or(new.table_index(Table::CsiPlugins), |node| node.modify_index);
+        let [before, after] = [difference.old, difference.new].map(|node| {
+            let reports =
+                node.into_iter().flat_map(|node| node.described.csi_plugins.iter().map(|it| (it, node.status)));
+            reports.collect::<Vec<_>>()
+        });
+        for (report, _) in before.iter().chain(&after).filter(|it| !before.contains(it) || !after.contains(it)) {
+            changed.entry(&report.id).and_modify(|newest| *newest = index.max(*newest)).or_insert(index);
+        }
+    }
+    for (id, index) in changed {
+        let event = Event { filter_keys: vec![id.clone()], ..event("NodeRegistration", id.clone()) };
+        found.add(index, event, &|| payload("Plugin", csi::describe_plugin(new, id)))?;
     }
     Continue(())
 }

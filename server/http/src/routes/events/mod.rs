@@ -39,7 +39,7 @@ const LEADER_CHECK: Duration = Duration::from_secs(5);
 pub(crate) fn routes() -> Vec<Route> {
     // Topics have permissions of their own.
     const FOLLOW: Access = Access::Any(&[
-        Access::Namespace(&[Capability::ReadJob, Capability::HostVolumeRead]),
+        Access::Namespace(&[Capability::ReadJob, Capability::HostVolumeRead, Capability::CsiReadVolume]),
         Access::Node(Level::Read),
     ]);
     vec![

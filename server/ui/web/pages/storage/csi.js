@@ -1,4 +1,4 @@
-// CSI volumes, with what each waits for, and their plugins. The event stream has no topic for them, so they are polled.
+// CSI volumes, with what each waits for, and their plugins. Those waits change without an event of the volume, so they are polled.
 import { allocationLink, link, namespace, nodeLink } from "../../core/address.js";
 import { path } from "../../core/api.js";
 import { bytes } from "../../core/format.js";
