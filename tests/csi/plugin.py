@@ -21,6 +21,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import fuse
 import grpc
 from grpc import StatusCode
 
@@ -257,7 +258,10 @@ class Plugin:
             require(request.publish_context.get("device") == f"{request.volume_id}@{node}", "the device is wrong")
         require(volume["zone"] in {"", self.options.zone}, "the volume is in another zone")
         require(os.path.isdir(path), "the staging directory is missing")
-        bind(str(self.store / "volumes" / request.volume_id), path, read_only=False)
+        if not self.options.fuse:
+            bind(str(self.store / "volumes" / request.volume_id), path, read_only=False)
+        elif not is_mounted(path):
+            checked(fuse.mount(LIBC, path))
         volume["staged"][node] = path
 
     def NodeUnstageVolume(self, request: Any) -> None:
@@ -311,6 +315,7 @@ def main() -> None:
     parser.add_argument("--max-volumes", type=int, default=0)
     parser.add_argument("--password", default="", help="the secret `password` that calls must have")
     parser.add_argument("--no-attach", action="store_true", help="like a file server, it cannot take a volume away")
+    parser.add_argument("--fuse", action="store_true", help="its mounts are empty, and die with it")
     options = parser.parse_args()
     options.store.mkdir(exist_ok=True)
     plugin, server = Plugin(options), grpc.server(ThreadPoolExecutor(4))

@@ -1,11 +1,13 @@
 //! A node's side of the Container Storage Interface: it watches the tasks of plugins, passes the calls of servers to them,
 //! and mounts volumes for allocations. For NFS and SMB, it is the plugin itself.
 //!
-//! Reading order: `messages`, `grpc`, `secrecy`, `turns`, `plugins`, `controller`, `share_process`, `shares`, `records`, `mounts`.
+//! Reading order: `messages`, `grpc`, `secrecy`, `turns`, `plugins`, `controller`, `share_process`, `shares`, `records`, `fuse`,
+//! `mounts`.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
 mod controller;
+mod fuse;
 mod grpc;
 mod messages;
 mod mounts;

@@ -1,6 +1,6 @@
 //! Staging and publishing volumes for allocations, and undoing both.
 //!
-//! Each intent is recorded before its call. Mounts are looked up in the kernel's table and never touched, because a
+//! Each intent is recorded before its call. Mounts are looked up in the kernel's table and not touched, because a
 //! `stat` of a network file system can block for ever.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,10 +12,11 @@ use orch_model::csi::calls::{CsiFailure, MountOrder};
 use orch_model::csi::{CsiAsk, CsiVolume, NodeFeature, Protocol, VolumeKey, VolumeSecrets, VolumeUse, check_id};
 use orch_model::{AllocId, StateIndex};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
+use crate::fuse::FuseProbe;
 use crate::grpc::unless_missing;
 use crate::messages::{self as m, CapacityRange, Empty, VolumeCapability};
 use crate::plugins::{Plugin, Plugins};
@@ -26,6 +27,9 @@ use crate::turns::{Turns, uninterrupted};
 
 /// How long an unused volume stays staged, for a replacement or until the leader asks for it. Also the interval of retries.
 const LINGER: Duration = Duration::from_secs(10);
+
+/// More than a node has mounts.
+const LOSSES: usize = 1024;
 
 /// What mounts the volumes of a plugin.
 enum Provider {
@@ -49,13 +53,24 @@ pub struct Mounts {
     users: watch::Sender<BTreeSet<AllocId>>,
     /// The newest epoch of each volume that was released. Orders do not outlive the agent, so this need not either.
     released: Mutex<BTreeMap<VolumeKey, StateIndex>>,
+    fuse: FuseProbe,
+    /// Announces each dead mount of an allocation that has been removed.
+    losses: broadcast::Sender<(AllocId, VolumeKey)>,
 }
 
 impl Mounts {
     pub(crate) fn open(dir: &Path, plugins: Arc<Plugins>) -> Self {
         let records = Records::open(dir);
         let users = records.all().into_iter().flat_map(|record| record.targets).map(|target| target.alloc).collect();
-        Self { plugins, records, turns: Turns::default(), users: watch::Sender::new(users), released: Mutex::default() }
+        Self {
+            plugins,
+            records,
+            turns: Turns::default(),
+            users: watch::Sender::new(users),
+            released: Mutex::default(),
+            fuse: FuseProbe::default(),
+            losses: broadcast::Sender::new(LOSSES),
+        }
     }
 
     /// The path on the host at which a volume is mounted for an allocation, if it is. Needs neither plugin nor server.
@@ -63,7 +78,22 @@ impl Mounts {
         let record = self.records.get(&ask.key)?;
         let target = record.targets.iter().find(|it| it.is_complete && (it.alloc, it.usage) == (alloc, ask.usage))?;
         let path = self.on_host(&record, &target.path(&ask.key));
-        is_mounted(&path).await.ok()?.then_some(path)
+        (is_mounted(&path).await.ok()? && self.fuse.dead(vec![path.clone()]).await.is_empty()).then_some(path)
+    }
+
+    /// Waits until the mount of one of these volumes has died, and can be made again.
+    pub async fn lost(&self, alloc: AllocId, asks: &[CsiAsk]) {
+        let mut losses = self.losses.subscribe();
+        let mut is_lost = asks.iter().any(|ask| {
+            let removed = Target { alloc, usage: ask.usage, is_complete: false };
+            self.records.get(&ask.key).is_some_and(|record| record.targets.contains(&removed))
+        });
+        while !is_lost {
+            is_lost = losses
+                .recv()
+                .await
+                .is_ok_and(|(user, volume)| user == alloc && asks.iter().any(|ask| ask.key == volume));
+        }
     }
 
     /// Mounts a volume for an allocation, which keeps it until [`Self::end_use`]. Returns the path on the host.
@@ -90,15 +120,17 @@ impl Mounts {
         self.records.all().into_iter().map(|it| (it.key, it.epoch)).collect()
     }
 
-    /// Unmounts what is no longer used, also without a server. Never returns.
+    /// Unmounts what is no longer used or has died, also without a server. Never returns.
     pub async fn tidy(&self) {
         let (mut users, mut failing) = (self.users.subscribe(), BTreeSet::new());
         loop {
-            let untidy =
-                || self.records.all().into_iter().filter(|it| it.targets.is_empty() || self.has_ended_user(it));
+            let records = self.records.all();
+            let dead = self.fuse.dead(records.iter().flat_map(|it| self.paths(it)).collect()).await;
+            let untidy = records.into_iter().filter(|it| {
+                it.targets.is_empty() || self.has_ended_user(it) || self.paths(it).any(|path| dead.contains(&path))
+            });
             let results =
-                futures::future::join_all(untidy().map(|it| async move { (self.tidy_one(&it.key).await, it.key) }))
-                    .await;
+                futures::future::join_all(untidy.map(|it| async move { (self.tidy_one(&it.key).await, it.key) })).await;
             let former = std::mem::take(&mut failing);
             for (result, volume) in results {
                 if let Err(error) = result {
@@ -120,6 +152,7 @@ impl Mounts {
         let _turn = self.turns.take(volume).await;
         let Some(mut record) = self.records.get(volume) else { return Ok(()) };
         self.unpublish_ended(&mut record).await?;
+        self.unmount_dead(&mut record).await?;
         if record.targets.is_empty() && record.idle_since.elapsed() >= LINGER {
             self.unstage(&record).await
         } else {
@@ -174,6 +207,7 @@ impl Mounts {
         }
         let provider = self.provider(&order.volume.plugin_id)?;
         let mut record = self.make_room(&provider, &target, order).await?;
+        self.unmount_dead(&mut record).await?;
         let was_staged = self.is_staged(&record).await?;
         record.targets.retain(|it| (it.alloc, it.usage) != (target.alloc, target.usage));
         record.targets.push(target.clone());
@@ -306,6 +340,30 @@ impl Mounts {
         Ok(())
     }
 
+    /// Removes dead FUSE mounts, so that their users mount the volume again.
+    async fn unmount_dead(&self, record: &mut MountRecord) -> Result<(), CsiFailure> {
+        let dead = self.fuse.dead(self.paths(record).collect()).await;
+        if dead.is_empty() {
+            return Ok(());
+        }
+        let is_dead = |relative: &Path| dead.contains(&self.on_host(record, relative));
+        let staging = record.staging.as_deref().filter(|staging| is_dead(staging));
+        // What was published from a dead staging mount is dead too, or was removed in an attempt that then failed.
+        let lost = record.targets.iter().filter(|it| staging.is_some() || is_dead(&it.path(&record.key)));
+        let lost: Vec<_> = lost.cloned().collect();
+        for target in &lost {
+            self.unmount(record, "Node/NodeUnpublishVolume", &target.path(&record.key)).await?;
+        }
+        if let Some(staging) = staging {
+            self.unmount(record, "Node/NodeUnstageVolume", staging).await?;
+        }
+        warn!(volume = %record.key, "the FUSE mount of a CSI volume has died: its users restart with a new one");
+        record.targets.iter_mut().filter(|it| lost.contains(it)).for_each(|it| it.is_complete = false);
+        let saved = self.records.put(record).await;
+        lost.iter().for_each(|target| drop(self.losses.send((target.alloc, record.key.clone()))));
+        saved
+    }
+
     async fn unstage(&self, record: &MountRecord) -> Result<(), CsiFailure> {
         if let Some(staging) = &record.staging {
             self.unmount(record, "Node/NodeUnstageVolume", staging).await?;
@@ -341,6 +399,12 @@ impl Mounts {
 
     fn on_host(&self, record: &MountRecord, relative: &Path) -> PathBuf {
         self.plugins.volumes_dir(&record.plugin_id).join(relative)
+    }
+
+    /// Where the volume may be mounted on the host.
+    fn paths<'a>(&'a self, record: &'a MountRecord) -> impl Iterator<Item = PathBuf> + 'a {
+        let relative = record.targets.iter().map(|target| target.path(&record.key)).chain(record.staging.clone());
+        relative.map(|path| self.on_host(record, &path))
     }
 
     fn is_used(&self, target: &Target) -> bool {

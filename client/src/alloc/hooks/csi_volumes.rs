@@ -1,5 +1,6 @@
 //! Waiting for the CSI volumes of a task. The wait uses up no restart attempt.
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use orch_model::allocation::EventKind;
 use orch_model::csi::CsiAsk;
 use orch_model::csi::calls::MountAnswer;
 
-use super::{PrepareError, TaskSetup};
+use super::{PrepareError, TaskReport, TaskSetup};
 use crate::server_request::{self, RequestError};
 
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
@@ -67,6 +68,17 @@ pub(super) async fn mount(setup: &TaskSetup, name: &str, ask: &CsiAsk) -> Result
             () = csi.plugins.changed() => {}
         }
     }
+}
+
+/// Has a running task restarted when one of its mounts has died, which counts as no failure. Runs until it is dropped.
+pub(crate) async fn watch(setup: TaskSetup) -> Infallible {
+    let TaskSetup { context, alloc, reporter, .. } = &setup;
+    let mounts = setup.task().into_iter().flat_map(|task| &task.volume_mounts);
+    let requests = mounts.filter_map(|mount| alloc.task_group()?.volumes.get(&mount.volume));
+    let asks: Vec<_> = requests.filter_map(|it| it.csi_ask(&alloc.job.namespace, alloc.index)).collect();
+    context.csi.mounts.lost(alloc.id, &asks).await;
+    reporter.send(TaskReport::MountLost).await;
+    std::future::pending().await
 }
 
 async fn ask_servers(setup: &TaskSetup, name: &str, index: u64) -> Result<(MountAnswer, u64), RequestError> {

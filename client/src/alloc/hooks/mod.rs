@@ -41,6 +41,7 @@ mod vault;
 mod volumes;
 
 pub(crate) use self::csi_plugin::supervise as supervise_plugin;
+pub(crate) use self::csi_volumes::watch as watch_mounts;
 pub(crate) use self::effects::{Changed, Effects};
 pub(crate) use self::env::restore_group_meta;
 pub(crate) use self::error::PrepareError;

@@ -17,6 +17,8 @@ pub(crate) enum TaskReport {
     TemplateFailed(EventKind),
     /// The task is a CSI plugin that has not been healthy for too long. It is restarted, which counts as a failure.
     Unhealthy(String),
+    /// A mount of one of its CSI volumes has died. It is restarted with a new one.
+    MountLost,
     /// The task holds off restarts and updates, or with `None` ends that.
     Hold(Option<HoldRequest>, oneshot::Sender<Result<(), TaskRequestError>>),
 }

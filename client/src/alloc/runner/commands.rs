@@ -50,6 +50,10 @@ impl AllocRunner {
                 let _requester_gone = reply.send(self.hold(&[index], hold));
             }
             TaskReport::Unhealthy(reason) => self.step(AllocInput::Task(index, TaskInput::RestartUnhealthy { reason })),
+            TaskReport::MountLost => {
+                let reason = "The FUSE mount of a volume has died".to_owned();
+                self.step(AllocInput::Task(index, TaskInput::Reload { reason }));
+            }
             TaskReport::TemplateFailed(event) => {
                 let reason = KillReason::Failed(Box::new(event));
                 self.step(AllocInput::Task(index, TaskInput::Kill(reason)));

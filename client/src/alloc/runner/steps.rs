@@ -219,10 +219,13 @@ impl AllocRunner {
         let (context, alloc) = (Arc::clone(&self.context), Arc::clone(&self.alloc));
         let plugin =
             task.csi_plugin_config.is_some().then(|| Box::pin(hooks::supervise_plugin(self.setup(index, run))));
+        let has_csi = !task.volume_mounts.is_empty() && alloc.csi_volumes().next().is_some();
+        let mounts = has_csi.then(|| Box::pin(hooks::watch_mounts(self.setup(index, run))));
         self.io.push(Box::pin(async move {
             let exit = tokio::select! {
                 exit = driver.wait(&id) => exit,
                 Some(never) = OptionFuture::from(plugin) => match never {},
+                Some(never) = OptionFuture::from(mounts) => match never {},
             };
             let status = exit.unwrap_or_else(|error| orch_driver::ExitStatus {
                 message: ErrorChain(&error).to_string(),

@@ -206,3 +206,21 @@ fn a_canary_that_would_be_a_second_writer_names_the_first() {
     site.cli().wait_shown(&["job", "why", "db"], &[&holder]);
     site.finish();
 }
+
+#[test]
+fn a_fuse_mount_that_has_died_with_its_plugin_is_made_again_for_all_its_users() {
+    let site = Site::start(1, "", &["--fuse"], "");
+    let shared = |text: String| text.replace("single-node-writer", "multi-node-multi-writer");
+    site.cli().ok(["volume", "create", &site.file(&shared(storage::volume("data", "")))]);
+    let script =
+        "stat -f /data > /dev/null && echo works >> /alloc/log; echo starts: $(wc -l < /alloc/log); exec sleep 1000";
+    site.cluster.run_job(&shared(storage::user("db", "data", script, "count = 2")));
+    let users = site.api().wait_running("db", 2, crate::SOON);
+    let wait_starts =
+        |count: &str| users.iter().for_each(|it| site.cli().wait_shown(&["alloc", "logs", &it.id], &[count]));
+    wait_starts("starts: 1");
+    site.cli().ok(["alloc", "signal", "-s", "SIGKILL", &site.api().allocs("plugin").unwrap()[0].id]);
+    wait_starts("starts: 2");
+    site.cli().wait_shown(&["alloc", "status", &users[0].id], &["The FUSE mount of a volume has died"]);
+    site.finish();
+}
