@@ -34,10 +34,14 @@ enum Fence {
 #[derive(Debug, Clone)]
 enum Event {
     Update,
+    /// An update adds `stop_on_client_after`, or removes it.
+    Promise(bool),
     StopJob,
     Drain(u32),
     Undrain(u32),
     CutOff(u32),
+    /// The servers have not noticed yet.
+    FallsSilent(u32),
     Return(u32),
     TaskFails(u32),
     NodeActs(u32),
@@ -60,10 +64,12 @@ fn event() -> impl Strategy<Value = Event> {
     let node = || 1..=NODES;
     prop_oneof![
         2 => Just(Event::Update),
+        2 => any::<bool>().prop_map(Event::Promise),
         1 => Just(Event::StopJob),
         2 => node().prop_map(Event::Drain),
         2 => node().prop_map(Event::Undrain),
         3 => node().prop_map(Event::CutOff),
+        2 => node().prop_map(Event::FallsSilent),
         3 => node().prop_map(Event::Return),
         2 => node().prop_map(Event::TaskFails),
         4 => node().prop_map(Event::NodeActs),
@@ -80,6 +86,8 @@ struct Machine {
     cut_off_at: Option<Timestamp>,
     /// The allocation that runs, and so writes unless the storage has taken the volume away.
     running: Option<AllocId>,
+    /// Whether it stops that allocation when it is cut off, by the version that it has last heard of.
+    has_promised: bool,
     /// Allocations that have ended here, and do not start again.
     ended: BTreeSet<AllocId>,
     /// The epoch of its mount.
@@ -122,6 +130,7 @@ impl Simulation {
         world.put_csi_volume(CsiVolume { needs_attaching, ..csi_volume("data", CsiAccess::SingleNodeWriter) });
         let group = &mut job.task_groups[0];
         group.volumes.insert("data".into(), csi_request("data", CsiAccess::SingleNodeWriter));
+        group.ephemeral_disk.get_or_insert_default().sticky = true;
         group.reschedule_policy = Some(ReschedulePolicy {
             delay: Some(Nanos::from_secs(5)),
             unlimited: Some(true),
@@ -148,16 +157,23 @@ impl Simulation {
                 self.job.task_groups[0].tasks[0].env.insert("BUILD".into(), self.world.state.last_index().to_string());
                 self.world.register(self.job.clone());
             }
+            Event::Promise(is_made) => {
+                self.job.task_groups[0].disconnect.get_or_insert_default().stop_on_client_after =
+                    is_made.then_some(STOP_AFTER);
+                self.world.register(self.job.clone());
+            }
             Event::StopJob => self.world.deregister(&self.job.key(), true),
             Event::Drain(number) => {
                 let deadline = DrainDeadline::from_nanos(Nanos::from_secs(60));
                 self.world.drain(number, Some(DrainRequest { deadline, ignore_system_jobs: false }));
             }
             Event::Undrain(number) => self.world.drain(number, None),
-            Event::CutOff(number) => {
+            Event::CutOff(number) | Event::FallsSilent(number) => {
                 let now = self.world.now;
                 self.machine(number).cut_off_at.get_or_insert(now);
-                self.world.silence_node(number, NodeStatus::Down);
+                if matches!(event, Event::CutOff(_)) {
+                    self.world.silence_node(number, NodeStatus::Down);
+                }
             }
             Event::Return(number) => {
                 self.machine(number).cut_off_at = None;
@@ -192,7 +208,7 @@ impl Simulation {
         self.world.wait(time);
         for number in 1..=NODES {
             let is_overdue = self.machines[&number].cut_off_at.is_some_and(|at| at.plus(STOP_AFTER) <= self.world.now);
-            if self.fence == Fence::Promise && is_overdue {
+            if self.machines[&number].has_promised && is_overdue {
                 self.end_task(number);
             }
         }
@@ -227,6 +243,9 @@ impl Simulation {
         if machine.running.is_none() && epoch > machine.released {
             (machine.running, machine.mounted) = (Some(alloc.id), Some(epoch));
             self.world.report(alloc, ClientStatus::Running);
+        }
+        if self.machines[&number].running == Some(alloc.id) {
+            self.machine(number).has_promised = alloc.task_group().unwrap().offline_limit().is_some();
         }
     }
 
@@ -324,5 +343,22 @@ fn the_volume_of_a_node_that_never_returns_moves_only_behind_a_fence() {
         simulation.happen(&Event::CutOff(first[0]));
         simulation.come_to_rest();
         assert_eq!((simulation.writers().len(), simulation.writers() != first), (1, moves), "{fence:?}");
+    }
+}
+
+#[test]
+fn a_promise_is_a_fence_only_once_the_node_has_heard_of_it() {
+    for has_heard in [false, true] {
+        let mut simulation = Simulation::new(Fence::None);
+        simulation.come_to_rest();
+        let first = simulation.writers();
+        if !has_heard {
+            simulation.happen(&Event::FallsSilent(first[0]));
+        }
+        [Event::Promise(true), Event::Calm, Event::Calm, Event::Calm].iter().for_each(|event| simulation.happen(event));
+        assert_eq!(simulation.writers(), first);
+        simulation.happen(&Event::CutOff(first[0]));
+        simulation.come_to_rest();
+        assert_eq!((simulation.writers().len(), simulation.writers() != first), (1, has_heard));
     }
 }

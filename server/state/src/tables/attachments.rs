@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use orch_model::allocation::ClientStatus;
 use orch_model::csi::{Attachment, AttachmentState, ControllerFeature, CsiVolume, VolumeKey, VolumeUse};
 use orch_model::node::NodeStatus;
 use orch_model::{Allocation, NodeId};
@@ -143,8 +144,11 @@ impl Tx<'_> {
             return;
         }
         let own_limit = self.state.enforced_stop(alloc);
-        // After an update in place, the node may still follow the earlier version.
+        // A stricter limit holds only once the node has shown that it follows it. Until then it may run a predecessor
+        // that the servers take for lost, or the version from before an update in place.
         let is_new_and_alone = alloc.job.job_modify_index <= alloc.create_index
+            && alloc.client_status == ClientStatus::Running
+            && attachment.away_since.is_none()
             && self.state.users_of_attachment(attachment).all(|user| user.id == alloc.id);
         let stops_after_loss = match is_new_and_alone {
             true => own_limit,

@@ -79,7 +79,7 @@ impl Tx<'_> {
         let Some(alloc) = new.or(old).filter(|alloc| alloc.task_group().is_some_and(|it| it.has_csi_volumes())) else {
             return;
         };
-        let standing = |alloc: &Allocation| (alloc.is_terminal(), alloc.is_client_terminal(), alloc.job.version);
+        let standing = |alloc: &Allocation| (alloc.is_terminal(), alloc.client_status, alloc.job.version);
         if old.map(standing) == new.map(standing) {
             return;
         }
