@@ -42,7 +42,9 @@ impl ChangeCsiVolume {
             (Self::AbortDelete(_), Some(old)) => tx.put_csi_volume(CsiVolume { deleting: false, ..(*old).clone() }),
             (Self::BeginDelete(_), Some(old)) => {
                 let known_use = user_of(tx.state, key).or_else(|| attachment_of(tx.state, key));
-                if let Some(rejection) = known_use.or_else(|| unknown_use(tx.state, &old)) {
+                if let Some(rejection) =
+                    known_use.or_else(|| unknown_use(tx.state, &old)).or_else(|| other_id(tx.state, &old))
+                {
                     return rejection;
                 }
                 tx.put_csi_volume(CsiVolume { deleting: true, ..(*old).clone() });
@@ -110,19 +112,34 @@ fn rejection(state: &State, new: &CsiVolume) -> Option<Reply> {
         let is_exclusive = |&capability: &CsiCapability| VolumeUse { capability, writes: true }.is_exclusive();
         volume.capabilities.iter().filter(|it| !it.access.is_read_only()).any(is_exclusive)
     };
-    let is_alias = |other: &CsiVolume| {
-        (&other.external_id, &other.plugin_id) == (&new.external_id, &new.plugin_id)
-            && (other.context == new.context || Protocol::of_plugin(&new.plugin_id).is_some())
-            && (has_one_writer(other) || has_one_writer(new))
-    };
-    let other = state.csi_volumes().find(|other| is_alias(other))?;
-    let known = if other.key.namespace == *namespace {
-        format!("as {:?}", other.key.id)
-    } else {
-        "in another namespace".into()
-    };
+    let known = whereabouts(aliases(state, new).find(|other| has_one_writer(other) || has_one_writer(new))?, new);
     Some(Reply::conflict(format!(
         "the external volume {:?} is already registered {known}: under two IDs it could get two writers",
         new.external_id
+    )))
+}
+
+/// The other IDs of an external volume. Some plugins find a volume by its context, so one that contradicts is another.
+fn aliases<'a>(state: &'a State, volume: &'a CsiVolume) -> impl Iterator<Item = &'a CsiVolume> {
+    state.csi_volumes().map(|other| &**other).filter(|other| {
+        let mut shared = other.context.iter().filter_map(|(key, value)| Some((value, volume.context.get(key)?)));
+        other.key != volume.key
+            && (&other.external_id, &other.plugin_id) == (&volume.external_id, &volume.plugin_id)
+            && (shared.all(|(theirs, own)| theirs == own) || Protocol::of_plugin(&volume.plugin_id).is_some())
+    })
+}
+
+/// Names `alias` to someone who may only know the namespace of `volume`.
+fn whereabouts(alias: &CsiVolume, volume: &CsiVolume) -> String {
+    let is_near = alias.key.namespace == volume.key.namespace;
+    if is_near { format!("as {:?}", alias.key.id) } else { "in another namespace".into() }
+}
+
+/// The deletion would take the data of the other ID too.
+fn other_id(state: &State, volume: &CsiVolume) -> Option<Reply> {
+    let known = whereabouts(aliases(state, volume).next()?, volume);
+    Some(Reply::conflict(format!(
+        "volume in use: {}, because its data is also registered {known}; `orch volume deregister` forgets one of them",
+        volume.key.id
     )))
 }

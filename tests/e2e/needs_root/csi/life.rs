@@ -112,11 +112,17 @@ fn a_wrong_csi_volume_is_refused_with_its_cause_and_nothing_is_lost() {
         ("create", storage::volume("", ""), "needs an `id`"),
         ("register", existing("vol-none"), "there is no volume vol-none"),
         ("register", existing("vol-data").replace("file-system", "block-device"), "there are no block devices"),
+        ("register", existing("vol-data"), "could get two writers"),
         ("register", existing("vol-data") + "context { array = \"one\" }", "could get two writers"),
     ] {
         site.cli().assert_refused(&["volume", verb, &site.file(&file)], reason);
     }
     assert_eq!(site.api().get("/v1/volumes?type=csi").unwrap().as_array().unwrap().len(), 1);
+
+    let shared = |file: String| site.file(&file.replace("single-node-writer", "multi-node-multi-writer"));
+    site.cli().ok(["volume", "create", &shared(storage::volume("media", SECRETS))]);
+    site.cli().ok(["volume", "register", &shared(existing("vol-media"))]);
+    site.cli().assert_refused(&["volume", "delete", "new"], "its data is also registered as \"media\"");
 
     // A deletion that may have happened keeps the volume from new users; a refused one does not.
     site.cli().assert_refused(&["volume", "delete", "-secret=password=guessed", "data"], "the password is wrong");
