@@ -156,8 +156,10 @@ impl Group<'_> {
         let mut text = format!("{} {} on disconnected nodes", count(unknown, "allocation"), verb(unknown, "is", "are"));
         let mut silent = self.allocs.iter().filter(|it| it.client_status == ClientStatus::Unknown && it.next.is_none());
         if let Some((node, limit)) = silent.find_map(|it| Some((it.node_id, it.task_group()?.stopped_after_loss()?))) {
+            let is_restored = self.state.node(&node).is_some_and(|node| node.status == NodeStatus::Initializing);
+            let first = if is_restored { "the 5 minutes that nodes have after a restore and " } else { "" };
             text += &format!(
-                ", and replaced after {limit} of silence, once stopped by stop_on_client_after; \
+                ", and replaced after {first}{limit} of silence, once stopped by stop_on_client_after; \
                  if the machine is off, `orch node purge {}` ends the wait",
                 short_id(&node)
             );

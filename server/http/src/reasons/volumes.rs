@@ -46,9 +46,11 @@ pub(crate) fn attachment_wait(state: &State, attachment: &Attachment) -> Option<
         (AttachmentState::Releasing, None) if !has_plugin => {
             reason(format!("the plugin {plugin:?} has to run there to unmount it"), plugin_status(plugin))
         }
-        (AttachmentState::Releasing, None) => {
-            reason(or_failure("the node unmounts it"), if_failing(detach_command(attachment)))
+        (AttachmentState::Releasing, None) if is_failing => {
+            let text = format!("{}; detach it by hand only if nothing there writes to it any more", attachment.failure);
+            reason(text, detach_command(attachment))
         }
+        (AttachmentState::Releasing, None) => reason("the node unmounts it".into(), String::new()),
         (AttachmentState::Releasing, Some(_)) => {
             let fence = match (attachment.has_controller, attachment.stops_after_loss) {
                 (true, _) => {
