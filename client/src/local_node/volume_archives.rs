@@ -1,7 +1,5 @@
 //! Exports and imports of host volumes.
 
-use std::sync::Arc;
-
 use orch_failure::ErrorChain;
 use orch_model::HostVolumeId;
 use orch_node_api::local::{ByteStream, HostVolumeImportResponse, InUse};
@@ -51,10 +49,10 @@ impl Handle {
         let name = self.context.volumes.get(id)?.name;
         let closed = self.close_volume(&name, VolumeWork::Import)?;
         self.require_unused(&name, "an import needs an empty volume that nothing uses")?;
-        let context = Arc::clone(&self.context);
+        let (this, own) = (self.clone(), name.clone());
         let unpacked = pipes::read_by(input, move |input| {
             let _closed = closed;
-            Ok(context.volumes.import(id, input)?)
+            Ok(this.context.volumes.import(id, input, &|| !this.users_of(&own).is_empty())?)
         });
         let archive::Unpacked { files, bytes, warnings } = unpacked.await?;
         info!(volume_id = %id, volume = name, files, bytes, "host volume imported");

@@ -93,8 +93,7 @@ async fn host_volume(setup: &TaskSetup, volume: &str, source: &str) -> Result<Mo
         return Err(PrepareError::Setup(format!("the directory {path} of host volume {source:?} does not exist")));
     }
     if found.is_partial {
-        let message =
-            format!("an import into host volume {source:?} was interrupted: stop this job, and repeat the import");
+        let message = format!("an import into host volume {source:?} has failed or was interrupted: repeat it");
         return Err(PrepareError::Unplaceable(message));
     }
     Ok(found)

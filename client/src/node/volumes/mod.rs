@@ -55,7 +55,7 @@ pub(crate) enum HostVolumeError {
 pub(crate) struct MountableVolume {
     pub(crate) path: PathBuf,
     pub(crate) read_only: bool,
-    /// Whether the agent has died in an import.
+    /// Whether it lacks the data of an import.
     pub(crate) is_partial: bool,
 }
 
@@ -128,7 +128,14 @@ impl HostVolumes {
     }
 
     /// Fills a volume that is closed and not in use. Blocks.
-    pub(crate) fn import(&self, id: HostVolumeId, input: &mut dyn Read) -> Result<Unpacked, HostVolumeError> {
+    ///
+    /// After a failure it is empty. If a task `is_waiting` for its data by then, it also stays unusable.
+    pub(crate) fn import(
+        &self,
+        id: HostVolumeId,
+        input: &mut dyn Read,
+        is_waiting: &dyn Fn() -> bool,
+    ) -> Result<Unpacked, HostVolumeError> {
         let volume = self.get(id)?;
         if volume.is_partial {
             archive::empty(&volume.path)?;
@@ -146,7 +153,7 @@ impl HostVolumes {
         if imported.is_err() {
             archive::empty(&volume.path)?;
         }
-        mark(false)?;
+        mark(imported.is_err() && (volume.is_partial || is_waiting()))?;
         Ok(imported?)
     }
 
@@ -161,7 +168,9 @@ impl HostVolumes {
         let configured = self.configured.iter();
         let configured = configured.map(|(name, volume)| (name.clone(), &volume.path, volume.read_only, None));
         let usable = self.usable();
-        let dynamic = usable.iter().map(|(id, volume)| (volume.name.clone(), &volume.path, false, Some(*id)));
+        let is_offered = |it: &StoredVolume| !it.is_partial || self.gate.work_on(&it.name) == Some(VolumeWork::Import);
+        let offered = usable.iter().filter(|(_, volume)| is_offered(volume));
+        let dynamic = offered.map(|(id, volume)| (volume.name.clone(), &volume.path, false, Some(*id)));
         node.host_volumes.clear();
         for (name, path, read_only, id) in dynamic.chain(configured) {
             if path.exists() {

@@ -23,7 +23,7 @@ impl HostVolumes {
         match self.gate.work_on(&volume.name) {
             Some(VolumeWork::PausingExport) => Some("an export is under way, and has paused its users".into()),
             Some(work @ (VolumeWork::Export | VolumeWork::Import)) => Some(format!("{work} is under way")),
-            _ if volume.is_partial => Some("an import was interrupted, and has to be repeated".into()),
+            _ if volume.is_partial => Some("an import has failed or was interrupted, and has to be repeated".into()),
             _ => (!volume.path.exists()).then(|| format!("its directory {} does not exist", volume.path.display())),
         }
     }

@@ -74,7 +74,11 @@ async fn import(mut call: Call, id: String) -> Result<Response, Error> {
     if volume.mobility.moving.is_some() {
         return Err(Error::new(Kind::Conflict, format!("volume {} is moving: import afterwards", volume.name)));
     }
-    Ok(typed("application/json", ask(&call, &volume, Method::PUT, "", archive).await?))
+    let unfinished = |error: Error| match error.kind() {
+        Kind::Unavailable => Error::new(Kind::Unavailable, format!("the import has not ended, so repeat it: {error}")),
+        _ => error,
+    };
+    Ok(typed("application/json", ask(&call, &volume, Method::PUT, "", archive).await.map_err(unfinished)?))
 }
 
 async fn ask(call: &Call, volume: &HostVolume, method: Method, query: &str, body: Body) -> Result<Body, Error> {

@@ -91,24 +91,28 @@ fn no_task_starts_on_a_part_of_an_import() {
     let (data, file) = (site.create("data", ""), site.cluster.dir().join("archive").display().to_string());
     add_ballast(&site.create("source", ""));
     site.cli().ok(["volume", "export", "source", &file]);
-    let mut import = site.cli().command(["volume", "import", "data", "-"]).stdin(Stdio::piped()).spawn().unwrap();
-    import.stdin.as_ref().unwrap().write_all(&fs::read(&file).unwrap()[..5 << 20]).unwrap();
-    wait_for("the import has begun", SOON, || Ok(fs::metadata(data.join("ballast"))?));
-    site.cluster.run_job(&user(WRITE, ""));
-    site.cli().wait_shown(&["job", "why", "db"], &["an import is under way"]);
-    site.cluster.clients[0].kill();
-    assert!(!import.wait().unwrap().success());
-    site.cluster.clients[0].start();
-    site.cli().wait_shown(&["job", "why", "db"], &["was interrupted"]);
-    site.cli().wait_shown(&["volume", "status", "data"], &["an import was interrupted, and has to be repeated"]);
-    site.stop_user();
+    for is_killed in [false, true] {
+        let mut import = site.cli().command(["volume", "import", "data", "-"]).stdin(Stdio::piped()).spawn().unwrap();
+        import.stdin.as_ref().unwrap().write_all(&fs::read(&file).unwrap()[..5 << 20]).unwrap();
+        wait_for("the import has begun", SOON, || Ok(fs::metadata(data.join("ballast"))?));
+        site.cluster.run_job(&user(WRITE, ""));
+        site.cli().wait_shown(&["job", "why", "db"], &["an import is under way"]);
+        if is_killed {
+            site.cluster.clients[0].kill();
+        }
+        assert!(!import.wait().unwrap().success());
+        if is_killed {
+            site.cluster.clients[0].start();
+        }
+        site.cli().wait_shown(&["job", "why", "db"], &["has failed or was interrupted"]);
+        site.cli().wait_shown(&["volume", "status", "data"], &["unavailable", "has to be repeated"]);
+        assert!(!data.join("log").exists());
+        site.stop_user();
+    }
     site.cli().ok(["volume", "import", "data", &file]);
-    wait_for("the notice is gone", SOON, || {
-        ensure!(site.volume("data")["Notices"].is_null());
-        Ok(())
-    });
     site.cluster.run_job(&user(WRITE, ""));
     site.writer_on(&site.cluster.clients[0]);
+    assert!(site.volume("data")["Notices"].is_null());
 }
 
 /// moto with the bucket `backups`. It prints its port, and ends when its input is closed.
