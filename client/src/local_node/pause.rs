@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use orch_failure::ErrorChain;
 use orch_host::cgroup::TaskCgroup;
+use orch_model::AllocId;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
 use super::error::RequestError;
 use super::files::blocking;
-use crate::alloc::registry::AllocView;
+use crate::alloc::registry::{AllocView, Registry};
 use crate::node::volumes::HostVolumeError;
 use crate::watchdog::{Action, Watchdog};
 
@@ -27,7 +28,12 @@ pub(super) struct PausedTasks {
 
 impl PausedTasks {
     /// `name` is unique among the pauses of the node.
-    pub(super) async fn begin(users: &[AllocView], watchdog: Watchdog, name: String) -> Result<Self, RequestError> {
+    pub(super) async fn begin(
+        users: &[AllocView],
+        registry: Registry,
+        watchdog: Watchdog,
+        name: String,
+    ) -> Result<Self, RequestError> {
         let mut groups = Vec::new();
         for user in users {
             let tasks = user.running_tasks().await?;
@@ -53,12 +59,20 @@ impl PausedTasks {
             move || watchdog.arm(&name, LEASE, Action::Thaw, groups.clone())
         };
         arm().map_err(|error| refused(&format!("the watchdog does not start: {error}")))?;
+        let (ids, frozen) = (users.iter().map(|user| user.alloc.id).collect(), groups.clone());
         let renewal = tokio::spawn(async move {
-            loop {
-                tokio::time::sleep(LEASE / 4).await;
-                if let Err(error) = arm() {
-                    warn!(%error, "cannot renew the pause of tasks: their export will fail");
+            let renewing = async {
+                loop {
+                    tokio::time::sleep(LEASE / 4).await;
+                    if let Err(error) = arm() {
+                        warn!(%error, "cannot renew the pause of tasks: their export will fail");
+                    }
                 }
+            };
+            tokio::select! {
+                () = renewing => {}
+                // A frozen task cannot stop in order, and would be killed. The watchdog follows up on a failure.
+                () = stop_of_any(&registry, ids) => frozen.iter().for_each(|group| drop(group.thaw())),
             }
         });
         let paused = Self { groups, watchdog, name, _renewal: AbortOnDropHandle::new(renewal) };
@@ -82,6 +96,13 @@ impl Drop for PausedTasks {
             Some(error) => warn!(%error, "cannot thaw a task after an export: the watchdog tries again"),
             None => self.watchdog.cancel(&self.name),
         }
+    }
+}
+
+async fn stop_of_any(registry: &Registry, users: Vec<AllocId>) {
+    let mut changes = registry.subscribe();
+    while !users.iter().filter_map(|id| registry.get(*id)).any(|user| user.alloc.is_terminal()) {
+        let _sender_is_in_registry = changes.changed().await;
     }
 }
 

@@ -22,7 +22,8 @@ impl Handle {
         let paused = match in_use {
             InUse::Refuse => self.require_unused(&name, "use -pause or -live").map(|()| None)?,
             InUse::Pause if !users.is_empty() => {
-                Some(PausedTasks::begin(&users, Watchdog::new(&self.context.config.state_dir), id.to_string()).await?)
+                let watchdog = Watchdog::new(&self.context.config.state_dir);
+                Some(PausedTasks::begin(&users, self.registry.clone(), watchdog, id.to_string()).await?)
             }
             InUse::Pause | InUse::Live => None,
         };

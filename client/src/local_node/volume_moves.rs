@@ -28,6 +28,9 @@ impl Handle {
         }
         if round.is_last {
             self.wait_unused(&volume.name).await?;
+        } else {
+            // The stop of the users would end an export that has paused them.
+            self.context.volumes.gate.opened(&volume.name).await;
         }
         Ok(pipes::written_by(move |out| {
             Ok(archive::send_changes(&volume.path, &Stamps::decode(&known), out).map_err(HostVolumeError::from)?)

@@ -86,6 +86,23 @@ fn paused_tasks_go_on_after_the_export_and_also_if_their_agent_dies() {
 }
 
 #[test]
+fn a_paused_task_stops_in_order_and_its_export_fails() {
+    let site = Site::start(1);
+    let data = site.create("data", "");
+    add_ballast(&data);
+    site.cluster.run_job(&user(&format!("trap 'touch /data/stopped; exit' INT TERM; {WRITE}"), ""));
+    site.writer_on(&site.cluster.clients[0]);
+    let mut export =
+        site.cli().command(["volume", "export", "-pause", "data", "-"]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut out = export.stdout.take().unwrap();
+    out.read_exact(&mut [0]).unwrap();
+    site.stop_user();
+    assert!(data.join("stopped").exists());
+    out.read_to_end(&mut Vec::new()).unwrap();
+    assert!(!export.wait().unwrap().success());
+}
+
+#[test]
 fn no_task_starts_on_a_part_of_an_import() {
     let mut site = Site::start(1);
     let (data, file) = (site.create("data", ""), site.cluster.dir().join("archive").display().to_string());
