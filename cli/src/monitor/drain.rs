@@ -10,11 +10,13 @@ use orch_model::node::NodeStatus;
 use super::{WAIT, now};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
+use crate::output::printable;
 use crate::views::reasons;
 use crate::{retry, terminal};
 
 /// Jobs on a node that are asked at a time why they stay.
 const MAX_EXPLAINED_JOBS: usize = 20;
+const MAX_EXPLAINED_VOLUMES: usize = 100;
 
 /// Prints what happens to the allocations of a node until its drain has ended and they have stopped.
 ///
@@ -24,7 +26,7 @@ pub(crate) async fn drain(context: &Context, node: &str, was_started: bool) -> C
     let mut options = QueryOptions { wait: Some(WAIT), ..QueryOptions::default() };
     let mut node_options = options.clone();
     let mut seen: BTreeMap<String, Seen> = BTreeMap::new();
-    let (mut held, mut running) = (BTreeMap::new(), BTreeSet::new());
+    let (mut held, mut unmoved, mut running) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
     let (mut was_draining, mut index) = (false, 0);
     loop {
         let (found, node_meta) = retry::read(async || context.client.node(node, &node_options).await).await?;
@@ -59,6 +61,7 @@ pub(crate) async fn drain(context: &Context, node: &str, was_started: bool) -> C
         // Nothing has changed for a whole wait, so the drain is held up.
         if std::mem::replace(&mut index, meta.index) == meta.index {
             explain(context, &mut held, &allocs, &say).await;
+            explain_volumes(context, node, &mut unmoved, &say).await;
         }
     }
 }
@@ -81,6 +84,25 @@ async fn explain(
                 say(format!("Job {job:?}, group {group:?}: {}", reasons::sentence(&reason)));
                 reasons::next_step(&reason.command).lines().for_each(|line| say(line.to_owned()));
             }
+        }
+    }
+}
+
+/// Prints why volumes without users have not left the node. `unmoved` has the last such sentence of each.
+async fn explain_volumes(context: &Context, node: &str, unmoved: &mut BTreeMap<String, String>, say: &impl Fn(String)) {
+    let (everywhere, options) = (context.in_namespace("*"), QueryOptions::default());
+    // The token may not read volumes.
+    let Ok((volumes, _)) = everywhere.client.host_volumes(&options, &[("node_id", node)]).await else { return };
+    for stub in volumes.into_iter().take(MAX_EXPLAINED_VOLUMES) {
+        let Ok((volume, _)) = everywhere.client.host_volume(&stub.id, &options).await else { continue };
+        let text = match volume.moving {
+            _ if !volume.migrate || !volume.allocations.is_empty() => continue,
+            Some(moving) => format!("is being copied to node {}", moving.node_id),
+            None if volume.move_failure.is_empty() => continue,
+            None => format!("has not moved: {}", printable(volume.move_failure)),
+        };
+        if unmoved.insert(stub.id, text.clone()).as_ref() != Some(&text) {
+            say(format!("Volume {:?} {text}", stub.name));
         }
     }
 }

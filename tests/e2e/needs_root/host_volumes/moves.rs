@@ -1,6 +1,8 @@
 //! `volume move`, and drains that take volumes along.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
 
 use anyhow::ensure;
 use nix::mount::{MsFlags, mount};
@@ -88,6 +90,22 @@ fn a_drain_says_why_a_volume_stays_and_takes_it_when_a_node_has_room() {
     assert_writers(&site, &[&first, &site.writer_on(&site.cluster.clients[2])]);
     site.cli().wait_shown(&["node", "status", "-verbose", "c1"], &["Node drain complete"]);
     assert!(site.volume("unused")["NodeID"] != first.node_id && site.path("fixed") == fixed);
+}
+
+#[test]
+fn a_drain_names_an_unused_volume_that_cannot_move() {
+    let site = Site::start(1);
+    site.create("data", "migrate = true");
+    let mut drain = site
+        .cli()
+        .command(["node", "drain", "-enable", "-deadline=1m", "-yes", "c1"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(drain.stdout.take().unwrap()).lines();
+    assert!(lines.any(|line| line.unwrap().contains("Volume \"data\" has not moved: there is no other node")));
+    drain.kill().unwrap();
+    drain.wait().unwrap();
 }
 
 #[test]
