@@ -65,7 +65,7 @@ pub struct HostVolume {
     /// Why its last move did not take place.
     #[json(omit_empty)]
     pub move_failure: String,
-    /// Why tasks cannot use it now, and where nodes keep old copies. Only when it is read alone.
+    /// Why tasks cannot use it now, what its move waits for, and where nodes keep old copies. Only when it is read alone.
     #[json(omit_empty)]
     pub notices: Vec<Reason>,
 }

@@ -58,6 +58,7 @@ impl Group<'_> {
         let health = if late.is_some() { JobHealth::Degraded } else { self.health(&failures) };
         let cause = failures.first().and_then(|failure| Some(failure.problem.as_ref()?.cause.clone()));
         let mut reasons = Reasons::default();
+        self.add_volume_notice(&mut reasons);
         failures.into_iter().for_each(|failure| reasons.push(Weight::Problem, failure.reason));
         if let Some(late) = late {
             reasons.push(Weight::Stuck, late_reason(late));
@@ -177,7 +178,6 @@ impl Group<'_> {
         self.add_stand_ins(reasons);
         self.add_rollout(reasons);
         self.add_disconnected(reasons);
-        self.add_volume_notice(reasons);
         let paused = self.tally.paused;
         if paused > 0 {
             self.add_paused(reasons, paused);

@@ -103,7 +103,7 @@ impl Group<'_> {
             || dynamic.any(|volume| volume.name == ask.source && volume.namespace == ask.namespace)
     }
 
-    /// What has happened to the volume of a running allocation. Those that start tell it themselves.
+    /// What has happened to the volume of a running allocation, which explains its failing checks. Those that start tell it themselves.
     pub(super) fn add_volume_notice(&self, reasons: &mut Reasons) {
         if self.spec.volumes.is_empty() {
             return;
@@ -119,7 +119,7 @@ impl Group<'_> {
             Some(Reason { text, command, ..Reason::default() })
         });
         if let Some(reason) = found {
-            reasons.push(Weight::Waiting, reason);
+            reasons.push(Weight::Problem, reason);
         }
     }
 
@@ -163,6 +163,11 @@ impl Group<'_> {
                  if the machine is off, `orch node purge {}` ends the wait",
                 short_id(&node)
             );
+        }
+        let away = self.allocs.iter().filter(|it| it.client_status == ClientStatus::Unknown);
+        let volume = away.flat_map(|alloc| self.state.volumes_of_alloc(alloc)).next();
+        if let Some((volume, node)) = volume.and_then(|it| Some((it, self.state.node(&it.node_id)?))) {
+            text += &format!("; volume {} is on node {:?}", volume.name, node.described.name);
         }
         reasons.add(Weight::Waiting, text, Timestamp::NONE);
     }

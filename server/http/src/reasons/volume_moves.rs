@@ -33,6 +33,9 @@ pub(super) fn move_of(state: &State, volume: &HostVolume) -> Option<(Weight, Rea
             )
         }
         MovePhase::Copying => format!("volume {name} is copied to node {target:?}"),
+        MovePhase::Switching if state.users_of_volume(volume).next().is_none() => {
+            format!("volume {name} is moving to node {target:?}, which has not confirmed its last changes yet")
+        }
         MovePhase::Switching => format!(
             "volume {name} is moving to node {target:?}, which gets its last changes when its users have stopped"
         ),

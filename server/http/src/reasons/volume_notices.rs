@@ -7,8 +7,9 @@ use orch_model::{HostVolume, Node};
 use orch_state::State;
 
 use super::command::{command, short_id, status_command};
+use super::volume_moves::move_of;
 
-/// The condition of a volume, and then its old copies.
+/// The condition of a volume, its move, and then its old copies.
 pub(crate) fn volume_notices(state: &State, volume: &HostVolume) -> Vec<Reason> {
     let copies = state.nodes().flat_map(|node| {
         let own = node.described.volume_notices.iter().filter(|it| it.volume == volume.id && !it.kept_until.is_none());
@@ -18,7 +19,8 @@ pub(crate) fn volume_notices(state: &State, volume: &HostVolume) -> Vec<Reason> 
             command: String::new(),
         })
     });
-    condition(state, volume).into_iter().chain(copies).collect()
+    let moving = volume.mobility.moving.and_then(|_| move_of(state, volume)).map(|(_, reason)| reason);
+    condition(state, volume).into_iter().chain(moving).chain(copies).collect()
 }
 
 /// Why tasks cannot use a volume now, as a clause.

@@ -120,7 +120,7 @@ function One({ ID, Namespace }) {
         ["In a drain", it.Migrate ? "moves to another node" : "stays"],
         ["Moving to", it.Moving && html`${nodeOf(it.Moving)} <span class="muted">${it.Moving.Phase}</span>`],
         ["Not moved", it.MoveFailure],
-        ["Notices", it.Notices?.map(({ Text }) => html`<div key=${Text}>${Text}</div>`)],
+        ["Notices", it.Notices?.map(({ Text, Until }) => html`<div key=${Text}>${Text}${Until && html`, to be deleted <${Time} at=${Until} />`}</div>`)],
         ["Capacity", capacity(it)],
         ["Requested", !!it.RequestedCapacityMinBytes && bytes(it.RequestedCapacityMinBytes)],
         ["Access", tags(it.RequestedCapabilities?.map((mode) => mode.AccessMode))],

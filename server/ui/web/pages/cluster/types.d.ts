@@ -77,7 +77,7 @@ export interface Volume {
   ID: string; Name: string; Namespace: string; PluginID: string; NodeID: string; NodePool: string; State: string; CapacityBytes: number;
   CreateTime: number; HostPath?: string; RequestedCapacityMinBytes?: number; RequestedCapabilities?: { AccessMode: string }[] | null;
   Allocations?: VolumeUser[]; Migrate?: boolean; Moving?: { NodeID: string; Phase: string }; MoveFailure?: string;
-  Notices?: { Text: string }[];
+  Notices?: { Text: string; Until: string | null }[];
 }
 export interface Claim { ID: string; Namespace: string; JobID: string; TaskGroupName: string; AllocID: string; VolumeID: string; VolumeName: string }
 
