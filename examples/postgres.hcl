@@ -35,7 +35,7 @@ job "postgres" {
         type     = "script"
         task     = "postgres"
         command  = "pg_isready"
-        args     = ["-h", "${NOMAD_IP_db}", "-p", "${NOMAD_PORT_db}"]
+        args     = ["-h", "${NOMAD_IP_db}", "-p", "${NOMAD_PORT_db}", "-U", "postgres"]
         interval = "10s"
         timeout  = "5s"
       }
