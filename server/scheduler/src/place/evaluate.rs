@@ -113,7 +113,7 @@ pub(super) fn room(
     if !rules.ask.ports.is_empty() {
         static_ports_fit(&rules.ask.ports, &port_usage(row, delta, adjustment))?;
     }
-    if !context.volumes.host.is_empty() || context.volumes.has_csi() {
+    if !context.volumes.is_empty() {
         volumes_fit(context.volumes, row, delta, adjustment)?;
     }
     Ok((used, usage))

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use orch_state::NodeRow;
+use orch_state::fits::{Demand, fits_space};
 use orch_state::usage::RowId;
 
 use super::Placer;
@@ -12,7 +13,8 @@ use super::pruning::FillThreshold;
 use crate::explain::ScanStats;
 use crate::feasible::ClassVerdict;
 use crate::memo::Feasibility;
-use crate::rank::Candidate;
+use crate::obstacle::Obstacle;
+use crate::rank::{Candidate, NO_DELTA};
 
 impl<'a> Placer<'a> {
     /// Scores every feasible node. With `prunes`, nodes that cannot be among the best are left out. Nodes outside
@@ -52,6 +54,9 @@ impl<'a> Placer<'a> {
         let mut candidates = Vec::with_capacity(if prunes { 0 } else { count });
         let mut cache = FitCache::default();
         let has_limits = !context.limits.is_empty();
+        let has_volumes = !context.volumes.is_empty();
+        let only_space = (!has_volumes && context.rules.ask.ports.is_empty())
+            .then(|| Demand { usage: context.rules.ask.usage, ..Demand::default() });
         let mut threshold = None;
         for ((row, row_id), class) in rows {
             if !row.ready {
@@ -68,16 +73,16 @@ impl<'a> Placer<'a> {
                 stats.filter(*class, reason);
                 continue;
             }
-            if let Some(reason) = context.volumes.unmet_at(RowId(row_id), row) {
+            if has_volumes && let Some(reason) = context.volumes.unmet_at(RowId(row_id), row) {
                 stats.filter(*class, reason);
                 continue;
             }
-            let mut candidate =
-                Candidate::new(row, row_id, *class, feasibility.inputs.spread_combination(row_id, *class));
+            let candidate =
+                || Candidate::new(row, row_id, *class, feasibility.inputs.spread_combination(row_id, *class));
             while changed.next_if(|(changed, _)| *changed < row_id).is_some() {}
-            if let Some((_, delta)) = changed.next_if(|(changed, _)| *changed == row_id) {
-                candidate.delta = delta;
-            } else if prunes
+            let delta = changed.next_if(|(changed, _)| *changed == row_id).map(|(_, delta)| delta);
+            if delta.is_none()
+                && prunes
                 && let Some(worst) = stats.lowest_top_score()
                 && FillThreshold::excludes(
                     &mut threshold,
@@ -86,11 +91,18 @@ impl<'a> Placer<'a> {
                     row.capacity,
                 )
             {
-                if let Err(obstacle) = self.check_room(context, &candidate) {
+                // Most nodes of a large cluster end here, and are only counted.
+                let room = match &only_space {
+                    Some(asked) => fits_space(row, row.used, row.allocs, asked).map_err(Obstacle::Exhausted),
+                    None => self.check_room(context, &candidate()),
+                };
+                if let Err(obstacle) = room {
                     stats.obstruct(*class, obstacle);
                 }
                 continue;
             }
+            let mut candidate = candidate();
+            candidate.delta = delta.unwrap_or(NO_DELTA);
             let scores = self.evaluate(context, &candidate, &NodeAdjustment::default(), &mut cache);
             if let Ok(scores) = &scores {
                 candidate.base_score = scores.base_score();

@@ -66,7 +66,12 @@ impl<'a> VolumeNeeds<'a> {
     }
 
     #[inline]
-    pub(super) fn has_csi(&self) -> bool {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.host.is_empty() && !self.has_csi()
+    }
+
+    #[inline]
+    pub(super) const fn has_csi(&self) -> bool {
         !self.csi.is_empty() || self.refusal.is_some()
     }
 
