@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orch_model::csi::{CsiAsk, CsiVolume, VolumeKey};
+use orch_model::csi::{CsiAsk, CsiCapability, CsiVolume, Protocol, VolumeKey, VolumeUse};
 use orch_model::{AllocId, Allocation, Node};
 
 use crate::state::State;
@@ -17,6 +17,8 @@ pub enum VolumeRefusal<'a> {
     Deleting,
     /// The volume lacks the capability.
     Unsupported,
+    /// The allocation has to be the only writer, but others could write under another ID.
+    SecondId,
     /// This allocation uses it, and is not stopping.
     Taken(&'a Allocation),
 }
@@ -38,7 +40,23 @@ pub fn reaches(node: &Node, volume: &CsiVolume) -> Result<u64, NodeRefusal> {
     volume.is_reachable_from(&plugin.node.topology).then_some(plugin.node.max_volumes).ok_or(NodeRefusal::Topology)
 }
 
+/// Whether a capability of a volume allows only one writer.
+pub(crate) fn has_one_writer(volume: &CsiVolume) -> bool {
+    let is_exclusive = |&capability: &CsiCapability| VolumeUse { capability, writes: true }.is_exclusive();
+    volume.capabilities.iter().filter(|it| !it.access.is_read_only()).any(is_exclusive)
+}
+
 impl State {
+    /// The other IDs of an external volume. Some plugins find a volume by its context, so one that contradicts is another.
+    pub(crate) fn csi_aliases<'a>(&'a self, volume: &'a CsiVolume) -> impl Iterator<Item = &'a CsiVolume> {
+        self.csi_volumes().map(|other| &**other).filter(|other| {
+            let mut shared = other.context.iter().filter_map(|(key, value)| Some((value, volume.context.get(key)?)));
+            other.key != volume.key
+                && (&other.external_id, &other.plugin_id) == (&volume.external_id, &volume.plugin_id)
+                && (shared.all(|(theirs, own)| theirs == own) || Protocol::of_plugin(&volume.plugin_id).is_some())
+        })
+    }
+
     /// The volume, if an allocation that replaces `previous` may use it.
     ///
     /// The replacement is placed at once and waits for the attachment. Otherwise a drain would never stop `previous`.
@@ -49,6 +67,11 @@ impl State {
         }
         if !volume.offers(ask.usage.capability) {
             return Err(VolumeRefusal::Unsupported);
+        }
+        // A volume for one writer has no other ID, so this rarely visits all volumes.
+        let needs_fence = ask.usage.writes && ask.usage.is_exclusive() && !has_one_writer(volume);
+        if needs_fence && self.csi_aliases(volume).next().is_some() {
+            return Err(VolumeRefusal::SecondId);
         }
         let users = self.csi_users(&ask.key).filter(|(alloc, _)| !alloc.is_terminal() && Some(alloc.id) != previous);
         // Users do not exclude each other, so for a shared use the first stands for thousands.

@@ -137,6 +137,11 @@ pub(super) fn unavailable(state: &State, ask: &CsiAsk, own_job: &orch_model::Job
                 status,
             ));
         }
+        Err(VolumeRefusal::SecondId) => {
+            let text =
+                format!("volume {id} cannot be kept to one writer, because it is also registered under another ID");
+            return Some(reason(text, command("volume status", namespace, &["-type=csi"])));
+        }
         // Its replacement would be placed beside it.
         Err(VolumeRefusal::Taken(user)) if user.job_key() == *own_job && user.transition.migrate => {
             state.csi_volume(&ask.key)?

@@ -139,6 +139,7 @@ fn refusal_text(ask: &CsiAsk, refusal: VolumeRefusal<'_>) -> String {
         VolumeRefusal::Missing => format!("missing CSI Volume {id}"),
         VolumeRefusal::Deleting => format!("CSI volume {id} is being deleted"),
         VolumeRefusal::Unsupported => format!("CSI volume {id} does not offer {}", ask.usage.capability),
+        VolumeRefusal::SecondId => format!("CSI volume {id} is also registered under another ID"),
         VolumeRefusal::Taken(_) => exhausted(ask),
     }
 }

@@ -1,9 +1,10 @@
 //! Writing and removing CSI volumes.
 
-use orch_model::csi::{CsiCapability, CsiVolume, Protocol, VolumeKey, VolumeUse};
+use orch_model::csi::{CsiVolume, VolumeKey};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
+use crate::csi_fit::has_one_writer;
 use crate::state::State;
 use crate::tx::Tx;
 
@@ -104,29 +105,19 @@ fn rejection(state: &State, new: &CsiVolume) -> Option<Reply> {
             )));
         }
         let is_same = (&old.plugin_id, &old.external_id) == (&new.plugin_id, &new.external_id);
-        return (!is_same)
-            .then(|| Reply::conflict(format!("the plugin and external ID of volume {id:?} cannot change")));
+        if !is_same {
+            return Some(Reply::conflict(format!("the plugin and external ID of volume {id:?} cannot change")));
+        }
     }
     // Attachments fence a volume only under one ID.
-    let has_one_writer = |volume: &CsiVolume| {
-        let is_exclusive = |&capability: &CsiCapability| VolumeUse { capability, writes: true }.is_exclusive();
-        volume.capabilities.iter().filter(|it| !it.access.is_read_only()).any(is_exclusive)
+    let needs_fence = |volume: &CsiVolume| {
+        has_one_writer(volume) || state.csi_users(&volume.key).any(|(_, usage)| usage.writes && usage.is_exclusive())
     };
-    let known = whereabouts(aliases(state, new).find(|other| has_one_writer(other) || has_one_writer(new))?, new);
+    let known = whereabouts(state.csi_aliases(new).find(|other| needs_fence(other) || needs_fence(new))?, new);
     Some(Reply::conflict(format!(
         "the external volume {:?} is already registered {known}: under two IDs it could get two writers",
         new.external_id
     )))
-}
-
-/// The other IDs of an external volume. Some plugins find a volume by its context, so one that contradicts is another.
-fn aliases<'a>(state: &'a State, volume: &'a CsiVolume) -> impl Iterator<Item = &'a CsiVolume> {
-    state.csi_volumes().map(|other| &**other).filter(|other| {
-        let mut shared = other.context.iter().filter_map(|(key, value)| Some((value, volume.context.get(key)?)));
-        other.key != volume.key
-            && (&other.external_id, &other.plugin_id) == (&volume.external_id, &volume.plugin_id)
-            && (shared.all(|(theirs, own)| theirs == own) || Protocol::of_plugin(&volume.plugin_id).is_some())
-    })
 }
 
 /// Names `alias` to someone who may only know the namespace of `volume`.
@@ -137,7 +128,7 @@ fn whereabouts(alias: &CsiVolume, volume: &CsiVolume) -> String {
 
 /// The deletion would take the data of the other ID too.
 fn other_id(state: &State, volume: &CsiVolume) -> Option<Reply> {
-    let known = whereabouts(aliases(state, volume).next()?, volume);
+    let known = whereabouts(state.csi_aliases(volume).next()?, volume);
     Some(Reply::conflict(format!(
         "volume in use: {}, because its data is also registered {known}; `orch volume deregister` forgets one of them",
         volume.key.id

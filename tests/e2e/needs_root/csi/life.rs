@@ -123,6 +123,9 @@ fn a_wrong_csi_volume_is_refused_with_its_cause_and_nothing_is_lost() {
     site.cli().ok(["volume", "create", &shared(storage::volume("media", SECRETS))]);
     site.cli().ok(["volume", "register", &shared(existing("vol-media"))]);
     site.cli().assert_refused(&["volume", "delete", "new"], "its data is also registered as \"media\"");
+    site.cli().assert_refused(&["volume", "register", &site.file(&existing("vol-media"))], "could get two writers");
+    site.cluster.run_job(&storage::user("alone", "media", WRITE, ""));
+    site.cli().wait_shown(&["job", "why", "alone"], &["cannot be kept to one writer"]);
 
     // A deletion that may have happened keeps the volume from new users; a refused one does not.
     site.cli().assert_refused(&["volume", "delete", "-secret=password=guessed", "data"], "the password is wrong");
