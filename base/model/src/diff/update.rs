@@ -39,8 +39,8 @@ fn replaces(old_job: &Job, old: &TaskGroup, new_job: &Job, new: &TaskGroup) -> b
         return true;
     }
     // Servers trust this promise to fence a volume only if the allocation has begun with it.
-    let adds_fence = new.has_csi_volumes() && old.offline_limit().is_none() && new.offline_limit().is_some();
-    adds_fence
+    let is_stricter = new.offline_limit().is_some_and(|new| old.offline_limit().is_none_or(|old| new < old));
+    (is_stricter && new.has_csi_volumes())
         || shape_replaces(&GROUP, &tree(old), &tree(new))
         || old.tasks.iter().any(|task| {
             let Some(after) = new.task(&task.name) else { return true };

@@ -362,3 +362,18 @@ fn a_promise_is_a_fence_only_once_the_node_has_heard_of_it() {
         assert_eq!((simulation.writers().len(), simulation.writers() != first), (1, has_heard));
     }
 }
+
+#[test]
+fn a_shorter_promise_moves_the_volume_sooner() {
+    let mut simulation = Simulation::new(Fence::None);
+    simulation.job.task_groups[0].disconnect.get_or_insert_default().stop_on_client_after =
+        Some(Nanos::from_secs(3600));
+    for change in [Event::Update, Event::Promise(true)] {
+        simulation.happen(&change);
+        simulation.come_to_rest();
+    }
+    let first = simulation.writers();
+    simulation.happen(&Event::CutOff(first[0]));
+    simulation.come_to_rest();
+    assert_eq!((simulation.writers().len(), simulation.writers() != first), (1, true));
+}
