@@ -50,6 +50,7 @@ pub(crate) async fn drain(context: &Context, node: &str, was_started: bool) -> C
                 say(format!("All allocations on node \"{node}\" have stopped"));
             }
             warn_of_unhealthy_jobs(context, &allocs, &running, &say).await;
+            explain_volumes(context, node, &mut BTreeMap::new(), &say).await;
             return Ok(SUCCESS);
         };
         if !was_draining {
