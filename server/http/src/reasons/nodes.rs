@@ -103,7 +103,8 @@ impl Group<'_> {
             || dynamic.any(|volume| volume.name == ask.source && volume.namespace == ask.namespace)
     }
 
-    /// What has happened to the volume of a running allocation, which explains its failing checks. Those that start tell it themselves.
+    /// Adds the notice of a running allocation's volume, such as a paused export.
+    /// Pending allocations report it in their task events.
     pub(super) fn add_volume_notice(&self, reasons: &mut Reasons) {
         if self.spec.volumes.is_empty() {
             return;

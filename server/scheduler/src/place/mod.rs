@@ -180,7 +180,7 @@ impl<'a> Placer<'a> {
             return self.place_pinned(&mut context, feasibility, requests, result);
         }
         let prunes = pruning::applies(&context, self.algorithm, &requests);
-        // Instances with host volumes of their own each need a scan. Only those that explain the group count all nodes.
+        // Each instance with its own host volume needs a scan. Only the scan for the group's metrics counts all nodes.
         let only = volumes.holders.filter(|_| result.placed.is_some() || result.failed.is_some());
         let (candidates, stats) = self.scan(&context, feasibility, prunes, only);
         let floor = if prunes { stats.lowest_top_score() } else { None };
