@@ -24,9 +24,10 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use orch_agent::{Edition, ServerPart, WasmPart};
+use orch_host::memory::Allocator;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
 
 /// The optional parts of this build.
 const EDITION: Edition = Edition {

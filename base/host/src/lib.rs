@@ -6,7 +6,7 @@
 //! - [`signals`] and [`capabilities`] list names, [`users`] resolves users and groups.
 //! - [`mounts`] lists and unmounts file systems, and [`files`] replaces files atomically.
 //! - [`udp`] replies from the address that was asked.
-//! - [`memory`] returns what this process does not use to the system, and [`sampler`] finds where it spends CPU time.
+//! - [`memory`] is the allocator of this process, and [`sampler`] finds where it spends CPU time.
 //! - [`logs`] names rotated log files, and [`programs`] makes downloaded programs executable.
 //!
 //! If the host refuses something that a workload can do without, the call returns a [`Warning`] instead of an error.

@@ -1,4 +1,63 @@
-//! Returns memory that this process does not use to the system.
+//! The allocator, and the return of unused memory to the system.
+
+use std::alloc::{GlobalAlloc, Layout};
+
+use libmimalloc_sys as mimalloc;
+
+/// mimalloc as a global allocator.
+///
+/// The crate `mimalloc` always calls the functions for aligned blocks. Once a size has no free block at hand, they add the
+/// alignment to it, and so take a slow path to a block of the next larger size.
+#[derive(Debug, Clone, Copy)]
+pub struct Allocator;
+
+/// Whether every block of mimalloc is aligned well enough.
+const fn is_ordinary(layout: Layout) -> bool {
+    layout.align() <= align_of::<usize>()
+}
+
+// SAFETY: mimalloc returns null, or a block of the size that is aligned to a word at least, or as requested. It frees and
+// resizes blocks of both kinds, from any thread.
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the alignment of a layout is a power of two.
+        unsafe {
+            match is_ordinary(layout) {
+                true => mimalloc::mi_malloc(layout.size()).cast(),
+                false => mimalloc::mi_malloc_aligned(layout.size(), layout.align()).cast(),
+            }
+        }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the alignment of a layout is a power of two.
+        unsafe {
+            match is_ordinary(layout) {
+                true => mimalloc::mi_zalloc(layout.size()).cast(),
+                false => mimalloc::mi_zalloc_aligned(layout.size(), layout.align()).cast(),
+            }
+        }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: the caller has the block from this allocator.
+        unsafe {
+            match is_ordinary(layout) {
+                true => mimalloc::mi_realloc(block.cast(), size).cast(),
+                false => mimalloc::mi_realloc_aligned(block.cast(), size, layout.align()).cast(),
+            }
+        }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
+        // SAFETY: the caller has the block from this allocator, and uses it no more.
+        unsafe { mimalloc::mi_free(block.cast()) }
+    }
+}
 
 /// Returns the free pages of the allocator.
 ///
@@ -6,5 +65,44 @@
 /// freed.
 pub fn release_free_heap() {
     // SAFETY: any thread may call it at any time, and it leaves allocated blocks alone.
-    unsafe { libmimalloc_sys::mi_collect(true) };
+    unsafe { mimalloc::mi_collect(true) };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_are_aligned_and_keep_their_content_when_they_grow() {
+        for align in [1, 8, 16, 64, 4096] {
+            for size in [1, 7, 24, 40, 1000, 1280, 100_000] {
+                let [small, large] = [size, 3 * size].map(|size| Layout::from_size_align(size, align).unwrap());
+                // SAFETY: each block is used within its size, and freed once with its layout.
+                unsafe {
+                    let (used, zeroed) = (Allocator.alloc(small), Allocator.alloc_zeroed(small));
+                    assert_eq!([used.addr() % align, zeroed.addr() % align], [0, 0], "{small:?}");
+                    assert_eq!(std::slice::from_raw_parts(zeroed, size), vec![0; size], "{small:?}");
+                    used.write_bytes(7, size);
+                    let grown = Allocator.realloc(used, small, large.size());
+                    assert_eq!(grown.addr() % align, 0, "{large:?}");
+                    assert_eq!(std::slice::from_raw_parts(grown, size), vec![7; size], "{large:?}");
+                    Allocator.dealloc(grown, large);
+                    Allocator.dealloc(zeroed, small);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_block_of_one_of_mimallocs_sizes_is_not_larger() {
+        for size in [48, 320, 1280, 5120] {
+            let layout = Layout::from_size_align(size, 8).unwrap();
+            // SAFETY: the block is measured, and freed once with its layout.
+            unsafe {
+                let block = Allocator.alloc(layout);
+                assert_eq!(mimalloc::mi_usable_size(block.cast()), size);
+                Allocator.dealloc(block, layout);
+            }
+        }
+    }
 }
