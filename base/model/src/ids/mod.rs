@@ -9,6 +9,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+mod namespace_name;
+
+use namespace_name::NamespaceName;
+
 /// A text is not a valid id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a valid {what}: expected a UUID such as 5f0c7a1e-9b3d-4c55-8f0a-2d7b1c6e4a90")]
@@ -132,16 +136,16 @@ uuid_id!(
 );
 
 macro_rules! text_id {
-    ($(#[$doc:meta])* $name:ident) => {
+    ($(#[$doc:meta])* $name:ident($text:ty)) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
         #[serde(transparent)]
-        pub struct $name(Arc<str>);
+        pub struct $name(#[schemars(with = "String")] $text);
 
         impl $name {
             /// Creates the id without validation, which is part of admission.
             pub fn new(text: &str) -> Self {
-                Self(Arc::from(text))
+                Self(text.into())
             }
 
             pub fn as_str(&self) -> &str {
@@ -167,7 +171,7 @@ macro_rules! text_id {
 
         impl From<String> for $name {
             fn from(text: String) -> Self {
-                Self(Arc::from(text))
+                Self::new(&text)
             }
         }
 
@@ -179,7 +183,7 @@ macro_rules! text_id {
 
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                fmt::Debug::fmt(&self.0, f)
+                fmt::Debug::fmt(self.as_str(), f)
             }
         }
     };
@@ -187,11 +191,11 @@ macro_rules! text_id {
 
 text_id!(
     /// ID of a job, unique in its namespace.
-    JobId
+    JobId(Arc<str>)
 );
 text_id!(
     /// Name of a namespace.
-    Namespace
+    Namespace(NamespaceName)
 );
 
 impl Namespace {
