@@ -70,9 +70,11 @@ struct Keys {
 
 impl Keys {
     /// The index of `key`, or its name as the error if it has been seen before.
-    fn index(&mut self, key: &str) -> Result<usize, &'static str> {
+    fn index(&mut self, key: &[u8]) -> Result<usize, &'static str> {
         let mut indexes = (self.likely..self.names.len()).chain(0..self.likely);
-        let Some(index) = indexes.find(|&index| self.names[index] == key) else { return Ok(self.in_any_case(key)) };
+        let Some(index) = indexes.find(|&index| self.names[index].as_bytes() == key) else {
+            return Ok(self.in_any_case(key));
+        };
         if self.seen & 1 << index != 0 {
             return Err(self.names[index]);
         }
@@ -82,8 +84,8 @@ impl Keys {
     }
 
     /// The index of a key that differs from its field's name in letter case. The exact name wins, wherever it stands.
-    fn in_any_case(&self, key: &str) -> usize {
-        let index = self.names.iter().position(|name| name.eq_ignore_ascii_case(key));
+    fn in_any_case(&self, key: &[u8]) -> usize {
+        let index = self.names.iter().position(|name| name.as_bytes().eq_ignore_ascii_case(key));
         index.filter(|index| self.seen & 1 << index == 0).unwrap_or(self.names.len())
     }
 }
@@ -104,6 +106,10 @@ impl Visitor<'_> for &mut Keys {
     }
 
     fn visit_str<E: de::Error>(self, key: &str) -> Result<usize, E> {
+        self.visit_bytes(key.as_bytes())
+    }
+
+    fn visit_bytes<E: de::Error>(self, key: &[u8]) -> Result<usize, E> {
         self.index(key).map_err(E::duplicate_field)
     }
 }

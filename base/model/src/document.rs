@@ -140,6 +140,17 @@ mod tests {
     }
 
     #[test]
+    fn a_field_with_a_long_name_is_read() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        struct Wordy {
+            a_name_that_has_thirty_one_byte: u8,
+            a_name_that_has_thirty_two_bytes: u8,
+        }
+        let wordy = Wordy { a_name_that_has_thirty_one_byte: 1, a_name_that_has_thirty_two_bytes: 2 };
+        assert_eq!(decode_strict::<Wordy>(&encode(&wordy).unwrap()).unwrap(), wordy);
+    }
+
+    #[test]
     fn invalid_documents_are_an_error_that_names_the_type() {
         let error = decode::<Newer>(b"\xc1\xff").unwrap_err();
         assert_eq!(error.to_string(), "2 bytes are not a valid Newer");

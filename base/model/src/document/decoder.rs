@@ -40,8 +40,8 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let name = self.text(&visitor)?;
-        visitor.visit_str(name)
+        let name = self.name(&visitor)?;
+        visitor.visit_bytes(name)
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {

@@ -172,6 +172,17 @@ impl<'de> Reader<'de> {
         }
     }
 
+    /// Reads the name of a field. It is only compared with known names, so its encoding need not be checked.
+    pub(super) fn name(&mut self, expected: &dyn Expected) -> Result<&'de [u8], DecodeError> {
+        if let Some((&marker, rest)) = self.rest.split_first()
+            && let Marker::FixStr(len) = Marker::from_u8(marker)
+        {
+            self.rest = rest;
+            return self.take(len.into());
+        }
+        self.text(expected).map(str::as_bytes)
+    }
+
     /// Reads the header of a list, and returns its length. [`Self::leave`] follows its elements.
     pub(super) fn enter_list(&mut self, expected: &dyn Expected) -> Result<usize, DecodeError> {
         match self.token()? {
