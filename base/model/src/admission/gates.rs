@@ -39,6 +39,7 @@ pub fn remaining() -> &'static [Gate] {
 pub(super) fn check(job: &Job, ctx: &AdmissionContext<'_>, report: &mut Report) {
     for gate in GATES {
         let uses = (gate.uses)(job);
+        let Some(first) = uses.first() else { continue };
         match gate.effect {
             Effect::Refused => {
                 let message = format!("`{}` {}", gate.block, gate.sentence);
@@ -47,7 +48,6 @@ pub(super) fn check(job: &Job, ctx: &AdmissionContext<'_>, report: &mut Report) 
                 }
             }
             Effect::Warned => {
-                let Some(first) = uses.first() else { continue };
                 let more = if uses.len() > 1 { format!(" (and {} more)", uses.len() - 1) } else { String::new() };
                 report.warnings.push(format!("{first}{more}: `{}` {}", gate.block, gate.sentence));
             }
