@@ -282,6 +282,9 @@ impl Tx<'_> {
     /// Removes old versions, except for the newest stable one, to which a failed deployment may revert, and tagged ones.
     pub(crate) fn remove_old_versions(&mut self, key: &JobKey) {
         let versions: Vec<_> = self.versions_of(key).collect();
+        if versions.len() <= TRACKED_VERSIONS {
+            return;
+        }
         let is_stable = |version: &&JobVersionKey| self.state.versions.get(*version).is_some_and(|job| job.stable);
         let stable = versions.iter().rev().find(is_stable).cloned();
         let is_tagged =
