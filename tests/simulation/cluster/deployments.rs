@@ -60,8 +60,7 @@ impl Cluster {
             };
             self.propose(command, Proposer::DeploymentWatcher { term: self.leader.term, id });
         }
-        let now = self.now();
-        let Some(wakes_at) = self.leader.watcher.wakes_at(now.for_watcher(&self.state)) else { return };
+        let Some(wakes_at) = self.leader.watcher.wakes_at() else { return };
         let at = self.to_ms(wakes_at).max(self.now_ms + 1);
         if self.watcher_timer.is_none_or(|timer| at < timer) {
             self.watcher_timer = Some(at);

@@ -177,6 +177,10 @@ impl DeploymentAction {
 #[derive(Debug, Default)]
 pub struct DeploymentWatcher {
     watched: BTreeMap<DeploymentId, WatchedDeployment>,
+    /// The deployments that need a tick, by its time. Thousands of others may wait for room.
+    ticks: BTreeSet<(Instant, DeploymentId)>,
+    /// Number of proposals in flight.
+    proposing: usize,
 }
 
 #[derive(Debug)]
@@ -193,6 +197,8 @@ struct WatchedDeployment {
     proposed_at: Option<Instant>,
     /// No action is returned before this time.
     not_before: Option<Instant>,
+    /// Its time in [`DeploymentWatcher::ticks`].
+    tick: Option<Instant>,
 }
 
 impl DeploymentWatcher {
@@ -200,35 +206,38 @@ impl DeploymentWatcher {
     pub fn step(&mut self, now: Now, event: DeploymentEvent) -> Vec<DeploymentAction> {
         match event {
             DeploymentEvent::Changed(summary) if summary.status.is_terminal() => {
-                self.watched.remove(&summary.id);
+                self.take(summary.id);
                 Vec::new()
             }
             DeploymentEvent::Changed(summary) => {
-                let id = summary.id;
-                match self.watched.get_mut(&id) {
-                    Some(watched) => watched.update(summary, now),
-                    None => {
-                        self.watched.insert(id, WatchedDeployment::new(summary, now));
+                let watched = match self.take(summary.id) {
+                    Some(mut watched) => {
+                        watched.update(summary, now);
+                        watched
                     }
-                }
-                self.decide(id, now)
+                    None => WatchedDeployment::new(summary, now),
+                };
+                self.decide(watched, now).into_iter().collect()
             }
             DeploymentEvent::Deleted(id) => {
-                self.watched.remove(&id);
+                self.take(id);
                 Vec::new()
             }
             DeploymentEvent::ProposalEnded { id, is_committed } => {
-                let Some(watched) = self.watched.get_mut(&id) else { return Vec::new() };
+                let Some(mut watched) = self.take(id) else { return Vec::new() };
                 watched.end_proposal(is_committed, now);
-                self.decide(id, now)
+                self.decide(watched, now).into_iter().collect()
             }
-            DeploymentEvent::Tick => self.watched.values_mut().filter_map(|watched| watched.decide(now)).collect(),
+            DeploymentEvent::Tick => {
+                let due: Vec<_> = self.ticks.iter().take_while(|(at, _)| *at <= now.at).map(|(_, id)| *id).collect();
+                due.into_iter().filter_map(|id| self.take(id).and_then(|watched| self.decide(watched, now))).collect()
+            }
         }
     }
 
     /// When the next [`DeploymentEvent::Tick`] is needed.
-    pub fn wakes_at(&self, now: Now) -> Option<Instant> {
-        self.watched.values().filter_map(|watched| watched.wakes_at(now)).min()
+    pub fn wakes_at(&self) -> Option<Instant> {
+        self.ticks.first().map(|(at, _)| *at)
     }
 
     pub fn ids(&self) -> impl Iterator<Item = DeploymentId> {
@@ -237,11 +246,27 @@ impl DeploymentWatcher {
 
     /// Numbers of watched deployments, and of proposals in flight.
     pub fn counts(&self) -> (usize, usize) {
-        (self.watched.len(), self.watched.values().filter(|watched| watched.proposed_at.is_some()).count())
+        (self.watched.len(), self.proposing)
     }
 
-    fn decide(&mut self, id: DeploymentId, now: Now) -> Vec<DeploymentAction> {
-        self.watched.get_mut(&id).and_then(|watched| watched.decide(now)).into_iter().collect()
+    /// Stops watching a deployment, until it is passed to [`Self::decide`].
+    fn take(&mut self, id: DeploymentId) -> Option<WatchedDeployment> {
+        let watched = self.watched.remove(&id)?;
+        if let Some(at) = watched.tick {
+            self.ticks.remove(&(at, id));
+        }
+        self.proposing -= usize::from(watched.proposed_at.is_some());
+        Some(watched)
+    }
+
+    /// Watches a deployment, and returns its action if one is due.
+    fn decide(&mut self, mut watched: WatchedDeployment, now: Now) -> Option<DeploymentAction> {
+        let (id, action) = (watched.summary.id, watched.decide(now));
+        watched.tick = watched.wakes_at(now);
+        self.ticks.extend(watched.tick.map(|at| (at, id)));
+        self.proposing += usize::from(watched.proposed_at.is_some());
+        self.watched.insert(id, watched);
+        action
     }
 }
 
@@ -256,6 +281,7 @@ impl WatchedDeployment {
             evaluated_at: None,
             proposed_at: None,
             not_before: None,
+            tick: None,
         };
         watched.update(summary, now);
         watched

@@ -69,7 +69,7 @@ fn fail(failure: DeploymentFailure) -> Vec<DeploymentAction> {
 fn a_deployment_without_progress_fails_at_its_deadline() {
     let mut world = World::new();
     assert_eq!(world.update(running()), []);
-    assert_eq!(world.watcher.wakes_at(world.now), Some(world.now.at + Duration::from_secs(60)));
+    assert_eq!(world.watcher.wakes_at(), Some(world.now.at + Duration::from_secs(60)));
     assert_eq!(world.pass(59_999), []);
     assert_eq!(world.pass(1), fail(DeploymentFailure::ProgressDeadline));
     assert_eq!(world.pass(59_999), [], "the action is returned once while the proposal is in flight");
@@ -107,7 +107,7 @@ fn allocations_that_become_healthy_together_share_an_evaluation() {
     for healthy in 2..20 {
         assert_eq!(world.update(DeploymentSummary { healthy, ..running() }), []);
     }
-    assert_eq!(world.watcher.wakes_at(world.now), Some(world.now.at + EVAL_INTERVAL));
+    assert_eq!(world.watcher.wakes_at(), Some(world.now.at + EVAL_INTERVAL));
     assert_eq!(world.pass(250), evaluate());
     world.end_proposal(true);
     assert_eq!(world.pass(10_000), [], "all healthy allocations were evaluated");
@@ -118,7 +118,7 @@ fn a_failed_evaluation_proposal_is_repeated() {
     let mut world = World::new();
     assert_eq!(world.update(DeploymentSummary { healthy: 1, ..running() }), evaluate());
     assert_eq!(world.end_proposal(false), []);
-    assert_eq!(world.watcher.wakes_at(world.now), Some(world.now.at + RETRY_DELAY));
+    assert_eq!(world.watcher.wakes_at(), Some(world.now.at + RETRY_DELAY));
     assert_eq!(world.pass(1_000), evaluate());
 }
 
@@ -141,7 +141,7 @@ fn a_failed_proposal_to_fail_a_deployment_is_repeated() {
     let summary = DeploymentSummary { unhealthy: vec![unhealthy(Remedy::None)], ..running() };
     assert_eq!(world.update(summary), fail(DeploymentFailure::UnhealthyAllocs));
     assert_eq!(world.end_proposal(false), []);
-    assert_eq!(world.watcher.wakes_at(world.now), Some(world.now.at + RETRY_DELAY));
+    assert_eq!(world.watcher.wakes_at(), Some(world.now.at + RETRY_DELAY));
     assert_eq!(world.pass(1_000), fail(DeploymentFailure::UnhealthyAllocs));
 }
 
@@ -150,7 +150,7 @@ fn an_unhealthy_allocation_is_replaced_after_the_delay_of_its_policy() {
     let mut world = World::new();
     let summary = DeploymentSummary { unhealthy: vec![unhealthy(Remedy::Replace(secs(5)))], ..running() };
     assert_eq!(world.update(summary), []);
-    assert_eq!(world.watcher.wakes_at(world.now), Some(world.now.at + Duration::from_secs(5)));
+    assert_eq!(world.watcher.wakes_at(), Some(world.now.at + Duration::from_secs(5)));
     assert_eq!(
         world.pass(5_000),
         [DeploymentAction::Reschedule { id: id(), allocs: vec![unhealthy(Remedy::Wait).id] }]
@@ -177,7 +177,7 @@ fn a_paused_deployment_has_no_deadline_until_it_is_resumed() {
     world.update(running());
     let paused = DeploymentSummary { status: DeploymentStatus::Paused, healthy: 1, ..running() };
     assert_eq!(world.update(DeploymentSummary { unhealthy: vec![unhealthy(Remedy::None)], ..paused }), []);
-    assert_eq!(world.watcher.wakes_at(world.now), None);
+    assert_eq!(world.watcher.wakes_at(), None);
     assert_eq!(world.pass(3_600_000), []);
     let by = world.now.time.plus(Nanos::from_secs(60));
     assert_eq!(world.update(DeploymentSummary { progress_by: Some(by), ..running() }), []);
@@ -226,6 +226,24 @@ fn healthy_canaries_are_promoted_if_every_group_allows_it() {
     let mut world = World::new();
     let canaries = DeploymentSummary { is_promotable: true, progress_by: None, completion_timeout: None, ..running() };
     assert_eq!(world.update(canaries), [DeploymentAction::Promote { id: id() }]);
+}
+
+#[test]
+fn each_of_several_deployments_fails_at_its_own_deadline() {
+    let mut world = World::new();
+    let nth = |n| DeploymentId::from_uuid(Uuid::from_u128(n));
+    let fails = |n| [DeploymentAction::Fail { id: nth(n), failure: DeploymentFailure::ProgressDeadline }];
+    // The last update moves the deadline of the first.
+    for (n, deadline) in [(1, 10), (2, 30), (3, 20), (1, 40)] {
+        world.update(DeploymentSummary { id: nth(n), progress_by: Some(secs(deadline)), ..running() });
+    }
+    assert_eq!(world.watcher.wakes_at(), Some(world.now.at + Duration::from_secs(20)));
+    assert_eq!(world.pass(20_000), fails(3));
+    assert_eq!(world.pass(10_000), fails(2));
+    assert_eq!(world.watcher.counts(), (3, 2));
+    world.watcher.step(world.now, DeploymentEvent::Deleted(nth(3)));
+    assert_eq!(world.watcher.counts(), (2, 1));
+    assert_eq!(world.pass(10_000), fails(1));
 }
 
 #[test]

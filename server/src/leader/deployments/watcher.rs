@@ -40,7 +40,6 @@ pub(in crate::leader) async fn watch(context: LeaderContext, ended: Cancellation
         context,
         changes,
         watcher: DeploymentWatcher::default(),
-        wakes_at: None,
         dirty: BTreeSet::new(),
         updated_at: None,
         actions: Vec::new(),
@@ -53,8 +52,6 @@ struct WatcherService {
     context: LeaderContext,
     changes: broadcast::Receiver<Arc<Changes>>,
     watcher: DeploymentWatcher,
-    /// When the watcher needs the next tick.
-    wakes_at: Option<Instant>,
     /// Deployments that have changed since the last update of the watcher.
     dirty: BTreeSet<DeploymentId>,
     updated_at: Option<Instant>,
@@ -75,7 +72,7 @@ impl WatcherService {
         sweeps.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             self.propose();
-            let wakes_at = self.next_update().into_iter().chain(self.wakes_at).min();
+            let wakes_at = self.next_update().into_iter().chain(self.watcher.wakes_at()).min();
             tokio::select! {
                 () = ended.cancelled() => return,
                 change = self.changes.recv() => match change {
@@ -98,9 +95,7 @@ impl WatcherService {
         (!self.dirty.is_empty()).then(|| self.updated_at.map_or_else(Instant::now, |at| at + UPDATE_INTERVAL))
     }
 
-    /// Schedules the next tick and records metrics.
-    fn finish_update(&mut self, state: &State) {
-        self.wakes_at = self.watcher.wakes_at(now(state));
+    fn record_metrics(&self) {
         let (watched, in_flight) = self.watcher.counts();
         metrics::deployments(watched, in_flight);
     }
@@ -130,7 +125,7 @@ impl WatcherService {
         }
         let actions = self.watcher.step(now(&state), DeploymentEvent::Tick);
         self.actions.extend(actions);
-        self.finish_update(&state);
+        self.record_metrics();
     }
 
     /// Passes the current summary of a deployment to the watcher.
@@ -159,7 +154,7 @@ impl WatcherService {
             let actions = self.watcher.step(now(&state), DeploymentEvent::ProposalEnded { id, is_committed });
             self.actions.extend(actions);
         }
-        self.finish_update(&state);
+        self.record_metrics();
     }
 
     /// Proposes the collected actions. Evaluations share one log entry, and so do replacements.
