@@ -1,5 +1,8 @@
 //! Times, ages, durations and sizes as text.
 
+use std::path::Path;
+use std::sync::LazyLock;
+
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use orch_api::Time;
@@ -11,7 +14,17 @@ pub(crate) fn time(time: Time) -> String {
 
 /// [`time`] for nanoseconds since 1970, where 0 is unset.
 pub(crate) fn time_nanos(nanos: i64) -> String {
-    in_zone(nanos, TimeZone::system())
+    in_zone(nanos, LOCAL_ZONE.clone())
+}
+
+/// [`TimeZone::system`] first lists all zones of the machine, which takes a quarter of a short command's time.
+static LOCAL_ZONE: LazyLock<TimeZone> = LazyLock::new(|| match std::env::var_os("TZ") {
+    Some(_) => TimeZone::system(),
+    None => zone_in(Path::new("/etc/localtime")).unwrap_or_else(TimeZone::system),
+});
+
+fn zone_in(file: &Path) -> Option<TimeZone> {
+    TimeZone::tzif("Local", &std::fs::read(file).ok()?).ok()
 }
 
 fn in_zone(nanos: i64, zone: TimeZone) -> String {
@@ -125,6 +138,17 @@ mod tests {
         assert_eq!(in_zone(nanos, TimeZone::UTC), "2030-01-01T00:00:00Z");
         assert_eq!(in_zone(nanos, TimeZone::fixed(jiff::tz::offset(2))), "2030-01-01T02:00:00+02:00");
         assert_eq!(in_zone(0, TimeZone::UTC), "");
+    }
+
+    #[test]
+    fn the_local_zone_is_read_from_its_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        assert_eq!(zone_in(file.path()), None);
+        // RFC 8536: no transitions, one kind of time that is an hour ahead, and four bytes of its name.
+        let counts = [0_u32, 0, 0, 0, 1, 4].map(u32::to_be_bytes).concat();
+        let zone = [&b"TZif"[..], &[0; 16], &counts, &3600_i32.to_be_bytes(), &[0, 0], b"CET\0"].concat();
+        std::fs::write(file.path(), zone).unwrap();
+        assert_eq!(in_zone(1_893_456_000_000_000_000, zone_in(file.path()).unwrap()), "2030-01-01T01:00:00+01:00");
     }
 
     #[test]
