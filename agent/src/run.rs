@@ -78,6 +78,9 @@ pub fn run(sources: &Sources, ui: UiFiles, edition: Edition) -> anyhow::Result<O
         .build()
         .context("cannot start the async runtime")?;
     let scratch_dir = config.scratch_dir.clone();
+    if let Some(directory) = &scratch_dir {
+        orch_host::files::set_scratch_dir(directory);
+    }
     let result = runtime.block_on(async {
         let mut signals = Signals::install().context("cannot handle signals")?;
         banner::loaded(&config);

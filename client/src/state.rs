@@ -182,7 +182,9 @@ impl LocalState {
     /// Opens the journal in the state directory. Damaged records are logged and skipped.
     pub(crate) fn open(config: &Config) -> Result<(Self, StoredState), Error> {
         let state_error = |source| Error::State { path: config.state_dir.clone(), source };
-        let disk = RealDisk::open(&config.state_dir).map_err(state_error)?;
+        let open =
+            if orch_host::files::is_scratch(&config.state_dir) { RealDisk::open_scratch } else { RealDisk::open };
+        let disk = open(&config.state_dir).map_err(state_error)?;
         let (journal, damage) = Journal::open(Arc::new(disk), JournalOptions::new("state")).map_err(state_error)?;
         for spot in damage {
             warn!(file = %spot.file.display(), offset = spot.offset, detail = spot.detail, "local state is damaged");

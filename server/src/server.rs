@@ -494,7 +494,8 @@ async fn open_node(
 ) -> Result<Arc<RaftNode>, StartError> {
     let raft_dir = config.data_dir.join("raft");
     let path = raft_dir.clone();
-    let disk: Arc<dyn orch_wal::LogDisk> = tokio::task::spawn_blocking(move || RealDisk::open(path))
+    let open = if orch_host::files::is_scratch(&path) { RealDisk::open_scratch } else { RealDisk::open };
+    let disk: Arc<dyn orch_wal::LogDisk> = tokio::task::spawn_blocking(move || open(path))
         .await
         .map_err(|_| StartError::Interrupted)?
         .map(Arc::new)

@@ -3,7 +3,8 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 /// The extension of the temporary file, which a crash may leave beside the file.
 pub const TEMPORARY_EXTENSION: &str = "part";
@@ -26,11 +27,25 @@ pub enum Durability {
     Unsynced,
 }
 
+static SCRATCH_DIR: OnceLock<PathBuf> = OnceLock::new();
+
+/// Names the directory whose files are of no use after this process, so that none of them is synced. A process has one:
+/// only the first call counts.
+pub fn set_scratch_dir(dir: &Path) {
+    SCRATCH_DIR.get_or_init(|| dir.to_owned());
+}
+
+/// Whether `path` is in the directory of [`set_scratch_dir`].
+pub fn is_scratch(path: &Path) -> bool {
+    SCRATCH_DIR.get().is_some_and(|dir| path.starts_with(dir))
+}
+
 /// Creates or replaces the file at `path`. Readers see the old or the new content, never a part. Blocks.
 ///
 /// The temporary file is `path` with [`TEMPORARY_EXTENSION`] as its extension, so files whose names differ only in the
 /// extension must not be replaced concurrently.
 pub fn replace(path: &Path, content: &[u8], mode: Mode, durability: Durability) -> io::Result<()> {
+    let durability = if is_scratch(path) { Durability::Unsynced } else { durability };
     let temporary = path.with_extension(TEMPORARY_EXTENSION);
     // The mode applies only to a new file, and an interrupted write may have left one.
     if let Err(error) = fs::remove_file(&temporary)
@@ -118,6 +133,14 @@ mod tests {
         fs::create_dir(&path).unwrap();
         replace(&path, b"content", Mode::Ordinary, Durability::Synced).unwrap_err();
         assert!(!path.with_extension(TEMPORARY_EXTENSION).exists());
+    }
+
+    #[test]
+    fn only_files_in_the_scratch_directory_are_scratch() {
+        let paths = ["/tmp/orch-dev-1/server/raft", "/tmp/orch-dev-10/server/raft", "/var/backups/orch"];
+        assert_eq!(paths.map(Path::new).map(is_scratch), [false; 3]);
+        set_scratch_dir(Path::new("/tmp/orch-dev-1"));
+        assert_eq!(paths.map(Path::new).map(is_scratch), [true, false, false]);
     }
 
     #[test]

@@ -62,17 +62,41 @@ const LOCK_FILE: &str = "LOCK";
 pub struct RealDisk {
     dir: PathBuf,
     handle: File,
+    syncs: Syncs,
     _lock: File,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Syncs {
+    Made,
+    Skipped,
+}
+
+impl Syncs {
+    fn run(self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        match self {
+            Syncs::Made => sync(),
+            Syncs::Skipped => Ok(()),
+        }
+    }
 }
 
 impl RealDisk {
     /// Opens and locks `dir`, and creates it if it does not exist.
     pub fn open(dir: impl Into<PathBuf>) -> Result<RealDisk, Error> {
-        let dir = dir.into();
+        RealDisk::open_with(dir.into(), Syncs::Made)
+    }
+
+    /// As [`RealDisk::open`], for a directory that nobody reads after a power failure: nothing is synced.
+    pub fn open_scratch(dir: impl Into<PathBuf>) -> Result<RealDisk, Error> {
+        RealDisk::open_with(dir.into(), Syncs::Skipped)
+    }
+
+    fn open_with(dir: PathBuf, syncs: Syncs) -> Result<RealDisk, Error> {
         let failed = |action, source| Error::Io { action, path: dir.clone(), source };
         std::fs::create_dir_all(&dir).map_err(|e| failed("create", e))?;
         if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-            File::open(parent).and_then(|parent| parent.sync_all()).map_err(|e| failed("sync the parent of", e))?;
+            syncs.run(|| File::open(parent)?.sync_all()).map_err(|e| failed("sync the parent of", e))?;
         }
         let handle = File::open(&dir).map_err(|e| failed("open", e))?;
         let lock = OpenOptions::new()
@@ -86,7 +110,7 @@ impl RealDisk {
             Err(TryLockError::WouldBlock) => return Err(Error::InUse { path: dir }),
             Err(TryLockError::Error(e)) => return Err(failed("lock", e)),
         }
-        Ok(RealDisk { dir, handle, _lock: lock })
+        Ok(RealDisk { dir, handle, syncs, _lock: lock })
     }
 
     /// Path of the directory.
@@ -115,12 +139,12 @@ impl LogDisk for RealDisk {
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let file = OpenOptions::new().read(true).write(true).open(self.path(name))?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(Arc::new(RealFile { file, syncs: self.syncs }))
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let file = OpenOptions::new().read(true).write(true).create_new(true).open(self.path(name))?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(Arc::new(RealFile { file, syncs: self.syncs }))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -132,28 +156,31 @@ impl LogDisk for RealDisk {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        self.handle.sync_all()
+        self.syncs.run(|| self.handle.sync_all())
     }
 }
 
 #[derive(Debug)]
-struct RealFile(File);
+struct RealFile {
+    file: File,
+    syncs: Syncs,
+}
 
 impl DiskFile for RealFile {
     fn size(&self) -> io::Result<u64> {
-        self.0.metadata().map(|metadata| metadata.len())
+        self.file.metadata().map(|metadata| metadata.len())
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.0.read_exact_at(buffer, offset)
+        self.file.read_exact_at(buffer, offset)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        self.file.write_all_at(bytes, offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.syncs.run(|| self.file.sync_data())
     }
 }
 
