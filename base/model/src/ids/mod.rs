@@ -28,11 +28,12 @@ macro_rules! uuid_id {
         #[serde(transparent)]
         pub struct $name(Uuid);
 
-        // The order of the bytes, without a call of `memcmp` for each step of a search.
+        // The order of the bytes, without a call of `memcmp` for each step of a search. `Uuid::as_u128` would be
+        // a call too: its crate is optimised for size.
         impl Ord for $name {
             #[inline]
             fn cmp(&self, other: &Self) -> Ordering {
-                self.0.as_u128().cmp(&other.0.as_u128())
+                u128::from_be_bytes(*self.0.as_bytes()).cmp(&u128::from_be_bytes(*other.0.as_bytes()))
             }
         }
 
