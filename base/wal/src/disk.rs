@@ -87,7 +87,7 @@ impl RealDisk {
         RealDisk::open_with(dir.into(), Syncs::Made)
     }
 
-    /// As [`RealDisk::open`], for a directory that nobody reads after a power failure: nothing is synced.
+    /// Opens a temporary directory as [`RealDisk::open`] does, but never calls `fsync`.
     pub fn open_scratch(dir: impl Into<PathBuf>) -> Result<RealDisk, Error> {
         RealDisk::open_with(dir.into(), Syncs::Skipped)
     }
