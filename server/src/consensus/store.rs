@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use orch_model::StateIndex;
-use orch_state::{Changes, Scope, State};
+use orch_state::{Changes, Scope, Scopes, State};
 use orch_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast, watch};
@@ -86,7 +86,7 @@ impl Store {
         self.applied.send_replace(applied);
         self.wake(&changes);
         // Subscribers do not use the scopes. Without them, a backlog of changes needs much less memory.
-        changes.scopes.clear();
+        changes.scopes = Scopes::default();
         self.update_index_base(base);
         // Fails only without subscribers.
         drop(self.changes.send(Arc::new(changes)));
@@ -107,7 +107,7 @@ impl Store {
         if waiters.is_empty() {
             return;
         }
-        for scope in &changes.scopes {
+        for scope in changes.scopes.iter() {
             if let Some(waiting) = waiters.get(scope) {
                 waiting.notify.notify_waiters();
             }

@@ -57,7 +57,7 @@ pub use rules::{
     RULES_WITH_SYSTEM_JOBS, RULES_WITH_TASK_PORTS, RULES_WITH_VERSION_TAGS, RULES_WITH_VOLUME_MOVES,
     RULES_WITH_WAITING_DEPLOYMENTS,
 };
-pub use scope::{Scope, Table};
+pub use scope::{Scope, Scopes, Table};
 pub use state::{Meta, State};
 pub use tables::nodes::must_register_again;
 pub use tables::services::by_namespace;

@@ -211,7 +211,8 @@ mod tests {
     async fn only_a_change_of_its_tables_ends_the_pause_of_a_task() {
         let store = Store::new(State::default(), 0);
         let change = |table| {
-            let changes = Changes { scopes: [Scope::Table(table)].into(), ..Changes::default() };
+            let mut changes = Changes::default();
+            changes.scopes.insert(Scope::Table(table));
             store.publish(State::default(), 1, changes);
         };
         let mut pause = Box::pin(wait_for_change(&store, &[Table::Nodes], StateIndex(1), BUSY));

@@ -7,7 +7,7 @@ use orch_model::csi::VolumeKey;
 use orch_model::node::ComputedClass;
 use orch_model::{AllocId, Deployment, DeploymentId, Evaluation, NodeId, StateIndex};
 
-use crate::scope::Scope;
+use crate::scope::Scopes;
 
 /// What one or more entries changed.
 ///
@@ -16,7 +16,7 @@ use crate::scope::Scope;
 pub struct Changes {
     /// Index of the newest entry.
     pub last_index: StateIndex,
-    pub scopes: BTreeSet<Scope>,
+    pub scopes: Scopes,
     /// Written evaluations.
     pub evals: Vec<Arc<Evaluation>>,
     /// Allocations to send to their node, because their desired state has changed or they were removed.
@@ -57,7 +57,7 @@ impl Changes {
             diverged,
         } = later;
         self.last_index = self.last_index.max(last_index);
-        self.scopes.extend(scopes);
+        self.scopes.append(scopes);
         self.evals.extend(evals);
         self.allocs_to_send.extend(allocs_to_send);
         self.nodes.extend(nodes);

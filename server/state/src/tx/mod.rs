@@ -91,12 +91,14 @@ impl Tx<'_> {
     /// Records a write to a table, and to its part in a namespace.
     pub(crate) fn touch(&mut self, table: Table, namespace: Option<&orch_model::Namespace>) {
         // All writes of an entry have the same index, so the first one is enough.
-        if self.changes.scopes.insert(Scope::Table(table)) {
+        if !self.changes.scopes.contains(&Scope::Table(table)) {
+            self.changes.scopes.insert(Scope::Table(table));
             self.state.table_indexes.insert(table, self.index);
         }
-        if let Some(namespace) = namespace
-            && self.changes.scopes.insert(Scope::Namespace(table, namespace.clone()))
-        {
+        let Some(namespace) = namespace else { return };
+        let scope = Scope::Namespace(table, namespace.clone());
+        if !self.changes.scopes.contains(&scope) {
+            self.changes.scopes.insert(scope);
             self.state.namespace_indexes.insert((table, namespace.clone()), self.index);
         }
     }

@@ -81,7 +81,7 @@ impl World {
                 "{scope:?} went from {old} to {new} but is not reported"
             );
         }
-        for scope in &applied.changes.scopes {
+        for scope in applied.changes.scopes.iter() {
             assert_eq!(self.state.scope_index(scope), applied.index, "{scope:?} was written");
         }
     }
