@@ -58,6 +58,7 @@ mod service_variables;
 mod services;
 mod sizing;
 mod stand_in;
+mod syncs;
 mod tasks;
 mod telemetry;
 mod top;
