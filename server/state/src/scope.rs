@@ -40,41 +40,41 @@ impl Scope {
 /// The scopes that entries have changed.
 #[derive(Debug, Clone, Default)]
 pub struct Scopes {
-    /// Those that most writes of an entry have in common.
-    shared: BTreeSet<Scope>,
-    /// Those with an ID, once for each write. A plan has thousands, which are costly to sort and seldom repeat.
-    with_ids: Vec<Scope>,
+    /// Scopes of tables, namespaces, jobs and so on, without duplicates.
+    sorted: BTreeSet<Scope>,
+    /// Scopes of nodes, evaluations and allocations, with duplicates. A plan has thousands, which are costly to sort.
+    unsorted: Vec<Scope>,
 }
 
 impl Scopes {
     pub fn insert(&mut self, scope: Scope) {
-        if has_id(&scope) {
-            self.with_ids.push(scope);
+        if is_numerous(&scope) {
+            self.unsorted.push(scope);
         } else {
-            self.shared.insert(scope);
+            self.sorted.insert(scope);
         }
     }
 
     pub(crate) fn append(&mut self, mut later: Self) {
-        self.shared.extend(later.shared);
-        self.with_ids.append(&mut later.with_ids);
+        self.sorted.extend(later.sorted);
+        self.unsorted.append(&mut later.unsorted);
     }
 
     pub fn contains(&self, scope: &Scope) -> bool {
-        if has_id(scope) { self.with_ids.contains(scope) } else { self.shared.contains(scope) }
+        if is_numerous(scope) { self.unsorted.contains(scope) } else { self.sorted.contains(scope) }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.shared.is_empty() && self.with_ids.is_empty()
+        self.sorted.is_empty() && self.unsorted.is_empty()
     }
 
-    /// Each scope at least once.
+    /// May yield duplicates.
     pub fn iter(&self) -> impl Iterator<Item = &Scope> {
-        self.shared.iter().chain(&self.with_ids)
+        self.sorted.iter().chain(&self.unsorted)
     }
 }
 
-const fn has_id(scope: &Scope) -> bool {
+const fn is_numerous(scope: &Scope) -> bool {
     matches!(scope, Scope::Node(..) | Scope::Eval(_) | Scope::Alloc(_))
 }
 
