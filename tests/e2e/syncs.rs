@@ -1,10 +1,8 @@
 //! The files that agents sync to the disk. Killing an agent does not show them: the kernel keeps what it has written.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::ensure;
-use orch_tests::cli::binary;
 use orch_tests::{Agent, Cluster, Role, address, jobs, wait_for};
 
 use super::SOON;
@@ -43,14 +41,10 @@ fn a_dev_agent_syncs_neither_its_identity_nor_its_logs() {
 fn start_traced(cluster: &Cluster, role: Role) -> Agent {
     let mut agent = cluster.agent("traced", address::claim(), role, "");
     // With -D, the agent is our child and strace is not.
-    let script = format!(
-        "#!/bin/sh\nexec strace -D -f -qq -y --seccomp-bpf -e trace=fsync,fdatasync -e signal=none -o '{}' '{}' \"$@\"\n",
-        agent.dir.join("trace").display(),
-        binary().display()
-    );
-    agent.binary = agent.dir.join("orch");
-    fs::write(&agent.binary, script).unwrap();
-    fs::set_permissions(&agent.binary, fs::Permissions::from_mode(0o755)).unwrap();
+    agent.wrap(&format!(
+        "strace -D -f -qq -y --seccomp-bpf -e trace=fsync,fdatasync -e signal=none -o '{}'",
+        agent.dir.join("trace").display()
+    ));
     agent.start();
     agent.api().wait_nodes(1, SOON);
     agent

@@ -88,6 +88,15 @@ impl Agent {
         self.search_path = Some(path);
     }
 
+    /// Starts the binary through `wrapper`, a shell command that gets it as an argument. Takes effect at the next start.
+    pub fn wrap(&mut self, wrapper: &str) {
+        self.binary = self.dir.join("orch");
+        let script = format!("#!/bin/sh\nexec {wrapper} '{}' \"$@\"\n", binary().display());
+        let written = fs::write(&self.binary, script)
+            .and_then(|()| fs::set_permissions(&self.binary, fs::Permissions::from_mode(0o755)));
+        written.unwrap_or_else(|error| panic!("writing {}: {error}", self.binary.display()));
+    }
+
     /// Appends to the configuration. Takes effect at the next start.
     pub fn configure(&self, hcl: &str) {
         let path = self.dir.join("agent.hcl");

@@ -1,24 +1,16 @@
 //! Nodes that return after more than a year, or with a clock that has lost its battery.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
-
 use anyhow::ensure;
-use orch_tests::cli::binary;
 use orch_tests::{Agent, Cluster, wait_for};
 
 use super::{SOON, system_job};
 
 /// Starts an agent with another time of day, in the syntax of libfaketime.
 fn start_at(agent: &mut Agent, time: &str) {
-    let script = format!(
-        "#!/bin/sh\nexport FAKETIME='{time}' FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_DISABLE_SHM=1 NO_FAKE_STAT=1\n\
-         LD_PRELOAD=$(ls /usr/lib/*/faketime/libfaketimeMT.so.1) exec '{}' \"$@\"\n",
-        binary().display()
-    );
-    agent.binary = agent.dir.join("orch");
-    fs::write(&agent.binary, script).unwrap();
-    fs::set_permissions(&agent.binary, fs::Permissions::from_mode(0o755)).unwrap();
+    agent.wrap(&format!(
+        "env FAKETIME='{time}' FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_DISABLE_SHM=1 NO_FAKE_STAT=1 \
+         LD_PRELOAD=\"$(ls /usr/lib/*/faketime/libfaketimeMT.so.1)\""
+    ));
     agent.start();
 }
 
