@@ -171,8 +171,9 @@ impl OwnCertificate {
         {
             return Some(*enrolled);
         }
-        if self.node.leadership().borrow().is_self {
-            // The others could only ask the leader, which they cannot reach before it has a certificate.
+        let is_leader = self.node.leadership().borrow().is_self;
+        // The others cannot record a leader that has no certificate, because they cannot reach it.
+        if is_leader && !self.service.record_self(&request).await {
             return None;
         }
         self.ask_others(&request, last_refusal).await

@@ -149,16 +149,7 @@ impl EnrolmentService {
         if request.role == Role::Client && !self.tls.is_encrypted() {
             return Err(Refusal::NotReady("this server has no certificate itself yet".into()));
         }
-        let key = key_hash(public_key);
-        let state = self.store.snapshot();
-        match state.enrolled_agent(id).filter(|known| known.key == key && !known.is_revoked) {
-            Some(known) if known.authority >= stored.create_index => {}
-            Some(known) => {
-                let renewed = EnrolledAgent { authority: stored.create_index, ..(**known).clone() };
-                self.record(EnrolAgent { agent: renewed, replaces_key: false, join_token: None }).await?;
-            }
-            None => self.admit(request, id, key, proof, &state, stored.create_index).await?,
-        }
+        self.ensure_recorded(request, id, key_hash(public_key), proof, stored.create_index).await?;
         let name = AgentName { role: request.role, region: request.region.clone(), id: Some(request.id.clone()) };
         let chain = authority.issue_for_hosts(&name, &granted_hosts(request.role, &request.hosts, source), public_key);
         let chain = chain.map_err(|error| Refusal::ForGood(error.to_string()))? + &authorities::intermediates(&stored);
@@ -172,6 +163,34 @@ impl EnrolmentService {
             membership: Membership { chain, roots },
             key_encryption_keys,
         })
+    }
+
+    /// Records this server without signing a certificate. Returns whether it is recorded.
+    pub async fn record_self(&self, request: &EnrolmentRequest) -> bool {
+        let authority = self.store.snapshot().certificate_authority().map(|stored| stored.create_index);
+        let Some(authority) = authority else { return false };
+        let id = AgentId::Server(self.identity.raft_id());
+        self.ensure_recorded(request, id, self.tls.key_hash(), Proof::Own, authority).await.is_ok()
+    }
+
+    /// Records that the agent has a certificate of `authority`. Needs no leader if the state says so already.
+    async fn ensure_recorded(
+        &self,
+        request: &EnrolmentRequest,
+        id: AgentId,
+        key: [u8; 32],
+        proof: Proof,
+        authority: StateIndex,
+    ) -> Result<(), Refusal> {
+        let state = self.store.snapshot();
+        match state.enrolled_agent(id).filter(|known| known.key == key && !known.is_revoked) {
+            Some(known) if known.authority >= authority => Ok(()),
+            Some(known) => {
+                let renewed = EnrolledAgent { authority, ..(**known).clone() };
+                self.record(EnrolAgent { agent: renewed, replaces_key: false, join_token: None }).await
+            }
+            None => self.admit(request, id, key, proof, &state, authority).await,
+        }
     }
 
     /// The CA that signs certificates: its stored record, and the CA with its decrypted key.

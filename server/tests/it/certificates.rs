@@ -1,5 +1,8 @@
 //! Certificates of servers.
 
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use orch_model::enrolment::AgentId;
@@ -8,9 +11,11 @@ use orch_proto::v1::raft_client::RaftClient;
 use orch_proto::v1::server_frame::Frame;
 use orch_proto::v1::{ClientFrame, Envelope, Hello, SnapshotId, client_frame};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 
-use crate::cluster::{leader_of, register, servers, servers_with, stale, wait_for, wait_for_certificates};
+use crate::cluster::{
+    Member, has_job, leader_of, register, servers, servers_with, stale, wait_for, wait_for_certificates,
+};
 use crate::node::{channel, connect};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,6 +73,46 @@ async fn a_removed_server_loses_its_certificate_and_gets_another_when_it_joins_a
     })
     .await;
     assert_eq!(certificates().await.iter().filter(|(_, is_revoked)| !is_revoked).count(), 3);
+}
+
+/// Relays connections from `listen` to `target`. Those that begin a TLS handshake pass only while `is_open`.
+async fn relay(listen: SocketAddr, target: SocketAddr, is_open: Arc<AtomicBool>) {
+    const HANDSHAKE: u8 = 0x16;
+    let listener = TcpListener::bind(listen).await.unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut from, _)) = listener.accept().await {
+            let is_open = Arc::clone(&is_open);
+            tokio::spawn(async move {
+                let mut first = [0];
+                from.peek(&mut first).await?;
+                if first != [HANDSHAKE] || is_open.load(Ordering::Relaxed) {
+                    tokio::io::copy_bidirectional(&mut from, &mut TcpStream::connect(target).await?).await?;
+                }
+                std::io::Result::Ok(())
+            });
+        }
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_that_is_elected_before_it_has_a_certificate_gets_one() {
+    let mut members = servers_with(3, |config| config.rpc_bind.set_port(4648)).await;
+    let is_open = Arc::new(AtomicBool::new(false));
+    for Member { config, .. } in &members {
+        relay(config.rpc_advertise.parse().unwrap(), config.rpc_bind, Arc::clone(&is_open)).await;
+    }
+    let first = leader_of(&members).await;
+    let certificate = members[first].config.data_dir.join("tls/certificate.pem");
+    wait_for("the first leader has a certificate", || async { certificate.exists() }).await;
+    members[first].stop().await;
+    let second = leader_of(&members).await;
+    register(&members[second].plane(), "meanwhile", 1).await.unwrap();
+    members[first].restart().await;
+    wait_for("the first leader follows the second", || async { has_job(&members[first], "meanwhile") }).await;
+
+    is_open.store(true, Ordering::Relaxed);
+    wait_for_certificates(&members).await;
+    register(&members[first].plane(), "afterwards", 1).await.unwrap();
 }
 
 /// CVE-2026-73500: etcd set no deadline for TLS handshakes.
