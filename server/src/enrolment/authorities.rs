@@ -5,10 +5,13 @@ use std::iter::once;
 use orch_model::enrolment::{CertificateAuthority, FormerAuthority};
 use orch_model::keyring::{Sealed, SealedRecord};
 use orch_model::{StateIndex, Timestamp};
-use orch_state::State;
+use orch_state::commands::CreateAuthority;
+use orch_state::{Command, State};
 use orch_tls::{Authority, AuthorityError, KnownAuthorities, Membership, root_hash};
+use tracing::info;
 use uuid::Uuid;
 
+use crate::consensus::{Consensus, ConsensusError};
 use crate::keyring::{Keyring, KeyringError};
 
 /// Associated data (AAD) for sealing the CA's private key.
@@ -37,6 +40,14 @@ pub fn create(keyring: &Keyring) -> Result<CertificateAuthority, UnusableAuthori
         created_at: Timestamp::default(),
         create_index: StateIndex(0),
     })
+}
+
+/// Creates the first CA of the cluster. If several servers do so, the first one counts.
+pub async fn establish(keyring: &Keyring, consensus: &dyn Consensus) -> Result<(), ConsensusError> {
+    let authority = create(keyring).map_err(|error| ConsensusError::Internal(error.to_string()))?;
+    consensus.propose(Command::CreateAuthority(CreateAuthority { authority })).await?;
+    info!("created the certificate authority of the cluster");
+    Ok(())
 }
 
 /// Makes the successor of `current`. Each former CA whose key this server can use cross-signs it.

@@ -165,18 +165,34 @@ impl OwnCertificate {
 
     /// Signs the certificate itself if this server can, and asks the others if not.
     async fn enrol(&self, last_refusal: &mut String) -> Option<Enrolled> {
+        let is_leader = self.node.leadership().borrow().is_self;
+        if !is_leader {
+            self.establish_authority().await;
+        }
         let request = self.request();
         if let EnrolmentReply::Enrolled(enrolled) =
             self.service.answer(&request, &self.tls.public_key(), Proof::Own, None).await
         {
             return Some(*enrolled);
         }
-        let is_leader = self.node.leadership().borrow().is_self;
         // The others cannot record a leader that has no certificate, because they cannot reach it.
         if is_leader && !self.service.record_self(&request).await {
             return None;
         }
         self.ask_others(&request, last_refusal).await
+    }
+
+    /// Creates the CA if there is none. The leader cannot if the root key is from an earlier leader: the key that opens
+    /// it only comes with a certificate.
+    async fn establish_authority(&self) {
+        let is_missing = self.node.store().snapshot().certificate_authority().is_none();
+        if is_missing
+            && self.node.has_leader_contact()
+            && self.keyring.is_usable()
+            && let Err(error) = authorities::establish(&self.keyring, &*self.node).await
+        {
+            debug!(%error, "cannot create the certificate authority");
+        }
     }
 
     fn request(&self) -> EnrolmentRequest {

@@ -1,15 +1,21 @@
 //! Certificates of servers.
 
+use std::fs;
 use std::net::SocketAddr;
+use std::os::unix::fs::symlink;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use orch_model::enrolment::AgentId;
+use orch_model::keyring::RootKey;
 use orch_proto::heartbeat;
 use orch_proto::v1::raft_client::RaftClient;
 use orch_proto::v1::server_frame::Frame;
 use orch_proto::v1::{ClientFrame, Envelope, Hello, SnapshotId, client_frame};
+use orch_server::Config;
+use orch_state::commands::{ChangeRootKeys, FormerKey};
+use orch_state::{Command, RULES_WITH_KEYRING};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -113,6 +119,28 @@ async fn a_server_that_is_elected_before_it_has_a_certificate_gets_one() {
     is_open.store(true, Ordering::Relaxed);
     wait_for_certificates(&members).await;
     register(&members[first].plane(), "afterwards", 1).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_follower_that_alone_can_use_the_first_root_key_creates_the_authority() {
+    let keystore = |config: &Config| config.data_dir.join("keystore");
+    let other_cluster = servers(1).await;
+    wait_for_certificates(&other_cluster).await;
+    let key = RootKey::clone(stale(&other_cluster[0].plane()).await.active_root_key().unwrap());
+    // No server can store a key-encryption key, so none creates a root key.
+    let mut members = servers_with(3, |config| symlink("nowhere", keystore(config)).unwrap()).await;
+    let leader = leader_of(&members).await;
+    let plane = members[leader].plane();
+    wait_for("the rules know root keys", || async { stale(&plane).await.rules() >= RULES_WITH_KEYRING }).await;
+    let former = FormerKey { id: None, rekey: false };
+    plane.propose(Command::ChangeRootKeys(ChangeRootKeys::Add { key, former })).await.unwrap();
+
+    members.iter().for_each(|member| fs::remove_file(keystore(&member.config)).unwrap());
+    let holder = &mut members[(leader + 1) % 3];
+    holder.stop().await;
+    fs::rename(keystore(&other_cluster[0].config), keystore(&holder.config)).unwrap();
+    holder.restart().await;
+    wait_for_certificates(&members).await;
 }
 
 /// CVE-2026-73500: etcd set no deadline for TLS handshakes.

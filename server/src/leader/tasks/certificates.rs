@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use orch_model::RaftId;
 use orch_model::enrolment::{AgentId, CertificateAuthority, CertificatesRequired, EnrolledAgent};
 use orch_model::node::NodeStatus;
-use orch_state::commands::{ChangeAuthority, CreateAuthority, EnrolAgent, RequireCertificates, RevokeAgent};
+use orch_state::commands::{ChangeAuthority, EnrolAgent, RequireCertificates, RevokeAgent};
 use orch_state::{Command, RULES_WITH_CERTIFICATES, State, Table};
 use tracing::{info, warn};
 
@@ -62,7 +62,9 @@ impl Task for MaintainCertificates {
         if !context.keyring.is_usable() {
             return Ok(());
         }
-        let Some(authority) = state.certificate_authority() else { return create_authority(context).await };
+        let Some(authority) = state.certificate_authority() else {
+            return authorities::establish(&context.keyring, &*context.consensus).await;
+        };
         cross_sign(context, authority).await?;
         retire_others(context, &state, authority).await?;
         self.follow_members(context, &state).await?;
@@ -127,14 +129,6 @@ impl MaintainCertificates {
         }
         self.uncertified = uncertified;
     }
-}
-
-async fn create_authority(context: &LeaderContext) -> Result<(), ConsensusError> {
-    let authority = authorities::create(&context.keyring);
-    let authority = authority.map_err(|error| ConsensusError::Internal(error.to_string()))?;
-    context.consensus.propose(Command::CreateAuthority(CreateAuthority { authority })).await?;
-    info!("created the certificate authority of the cluster");
-    Ok(())
 }
 
 /// Cross-signs this cluster's CA with the CA of a restored backup, once the key of the backup's CA is usable.
