@@ -81,7 +81,7 @@ async fn a_removed_server_loses_its_certificate_and_gets_another_when_it_joins_a
     assert_eq!(certificates().await.iter().filter(|(_, is_revoked)| !is_revoked).count(), 3);
 }
 
-/// Relays connections from `listen` to `target`. Those that begin a TLS handshake pass only while `is_open`.
+/// TCP proxy from `listen` to `target`. Drops TLS connections while `is_open` is false.
 async fn relay(listen: SocketAddr, target: SocketAddr, is_open: Arc<AtomicBool>) {
     const HANDSHAKE: u8 = 0x16;
     let listener = TcpListener::bind(listen).await.unwrap();
