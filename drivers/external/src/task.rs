@@ -47,7 +47,7 @@ pub(crate) struct Task {
     is_stopping: AtomicBool,
     /// Each open call of `StopTask` holds a receiver.
     stop_calls: watch::Sender<()>,
-    /// A call of `StopTask` has taken all of its timeout.
+    /// A call of `StopTask` has taken all of its timeout, or had none.
     is_overdue: AtomicBool,
 }
 
@@ -187,7 +187,7 @@ impl Task {
                         warn!(alloc_id = %self.id().alloc_id, task = self.id().task, "driver plugin does not answer StopTask")
                     }
                     Ok(Ok(_)) => {
-                        self.is_overdue.fetch_or(!left.is_zero() && Instant::now() >= deadline, Ordering::Relaxed);
+                        self.is_overdue.fetch_or(Instant::now() >= deadline, Ordering::Relaxed);
                     }
                 }
                 drop(open_call);

@@ -146,6 +146,30 @@ async fn a_task_of_the_example_outlives_its_agent_and_its_plugin() {
     node.node.close().await;
 }
 
+/// The plugin for Podman does so if it looks at the container while that is stopping.
+#[tokio::test]
+async fn a_killed_task_has_not_succeeded_although_its_plugin_says_so() {
+    let mut node = PluginNode::example();
+    let (root, example) = (node.node.root.path(), std::fs::read_to_string(&node.program.path).unwrap());
+    let changed = example
+        .replace(r#"exit={"code": max(code, 0), "signal": max(-code, 0)}"#, "exit={}")
+        .replace("Path(__file__)", &format!("Path({:?})", node.program.path.to_str().unwrap()));
+    assert!(changed.contains("m.Ended(exit={})"));
+    std::fs::write(root.join("plugin.py"), changed).unwrap();
+    node.program.path = testing::install_script(root, "always-succeeds", r#"exec python3 "${0%/*}/plugin.py""#);
+    let driver = node.load().await.unwrap();
+    for timeout in [Duration::ZERO, Duration::from_secs(1)] {
+        let mut spec = node.node.spec(json!({}));
+        (spec.config, spec.env) = (node.config(&Program::IgnoresSignals).unwrap(), node.env());
+        driver.start(spec.clone()).await.unwrap();
+        assert!(testing::first_line(&testing::stdout(&spec)).await.ends_with("ready"));
+        driver.stop(&spec.id, Some("SIGTERM"), timeout).await.unwrap();
+        assert_eq!(driver.wait(&spec.id).await.unwrap().signal, Some(9), "with a timeout of {timeout:?}");
+        driver.destroy(&spec.id).await.unwrap();
+    }
+    node.node.close().await;
+}
+
 #[tokio::test]
 async fn a_program_that_is_no_usable_plugin_is_refused_with_the_cause() {
     let mut node = PluginNode::example();
