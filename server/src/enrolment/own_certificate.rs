@@ -165,7 +165,8 @@ impl OwnCertificate {
 
     /// Signs the certificate itself if this server can, and asks the others if not.
     async fn enrol(&self, last_refusal: &mut String) -> Option<Enrolled> {
-        let is_leader = self.node.leadership().borrow().is_self;
+        let mut leadership = self.node.leadership();
+        let is_leader = leadership.borrow().is_self;
         if !is_leader {
             self.establish_authority().await;
         }
@@ -179,7 +180,11 @@ impl OwnCertificate {
         if is_leader && !self.service.record_self(&request).await {
             return None;
         }
-        self.ask_others(&request, last_refusal).await
+        tokio::select! {
+            enrolled = self.ask_others(&request, last_refusal) => enrolled,
+            // From then on, each of the others would wait for this server until its timeout.
+            Ok(_) = leadership.wait_for(|now| now.is_self), if !is_leader => None,
+        }
     }
 
     /// Creates the CA if there is none. The leader cannot if the root key is from an earlier leader: the key that opens

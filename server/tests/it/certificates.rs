@@ -3,8 +3,6 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::symlink;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use orch_model::enrolment::AgentId;
@@ -18,6 +16,7 @@ use orch_state::commands::{ChangeRootKeys, FormerKey};
 use orch_state::{Command, RULES_WITH_KEYRING};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 
 use crate::cluster::{
     Member, has_job, leader_of, register, servers, servers_with, stale, wait_for, wait_for_certificates,
@@ -81,17 +80,17 @@ async fn a_removed_server_loses_its_certificate_and_gets_another_when_it_joins_a
     assert_eq!(certificates().await.iter().filter(|(_, is_revoked)| !is_revoked).count(), 3);
 }
 
-/// TCP proxy from `listen` to `target`. Drops TLS connections while `is_open` is false.
-async fn relay(listen: SocketAddr, target: SocketAddr, is_open: Arc<AtomicBool>) {
+/// TCP proxy from `listen` to `target`. TLS connections wait until `is_open` is true.
+async fn relay(listen: SocketAddr, target: SocketAddr, is_open: watch::Receiver<bool>) {
     const HANDSHAKE: u8 = 0x16;
     let listener = TcpListener::bind(listen).await.unwrap();
     tokio::spawn(async move {
         while let Ok((mut from, _)) = listener.accept().await {
-            let is_open = Arc::clone(&is_open);
+            let mut is_open = is_open.clone();
             tokio::spawn(async move {
                 let mut first = [0];
                 from.peek(&mut first).await?;
-                if first != [HANDSHAKE] || is_open.load(Ordering::Relaxed) {
+                if first != [HANDSHAKE] || is_open.wait_for(|is_open| *is_open).await.is_ok() {
                     tokio::io::copy_bidirectional(&mut from, &mut TcpStream::connect(target).await?).await?;
                 }
                 std::io::Result::Ok(())
@@ -102,21 +101,25 @@ async fn relay(listen: SocketAddr, target: SocketAddr, is_open: Arc<AtomicBool>)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_is_elected_before_it_has_a_certificate_gets_one() {
-    let mut members = servers_with(3, |config| config.rpc_bind.set_port(4648)).await;
-    let is_open = Arc::new(AtomicBool::new(false));
+    // With four others to ask in vain, a server that does not give up its request outlasts `wait_for`.
+    let mut members = servers_with(5, |config| config.rpc_bind.set_port(4648)).await;
+    let is_open = watch::Sender::new(false);
     for Member { config, .. } in &members {
-        relay(config.rpc_advertise.parse().unwrap(), config.rpc_bind, Arc::clone(&is_open)).await;
+        relay(config.rpc_advertise.parse().unwrap(), config.rpc_bind, is_open.subscribe()).await;
     }
     let first = leader_of(&members).await;
     let certificate = members[first].config.data_dir.join("tls/certificate.pem");
     wait_for("the first leader has a certificate", || async { certificate.exists() }).await;
     members[first].stop().await;
     let second = leader_of(&members).await;
-    register(&members[second].plane(), "meanwhile", 1).await.unwrap();
+    let plane = members[second].plane();
+    wait_for("the second leader has recorded itself", || async { stale(&plane).await.enrolled_agents().count() == 2 })
+        .await;
+    register(&plane, "meanwhile", 1).await.unwrap();
     members[first].restart().await;
     wait_for("the first leader follows the second", || async { has_job(&members[first], "meanwhile") }).await;
 
-    is_open.store(true, Ordering::Relaxed);
+    is_open.send_replace(true);
     wait_for_certificates(&members).await;
     register(&members[first].plane(), "afterwards", 1).await.unwrap();
 }
