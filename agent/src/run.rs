@@ -71,6 +71,7 @@ pub fn run(sources: &Sources, ui: UiFiles, edition: Edition) -> anyhow::Result<O
     };
     let process = Process { edition, launch, limits: OriginalLimits::capture() };
     let raised = orch_host::limits::raise_open_files(OPEN_FILES);
+    orch_host::limits::grow_descriptor_table();
     let mut restart = None;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::str::FromStr;
 
+use nix::fcntl::{FcntlArg, fcntl};
 use serde::{Deserialize, Serialize};
 
 use crate::Warning;
@@ -12,6 +13,8 @@ use crate::Warning;
 const KINDS: u32 = 16;
 /// `RLIMIT_NOFILE`, which is the same on every supported architecture.
 const NOFILE: u32 = 7;
+/// Each takes 8 bytes of the kernel's memory.
+const EXPECTED_DESCRIPTORS: u64 = 4096;
 
 /// The soft and hard values of all resource limits at one moment.
 ///
@@ -116,6 +119,19 @@ pub fn raise_open_files(wanted: u64) -> io::Result<(u64, Option<Warning>)> {
     Ok((clamped, warning))
 }
 
+/// Enlarges this process's table of descriptors. Call this while it has a single thread, and after raising its limit.
+///
+/// The kernel doubles a full table, from 64 entries on. If threads share it, each doubling blocks the caller for 10 ms
+/// or more.
+pub fn grow_descriptor_table() {
+    let most = get(NOFILE).map_or(0, |(soft, _)| soft.min(EXPECTED_DESCRIPTORS));
+    let last = i32::try_from(most.saturating_sub(1)).unwrap_or_default();
+    // After a failure, the table grows when it has to.
+    if let Ok(copy) = fcntl(io::stderr(), FcntlArg::F_DUPFD_CLOEXEC(last)) {
+        let _closed = nix::unistd::close(copy);
+    }
+}
+
 fn get(kind: u32) -> io::Result<(u64, u64)> {
     let mut limit = libc::rlimit64 { rlim_cur: 0, rlim_max: 0 };
     let none: *const libc::rlimit64 = std::ptr::null();
@@ -143,6 +159,18 @@ mod tests {
         assert!(limits.open_files().is_some());
         assert_eq!(limits.to_string().parse::<OriginalLimits>().unwrap(), limits);
         assert!("7:12".parse::<OriginalLimits>().is_err());
+    }
+
+    #[test]
+    fn the_table_of_descriptors_grows_as_far_as_the_limit_allows() {
+        let size = || {
+            let status = std::fs::read_to_string("/proc/self/status").unwrap();
+            status.lines().find_map(|line| line.strip_prefix("FDSize:")).unwrap().trim().parse::<u64>().unwrap()
+        };
+        set_raw(NOFILE, 512, get(NOFILE).unwrap().1).unwrap();
+        grow_descriptor_table();
+        assert_eq!(size(), 512);
+        assert!(!std::fs::exists("/proc/self/fd/511").unwrap());
     }
 
     #[test]

@@ -86,6 +86,7 @@ pub(crate) fn open_control(socket: &Path) -> Result<StdUnixListener, String> {
     let raised =
         getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, most)| setrlimit(Resource::RLIMIT_NOFILE, most, most));
     raised.map_err(|error| format!("cannot raise the limit of open files: {error}"))?;
+    orch_host::limits::grow_descriptor_table();
     listen(socket).map_err(|error| format!("cannot listen on {}: {error}", socket.display()))
 }
 

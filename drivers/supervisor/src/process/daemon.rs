@@ -194,6 +194,7 @@ fn serve(
     let signals = block_signals()?;
     let hierarchies = Hierarchies::detect().map_err(doing("reading the mounts"))?;
     let layout = CgroupLayout::new(hierarchies, &args.cgroup_parent, &args.node_mark);
+    orch_host::limits::grow_descriptor_table();
     let pump = Pump::start().map_err(doing("starting the log thread"))?;
     let Inheritance { lock, listener, tasks } = begin(&args)?;
     // Children inherit this process's limits, so only differences have to be restored in them.
