@@ -7,7 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use orch_tests::report::{self, Times};
+use orch_tests::report::{self, Times, is_selected};
 use orch_tests::steady_load::SteadyLoad;
 use orch_tests::{Agent, Api, Cluster, Role, address, http, jobs, processes, wait_for};
 use serde_json::{Value, json};
@@ -18,8 +18,6 @@ const SURGES: usize = 5;
 const POLICIES: usize = 1000;
 
 fn main() -> Result<()> {
-    let filters: Vec<String> = std::env::args().skip(1).filter(|argument| !argument.starts_with('-')).collect();
-    let is_selected = |name: &str| filters.is_empty() || filters.iter().any(|filter| filter == name);
     if is_selected("wake") {
         let alone = Cluster::empty();
         wakes("one node", alone.agent("both", address::claim(), Role::Both, jobs::LARGE_CLIENT), "≤ 50 ms")?;

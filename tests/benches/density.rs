@@ -46,11 +46,11 @@ fn tasks(count: usize) -> Result<()> {
         "≤ 3 ms, flat",
     );
     report::line(format!(
-        "  agent {}, supervisor with its forks {}, the program itself {}",
+        "  agent {}, supervisor with its forks {}",
         report::ms((after.agent_cpu - before.agent_cpu) / each),
         report::ms((after.cpu - before.cpu - (after.agent_cpu - before.agent_cpu)) / each),
-        report::ms(program / each)
     ));
+    report::floor("CPU of the program itself", &report::ms(program / each));
     let share = |kib: u64| f64::from(u32::try_from(kib).unwrap_or(u32::MAX)) / f64::from(each);
     report::figure(
         &format!("private memory per task, {count} tasks"),

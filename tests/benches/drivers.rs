@@ -103,8 +103,8 @@ async fn measure(limits: OriginalLimits) -> Result<()> {
     service.await?;
 
     let [fork, engine_alone] = baselines.map(Times::new);
-    report::figure("fork and exec alone", &describe(&fork), "the minimum for all drivers but docker");
-    report::figure("create and start by the engine alone", &describe(&engine_alone), "the minimum for docker");
+    report::floor("fork and exec", &describe(&fork));
+    report::floor("create and start by the engine of Docker", &describe(&engine_alone));
     let targets = [
         "none",
         &format!("≤ {}", ms(fork.median() + Duration::from_millis(10))),

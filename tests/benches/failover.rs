@@ -30,7 +30,7 @@ fn main() -> Result<()> {
     let times = Times::new(times);
     report::figure(
         "leader killed → next write succeeds, 3 servers",
-        &format!("median {}, longest {}", report::ms(times.median()), report::ms(times.longest())),
+        &times.median_and_longest(),
         "median ≤ 1.5 s, all ≤ 2.5 s",
     );
     Ok(())

@@ -26,14 +26,12 @@ use orch_state::commands::{
     ApplyPlans, ChangeCsiVolume, FormCluster, PutHostVolume, RegisterJob, RegisterNode, UpdateAllocs,
 };
 use orch_state::{Command, Entry, RULES, Reply, State, apply};
-use orch_tests::report;
+use orch_tests::report::{self, is_selected};
 
 /// Least CPU time of each measurement.
 const MIN_DURATION: Duration = Duration::from_millis(400);
 
 fn main() -> Result<()> {
-    let filters: Vec<String> = std::env::args().skip(1).filter(|argument| !argument.starts_with('-')).collect();
-    let is_selected = |what: &str| filters.is_empty() || filters.iter().any(|name| what.contains(name.as_str()));
     for nodes in [1000, 5000, 10_000] {
         for (what, target, make) in JOB_KINDS.iter().filter(|(what, ..)| is_selected(what)) {
             placements(nodes, what, *target, *make)?;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::RecordType;
-use orch_tests::report::{self, Times};
+use orch_tests::report::{self, Times, is_selected};
 use orch_tests::steady_load::SteadyLoad;
 use orch_tests::{Agent, Cluster, http, jobs, processes, wait_for};
 use parking_lot::Mutex;
@@ -27,16 +27,34 @@ const REQUESTS: u32 = 30_000;
 const QUESTIONS: u32 = 100_000;
 
 fn main() -> Result<()> {
+    // A stall of the load's threads would count as the proxy's.
+    orch_host::limits::grow_descriptor_table();
     let mut cluster = Cluster::builder().servers(1).clients(2).start();
     cluster.clients[0].terminate();
     let edge = SocketAddr::from((cluster.clients[0].ip, 8081));
     cluster.clients[0].configure(&format!("ingress {{\n  entrypoint \"web\" {{\n    address = \"{edge}\"\n  }}\n}}\ntelemetry {{\n  prometheus_metrics = true\n}}\n"));
     cluster.clients[0].start();
     cluster.api().wait_nodes(2, SOON);
-    updates(&mut cluster, edge)?;
-    proxies(&cluster, edge)?;
-    dns(&cluster)?;
-    bridge(&cluster)
+    cluster.cli().ok(["var", "put", "nomad/jobs/shop", "text=a"]);
+    if is_selected("updates") {
+        updates(&mut cluster, edge)?;
+    }
+    cluster.cli().ok(["node", "eligibility", "-disable", &cluster.clients[1].node_id(&cluster.api())]);
+    run(&cluster, &shop("single", 1))?;
+    wait_for("the shop answers", SOON, || http::get(edge, "/", SOON));
+    if is_selected("single") {
+        single_instance(&cluster, edge)?;
+    }
+    if is_selected("proxies") {
+        proxies(&cluster, edge)?;
+    }
+    if is_selected("dns") {
+        dns(&cluster)?;
+    }
+    if is_selected("bridge") {
+        bridge(&cluster)?;
+    }
+    Ok(())
 }
 
 /// nginx, as people run it: it ends at once when it gets its signal.
@@ -71,6 +89,7 @@ job "shop" {{
       }}
       template {{
         destination = "local/nginx.conf"
+        splay       = "0s"
         data        = <<EOT
 daemon off;
 worker_processes 1;
@@ -98,7 +117,6 @@ EOT
 }
 
 fn updates(cluster: &mut Cluster, edge: SocketAddr) -> Result<()> {
-    cluster.cli().ok(["var", "put", "nomad/jobs/shop", "text=a"]);
     run(cluster, &shop("0", 2))?;
     wait_for("the shop answers", SOON, || http::get(edge, "/", SOON));
     let passing = follow_passing(cluster)?;
@@ -117,10 +135,10 @@ fn updates(cluster: &mut Cluster, edge: SocketAddr) -> Result<()> {
         Ok(first.saturating_duration_since(at.with_context(|| format!("version {version} was never ready"))?))
     });
     let delays = Times::new(delays.collect::<Result<_>>()?);
-    report::figure("instance passes → its first request, longest", &report::ms(delays.longest()), "≤ 50 ms");
+    report::figure("instance passes → its first request", &delays.median_and_longest(), "≤ 50 ms");
     cluster.cli().ok(["var", "put", "-force", "nomad/jobs/shop", "text=b"]);
     wait_for("the new text is served", SOON, || load.first(&format!("{DEPLOYMENTS} b")));
-    thread::sleep(Duration::from_secs(10));
+    thread::sleep(Duration::from_secs(3));
     result("while a changed template restarts all tasks");
     let node = cluster.clients[1].node_id(&cluster.api());
     cluster.cli().ok(["node", "drain", "-enable", "-yes", &node]);
@@ -131,10 +149,19 @@ fn updates(cluster: &mut Cluster, edge: SocketAddr) -> Result<()> {
     cluster.clients[0].start();
     thread::sleep(Duration::from_secs(3));
     result("while the agent with the proxy restarts");
+    load.finish();
+    Ok(())
+}
+
+/// Replaces the only instance on its own node, where the new one has to wait until the old one has stopped.
+fn single_instance(cluster: &Cluster, edge: SocketAddr) -> Result<()> {
+    let load = SteadyLoad::start(edge, "/", RATE, CLIENTS);
     for version in 20..23 {
         run(cluster, &shop(&version.to_string(), 1))?;
+        // Requests that have queued up behind the waiting ones would otherwise wait for the next deployment, too.
+        thread::sleep(Duration::from_secs(1));
     }
-    result("during 3 deployments of a single instance");
+    report::figure("during 3 deployments of a single instance", &load.period().to_string(), "0 failed");
     load.finish();
     Ok(())
 }
@@ -229,8 +256,9 @@ fn proxies(cluster: &Cluster, edge: SocketAddr) -> Result<()> {
     ratios.sort_by(f64::total_cmp);
     let [low, median, high] = [1, 2, 3].map(|quartile| ratios[ROUNDS * quartile / 4]);
     let (own, theirs) = (Times::new(own).median(), Times::new(theirs).median());
-    let measured = format!("{own:.1?}, {median:.2} × nginx ({theirs:.1?}), quartiles {low:.2} and {high:.2}");
+    let measured = format!("{own:.1?}, {median:.2} × nginx, quartiles {low:.2} and {high:.2}");
     report::figure("CPU time of the proxy for a request", &measured, "≤ 1.5 × nginx");
+    report::floor("CPU time of nginx for a request", &format!("{theirs:.1?}"));
     let memory = processes::private_kib(proxy.pid).context("the proxy has ended")?;
     report::figure(
         "private memory of the proxy after that",

@@ -26,11 +26,7 @@ fn main() -> Result<()> {
 }
 
 fn print(what: &str, times: &Times, target: &str) {
-    report::figure(
-        what,
-        &format!("median {}, longest {}", report::ms(times.median()), report::ms(times.longest())),
-        target,
-    );
+    report::figure(what, &times.median_and_longest(), target);
 }
 
 fn submit_all(agent: &Agent) -> Result<Times> {

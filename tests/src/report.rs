@@ -33,6 +33,16 @@ impl Times {
     pub fn longest(&self) -> Duration {
         self.percentile(100)
     }
+
+    pub fn median_and_longest(&self) -> String {
+        format!("median {}, longest {}", ms(self.median()), ms(self.longest()))
+    }
+}
+
+/// Whether the command line asks for the part `name` of a benchmark: with a part of that name, or by naming none.
+pub fn is_selected(name: &str) -> bool {
+    let filters: Vec<String> = std::env::args().skip(1).filter(|argument| !argument.starts_with('-')).collect();
+    filters.is_empty() || filters.iter().any(|filter| name.contains(filter.as_str()))
 }
 
 /// Milliseconds with two decimals.
@@ -48,6 +58,11 @@ pub fn line(text: impl AsRef<str>) {
 /// Prints a figure with its target.
 pub fn figure(what: &str, measured: &str, target: &str) {
     line(format!("{what:<52} {measured:<34} target {target}"));
+}
+
+/// Prints a figure in which orch has no part. It shows what the machine can do at that time.
+pub fn floor(what: &str, measured: &str) {
+    line(format!("floor: {what}: {measured}"));
 }
 
 /// Measures and prints how long the disk takes to write 4 KiB durably, which is the lower limit for a write of the
@@ -67,11 +82,7 @@ pub fn disk_floor(directory: &Path) -> Result<Times> {
     }
     std::fs::remove_file(&path)?;
     let times = Times::new(times);
-    line(format!(
-        "floor: fdatasync of a 4 KiB overwrite in {}: p50 {}, p99 {}",
-        directory.display(),
-        ms(times.median()),
-        ms(times.percentile(99))
-    ));
+    let measured = format!("p50 {}, p99 {}", ms(times.median()), ms(times.percentile(99)));
+    floor("fdatasync of one overwritten page, where the data directories are", &measured);
     Ok(times)
 }

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use parking_lot::Mutex;
 
 use crate::http::Connection;
+use crate::report::ms;
 use crate::stop::StopFlag;
 
 /// A request that takes longer counts as failed.
@@ -43,7 +44,7 @@ pub struct Period {
 impl fmt::Display for Period {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { answered, failures, slowest } = self;
-        write!(f, "{} of {} failed, slowest {slowest:.0?}", failures.len(), answered + failures.len())?;
+        write!(f, "{} of {} failed, slowest {}", failures.len(), answered + failures.len(), ms(*slowest))?;
         failures.iter().take(3).try_for_each(|failure| write!(f, "\n    {failure}"))
     }
 }
