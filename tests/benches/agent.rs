@@ -77,7 +77,7 @@ fn resident(what: &str, agent: &Agent, most_mib: u64) -> Result<()> {
         Ok(f64::from(u32::try_from(kib.context("the agent has exited")?)?) / 1024.0)
     };
     let (resident, anonymous) = (processes::resident_kib(agent.pid()), processes::anonymous_kib(agent.pid()));
-    let measured = format!("{:.1} MiB, {:.1} of them anonymous", mib(resident)?, mib(anonymous)?);
+    let measured = format!("{:.1} MiB, {:.1} MiB of them anonymous", mib(resident)?, mib(anonymous)?);
     report::figure(what, &measured, &format!("≤ {most_mib} MiB"));
     Ok(())
 }

@@ -46,7 +46,7 @@ fn tasks(count: usize) -> Result<()> {
         "≤ 3 ms, flat",
     );
     report::line(format!(
-        "  agent {}, supervisor with its forks {}",
+        "  for one of {count}: agent {}, supervisor with its forks {}",
         report::ms((after.agent_cpu - before.agent_cpu) / each),
         report::ms((after.cpu - before.cpu - (after.agent_cpu - before.agent_cpu)) / each),
     ));
