@@ -22,7 +22,7 @@ fn main() -> Result<()> {
         dev.terminate();
     }
     let starts = Times::new(starts);
-    let measured = format!("median {}, longest {}", report::ms(starts.median()), report::ms(starts.longest()));
+    let measured = starts.median_and_longest();
     report::figure("agent start → API and node ready, -dev", &measured, "≤ 45 ms");
 
     let dev = cluster.dev();

@@ -77,11 +77,7 @@ fn count(api: &Api, id: &str) -> Result<u64> {
 
 fn print(what: &str, times: Vec<Duration>, target: &str) {
     let times = Times::new(times);
-    report::figure(
-        what,
-        &format!("median {}, longest {}", report::ms(times.median()), report::ms(times.longest())),
-        target,
-    );
+    report::figure(what, &times.median_and_longest(), target);
 }
 
 /// Times the first request to each of several sleeping services, with the start of the program.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use futures::future::try_join_all;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use orch_tests::report::{self, Times, ms};
+use orch_tests::report::{self, Times};
 use orch_tests::writes::{registration, send_all, wait_evaluated};
 use orch_tests::{Api, Cluster, jobs, processes, wait_for};
 use serde_json::{Value, json};
@@ -86,7 +86,7 @@ async fn measure(
         [(format!("{QUERIES} queries"), of_queries), (format!("{SUBSCRIBERS} subscribers"), of_subscribers)]
     {
         let times = Times::new(times);
-        let measured = format!("median {}, longest {}", ms(times.median()), ms(times.longest()));
+        let measured = times.median_and_longest();
         report::figure(&format!("a change → the last of {readers}{situation}"), &measured, "none");
     }
     Ok(())

@@ -26,7 +26,7 @@ pub(crate) fn run() -> Result<()> {
         times.push(begun.elapsed());
     }
     let times = Times::new(times);
-    let measured = format!("median {}, longest {}", report::ms(times.median()), report::ms(times.longest()));
+    let measured = times.median_and_longest();
     report::figure("power back without a link, until a task runs", &measured, "3 s");
     Ok(())
 }
