@@ -1,6 +1,7 @@
 //! Registrations of different jobs and dispatches of one per second, and the time until their evaluations are processed.
 //!
-//! The argument `open` or `closed` measures only registrations, in such clusters: 0.1.0 has no closed ones to compare with.
+//! Arguments select parts: `evaluations`, `dispatches`, `open`, `closed`, or one case, as in `closed-3-64` for three servers
+//! and 64 clients. 0.1.0 has no closed clusters to compare with.
 
 use std::time::{Duration, Instant};
 
@@ -15,19 +16,23 @@ const EVALUATED: usize = 1_000;
 const DISPATCHES: usize = 5_000;
 
 fn main() -> Result<()> {
-    let only = std::env::args().find(|argument| argument == "open" || argument == "closed");
     for servers in [1, 3] {
         for clients in [64, 256] {
-            for kind in ["open", "closed"].into_iter().filter(|kind| only.as_deref().is_none_or(|only| only == *kind)) {
+            for kind in ["open", "closed"]
+                .into_iter()
+                .filter(|kind| report::is_selected(&format!("{kind}-{servers}-{clients}")))
+            {
                 registrations(servers, clients, kind == "closed")?;
             }
         }
     }
-    if only.is_some() {
-        return Ok(());
+    if report::is_selected("evaluations") {
+        evaluations()?;
     }
-    evaluations()?;
-    dispatches()
+    if report::is_selected("dispatches") {
+        dispatches()?;
+    }
+    Ok(())
 }
 
 /// Closes the cluster if `with_tokens`, so that each request is authorised by a token.
