@@ -28,12 +28,15 @@ fn tasks(count: usize) -> Result<()> {
     let supervisor = client.supervisor().context("the client has no supervisor")?;
     let before = Cost::of(client.pid(), supervisor)?;
     let groups_before = processes::cgroups(cluster.cgroup_parent()).len();
+    let server = cluster.servers[0].pid();
+    let server_before = cpu(server)?;
 
     let start = Instant::now();
     api.register(&jobs::sleepers("many", count))?;
     wait_running(&api, "many", count)?;
     let start_time = start.elapsed();
     let after = Cost::of(client.pid(), supervisor)?;
+    let server_cost = cpu(server)? - server_before;
     let directory = client.data_dir();
     let tasks = processes::of_directory(&directory);
     let tasks = tasks.iter().filter(|process| process.command.starts_with("/bin/sleep"));
@@ -50,6 +53,7 @@ fn tasks(count: usize) -> Result<()> {
         report::ms((after.agent_cpu - before.agent_cpu) / each),
         report::ms((after.cpu - before.cpu - (after.agent_cpu - before.agent_cpu)) / each),
     ));
+    report::line(format!("  CPU of the server for all {count}: {}", report::ms(server_cost)));
     report::floor("CPU of the program itself", &report::ms(program / each));
     let share = |kib: u64| f64::from(u32::try_from(kib).unwrap_or(u32::MAX)) / f64::from(each);
     report::figure(
