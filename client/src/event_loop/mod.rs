@@ -108,6 +108,10 @@ impl AllocEntry {
     fn status(&self) -> ClientStatus {
         self.update.as_ref().map_or(self.alloc.client_status, |update| update.client_status)
     }
+
+    fn is_starting(&self) -> bool {
+        self.runner.is_some() && self.status() == ClientStatus::Pending
+    }
 }
 
 /// The agent's loop.
@@ -201,7 +205,7 @@ impl EventLoop {
                 // The next regular heartbeat may be minutes away.
                 self.context.session_probe.notify_one();
             }
-            self.send_updates();
+            let next_batch = self.send_updates();
             self.reply_if_stopped();
             self.reply_if_empty();
             tokio::select! {
@@ -212,6 +216,7 @@ impl EventLoop {
                 Some(ended) = self.runners.tasks.join_next() => self.runner_ended(ended),
                 Some(cleaned) = self.cleanups.join_next() => self.cleanup_ended(cleaned),
                 step = self.collection.next_step() => self.collect_step(step),
+                () = tokio::time::sleep_until(next_batch.unwrap_or_else(Instant::now)), if next_batch.is_some() => {}
                 () = self.gauges.due() => self.set_gauges(),
                 () = self.hold.expired() => self.release_services(),
                 () = self.offline.due() => self.check_contact(),
@@ -431,6 +436,7 @@ impl EventLoop {
     fn publish(&mut self, id: AllocId) {
         self.gauges.set_outdated();
         self.offline.track(id, self.allocs.get(&id));
+        self.outbox.set_starting(id, self.allocs.get(&id).is_some_and(AllocEntry::is_starting));
         match self.allocs.get(&id).filter(|entry| !entry.removed) {
             Some(entry) => {
                 let tasks = entry.update.as_ref().map_or(&entry.alloc.tasks, |update| &update.tasks);

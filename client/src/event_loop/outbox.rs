@@ -1,6 +1,7 @@
 //! Status updates for the servers. One batch is in flight at a time. No I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use orch_model::AllocId;
 use orch_model::allocation::AllocUpdate;
@@ -10,19 +11,20 @@ use crate::session::UpdateBatch;
 
 /// Maximum number of updates in a batch.
 const BATCH: usize = 256;
+/// So many starting allocations add a millisecond to the time between two batches.
+const STARTS_PER_MILLISECOND: usize = 4;
+const MAX_GAP: Duration = Duration::from_millis(50);
 
 /// Updates that the servers have not committed yet: the latest of each allocation, and the batch in flight.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     pending: BTreeMap<AllocId, AllocUpdate>,
-    in_flight: Option<InFlight>,
+    in_flight: Option<UpdateBatch>,
     sequence: u64,
-}
-
-#[derive(Debug)]
-struct InFlight {
-    batch: UpdateBatch,
-    sent_at: Instant,
+    /// When the latest batch was sent.
+    sent_at: Option<Instant>,
+    /// Allocations that are about to report their start.
+    starting: BTreeSet<AllocId>,
 }
 
 impl Outbox {
@@ -32,6 +34,26 @@ impl Outbox {
         let health = self.pending.get(&update.id).and_then(|pending| pending.health);
         update.health = update.health.or(health);
         self.pending.insert(update.id, update);
+    }
+
+    pub(super) fn set_starting(&mut self, id: AllocId, is_starting: bool) {
+        if is_starting {
+            self.starting.insert(id);
+        } else {
+            self.starting.remove(&id);
+        }
+    }
+
+    /// The time until which the next batch collects further updates, if it does so `now`.
+    ///
+    /// Each batch costs the servers an entry of their log and a sync, and tasks start about as fast as a batch is
+    /// committed. The gap shrinks with the number of starts to come, so the last of them is reported at once.
+    pub(super) fn collects_until(&self, now: Instant) -> Option<Instant> {
+        if self.in_flight.is_some() || self.pending.is_empty() || self.pending.len() >= BATCH {
+            return None;
+        }
+        let gap = Duration::from_millis(u64::try_from(self.starting.len() / STARTS_PER_MILLISECOND).ok()?);
+        Some(self.sent_at? + gap.min(MAX_GAP)).filter(|end| now < *end)
     }
 
     /// Takes the next batch, unless one is in flight. Updates that `may_send` rejects stay pending.
@@ -47,20 +69,20 @@ impl Outbox {
         let updates = chosen.into_iter().filter_map(|id| self.pending.remove_entry(&id)).collect();
         self.sequence += 1;
         let batch = UpdateBatch { sequence: self.sequence, updates };
-        self.in_flight = Some(InFlight { batch: batch.clone(), sent_at: now });
+        self.in_flight = Some(batch.clone());
+        self.sent_at = Some(now);
         Some(batch)
     }
 
     /// The servers have committed all batches up to `sequence`. Returns when the batch in flight was sent, if it is
     /// among them.
     pub(super) fn committed(&mut self, sequence: u64) -> Option<Instant> {
-        let committed = self.in_flight.take_if(|in_flight| in_flight.batch.sequence <= sequence)?;
-        Some(committed.sent_at)
+        self.in_flight.take_if(|in_flight| in_flight.sequence <= sequence).and(self.sent_at)
     }
 
     /// The connection was lost: updates in flight become pending again, unless there are newer ones.
     pub(super) fn disconnected(&mut self) {
-        for (id, update) in self.in_flight.take().into_iter().flat_map(|in_flight| in_flight.batch.updates) {
+        for (id, update) in self.in_flight.take().into_iter().flat_map(|in_flight| in_flight.updates) {
             let health = update.health;
             let pending = self.pending.entry(id).or_insert(update);
             pending.health = pending.health.or(health);
@@ -69,7 +91,7 @@ impl Outbox {
 
     /// Drops the health of an allocation, which now belongs to another deployment.
     pub(super) fn drop_health(&mut self, id: AllocId) {
-        let in_flight = self.in_flight.as_mut().and_then(|in_flight| in_flight.batch.updates.get_mut(&id));
+        let in_flight = self.in_flight.as_mut().and_then(|in_flight| in_flight.updates.get_mut(&id));
         for update in self.pending.get_mut(&id).into_iter().chain(in_flight) {
             update.health = None;
         }
@@ -82,14 +104,14 @@ impl Outbox {
 
     /// Number of allocations with uncommitted updates.
     pub(super) fn len(&self) -> usize {
-        let in_flight = self.in_flight.as_ref().into_iter().flat_map(|in_flight| in_flight.batch.updates.keys());
+        let in_flight = self.in_flight.as_ref().into_iter().flat_map(|in_flight| in_flight.updates.keys());
         self.pending.len() + in_flight.filter(|id| !self.pending.contains_key(id)).count()
     }
 
     /// Whether the allocation has uncommitted updates.
     pub(super) fn contains(&self, id: AllocId) -> bool {
         let in_flight = self.in_flight.as_ref();
-        self.pending.contains_key(&id) || in_flight.is_some_and(|in_flight| in_flight.batch.updates.contains_key(&id))
+        self.pending.contains_key(&id) || in_flight.is_some_and(|in_flight| in_flight.updates.contains_key(&id))
     }
 }
 
@@ -129,6 +151,42 @@ mod tests {
         assert_eq!(outbox.committed(first.sequence - 1), None);
         assert!(outbox.committed(first.sequence).is_some());
         assert_eq!(statuses(next(&mut outbox)), [ClientStatus::Running, ClientStatus::Pending]);
+    }
+
+    /// An outbox whose first batch was sent at `sent_at` and is committed, with `starting` allocations to come.
+    fn after_a_batch(sent_at: Instant, starting: u128) -> Outbox {
+        let mut outbox = Outbox::default();
+        (0..starting).for_each(|number| outbox.set_starting(update(number, ClientStatus::Pending).id, true));
+        outbox.put(update(0, ClientStatus::Pending));
+        assert_eq!(outbox.collects_until(sent_at), None, "the first batch must not wait");
+        let first = outbox.next_batch(sent_at, |_| true).unwrap();
+        outbox.committed(first.sequence).unwrap();
+        outbox
+    }
+
+    #[test]
+    fn the_gap_between_batches_follows_the_number_of_starts_to_come() {
+        let now = Instant::now();
+        for (starting, gap) in [(0, None), (3, None), (40, Some(10)), (1000, Some(50))] {
+            let mut outbox = after_a_batch(now, starting);
+            assert_eq!(outbox.collects_until(now), None, "there is nothing to send");
+            outbox.put(update(0, ClientStatus::Running));
+            assert_eq!(outbox.collects_until(now), gap.map(|gap| now + Duration::from_millis(gap)), "{starting}");
+            assert_eq!(outbox.collects_until(now + MAX_GAP), None);
+        }
+    }
+
+    #[test]
+    fn the_last_start_and_a_full_batch_end_the_gap() {
+        let now = Instant::now();
+        for (starting, started) in [(100, 100), (1000, 256)] {
+            let mut outbox = after_a_batch(now, starting);
+            for update in (0..started).map(|number| update(number, ClientStatus::Running)) {
+                outbox.set_starting(update.id, false);
+                outbox.put(update);
+            }
+            assert_eq!(outbox.collects_until(now), None, "{started} of {starting}");
+        }
     }
 
     #[test]

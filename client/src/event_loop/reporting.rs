@@ -93,12 +93,16 @@ impl EventLoop {
         }
     }
 
-    /// Sends the next batch of updates, unless one is in flight.
+    /// Sends the next batch of updates, unless one is in flight. Returns when to call again, if it still collects them.
     ///
     /// If the servers have given up an allocation, only its end is reported, never that it still runs.
-    pub(super) fn send_updates(&mut self) {
+    pub(super) fn send_updates(&mut self) -> Option<Instant> {
         if !self.desired.is_in_sync() {
-            return;
+            return None;
+        }
+        let now = Instant::now();
+        if let Some(end) = self.outbox.collects_until(now) {
+            return Some(end);
         }
         let (allocs, stand_ins) = (&self.allocs, &self.stand_ins);
         let may_send = |update: &AllocUpdate| {
@@ -108,11 +112,12 @@ impl EventLoop {
             });
             !is_given_up || update.client_status.is_terminal() || stand_ins.contains_key(&update.id)
         };
-        if let Some(batch) = self.outbox.next_batch(Instant::now(), may_send)
+        if let Some(batch) = self.outbox.next_batch(now, may_send)
             && !self.send(ClientMessage::Updates(batch))
         {
             self.outbox.disconnected();
         }
+        None
     }
 
     /// The servers have committed all updates up to `sequence`.
