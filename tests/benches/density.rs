@@ -108,13 +108,13 @@ impl Cost {
     }
 }
 
-/// CPU time of a process and its reaped children.
+/// CPU time of a process and its reaped children. That of the children advances in steps of 10 ms.
 fn cpu(pid: i32) -> Result<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let (_, rest) = stat.rsplit_once(')').context("invalid /proc/<pid>/stat")?;
-    // `rest` begins with field 3, the state. The sum is that of utime, stime, cutime and cstime, fields 14 to 17.
-    let ticks: u64 = rest.split_whitespace().skip(11).take(4).filter_map(|field| field.parse::<u64>().ok()).sum();
-    Ok(Duration::from_millis(ticks * 10))
+    // `rest` begins with field 3, the state. Fields 16 and 17 are cutime and cstime.
+    let ticks: u64 = rest.split_whitespace().skip(13).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
+    Ok(processes::cpu_time(pid).context("the process has ended")? + Duration::from_millis(ticks * 10))
 }
 
 fn private(pid: i32) -> Result<u64> {

@@ -197,18 +197,8 @@ fn follow_passing(cluster: &Cluster) -> Result<Passing> {
     Ok(found)
 }
 
-/// CPU time of a process in user and kernel mode.
 fn cpu_time(pid: i32) -> Result<Duration> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/schedstat"))?;
-    let mut total: u64 = stat.split_whitespace().next().context("no CPU time")?.parse()?;
-    for thread in fs::read_dir(format!("/proc/{pid}/task"))?.flatten() {
-        let name = thread.file_name();
-        if name.to_string_lossy() != pid.to_string() {
-            let stat = fs::read_to_string(thread.path().join("schedstat")).unwrap_or_default();
-            total += stat.split_whitespace().next().and_then(|time| time.parse::<u64>().ok()).unwrap_or(0);
-        }
-    }
-    Ok(Duration::from_nanos(total))
+    processes::cpu_time(pid).with_context(|| format!("process {pid} has ended"))
 }
 
 /// CPU time for each request that `pid` passes on.
