@@ -1,6 +1,7 @@
 //! How fast changes of services spread: to the proxy of another node, and to 100 client agents with 10,000 instances.
 //!
 //! Tasks are those of the mock driver. Their services point to listeners in this process, so that one clock sees everything.
+//! `cargo bench --bench catalogue -- proxy` runs only the first part, `-- nodes` the second.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -25,8 +26,13 @@ const SERVICES: usize = 100;
 const INSTANCES: usize = 100;
 
 fn main() -> Result<()> {
-    to_a_proxy()?;
-    to_many_nodes()
+    if report::is_selected("proxy") {
+        to_a_proxy()?;
+    }
+    if report::is_selected("nodes") {
+        to_many_nodes()?;
+    }
+    Ok(())
 }
 
 /// What an instance has seen.
