@@ -11,8 +11,8 @@ use crate::session::UpdateBatch;
 
 /// Maximum number of updates in a batch.
 const BATCH: usize = 256;
-/// So many starting allocations add a millisecond to the time between two batches.
-const STARTS_PER_MILLISECOND: usize = 4;
+/// Each starting allocation beyond this number adds a millisecond to the time between two batches.
+const STARTS_WITHOUT_GAP: usize = 3;
 const MAX_GAP: Duration = Duration::from_millis(50);
 
 /// Updates that the servers have not committed yet: the latest of each allocation, and the batch in flight.
@@ -52,7 +52,7 @@ impl Outbox {
         if self.in_flight.is_some() || self.pending.is_empty() || self.pending.len() >= BATCH {
             return None;
         }
-        let gap = Duration::from_millis(u64::try_from(self.starting.len() / STARTS_PER_MILLISECOND).ok()?);
+        let gap = Duration::from_millis(u64::try_from(self.starting.len().saturating_sub(STARTS_WITHOUT_GAP)).ok()?);
         Some(self.sent_at? + gap.min(MAX_GAP)).filter(|end| now < *end)
     }
 
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn the_gap_between_batches_follows_the_number_of_starts_to_come() {
         let now = Instant::now();
-        for (starting, gap) in [(0, None), (3, None), (40, Some(10)), (1000, Some(50))] {
+        for (starting, gap) in [(0, None), (3, None), (13, Some(10)), (1000, Some(50))] {
             let mut outbox = after_a_batch(now, starting);
             assert_eq!(outbox.collects_until(now), None, "there is nothing to send");
             outbox.put(update(0, ClientStatus::Running));
