@@ -55,20 +55,26 @@ impl<'a> Placer<'a> {
         let context = GroupContext::new(group, feasibility, &volumes, &self.planned, &self.table.class_of);
         let bound_to: BTreeSet<NodeId> = unplaced.iter().filter_map(|request| request.node).collect();
         let planned = self.planned.by_row().clone();
-        let mut unmet_by_class: BTreeMap<u32, Vec<String>> = BTreeMap::new();
+        let mut unmet_by_class: Vec<Option<Vec<String>>> = vec![None; self.table.classes.len()];
         let mut found: BTreeMap<Change, Vec<u64>> = BTreeMap::new();
+        let mut needed = Needed::new();
         let rows = self.state.usage().chunks().iter().flat_map(|chunk| chunk.iter());
         for ((row, row_id), class) in rows.zip(0_u32..).zip(&self.table.class_of) {
             let Some(node) = row.node.as_deref() else { continue };
             if !bound_to.is_empty() && !bound_to.contains(&node.id) {
                 continue;
             }
-            let unmet = unmet_by_class.entry(*class).or_insert_with(|| feasibility.rules.unmet_by_class(node));
+            let Some(unmet) = unmet_by_class.get_mut(*class as usize) else { continue };
+            let unmet = unmet.get_or_insert_with(|| feasibility.rules.unmet_by_class(node));
             if unmet.len() > 1 {
                 continue;
             }
-            let mut needed: Needed = unmet.iter().map(|change| (Change::Other(change.clone()), 0)).collect();
-            needed.extend(availability(node).map(|change| (Change::Other(change.to_owned()), 0)));
+            needed.clear();
+            needed.extend(unmet.iter().map(|change| (Change::Other(change.clone()), 0)));
+            // Rows lie side by side in memory and nodes do not, so reading a node costs a cache miss.
+            if !row.ready {
+                needed.extend(availability(node).map(|change| (Change::Other(change.to_owned()), 0)));
+            }
             needed.extend(feasibility.rules.unmet_by_node(node).map(|change| (Change::Other(change), 0)));
             if needed.len() > 1 {
                 continue;
@@ -125,9 +131,8 @@ impl<'a> Placer<'a> {
         }
         obstacles.extend(static_ports_fit(&rules.ask.ports, &port_usage(row, delta, &nothing)).err());
         obstacles.extend(volumes_fit(context.volumes, row, delta, &nothing).err());
-        let has_devices = row.node.as_deref().is_some_and(|node| rules.has_devices(node));
         if !rules.devices.is_empty()
-            && has_devices
+            && row.node.as_deref().is_some_and(|node| rules.has_devices(node))
             && DeviceChoice::find(&rules.devices, row.device_groups(), free_devices(row, delta, &nothing)).is_none()
         {
             obstacles.push(Obstacle::Exhausted(Misfit::Devices));
