@@ -14,13 +14,19 @@ const RANGES: usize = 48;
 /// The only capability that process 1 keeps: to signal processes of other users.
 const CAP_KILL: u64 = 1 << 5;
 
-/// Memory of this process that a forked copy does not need: the heap, and stacks of other threads.
+/// Memory of this process that a forked copy does not need.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct SpareMemory([(usize, usize); RANGES]);
+pub(super) struct SpareMemory {
+    /// Start and length of the heap, and of the stacks of other threads.
+    ranges: [(usize, usize); RANGES],
+    /// The lowest address of the main thread's stack, if that is the stack in use.
+    stack: Option<usize>,
+    page_size: usize,
+}
 
 impl Default for SpareMemory {
     fn default() -> Self {
-        Self([(0, 0); RANGES])
+        Self { ranges: [(0, 0); RANGES], stack: None, page_size: 1 }
     }
 }
 
@@ -37,7 +43,7 @@ impl SpareMemory {
 
     fn of(maps: &str, used: [usize; 2]) -> Self {
         let mut found: Vec<(usize, usize)> = Vec::new();
-        let mut end_of_file = 0;
+        let (mut end_of_file, mut stack) = (0, None);
         for line in maps.lines() {
             let mut words = line.split_ascii_whitespace();
             let range = words.next().and_then(|range| range.split_once('-'));
@@ -54,14 +60,34 @@ impl SpareMemory {
                 end_of_file = end;
             }
             let anonymous = name.is_none_or(|name| name == "[heap]" || name.starts_with("[anon"));
-            if private && anonymous && !of_program && !used.iter().any(|address| (start..end).contains(address)) {
+            let is_used = used.iter().any(|address| (start..end).contains(address));
+            if private && anonymous && !of_program && !is_used {
                 found.push((start, end - start));
+            }
+            if is_used && name == Some("[stack]") {
+                stack = Some(start);
             }
         }
         found.sort_by_key(|(_, length)| std::cmp::Reverse(*length));
         let mut ranges = [(0, 0); RANGES];
         ranges.iter_mut().zip(found).for_each(|(range, found)| *range = found);
-        Self(ranges)
+        Self { ranges, stack, page_size: usize::try_from(orch_host::process::page_size()).unwrap_or(usize::MAX) }
+    }
+
+    /// Frees the stack below the caller's frame. The supervisor goes on writing there, so each fork would be left with
+    /// a copy of its own. Async-signal-safe.
+    ///
+    /// # Safety
+    /// Only for the thread that called [`Self::find`], or its fork.
+    #[inline(never)]
+    unsafe fn free_stack_below(&self) {
+        /// More than the frame of this function.
+        const FRAME: usize = 1024;
+        let Some(start) = self.stack else { return };
+        let here = 0u8;
+        let length = (&raw const here).addr().saturating_sub(FRAME).saturating_sub(start);
+        // SAFETY: the range begins with the stack's mapping, and ends below all frames.
+        unsafe { libc::syscall(libc::SYS_madvise, start, length - length % self.page_size, libc::MADV_DONTNEED) };
     }
 }
 
@@ -135,11 +161,12 @@ pub(super) unsafe fn run(task: i32, status: RawFd, spare: &SpareMemory) -> ! {
         // Keeps a task of the same user from reading this process. If it fails, the process keeps capabilities that no
         // one can use.
         let _unchanged = sys::hide_process().and_then(|()| sys::set_capabilities(CAP_KILL, 0));
-        for (start, length) in spare.0 {
+        for (start, length) in spare.ranges {
             if length > 0 {
                 libc::syscall(libc::SYS_munmap, start, length);
             }
         }
+        spare.free_stack_below();
         let all = [u64::MAX; 1];
         loop {
             let mut raw: libc::c_int = 0;
@@ -185,7 +212,9 @@ mod tests {
 7f00-8000 rw-p 00000000 00:00 0          [stack]
 ";
         let found = SpareMemory::of(maps, [0x7005, 0x7f80]);
-        let found: Vec<_> = found.0.into_iter().filter(|(_, length)| *length > 0).collect();
+        assert_eq!(found.stack, Some(0x7f00));
+        assert_eq!(SpareMemory::of(maps, [0x7005, 0x7030]).stack, None, "another thread's stack is in use");
+        let found: Vec<_> = found.ranges.into_iter().filter(|(_, length)| *length > 0).collect();
         assert_eq!(found, [(0x6000, 0x100), (0x7020, 0x40)]);
     }
 
@@ -200,6 +229,6 @@ mod tests {
 
     #[test]
     fn the_running_process_has_spare_memory() {
-        assert!(SpareMemory::find().0.iter().any(|(_, length)| *length > 0));
+        assert!(SpareMemory::find().ranges.iter().any(|(_, length)| *length > 0));
     }
 }

@@ -1,3 +1,4 @@
+use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use orch_driver::{Driver, Error};
@@ -169,6 +170,29 @@ async fn process_1_has_unmapped_its_memory() {
         .filter_map(|rest| rest.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok())
         .sum();
     assert!(private <= 96, "{private} KiB: {rollup}");
+    driver.destroy(&handle.id).await.unwrap();
+    node.close().await;
+}
+
+#[tokio::test]
+async fn process_1_has_freed_the_stack_below_its_frames() {
+    let (node, driver) = node_with_driver().await;
+    let handle = driver.start(node.spec(json!({"command": "sleep", "args": [1000]}))).await.unwrap();
+    let file = |name: &str| format!("/proc/{}/{name}", process_of(&handle).pid);
+    // The number of the system call comes first, and the stack pointer second to last.
+    let stack_pointer = eventually("process 1 to wait for signals", || {
+        let call = std::fs::read_to_string(file("syscall")).unwrap();
+        let pointer = call.strip_prefix(&format!("{} ", libc::SYS_rt_sigtimedwait))?.rsplit(' ').nth(1)?;
+        u64::from_str_radix(pointer.strip_prefix("0x")?, 16).ok()
+    })
+    .await;
+    // Eight bytes for each page. The highest bit is set if the page is in memory.
+    let (pages, mut entry) = (std::fs::File::open(file("pagemap")).unwrap(), [0; 8]);
+    let current = stack_pointer / orch_host::process::page_size();
+    for below in 2..16 {
+        pages.read_exact_at(&mut entry, (current - below) * 8).unwrap();
+        assert_eq!(u64::from_ne_bytes(entry) >> 63, 0, "{below} pages below the stack pointer");
+    }
     driver.destroy(&handle.id).await.unwrap();
     node.close().await;
 }
