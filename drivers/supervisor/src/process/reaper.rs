@@ -73,22 +73,6 @@ impl SpareMemory {
         ranges.iter_mut().zip(found).for_each(|(range, found)| *range = found);
         Self { ranges, stack, page_size: usize::try_from(orch_host::process::page_size()).unwrap_or(usize::MAX) }
     }
-
-    /// Frees the stack below the caller's frame. The supervisor goes on writing there, so each fork would be left with
-    /// a copy of its own. Async-signal-safe.
-    ///
-    /// # Safety
-    /// Only for the thread that called [`Self::find`], or its fork.
-    #[inline(never)]
-    unsafe fn free_stack_below(&self) {
-        /// More than the frame of this function.
-        const FRAME: usize = 1024;
-        let Some(start) = self.stack else { return };
-        let here = 0u8;
-        let length = (&raw const here).addr().saturating_sub(FRAME).saturating_sub(start);
-        // SAFETY: the range begins with the stack's mapping, and ends below all frames.
-        unsafe { libc::syscall(libc::SYS_madvise, start, length - length % self.page_size, libc::MADV_DONTNEED) };
-    }
 }
 
 /// The memory range that contains the command line of this process.
@@ -151,7 +135,7 @@ pub(super) unsafe fn take_name(line: CommandLine) {
 /// # Safety
 /// Only for a forked child with one thread and all signals blocked: this removes all descriptors, and memory that any
 /// other code would need.
-pub(super) unsafe fn run(task: i32, status: RawFd, spare: &SpareMemory) -> ! {
+pub(super) unsafe fn run(task: i32, status: RawFd, spare: &SpareMemory, line: CommandLine) -> ! {
     // Copied to the stack, because its memory is about to be unmapped.
     let spare = *spare;
     // SAFETY: system calls that use numbers, memory of this stack, and memory that nothing below uses.
@@ -166,7 +150,27 @@ pub(super) unsafe fn run(task: i32, status: RawFd, spare: &SpareMemory) -> ! {
                 libc::syscall(libc::SYS_munmap, start, length);
             }
         }
-        spare.free_stack_below();
+        // The arguments lie at the top of the stack, and `ps` reads them.
+        let (bottom, top) = spare.stack.map_or((usize::MAX, 0), |bottom| (bottom, line.start));
+        wait_for(task, status, bottom, top, spare.page_size)
+    }
+}
+
+/// Frees the stack from `bottom` to `top` except for its own frame, then does the work of [`run`]. The supervisor goes on
+/// writing to its stack, so each fork would be left with a copy of its own.
+///
+/// # Safety
+/// As for [`run`]. The frames of the callers are lost, so this takes only numbers, which are passed in registers.
+#[inline(never)]
+unsafe fn wait_for(task: i32, status: RawFd, bottom: usize, top: usize, page_size: usize) -> ! {
+    /// More than the frame of this function, also without optimisation.
+    const FRAME: usize = 1536;
+    let here = 0u8;
+    let here = (&raw const here).addr();
+    // SAFETY: system calls that use numbers and this frame. Both ranges are whole pages of the stack outside the frame.
+    unsafe {
+        free_pages(bottom, here.saturating_sub(FRAME), page_size);
+        free_pages(here.saturating_add(FRAME), top, page_size);
         let all = [u64::MAX; 1];
         loop {
             let mut raw: libc::c_int = 0;
@@ -191,6 +195,15 @@ pub(super) unsafe fn run(task: i32, status: RawFd, spare: &SpareMemory) -> ! {
                 }
             }
         }
+    }
+}
+
+/// Replaces the whole pages between `start` and `end` with zeros, which take no memory.
+unsafe fn free_pages(start: usize, end: usize, page_size: usize) {
+    let (first, last) = (start.div_ceil(page_size), end / page_size);
+    if first < last {
+        // SAFETY: the caller vouches for the range.
+        unsafe { libc::syscall(libc::SYS_madvise, first * page_size, (last - first) * page_size, libc::MADV_DONTNEED) };
     }
 }
 

@@ -356,7 +356,7 @@ impl ChildSetup<'_> {
             check(Stage::Fork, forked)?;
             match i32::try_from(forked) {
                 Ok(0) | Err(_) => check(Stage::Session, i64::from(libc::setsid())),
-                Ok(task) => reaper::run(task, self.status, &sandbox.spare),
+                Ok(task) => reaper::run(task, self.status, &sandbox.spare, sandbox.command_line),
             }
         }
     }

@@ -175,7 +175,7 @@ async fn process_1_has_unmapped_its_memory() {
 }
 
 #[tokio::test]
-async fn process_1_has_freed_the_stack_below_its_frames() {
+async fn process_1_has_freed_the_stack_around_its_frame() {
     let (node, driver) = node_with_driver().await;
     let handle = driver.start(node.spec(json!({"command": "sleep", "args": [1000]}))).await.unwrap();
     let file = |name: &str| format!("/proc/{}/{name}", process_of(&handle).pid);
@@ -188,10 +188,13 @@ async fn process_1_has_freed_the_stack_below_its_frames() {
     .await;
     // Eight bytes for each page. The highest bit is set if the page is in memory.
     let (pages, mut entry) = (std::fs::File::open(file("pagemap")).unwrap(), [0; 8]);
-    let current = stack_pointer / orch_host::process::page_size();
-    for below in 2..16 {
-        pages.read_exact_at(&mut entry, (current - below) * 8).unwrap();
-        assert_eq!(u64::from_ne_bytes(entry) >> 63, 0, "{below} pages below the stack pointer");
+    let stat = std::fs::read_to_string(file("stat")).unwrap();
+    // Field 48.
+    let arguments: u64 = stat.rsplit_once(") ").unwrap().1.split(' ').nth(45).unwrap().parse().unwrap();
+    let [current, top] = [stack_pointer, arguments].map(|address| address / orch_host::process::page_size());
+    for page in (current - 16..top).filter(|page| page.abs_diff(current) > 1) {
+        pages.read_exact_at(&mut entry, page * 8).unwrap();
+        assert_eq!(u64::from_ne_bytes(entry) >> 63, 0, "page {page:x}; the stack pointer is in {current:x}");
     }
     driver.destroy(&handle.id).await.unwrap();
     node.close().await;
