@@ -171,8 +171,7 @@ fn overhead_kib(handle: &TaskHandle) -> Result<u64> {
     let pid = match state["container"].as_str() {
         Some(container) => {
             // The engine reports IDs of its own PID namespace, so the shim is found by its arguments.
-            let shim = format!("pgrep -f 'containerd-shim.*{container}'");
-            let found = Command::new("sh").args(["-c", &shim]).output()?;
+            let found = Command::new("pgrep").args(["-f", &format!("containerd-shim.*{container}")]).output()?;
             String::from_utf8(found.stdout)?.lines().next().context("the container has no shim")?.to_owned()
         }
         None if handle.driver == "raw_exec" => return Ok(0),
