@@ -130,7 +130,7 @@ pub fn is_alive(pid: i32) -> bool {
     state.is_some_and(|state| !matches!(state, 'Z' | 'X'))
 }
 
-/// CPU time of all threads of `pid`, also those that have ended.
+/// CPU time of process `pid`, including its exited threads.
 pub fn cpu_time(pid: i32) -> Option<Duration> {
     Some(ClockId::pid_cpu_clock_id(Pid::from_raw(pid)).ok()?.now().ok()?.into())
 }
