@@ -307,12 +307,15 @@ impl EventLoop {
         self.after_sync();
     }
 
+    /// Tells the runner of an allocation that the servers have stopped it.
     fn stop_unless_standing_in(&mut self, id: AllocId) {
-        let Some(entry) = self.allocs.get_mut(&id).filter(|_| !self.stand_ins.contains_key(&id)) else { return };
-        if let Some(runner) = &entry.runner {
+        let Some(entry) = self.allocs.get_mut(&id) else { return };
+        let Some(runner) = &entry.runner else { return };
+        let stop = (!self.stand_ins.contains_key(&id)).then(|| handover::stop_reason(&entry.alloc));
+        if stop.is_some() {
             entry.stopping_since.get_or_insert_with(Instant::now);
-            runner.stop(handover::stop_reason(&entry.alloc));
         }
+        runner.update(Arc::clone(&entry.alloc), stop);
     }
 
     /// Applies the desired state of one allocation, except the stop of a running one.
@@ -328,7 +331,9 @@ impl EventLoop {
                 entry.alloc = Arc::clone(&alloc);
                 entry.removed = false;
                 if let Some(runner) = &entry.runner {
-                    runner.update(alloc);
+                    if !stop {
+                        runner.update(alloc, None);
+                    }
                     // They may have waited only for this update.
                     self.start_replacements(id);
                 } else if stop && self.waiting.contains(&id) {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use orch_model::allocation::{ClientStatus, DesiredStatus, TaskRunState};
-use orch_model::{Job, StateIndex};
+use orch_model::job::Service;
+use orch_model::{Allocation, Job, StateIndex};
 use serde_json::json;
 
 use crate::node::{Machine, Node, alloc, alloc_id, job};
@@ -32,6 +33,28 @@ async fn an_allocation_runs_and_stops_with_status_updates() {
     let expected = ["Received", "Task Setup", "Started", "Killing", "Terminated", "Killed"];
     assert_eq!(event_types(&server, 1, 0), expected);
     machine.wait("an empty driver", async || machine.tasks().await.is_empty()).await;
+    node.stop().await;
+}
+
+/// With several threads, runners work while the agent is still applying the frame.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn allocations_that_stop_never_ask_to_have_their_services_listed_again() {
+    let (server, machine) = (Server::start().await, Machine::new());
+    let node = machine.start(&server).await;
+    let mut web = job("web", &[json!({})]);
+    web.task_groups[0].services = vec![Service { name: "web".into(), ..Service::default() }];
+    let all = |desired| (1..=200).map(|number| Allocation { desired, ..alloc(number, &web) }).collect();
+    for (desired, status) in
+        [(DesiredStatus::Run, ClientStatus::Running), (DesiredStatus::Stop, ClientStatus::Complete)]
+    {
+        server.put_all(all(desired)).await;
+        for number in 1..=200 {
+            server.wait_status(alloc_id(number), status).await;
+        }
+    }
+    let reports: Vec<_> = server.state().updates.iter().filter_map(|update| update.services.clone()).collect();
+    assert!(reports.len() >= 200, "{}", reports.len());
+    assert_eq!(reports.iter().filter(|report| report.stands_in).count(), 0);
     node.stop().await;
 }
 

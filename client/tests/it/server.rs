@@ -121,16 +121,22 @@ impl Server {
     }
 
     /// Adds or replaces an allocation, and sends it to a connected client.
-    pub(crate) async fn put(&self, mut alloc: Allocation) {
-        let frames = self.change(|state| {
+    pub(crate) async fn put(&self, alloc: Allocation) {
+        self.put_all(vec![alloc]).await;
+    }
+
+    /// Adds or replaces allocations, and sends them to a connected client in one frame.
+    pub(crate) async fn put_all(&self, allocs: Vec<Allocation>) {
+        let (frames, allocs) = self.change(|state| {
             state.index += 1;
-            alloc.alloc_modify_index = StateIndex(state.index);
-            state.allocs.insert(alloc.id, Arc::new(alloc.clone()));
-            state.frames.clone()
+            let stamped = |alloc| Arc::new(Allocation { alloc_modify_index: StateIndex(state.index), ..alloc });
+            let allocs: Vec<_> = allocs.into_iter().map(stamped).collect();
+            state.allocs.extend(allocs.iter().map(|alloc| (alloc.id, Arc::clone(alloc))));
+            (state.frames.clone(), allocs)
         });
         if let Some(frames) = frames {
-            // A disconnected client receives it with the next inventory.
-            let _away = frames.send(Ok(self.allocs(vec![Arc::new(alloc)], Vec::new()))).await;
+            // A disconnected client receives them with the next inventory.
+            let _away = frames.send(Ok(self.allocs(allocs, Vec::new()))).await;
         }
     }
 

@@ -128,9 +128,17 @@ pub(crate) struct RunnerHandle {
 }
 
 impl RunnerHandle {
-    /// Replaces the desired allocation. A request to stop stays in force.
-    pub(crate) fn update(&self, alloc: Arc<Allocation>) {
-        self.desired.send_modify(|desired| desired.alloc = alloc);
+    /// Replaces the desired allocation, and stops it if there is a reason. An earlier request to stop stays in force.
+    ///
+    /// The runner sees both at once. With a stopped allocation and no request to stop, it reports that it stands in,
+    /// and the servers list its services again.
+    pub(crate) fn update(&self, alloc: Arc<Allocation>, stop: Option<KillReason>) {
+        self.desired.send_modify(|desired| {
+            desired.alloc = alloc;
+            if let Some(reason) = stop {
+                desired.request_stop(reason);
+            }
+        });
     }
 
     /// Whether it is being staged, and its downloads are incomplete or have failed. An update follows each change.

@@ -229,7 +229,7 @@ async fn servers_can_cancel_a_shutdown_delay_in_progress() {
     running.stop();
     tokio::time::advance(Duration::from_secs(60)).await;
     alloc.transition.no_shutdown_delay = true;
-    running.handle.update(Arc::new(alloc.clone()));
+    running.handle.update(Arc::new(alloc.clone()), None);
     let end = running.until_status(ClientStatus::Complete).await;
     assert_eq!(secs(end.tasks[0].finished_at, asked), 60);
     time_of(&end, |kind| *kind == EventKind::SkippingShutdownDelay { delay: Nanos::from_secs(50) });
@@ -322,7 +322,7 @@ async fn another_deployment_starts_a_new_health_check() {
     tokio::time::advance(Duration::from_secs(100)).await;
     let joined = running.now();
     alloc.deployment_id = Some(deployment(2));
-    running.handle.update(Arc::new(alloc.clone()));
+    running.handle.update(Arc::new(alloc.clone()), None);
     assert!(running.until_checked().await.1);
     assert_eq!(secs(running.now(), joined), 10);
 }
