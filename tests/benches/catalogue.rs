@@ -157,8 +157,8 @@ fn to_many_nodes() -> Result<()> {
     sleep(Duration::from_secs(5));
     let before = last_entry()?;
     sleep(Duration::from_secs(30));
-    let what = format!("Raft entries in 30 s, {} instances checked every 10 s", SERVICES * INSTANCES);
-    report::figure(&what, &(last_entry()? - before).to_string(), "0");
+    let what = format!("Raft log while {} instances are checked three times", SERVICES * INSTANCES);
+    report::figure(&what, &format!("{} entries", last_entry()? - before), "0");
 
     wait_until_all_resolve(&cluster, "old.s0.service.consul")?;
     let mut times = Vec::new();
