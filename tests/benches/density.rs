@@ -24,7 +24,7 @@ fn tasks(count: usize) -> Result<()> {
     let api = cluster.api().with_timeout(Duration::from_secs(60));
     // The supervisor starts with the first task.
     api.register(&jobs::sleepers("first", 1))?;
-    wait_running(&api, "first", 1)?;
+    wait_count(&api, "first", "Running", 1, START_TIMEOUT)?;
     let supervisor = client.supervisor().context("the client has no supervisor")?;
     let before = Cost::of(client.pid(), supervisor)?;
     let groups_before = processes::cgroups(cluster.cgroup_parent()).len();
@@ -33,7 +33,7 @@ fn tasks(count: usize) -> Result<()> {
 
     let start = Instant::now();
     api.register(&jobs::sleepers("many", count))?;
-    wait_running(&api, "many", count)?;
+    wait_count(&api, "many", "Running", count, START_TIMEOUT)?;
     let start_time = start.elapsed();
     let after = Cost::of(client.pid(), supervisor)?;
     let server_cost = cpu(server)? - server_before;
@@ -73,11 +73,7 @@ fn tasks(count: usize) -> Result<()> {
 
     let start = Instant::now();
     api.send("DELETE", "/v1/job/many", &Value::Null)?;
-    wait::try_wait_for(STOP_TIMEOUT, || {
-        let left = api.allocs("many")?.iter().filter(|alloc| alloc.client != "complete").count();
-        ensure!(left == 0, "{left} allocations are not complete");
-        Ok(())
-    })?;
+    wait_count(&api, "many", "Complete", count, STOP_TIMEOUT)?;
     report::figure(&format!("{count} tasks stopped"), &report::ms(start.elapsed()), "≤ 5 s");
     let left = processes::of_directory(&directory).iter().filter(|process| process.command.contains("100000")).count();
     ensure!(left == 1, "{left} tasks are running instead of one");
@@ -127,11 +123,12 @@ fn run_time(pid: i32) -> Duration {
     Duration::from_nanos(stat.split(' ').next().and_then(|field| field.parse().ok()).unwrap_or(0))
 }
 
-fn wait_running(api: &Api, job: &str, count: usize) -> Result<()> {
-    wait::try_wait_for(START_TIMEOUT, || {
+/// Polls the summary: listing the allocations takes a core from the agents.
+fn wait_count(api: &Api, job: &str, status: &str, count: usize, timeout: Duration) -> Result<()> {
+    wait::try_wait_for(timeout, || {
         let summary = api.get(&format!("/v1/job/{job}/summary"))?;
-        let running = summary["Summary"]["main"]["Running"].as_u64().unwrap_or(0);
-        ensure!(usize::try_from(running)? == count, "{running} of {count} run");
+        let found = summary["Summary"]["main"][status].as_u64().unwrap_or(0);
+        ensure!(usize::try_from(found)? == count, "{status}: {found} of {count}");
         Ok(())
     })
 }
