@@ -76,6 +76,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-scheduler",
             "orch-node-api",
             "orch-tls",
+            "orch-http-server",
             // Whether another job has the same route.
             "orch-ingress-tags",
             // A trace begins with its request.

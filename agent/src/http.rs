@@ -6,18 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use hyper_util::service::TowerToHyperService;
 use orch_config::ConnectionLimit;
+use orch_http::OpenConnection;
 use orch_http_server::BoxError;
 use orch_server::transport::connection_limit::ConnectionLimiter;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-use super::https::{Https, OpenConnection, begins_with_tls};
+use super::https::{Https, begins_with_tls};
 use super::{metrics, refusal};
 
 /// Connections served at a time, over all listeners. Further ones wait in the backlog.
@@ -100,15 +99,14 @@ impl HttpService {
         let named = stream.peer_addr().ok().filter(|_| self.names_senders);
         let named = named.map(|sender| orch_http::from_address(router, sender));
         let router = named.as_ref().unwrap_or(router);
-        let Some(https) = &self.https else { return serve_stream(stream, router, shutdown).await };
+        let Some(https) = &self.https else { return OpenConnection::Plain(stream).serve(router, shutdown).await };
         let opened = tokio::select! {
             // In a box, so that connections without TLS need no memory for its state.
             opened = Box::pin(https.open(stream, is_loopback)) => opened?,
             () = shutdown.cancelled() => None,
         };
         match opened {
-            Some(OpenConnection::Tls(stream)) => serve_stream(stream, router, shutdown).await,
-            Some(OpenConnection::Plain(stream)) => serve_stream(stream, router, shutdown).await,
+            Some(connection) => connection.serve(router, shutdown).await,
             None => Ok(()),
         }
     }
@@ -127,13 +125,6 @@ impl HttpService {
             refusal::respond(stream, "429 Too Many Requests", &text).await;
         }
     }
-}
-
-async fn serve_stream<S>(stream: S, router: &Router, shutdown: &CancellationToken) -> Result<(), BoxError>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    orch_http_server::serve(stream, TowerToHyperService::new(router.clone()), shutdown).await
 }
 
 async fn serve(

@@ -7,10 +7,10 @@ use std::time::Duration;
 use jiff::Timestamp;
 use orch_config::HttpsConfig;
 use orch_failure::ErrorChain;
+use orch_http::OpenConnection;
 use orch_tls::{ApiCertificate, ReloadableCertificate};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use tracing::field::display;
 use tracing::{error, info};
 
@@ -26,13 +26,6 @@ pub(super) struct Https {
     certificate: ReloadableCertificate,
     handshake_timeout: Option<Duration>,
     expiry: Expiry,
-}
-
-/// A connection whose protocol is known.
-#[derive(Debug)]
-pub(super) enum OpenConnection {
-    Tls(Box<TlsStream<TcpStream>>),
-    Plain(TcpStream),
 }
 
 impl Https {

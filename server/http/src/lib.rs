@@ -23,6 +23,7 @@ mod audit;
 mod autoscaling;
 mod body;
 mod call;
+mod connection;
 mod cross_site;
 mod csi_admission;
 mod denied_variables;
@@ -70,6 +71,7 @@ mod write;
 
 pub use agent::{AclSettings, Admission, Agent, AgentInfo, ParseJob, RenderMetrics, SearchSettings};
 pub use audit::{AuditFilter, AuditStage, AuditTrail};
+pub use connection::OpenConnection;
 pub use control::{Consistency, ControlPlane, Scope, Table, View};
 pub use cross_site::AllowedHosts;
 pub use diagnostics::{Diagnostics, PastLog, PastLogReader};

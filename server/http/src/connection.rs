@@ -1,0 +1,30 @@
+//! Serves the API on one connection.
+
+use axum::Router;
+use futures::future::BoxFuture;
+use hyper_util::service::TowerToHyperService;
+use orch_http_server::BoxError;
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+use tokio_util::sync::CancellationToken;
+
+/// A connection whose protocol is known.
+#[derive(Debug)]
+pub enum OpenConnection {
+    Tls(Box<TlsStream<TcpStream>>),
+    Plain(TcpStream),
+}
+
+impl OpenConnection {
+    /// Serves requests until the connection ends, or until its current request has after `shutdown`.
+    ///
+    /// The box has hyper's generic code compiled here, for speed. That of an `async fn` is compiled with its caller,
+    /// which is optimised for size.
+    pub fn serve<'a>(self, router: &Router, shutdown: &'a CancellationToken) -> BoxFuture<'a, Result<(), BoxError>> {
+        let service = TowerToHyperService::new(router.clone());
+        match self {
+            Self::Tls(stream) => Box::pin(orch_http_server::serve(stream, service, shutdown)),
+            Self::Plain(stream) => Box::pin(orch_http_server::serve(stream, service, shutdown)),
+        }
+    }
+}
