@@ -1,15 +1,22 @@
 //! Time from the loss of the leader of three servers until a write succeeds.
 
+use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use orch_tests::report::{self, Times};
-use orch_tests::{Api, Cluster, jobs};
+use orch_tests::{Api, Cluster, jobs, wait_for};
 
 const RUNS: usize = 10;
+const SOON: Duration = Duration::from_secs(30);
 
 fn main() -> Result<()> {
     let mut cluster = Cluster::builder().servers(3).start();
+    // The figure is that of a cluster that has finished forming.
+    for server in &cluster.servers {
+        let certificate = server.data_dir().join("server/tls/certificate.pem");
+        wait_for("the server has its certificate", SOON, || Ok(fs::metadata(&certificate)?));
+    }
     report::disk_floor(cluster.dir())?;
     let mut times = Vec::new();
     for run in 0..RUNS {
@@ -41,7 +48,7 @@ fn next_write(servers: &[Api], run: usize) -> Result<Duration> {
     for (server, attempt) in servers.iter().cycle().zip(0..) {
         match server.register(&jobs::unplaceable(&format!("after-{run}-{attempt}"))) {
             Ok(_) => break,
-            Err(error) => anyhow::ensure!(start.elapsed() < Duration::from_secs(30), "no write succeeds: {error:#}"),
+            Err(error) => anyhow::ensure!(start.elapsed() < SOON, "no write succeeds: {error:#}"),
         }
         std::thread::sleep(Duration::from_millis(5));
     }
