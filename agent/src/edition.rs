@@ -1,6 +1,7 @@
 //! The parts that a binary may be built without.
 //!
-//! Only these constants name their code, so the linker drops what the binary's edition leaves out.
+//! Only these constants name their code, so the linker drops what the binary's edition leaves out. A closure in
+//! a constant is compiled in the crate that uses the constant, for size. So they name functions.
 
 use std::pin::Pin;
 use std::process::ExitCode;
@@ -14,7 +15,7 @@ use orch_server::control_plane::JobSummaries;
 use orch_server::server::StartError;
 use orch_telemetry::Readings;
 
-type ServerStart = Pin<Box<dyn Future<Output = Result<Server, StartError>>>>;
+type ServerStart = Pin<Box<dyn Future<Output = Result<Server, StartError>> + Send>>;
 
 /// Adds the gauges of a server.
 pub(crate) type ServerMetrics = Arc<dyn Fn(JobSummaries, &mut Readings) + Send + Sync>;
@@ -36,15 +37,13 @@ pub struct ServerPart {
 }
 
 impl ServerPart {
-    pub const LINKED: Self = Self {
-        start: |config| Box::pin(Server::start(config)),
-        control: Server::handle,
-        routers: orch_http::routers,
-        metrics: |server| {
-            let plane = server.control_plane();
-            Arc::new(move |summaries, readings| plane.read_metrics(summaries, readings))
-        },
-    };
+    pub const LINKED: Self =
+        Self { start: Server::start, control: Server::handle, routers: orch_http::routers, metrics: server_metrics };
+}
+
+fn server_metrics(server: &Server) -> ServerMetrics {
+    let plane = server.control_plane();
+    Arc::new(move |summaries, readings| plane.read_metrics(summaries, readings))
 }
 
 /// The driver `wasm`, with its compiler.
@@ -55,8 +54,13 @@ pub struct WasmPart {
 }
 
 impl WasmPart {
-    pub const LINKED: Self = Self {
-        driver: |config, supervisor, paths| Arc::new(WasmDriver::new(config, supervisor, paths)),
-        task_main: orch_driver_wasm::child_main,
-    };
+    pub const LINKED: Self = Self { driver: wasm_driver, task_main: orch_driver_wasm::child_main };
+}
+
+fn wasm_driver(
+    config: orch_driver_wasm::Config,
+    supervisor: orch_supervisor::Handle,
+    paths: WasmPaths,
+) -> Arc<dyn Driver> {
+    Arc::new(WasmDriver::new(config, supervisor, paths))
 }

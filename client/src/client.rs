@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use nix::unistd::Uid;
 use orch_devices::Devices;
 use orch_driver::Driver;
@@ -218,7 +219,14 @@ pub struct Service {
 impl Service {
     /// Runs the agent until `shutdown`. Then it leaves the tasks running, tells the server whether it will return, and
     /// syncs its state.
-    pub async fn run(self, shutdown: CancellationToken) {
+    ///
+    /// The box has the client's tasks compiled here. Those of an `async fn` are compiled with each caller.
+    #[inline(never)]
+    pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(self.run_parts(shutdown))
+    }
+
+    async fn run_parts(self, shutdown: CancellationToken) {
         let Self { context, event_loop, session, registry, description } = self;
         let config = &context.config;
         // Each part stops only after those that depend on it: the event loop, then the session and the others, then

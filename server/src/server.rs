@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
+use futures::future::BoxFuture;
 use orch_http::control::ClusterSecurity as _;
 use orch_http::{ControlPlane, Routers};
 use orch_proto::v1::clients_server::ClientsServer;
@@ -117,7 +118,14 @@ pub struct Server {
 
 impl Server {
     /// Starts a server. It forms or joins a cluster in the background.
-    pub async fn start(mut config: Config) -> Result<Self, StartError> {
+    ///
+    /// The box has Raft and the server's tasks compiled here. Those of an `async fn` are compiled with each caller.
+    #[inline(never)]
+    pub fn start(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::assemble(config))
+    }
+
+    async fn assemble(mut config: Config) -> Result<Self, StartError> {
         metrics::describe();
         let (identity, rejoin) = open_data_dir(&config).await?;
         let tls = open_tls(&config).await?;

@@ -18,8 +18,7 @@ pub enum OpenConnection {
 impl OpenConnection {
     /// Serves requests until the connection ends, or until its current request has after `shutdown`.
     ///
-    /// The box has hyper's generic code compiled here, for speed. That of an `async fn` is compiled with its caller,
-    /// which is optimised for size.
+    /// The box has hyper's generic code compiled here. That of an `async fn` is compiled with each caller.
     pub fn serve<'a>(self, router: &Router, shutdown: &'a CancellationToken) -> BoxFuture<'a, Result<(), BoxError>> {
         let service = TowerToHyperService::new(router.clone());
         match self {
