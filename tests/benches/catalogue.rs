@@ -108,7 +108,7 @@ fn to_a_proxy() -> Result<()> {
     wait_for("the proxy answers", SOON, || http::get(edge, "/", SOON));
     let load = SteadyLoad::start(edge, "/", 1000, 10);
     let (mut passing, mut stopping, mut failing) = (Vec::new(), Vec::new(), Vec::new());
-    for round in 0..ROUNDS + ROUNDS / 4 {
+    for round in 0..2 * ROUNDS {
         let (id, (port, observed)) = (format!("round{round}"), instance()?);
         register(&id, port)?;
         let first = wait_for("it gets a request", SOON, || observed.lock().first_request.context("none yet"));

@@ -1,5 +1,6 @@
 //! Services: updates under load, and what the proxy, DNS and bridge networks cost.
 
+use std::collections::HashMap;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -20,7 +21,7 @@ use serde_json::json;
 const SOON: Duration = Duration::from_secs(60);
 const RATE: u32 = 500;
 const CLIENTS: u32 = 50;
-const DEPLOYMENTS: u32 = 10;
+const DEPLOYMENTS: u32 = 30;
 /// Rounds that compare proxies, and the requests of each. Many short ones, because the speed of a machine varies.
 const ROUNDS: usize = 21;
 const REQUESTS: u32 = 30_000;
@@ -35,9 +36,11 @@ fn main() -> Result<()> {
     cluster.clients[0].configure(&format!("ingress {{\n  entrypoint \"web\" {{\n    address = \"{edge}\"\n  }}\n}}\ntelemetry {{\n  prometheus_metrics = true\n}}\n"));
     cluster.clients[0].start();
     cluster.api().wait_nodes(2, SOON);
+    let (log, checked) = follow_checks()?;
     cluster.cli().ok(["var", "put", "nomad/jobs/shop", "text=a"]);
+    cluster.cli().ok(["var", "put", "nomad/jobs/shop/web", &format!("log={log}")]);
     if is_selected("updates") {
-        updates(&mut cluster, edge)?;
+        updates(&mut cluster, edge, &checked)?;
     }
     cluster.cli().ok(["node", "eligibility", "-disable", &cluster.clients[1].node_id(&cluster.api())]);
     run(&cluster, &shop("single", 1))?;
@@ -76,7 +79,7 @@ job "shop" {{
       tags = ["traefik.enable=true", "traefik.http.routers.shop.rule=PathPrefix(`/`)"]
       check {{
         type     = "http"
-        path     = "/"
+        path     = "/health"
         interval = "5s"
         timeout  = "2s"
       }}
@@ -97,10 +100,15 @@ pid {{{{ env "NOMAD_TASK_DIR" }}}}/pid;
 events {{ worker_connections 1000; }}
 http {{
   access_log off;
+  log_format version "{version}";
   keepalive_requests 1000000;
   server {{
     listen {{{{ env "NOMAD_ADDR_http" }}}};
     location / {{ return 200 "{version} {{{{ with nomadVar "nomad/jobs/shop" }}}}{{{{ .text }}}}{{{{ end }}}}"; }}
+    location /health {{
+      access_log syslog:server={{{{ with nomadVar "nomad/jobs/shop/web" }}}}{{{{ .log }}}}{{{{ end }}}} version;
+      return 200;
+    }}
   }}
 }}
 EOT
@@ -116,7 +124,7 @@ EOT
     )
 }
 
-fn updates(cluster: &mut Cluster, edge: SocketAddr) -> Result<()> {
+fn updates(cluster: &mut Cluster, edge: SocketAddr, checked: &Firsts) -> Result<()> {
     run(cluster, &shop("0", 2))?;
     wait_for("the shop answers", SOON, || http::get(edge, "/", SOON));
     let passing = follow_passing(cluster)?;
@@ -128,14 +136,14 @@ fn updates(cluster: &mut Cluster, edge: SocketAddr) -> Result<()> {
         run(cluster, &shop(&version.to_string(), 2))?;
     }
     result(&format!("the same during {DEPLOYMENTS} deployments"));
-    let delays = (1..=DEPLOYMENTS).map(|version| {
-        let first = load.first(&format!("{version} a"))?;
-        let passing = passing.lock();
-        let at = passing.iter().find(|(known, _)| *known == u64::from(version)).map(|(_, at)| *at);
-        Ok(first.saturating_duration_since(at.with_context(|| format!("version {version} was never ready"))?))
-    });
-    let delays = Times::new(delays.collect::<Result<_>>()?);
-    report::figure("instance passes → its first request", &delays.median_and_longest(), "≤ 50 ms");
+    let (mut to_event, mut to_request) = (Vec::new(), Vec::new());
+    for version in (1..=DEPLOYMENTS).map(u64::from) {
+        let passed = checked.of(version).context("no check")?;
+        to_event.push(passing.of(version).context("no event")?.saturating_duration_since(passed));
+        to_request.push(load.first(&format!("{version} a"))?.saturating_duration_since(passed));
+    }
+    report::figure("instance passes → its event", &Times::new(to_event).median_and_longest(), "–");
+    report::figure("instance passes → its first request", &Times::new(to_request).median_and_longest(), "≤ 50 ms");
     cluster.cli().ok(["var", "put", "-force", "nomad/jobs/shop", "text=b"]);
     wait_for("the new text is served", SOON, || load.first(&format!("{DEPLOYMENTS} b")));
     thread::sleep(Duration::from_secs(3));
@@ -156,7 +164,7 @@ fn updates(cluster: &mut Cluster, edge: SocketAddr) -> Result<()> {
 /// Replaces the only instance on its own node, where the new one has to wait until the old one has stopped.
 fn single_instance(cluster: &Cluster, edge: SocketAddr) -> Result<()> {
     let load = SteadyLoad::start(edge, "/", RATE, CLIENTS);
-    for version in 20..23 {
+    for version in DEPLOYMENTS + 1..=DEPLOYMENTS + 3 {
         run(cluster, &shop(&version.to_string(), 1))?;
         // Requests that have queued up behind the waiting ones would otherwise wait for the next deployment, too.
         thread::sleep(Duration::from_secs(1));
@@ -173,23 +181,49 @@ fn run(cluster: &Cluster, hcl: &str) -> Result<()> {
     Ok(())
 }
 
-/// The versions of the job with the time at which their first instance was ready, as the servers tell it.
-type Passing = Arc<Mutex<Vec<(u64, Instant)>>>;
+/// When something first happened to each version of the job.
+#[derive(Debug, Default, Clone)]
+struct Firsts(Arc<Mutex<HashMap<u64, Instant>>>);
 
-fn follow_passing(cluster: &Cluster) -> Result<Passing> {
+impl Firsts {
+    fn note(&self, version: u64) {
+        self.0.lock().entry(version).or_insert_with(Instant::now);
+    }
+
+    fn of(&self, version: u64) -> Option<Instant> {
+        self.0.lock().get(&version).copied()
+    }
+}
+
+/// Receives the log of the checks that nginx answers. Returns where it is to be sent.
+fn follow_checks() -> Result<(SocketAddr, Firsts)> {
+    let (socket, found) = (UdpSocket::bind("127.0.0.1:0")?, Firsts::default());
+    let result = (socket.local_addr()?, found.clone());
+    thread::spawn(move || {
+        let mut line = [0; 512];
+        while let Ok(length) = socket.recv(&mut line) {
+            if let Some(Ok(version)) = String::from_utf8_lossy(&line[..length]).rsplit(' ').next().map(str::parse) {
+                found.note(version);
+            }
+        }
+    });
+    Ok(result)
+}
+
+/// Receives the events by which the servers tell that an instance is ready.
+fn follow_passing(cluster: &Cluster) -> Result<Firsts> {
     let address = cluster.api().address();
     let mut stream = TcpStream::connect(address)?;
     write!(stream, "GET /v1/event/stream?topic=Service HTTP/1.1\r\nHost: {address}\r\n\r\n")?;
-    let found = Passing::default();
-    let seen = Arc::clone(&found);
+    let found = Firsts::default();
+    let seen = found.clone();
     thread::spawn(move || {
         for line in BufReader::new(stream).lines().map_while(Result::ok).filter(|line| line.starts_with('{')) {
             let Ok(line) = serde_json::from_str::<serde_json::Value>(&line) else { continue };
             for event in line["Events"].as_array().into_iter().flatten() {
                 let service = &event["Payload"]["Service"];
-                let version = service["JobVersion"].as_u64().unwrap_or(0);
-                if service["Status"] == "passing" && !seen.lock().iter().any(|(known, _)| *known == version) {
-                    seen.lock().push((version, Instant::now()));
+                if service["Status"] == "passing" {
+                    seen.note(service["JobVersion"].as_u64().unwrap_or(0));
                 }
             }
         }
