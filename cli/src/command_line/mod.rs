@@ -57,7 +57,7 @@ fn command_tree(args: &[OsString]) -> Command {
             }
         }
     }
-    let mut root = Cli::command().bin_name("orch");
+    let mut root = args.first().map_or_else(Cli::command, |first| Cli::beginning_with(first)).bin_name("orch");
     build_named(&mut root, "orch", args);
     root
 }
@@ -159,6 +159,25 @@ mod tests {
         let expected = "Usage: orch alloc logs [OPTIONS] -task <task>\n\n  -f           Follow\n      -stderr   Errors\n\
                         invalid value 'x' for '-wait <duration>'";
         assert_eq!(with_single_dashes(help), expected);
+    }
+
+    #[test]
+    fn a_command_has_the_same_help_with_and_without_the_others() {
+        let mut root = Cli::command().bin_name("orch");
+        root.build();
+        let mut commands: Vec<_> = root.get_subcommands().collect();
+        while let Some(command) = commands.pop() {
+            let name = command.get_bin_name().unwrap();
+            let help = |flag: &str| {
+                let line = format!("{} --help", name.replacen("orch", &format!("orch {flag}"), 1));
+                let words: Vec<_> = line.split_whitespace().map(OsString::from).collect();
+                let tree = command_tree(&words[1..]);
+                assert_eq!(tree.get_subcommands().count() == 1, flag.is_empty());
+                tree.try_get_matches_from(words).unwrap_err().to_string()
+            };
+            assert_eq!(help(""), help("--no-color"), "{name}");
+            commands.extend(command.get_subcommands());
+        }
     }
 
     #[test]

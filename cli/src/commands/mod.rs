@@ -40,8 +40,10 @@ mod var;
 mod version;
 mod volume;
 
+use std::ffi::OsStr;
+
 use anyhow::Context as _;
-use clap::{Parser, Subcommand};
+use clap::{Args as _, CommandFactory as _, Parser, Subcommand};
 use http::StatusCode;
 use orch_api::client::Error;
 
@@ -49,14 +51,27 @@ use crate::context::{Context, GeneralOptions};
 use crate::exit::CommandResult;
 use crate::terminal;
 
+const HELP_WIDTH: usize = 100;
+
 /// Schedule and run workloads on a cluster of machines
 #[derive(Debug, Parser)]
-#[command(name = "orch", disable_version_flag = true, disable_help_subcommand = true, max_term_width = 100)]
+#[command(name = "orch", disable_version_flag = true, disable_help_subcommand = true, max_term_width = HELP_WIDTH)]
 pub(crate) struct Cli {
     #[command(flatten)]
     general: GeneralOptions,
     #[command(subcommand)]
     command: Command,
+}
+
+impl Cli {
+    /// The definition of a command line that begins with `first`. If that is a command, the others are left out: clap
+    /// would copy the general options into each, which takes longer than most requests.
+    pub(crate) fn beginning_with(first: &OsStr) -> clap::Command {
+        let all = Self::command();
+        let Some(named) = all.find_subcommand(first) else { return all };
+        let root = clap::Command::new("orch").disable_help_subcommand(true).max_term_width(HELP_WIDTH);
+        GeneralOptions::augment_args(root).subcommand(named.clone())
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -360,8 +375,6 @@ fn key_value(flag: &str, text: &str) -> anyhow::Result<(String, String)> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
 
     #[test]
