@@ -45,7 +45,11 @@ fn a_job_is_tagged_restarted_stopped_and_started_again() {
     let (api, cli) = (cluster.api(), cluster.cli());
     cluster.run_job(&job(1));
     let first = api.wait_running("web", 2, SOON);
-    let printed = api.stdout(&first[0].id, "main").unwrap();
+    let printed = wait_for("the task has printed its port", SOON, || {
+        let printed = api.stdout(&first[0].id, "main")?;
+        ensure!(printed.ends_with('\n'), "{printed:?}");
+        Ok(printed)
+    });
     let port = printed.trim().strip_prefix("1:").unwrap_or_default();
     assert!(port.parse::<u16>().is_ok(), "a port of the task's resources is a port of the group: {printed:?}");
 
