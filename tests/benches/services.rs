@@ -20,6 +20,8 @@ use serde_json::json;
 
 const SOON: Duration = Duration::from_secs(60);
 const RATE: u32 = 500;
+/// The pause between two requests has to be short beside the time until an instance gets its first.
+const RATE_OF_UPDATES: u32 = 5000;
 const CLIENTS: u32 = 50;
 const DEPLOYMENTS: u32 = 30;
 /// Rounds that compare proxies, and the requests of each. Many short ones, because the speed of a machine varies.
@@ -100,13 +102,13 @@ pid {{{{ env "NOMAD_TASK_DIR" }}}}/pid;
 events {{ worker_connections 1000; }}
 http {{
   access_log off;
-  log_format version "{version}";
+  log_format instance "{version} {{{{ env "node.unique.id" }}}}";
   keepalive_requests 1000000;
   server {{
     listen {{{{ env "NOMAD_ADDR_http" }}}};
-    location / {{ return 200 "{version} {{{{ with nomadVar "nomad/jobs/shop" }}}}{{{{ .text }}}}{{{{ end }}}}"; }}
+    location / {{ return 200 "{version} {{{{ env "node.unique.id" }}}} {{{{ with nomadVar "nomad/jobs/shop" }}}}{{{{ .text }}}}{{{{ end }}}}"; }}
     location /health {{
-      access_log syslog:server={{{{ with nomadVar "nomad/jobs/shop/web" }}}}{{{{ .log }}}}{{{{ end }}}} version;
+      access_log syslog:server={{{{ with nomadVar "nomad/jobs/shop/web" }}}}{{{{ .log }}}}{{{{ end }}}} instance;
       return 200;
     }}
   }}
@@ -128,29 +130,33 @@ fn updates(cluster: &mut Cluster, edge: SocketAddr, checked: &Firsts) -> Result<
     run(cluster, &shop("0", 2))?;
     wait_for("the shop answers", SOON, || http::get(edge, "/", SOON));
     let passing = follow_passing(cluster)?;
-    let load = SteadyLoad::start(edge, "/", RATE, CLIENTS);
+    let load = SteadyLoad::start(edge, "/", RATE_OF_UPDATES, CLIENTS);
     thread::sleep(Duration::from_secs(2));
     let result = |what: &str| report::figure(what, &load.period().to_string(), "0 failed");
-    result(&format!("{RATE} requests/s without changes"));
+    result(&format!("{RATE_OF_UPDATES} requests/s without changes"));
     for version in 1..=DEPLOYMENTS {
         run(cluster, &shop(&version.to_string(), 2))?;
     }
     result(&format!("the same during {DEPLOYMENTS} deployments"));
-    let (mut to_event, mut to_request) = (Vec::new(), Vec::new());
-    for version in (1..=DEPLOYMENTS).map(u64::from) {
-        let passed = checked.of(version).context("no check")?;
-        to_event.push(passing.of(version).context("no event")?.saturating_duration_since(passed));
-        to_request.push(load.first(&format!("{version} a"))?.saturating_duration_since(passed));
+    let [near, far] = [0, 1].map(|client| cluster.clients[client].node_id(&cluster.api()));
+    // The proxy learns of its own node's instances directly, and of the others through the server.
+    for (what, node) in [("local instance", &near), ("remote instance", &far)] {
+        let (mut to_event, mut to_request) = (Vec::new(), Vec::new());
+        for instance in (1..=DEPLOYMENTS).map(|version| format!("{version} {node}")) {
+            let passed = checked.of(&instance).context("no check")?;
+            to_event.push(passing.of(&instance).context("no event")?.saturating_duration_since(passed));
+            to_request.push(load.first(&format!("{instance} a"))?.saturating_duration_since(passed));
+        }
+        let [to_event, to_request] = [to_event, to_request].map(|times| Times::new(times).median_and_longest());
+        report::figure(&format!("{what} passes → its event"), &to_event, "–");
+        report::figure(&format!("{what} passes → its first request"), &to_request, "≤ 50 ms");
     }
-    report::figure("instance passes → its event", &Times::new(to_event).median_and_longest(), "–");
-    report::figure("instance passes → its first request", &Times::new(to_request).median_and_longest(), "≤ 50 ms");
     cluster.cli().ok(["var", "put", "-force", "nomad/jobs/shop", "text=b"]);
-    wait_for("the new text is served", SOON, || load.first(&format!("{DEPLOYMENTS} b")));
+    wait_for("the new text is served", SOON, || load.first(&format!("{DEPLOYMENTS} {near} b")));
     thread::sleep(Duration::from_secs(3));
     result("while a changed template restarts all tasks");
-    let node = cluster.clients[1].node_id(&cluster.api());
-    cluster.cli().ok(["node", "drain", "-enable", "-yes", &node]);
-    cluster.cli().ok(["node", "eligibility", "-enable", &node]);
+    cluster.cli().ok(["node", "drain", "-enable", "-yes", &far]);
+    cluster.cli().ok(["node", "eligibility", "-enable", &far]);
     result("while a node is drained");
     cluster.clients[0].kill();
     thread::sleep(Duration::from_secs(1));
@@ -181,17 +187,17 @@ fn run(cluster: &Cluster, hcl: &str) -> Result<()> {
     Ok(())
 }
 
-/// When something first happened to each version of the job.
+/// When something first happened to each instance, which is named by the job's version and the node's ID.
 #[derive(Debug, Default, Clone)]
-struct Firsts(Arc<Mutex<HashMap<u64, Instant>>>);
+struct Firsts(Arc<Mutex<HashMap<String, Instant>>>);
 
 impl Firsts {
-    fn note(&self, version: u64) {
-        self.0.lock().entry(version).or_insert_with(Instant::now);
+    fn note(&self, instance: String) {
+        self.0.lock().entry(instance).or_insert_with(Instant::now);
     }
 
-    fn of(&self, version: u64) -> Option<Instant> {
-        self.0.lock().get(&version).copied()
+    fn of(&self, instance: &str) -> Option<Instant> {
+        self.0.lock().get(instance).copied()
     }
 }
 
@@ -202,8 +208,8 @@ fn follow_checks() -> Result<(SocketAddr, Firsts)> {
     thread::spawn(move || {
         let mut line = [0; 512];
         while let Ok(length) = socket.recv(&mut line) {
-            if let Some(Ok(version)) = String::from_utf8_lossy(&line[..length]).rsplit(' ').next().map(str::parse) {
-                found.note(version);
+            if let Some((_, instance)) = String::from_utf8_lossy(&line[..length]).rsplit_once(": ") {
+                found.note(instance.to_owned());
             }
         }
     });
@@ -223,7 +229,8 @@ fn follow_passing(cluster: &Cluster) -> Result<Firsts> {
             for event in line["Events"].as_array().into_iter().flatten() {
                 let service = &event["Payload"]["Service"];
                 if service["Status"] == "passing" {
-                    seen.note(service["JobVersion"].as_u64().unwrap_or(0));
+                    let version = service["JobVersion"].as_u64().unwrap_or(0);
+                    seen.note(format!("{version} {}", service["NodeID"].as_str().unwrap_or_default()));
                 }
             }
         }
