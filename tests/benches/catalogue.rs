@@ -20,7 +20,10 @@ use serde_json::{Value, json};
 
 const SOON: Duration = Duration::from_secs(180);
 const SECOND: u64 = 1_000_000_000;
-const ROUNDS: usize = 100;
+const ROUNDS: usize = 200;
+/// With fewer, the p99 is one of the two or three longest times, which chance decides.
+const FAILURES: usize = 600;
+const FLAPPING: usize = 10;
 const NODES: usize = 100;
 const SERVICES: usize = 100;
 const INSTANCES: usize = 100;
@@ -36,17 +39,32 @@ fn main() -> Result<()> {
 }
 
 /// What an instance has seen.
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Debug, Default)]
 struct Observed {
-    is_sick: bool,
+    /// Whether every second check fails.
+    flaps: bool,
     passed: Option<Instant>,
     failed: Option<Instant>,
     first_request: Option<Instant>,
     last_request: Option<Instant>,
+    /// How long requests went on after each check that failed.
+    overruns: Vec<Duration>,
 }
 
-fn instance() -> Result<(u16, Arc<Mutex<Observed>>)> {
-    let (listener, observed) = (TcpListener::bind("127.0.0.1:0")?, Arc::default());
+impl Observed {
+    fn passes_check(&mut self) -> bool {
+        if let Some(failed) = self.failed.take() {
+            self.overruns.extend(self.last_request.take().map(|last| last.saturating_duration_since(failed)));
+        } else if self.flaps && self.passed.is_some() {
+            self.failed = Some(Instant::now());
+        }
+        self.passed.get_or_insert_with(Instant::now);
+        self.failed.is_none()
+    }
+}
+
+fn instance(observed: Observed) -> Result<(u16, Arc<Mutex<Observed>>)> {
+    let (listener, observed) = (TcpListener::bind("127.0.0.1:0")?, Arc::new(Mutex::new(observed)));
     let result = (listener.local_addr()?.port(), Arc::clone(&observed));
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
@@ -60,10 +78,10 @@ fn instance() -> Result<(u16, Arc<Mutex<Observed>>)> {
 fn answer(mut stream: &TcpStream, observed: &Mutex<Observed>) -> Result<()> {
     for line in BufReader::new(stream).lines().map_while(Result::ok).filter(|line| line.starts_with("GET ")) {
         let (mut seen, now, mut status) = (observed.lock(), Some(Instant::now()), 200);
-        match (line.contains("/health"), seen.is_sick) {
-            (true, true) => (seen.failed, status) = (seen.failed.or(now), 500),
-            (true, false) => seen.passed = seen.passed.or(now),
-            (false, _) => (seen.first_request, seen.last_request) = (seen.first_request.or(now), now),
+        if !line.contains("/health") {
+            (seen.first_request, seen.last_request) = (seen.first_request.or(now), now);
+        } else if !seen.passes_check() {
+            status = 500;
         }
         stream.write_all(format!("HTTP/1.1 {status} -\r\ncontent-length: 0\r\n\r\n").as_bytes())?;
     }
@@ -104,32 +122,38 @@ fn to_a_proxy() -> Result<()> {
     cluster.clients.extend([worker, proxy]);
     cluster.clients.iter_mut().for_each(Agent::start);
     let register = |id: &str, port| api.register(&job(id, 1, service("shop", "urlprefix-/", port, "http", 1)));
-    register("steady", instance()?.0)?;
+    register("steady", instance(Observed::default())?.0)?;
     wait_for("the proxy answers", SOON, || http::get(edge, "/", SOON));
-    let load = SteadyLoad::start(edge, "/", 1000, 10);
-    let (mut passing, mut stopping, mut failing) = (Vec::new(), Vec::new(), Vec::new());
-    for round in 0..2 * ROUNDS {
-        let (id, (port, observed)) = (format!("round{round}"), instance()?);
+    let load = SteadyLoad::start(edge, "/", 3000, 30);
+    let (mut passing, mut stopping) = (Vec::new(), Vec::new());
+    for round in 0..ROUNDS {
+        let (id, (port, observed)) = (format!("round{round}"), instance(Observed::default())?);
         register(&id, port)?;
         let first = wait_for("it gets a request", SOON, || observed.lock().first_request.context("none yet"));
         passing.push(first - observed.lock().passed.context("a request came before the first check")?);
-        let until_last_request = |since: Instant| {
-            sleep(Duration::from_millis(250));
-            observed.lock().last_request.unwrap_or(first).saturating_duration_since(since)
-        };
-        if round >= ROUNDS {
-            observed.lock().is_sick = true;
-            failing.push(until_last_request(wait_for("its check fails", SOON, || {
-                observed.lock().failed.context("not yet")
-            })));
-        }
         let stopped = Instant::now();
         api.send("DELETE", &format!("/v1/job/{id}"), &Value::Null)?;
-        stopping.extend((round < ROUNDS).then(|| until_last_request(stopped)));
+        sleep(Duration::from_millis(250));
+        stopping.push(observed.lock().last_request.unwrap_or(first).saturating_duration_since(stopped));
     }
     figure("check passes → first request", passing, "p99 ≤ 50 ms");
     figure("job stop → last request", stopping, "p99 ≤ 50 ms");
-    figure("check fails → last request", failing, "≤ 50 ms");
+
+    let (begun, mut flapping) = (Instant::now(), Vec::new());
+    for number in 0..FLAPPING {
+        // So the checks of each second are about 100 ms apart, and half of the instances pass at any time.
+        let due = begun + Duration::from_millis(300) * u32::try_from(number)?;
+        sleep(due.saturating_duration_since(Instant::now()));
+        let (port, observed) = instance(Observed { flaps: true, ..Observed::default() })?;
+        register(&format!("flapping{number}"), port)?;
+        flapping.push(observed);
+    }
+    let overruns = flapping.iter().flat_map(|observed| {
+        wait_for("its checks fail", SOON, || {
+            Ok(observed.lock().overruns.get(..FAILURES / FLAPPING).context("too few")?.to_vec())
+        })
+    });
+    figure("check fails → last request", overruns.collect(), "≤ 50 ms");
     report::figure("requests meanwhile", &load.period().to_string(), "0 failed");
     load.finish();
     Ok(())
