@@ -1,6 +1,7 @@
 //! A client that registers jobs in a loop, to find out whether acknowledged writes are lost.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,19 +15,17 @@ use crate::stop::{StopFlag, StopOnDrop};
 #[derive(Debug, Default)]
 pub struct JobWriter {
     acknowledged: Mutex<Vec<String>>,
+    sent: AtomicUsize,
     stop: StopFlag,
 }
 
 impl JobWriter {
     /// Registers a job every `interval` until [`Self::stop_on_drop`] ends it. Changes to the next server after an
-    /// error.
+    /// error. Several threads may run it at once.
     pub fn run(&self, servers: &[Api], interval: Duration) {
         let mut server = 0;
-        for number in 0.. {
-            if self.stop.is_set() {
-                return;
-            }
-            let id = format!("written-{number}");
+        while !self.stop.is_set() {
+            let id = format!("written-{}", self.sent.fetch_add(1, Ordering::Relaxed));
             match servers[server].register(&jobs::unplaceable(&id)) {
                 Ok(_) => self.acknowledged.lock().push(id),
                 Err(_) => server = (server + 1) % servers.len(),
