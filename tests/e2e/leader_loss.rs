@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use nix::sys::signal::Signal;
 use orch_tests::api::text;
 use orch_tests::writer::JobWriter;
 use orch_tests::{Api, Cluster, jobs, report, wait_for};
@@ -62,6 +63,32 @@ fn acknowledged_writes_survive_the_loss_of_the_leader_and_of_all_servers() {
     }
     writer.assert_nothing_lost(&cluster);
     assert_eq!(cluster.api().wait_running("steady", 3, SOON), running, "the restart of the servers moved a task");
+}
+
+#[test]
+fn a_write_that_was_forwarded_to_a_silent_leader_goes_to_its_successor() {
+    let cluster = Cluster::builder().servers(3).start();
+    let leader = cluster.wait_leader();
+    let followers = [1, 2].map(|after| &cluster.servers[(leader + after) % 3]);
+    // Over a connection that is open already, nothing shows that the leader is gone.
+    for follower in followers {
+        follower.api().register(&jobs::unplaceable("before")).unwrap();
+    }
+    cluster.servers[leader].signal(Signal::SIGSTOP);
+    // One of them becomes the leader, and the other forwards again.
+    std::thread::scope(|scope| {
+        for follower in followers {
+            let (api, job) = (follower.api().with_timeout(SOON), jobs::unplaceable(&follower.name));
+            scope.spawn(move || api.register(&job).unwrap());
+        }
+    });
+    cluster.servers[leader].signal(Signal::SIGCONT);
+    for server in &cluster.servers {
+        for follower in followers {
+            let versions = server.api().get(&format!("/v1/job/{}/versions", follower.name)).unwrap();
+            assert_eq!(versions["Versions"].as_array().unwrap().len(), 1, "{}: {versions}", server.name);
+        }
+    }
 }
 
 /// All jobs and allocations, without the fields of allocations that clients report again after a restart.

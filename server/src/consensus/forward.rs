@@ -17,6 +17,8 @@ use crate::transport::channels::{MAX_MESSAGE, Purpose};
 use crate::transport::envelope;
 
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a replaced leader may still answer a proposal. One that has handed over does, which spares a repetition.
+const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why a proposal to one server failed.
 #[derive(Debug)]
@@ -63,7 +65,12 @@ impl RaftNode {
         let channel = self.channels.to(addr, Purpose::General).map_err(|error| failed(error.to_string()))?;
         let mut client =
             PeersClient::new(channel).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE);
-        let response = tokio::time::timeout(LEADER_TIMEOUT, client.propose(envelope)).await;
+        let response = tokio::select! {
+            biased;
+            response = tokio::time::timeout(LEADER_TIMEOUT, client.propose(envelope)) => response,
+            // A leader that has lost its power or its network closes no connection.
+            () = self.replaced(leader) => return Err(ProposeError::Lost),
+        };
         match response.map_err(|_| ProposeError::Lost)? {
             Ok(envelope) => {
                 let result = ForwardedResult::decode(&envelope.into_inner().document)
@@ -72,6 +79,14 @@ impl RaftNode {
             }
             Err(status) => Err(propose_error(&status)),
         }
+    }
+
+    /// Waits until another server than `leader` has been elected, and then for [`FORMER_LEADER_TIMEOUT`].
+    async fn replaced(&self, leader: RaftId) {
+        let mut leadership = self.leadership.subscribe();
+        // It cannot fail, because `self` has the sender.
+        drop(leadership.wait_for(|now| now.leader.is_some_and(|id| id != leader)).await);
+        tokio::time::sleep(FORMER_LEADER_TIMEOUT).await;
     }
 
     /// Asks the leader for the log index that a linearizable read must wait for.
