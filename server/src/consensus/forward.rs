@@ -31,6 +31,19 @@ pub(crate) enum ProposeError {
     Failed(ConsensusError),
 }
 
+/// What `error` means if an earlier attempt was [`ProposeError::Lost`].
+///
+/// No error may then say that nothing has changed. A rejection can even be the work of that attempt: a lock that it has
+/// released is not held any more.
+pub(super) fn after_lost_attempt(error: ConsensusError) -> ConsensusError {
+    match error {
+        ConsensusError::NoLeader | ConsensusError::Rejected(_) | ConsensusError::Busy(_) => {
+            ConsensusError::OutcomeUnknown
+        }
+        other => other,
+    }
+}
+
 /// The leader's response to a forwarded proposal.
 pub(crate) fn to_forwarded_result(result: Result<EntryResult, ProposeError>) -> ForwardedResult {
     match result {
@@ -121,7 +134,20 @@ fn propose_error(status: &Status) -> ProposeError {
 
 #[cfg(test)]
 mod tests {
+    use orch_state::{Rejection, RejectionKind};
+
     use super::*;
+
+    #[test]
+    fn after_a_lost_attempt_no_error_says_that_nothing_has_changed() {
+        let rejection = Rejection { kind: RejectionKind::Conflict, message: "the lock is not held".into() };
+        for error in
+            [ConsensusError::Rejected(rejection), ConsensusError::Busy("full".into()), ConsensusError::NoLeader]
+        {
+            assert!(matches!(after_lost_attempt(error.clone()), ConsensusError::OutcomeUnknown), "{error:?}");
+        }
+        assert!(matches!(after_lost_attempt(ConsensusError::Stopped("disk".into())), ConsensusError::Stopped(_)));
+    }
 
     #[test]
     fn after_a_broken_connection_the_outcome_is_unknown() {

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
 use super::addresses::MemberAddresses;
-use super::forward::ProposeError;
+use super::forward::{ProposeError, after_lost_attempt};
 use super::log_store::LogStore;
 use super::network::Network;
 use super::read_barrier::ReadBarriers;
@@ -247,7 +247,7 @@ impl RaftNode {
     async fn propose_until(&self, deadline: Instant, command: Command) -> Result<Committed, ConsensusError> {
         let mut may_be_committed = false;
         let mut entry = self.new_entry(command);
-        loop {
+        let result = loop {
             let now = self.leadership.borrow().clone();
             let result = match (now.leader_with_addr(), now.is_self) {
                 (_, true) => self.append(Arc::clone(&entry), None, deadline).await,
@@ -255,17 +255,18 @@ impl RaftNode {
                 (None, false) => Err(ProposeError::NotLeader),
             };
             match result {
-                Ok(result) => return self.wait_until_visible(result, deadline).await,
-                Err(ProposeError::Failed(error)) => return Err(error),
+                Ok(result) => break self.wait_until_visible(result, deadline).await,
+                Err(ProposeError::Failed(error)) => break Err(error),
                 Err(ProposeError::Lost) => may_be_committed = true,
                 Err(ProposeError::NotLeader) => {}
             }
             if Instant::now() >= deadline {
-                return Err(if may_be_committed { ConsensusError::OutcomeUnknown } else { ConsensusError::NoLeader });
+                break Err(ConsensusError::NoLeader);
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
             entry = self.new_entry(entry.command.clone());
-        }
+        };
+        if may_be_committed { result.map_err(after_lost_attempt) } else { result }
     }
 
     /// Waits until the state of this server contains a committed entry, and converts its result.

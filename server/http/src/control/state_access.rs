@@ -25,7 +25,7 @@ pub trait StateAccess {
     /// Proposes a command to the leader, and returns once this server's own state contains the result.
     ///
     /// A proposal with an unknown outcome can be repeated: commands contain the IDs that they create, so the repetition
-    /// returns the first result. If the state rejects the command, the error has the matching kind. Other errors are
+    /// creates nothing twice. If the state rejects the command, the error has the matching kind. Other errors are
     /// `NotLeader` and `TooMany`.
     async fn propose(&self, command: Command) -> Result<Committed, Error>;
 }
