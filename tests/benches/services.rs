@@ -147,9 +147,11 @@ fn updates(cluster: &mut Cluster, edge: SocketAddr, checked: &Firsts) -> Result<
             to_event.push(passing.of(&instance).context("no event")?.saturating_duration_since(passed));
             to_request.push(load.first(&format!("{instance} a"))?.saturating_duration_since(passed));
         }
-        let [to_event, to_request] = [to_event, to_request].map(|times| Times::new(times).median_and_longest());
-        report::figure(&format!("{what} passes → its event"), &to_event, "–");
-        report::figure(&format!("{what} passes → its first request"), &to_request, "≤ 50 ms");
+        for (end, times, target) in [("event", to_event, "–"), ("first request", to_request, "≤ 50 ms")] {
+            let what = format!("{what} passes → its {end}");
+            report::samples(&what, &times);
+            report::figure(&what, &Times::new(times).median_and_longest(), target);
+        }
     }
     cluster.cli().ok(["var", "put", "-force", "nomad/jobs/shop", "text=b"]);
     wait_for("the new text is served", SOON, || load.first(&format!("{DEPLOYMENTS} {near} b")));
