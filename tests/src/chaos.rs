@@ -177,9 +177,10 @@ impl Site {
 
     fn inject(&mut self, fault: Fault, number: usize) {
         let leader = self.cluster.wait_leader();
-        let follower = (leader + 1 + number / FAULTS.len() % (SERVERS - 1)) % SERVERS;
+        let cycle = number / FAULTS.len();
+        let follower = (leader + 1 + cycle % (SERVERS - 1)) % SERVERS;
         let others: Vec<usize> = (0..SERVERS).filter(|other| *other != leader).collect();
-        let client = number % CLIENTS;
+        let client = (number + cycle) % CLIENTS;
         match fault {
             Fault::KillLeader => self.restart(&[leader]),
             Fault::KillFollower => self.restart(&[follower]),
