@@ -1,6 +1,6 @@
 //! Input and output of the scheduler.
 
-use orch_model::evaluation::Evaluation;
+use orch_model::evaluation::{EvalStatus, Evaluation};
 use orch_model::plan::Plan;
 use orch_model::seed::Seed;
 use orch_model::time::Timestamp;
@@ -39,4 +39,14 @@ pub struct Decision {
     pub follow_ups: Vec<Evaluation>,
     /// Older blocked evaluations of the job, canceled because this one replaces them.
     pub canceled: Vec<Evaluation>,
+}
+
+impl Decision {
+    /// Whether it only confirms the blocked evaluation `stored`: nothing is to be done, for the same reasons as before.
+    pub fn only_confirms(&self, stored: &Evaluation) -> bool {
+        let [eval] = self.plan.when_whole.as_slice() else { return false };
+        stored.status == EvalStatus::Blocked
+            && self.plan.is_empty()
+            && *eval == Evaluation { snapshot_index: eval.snapshot_index, ..stored.clone() }
+    }
 }

@@ -7,7 +7,7 @@ use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::job::JobType;
 use orch_model::plan::PlanResult;
 use orch_model::seed::Seed;
-use orch_model::{EvalId, Evaluation, Nanos};
+use orch_model::{EvalId, Evaluation, Nanos, Timestamp};
 use orch_scheduler::{Decision, Memo, Overlay, Request, give_up, schedule};
 use orch_state::commands::PutEvals;
 use orch_state::{Changes, Command};
@@ -22,6 +22,8 @@ pub mod broker;
 mod eval_writer;
 pub mod plan_applier;
 mod processors;
+#[cfg(test)]
+mod tests;
 mod traces;
 
 use self::blocked::BlockedEvals;
@@ -86,8 +88,24 @@ struct WorkerContext {
 struct Finished {
     id: EvalId,
     token: u64,
-    /// After success, the time that the scheduler has computed.
-    result: Result<Duration, ConsensusError>,
+    result: Result<Processed, ConsensusError>,
+}
+
+/// A successful attempt at an evaluation.
+struct Processed {
+    /// The time that the scheduler has computed.
+    cost: Duration,
+    /// The evaluation, if it stays blocked for the same reasons. That is not written to the log: in a full cluster, each
+    /// task that ends would have all waiting jobs written again.
+    still_blocked: Option<Arc<Evaluation>>,
+}
+
+/// One run of the scheduler.
+struct Scheduled {
+    /// The evaluation in the state that the scheduler has used.
+    stored: Arc<Evaluation>,
+    decision: Decision,
+    took: Duration,
 }
 
 /// Creates the scheduling loop from the current state, and the plan applier that must run beside it.
@@ -192,17 +210,7 @@ impl Scheduling {
             traces::record_evaluation(eval);
             self.blocked.forget(&eval.job_key(), &eval.id);
             match eval.status {
-                EvalStatus::Blocked
-                    if self.blocked.has_missed_volumes(eval)
-                        && uses_csi_volumes(&self.workers.store.snapshot(), eval) =>
-                {
-                    self.broker.offer(Arc::clone(eval), now);
-                }
-                EvalStatus::Blocked => {
-                    if let Some(helped) = self.blocked.block(Arc::clone(eval)) {
-                        self.broker.offer(helped, now);
-                    }
-                }
+                EvalStatus::Blocked => self.block(Arc::clone(eval), now),
                 EvalStatus::Pending | EvalStatus::Complete | EvalStatus::Failed | EvalStatus::Canceled => {
                     self.broker.offer(Arc::clone(eval), now);
                 }
@@ -226,6 +234,23 @@ impl Scheduling {
         }
     }
 
+    /// Lets an evaluation wait, or offers it again if what it waits for has changed since it was scheduled.
+    fn block(&mut self, eval: Arc<Evaluation>, now: Timestamp) {
+        if self.blocked.has_missed_volumes(&eval) && uses_csi_volumes(&self.workers.store.snapshot(), &eval) {
+            self.broker.offer(eval, now);
+        } else if let Some(helped) = self.blocked.block(eval) {
+            self.broker.offer(helped, now);
+        }
+    }
+
+    /// Blocks an evaluation whose result was not written, unless the log has changed or removed it since.
+    fn block_again(&mut self, eval: Arc<Evaluation>) {
+        let state = self.workers.store.snapshot();
+        if state.eval(&eval.id).is_some_and(|stored| stored.modify_index == eval.modify_index) {
+            self.block(eval, wall_clock());
+        }
+    }
+
     fn take_finished(&mut self, finished: Result<Finished, tokio::task::JoinError>) {
         let finished = match finished {
             Ok(finished) => finished,
@@ -234,7 +259,13 @@ impl Scheduling {
             }
         };
         match finished.result {
-            Ok(cost) => self.broker.done(&finished.id, finished.token, cost, Instant::now()),
+            Ok(Processed { cost, still_blocked }) => {
+                let is_held = self.broker.holds(&finished.id, finished.token);
+                self.broker.done(&finished.id, finished.token, cost, Instant::now());
+                if let Some(eval) = still_blocked.filter(|_| is_held) {
+                    self.block_again(eval);
+                }
+            }
             Err(error) => {
                 debug!(eval_id = %finished.id, %error, "cannot process an evaluation");
                 if let FailedAttempt::GivenUp(eval) = self.broker.failed(&finished.id, finished.token, Instant::now()) {
@@ -307,26 +338,32 @@ impl WorkerContext {
     }
 
     /// Schedules and commits until a plan is committed completely. After too many refusals, the evaluation is blocked.
-    ///
-    /// Returns the time that the scheduler has computed.
-    async fn attempt(&self, lease: &Lease) -> Result<Duration, ConsensusError> {
+    async fn attempt(&self, lease: &Lease) -> Result<Processed, ConsensusError> {
         let limit = if lease.eval.kind == JobType::Batch { 2 } else { 5 };
         let mut fruitless = 0;
         let mut round = 0;
         let mut cost = Duration::ZERO;
+        let done = |cost| Processed { cost, still_blocked: None };
         while fruitless < limit {
             round += 1;
             let (id, start) = (lease.eval.id, traces::begin_step(lease.eval.id));
-            let Some((decision, took)) = self.decide(lease, lease.seed(round)).await? else { return Ok(cost) };
+            let Some(Scheduled { stored, decision, took }) = self.decide(lease, lease.seed(round)).await? else {
+                return Ok(done(cost));
+            };
             traces::end_step(id, "schedule", start);
             cost += took;
+            if decision.only_confirms(&stored) {
+                // Its wait in the broker counts from this run.
+                let eval = Evaluation { modify_time: wall_clock(), ..decision.eval };
+                return Ok(Processed { cost, still_blocked: Some(Arc::new(eval)) });
+            }
             let placements = decision.plan.placements.len();
             let start = traces::begin_step(id);
             let (result, _) = self.plans.submit(decision.plan).await?;
             traces::end_step(id, "commit plan", start);
             self.overlay.lock().remove(orch_scheduler::Lease(lease.token));
             match result {
-                PlanResult::Committed { refused, .. } if refused.is_empty() => return Ok(cost),
+                PlanResult::Committed { refused, .. } if refused.is_empty() => return Ok(done(cost)),
                 PlanResult::Committed { refused, .. } if refused.len() < placements => fruitless = 0,
                 PlanResult::Committed { .. } | PlanResult::Stale { .. } => fruitless += 1,
             }
@@ -334,18 +371,19 @@ impl WorkerContext {
         let snapshot = self.store.snapshot();
         let evals = give_up(&lease.eval, snapshot.last_index(), lease.seed(round + 1));
         let command = Command::PutEvals(PutEvals { evals: evals.to_vec() });
-        self.consensus.propose(command).await.map(|_| cost)
+        self.consensus.propose(command).await.map(|_| done(cost))
     }
 
     /// Runs the scheduler on the current state, and times it. Returns `None` if the evaluation has ended meanwhile.
-    async fn decide(&self, lease: &Lease, seed: Seed) -> Result<Option<(Decision, Duration)>, ConsensusError> {
+    async fn decide(&self, lease: &Lease, seed: Seed) -> Result<Option<Scheduled>, ConsensusError> {
         let began = Instant::now();
         let permit = self.processors.acquire().await;
         metrics::waited_for_processor(began.elapsed());
         let state = self.store.snapshot();
-        let Some(eval) = state.eval(&lease.eval.id).filter(|eval| !eval.status.is_terminal()).cloned() else {
+        let Some(stored) = state.eval(&lease.eval.id).filter(|eval| !eval.status.is_terminal()).cloned() else {
             return Ok(None);
         };
+        let eval = Arc::clone(&stored);
         let overlay = self.overlay.lock().clone();
         let mut memo = self.memos.lock().pop().unwrap_or_default();
         let now = wall_clock().max(state.now());
@@ -362,41 +400,6 @@ impl WorkerContext {
         self.memos.lock().push(memo);
         self.overlay.lock().add(orch_scheduler::Lease(lease.token), &decision.plan);
         drop(permit);
-        Ok(Some((decision, took)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use orch_state::commands::RegisterJob;
-
-    use super::*;
-    use crate::consensus::testing::SoleServer;
-    use crate::leader::testing::context;
-
-    #[tokio::test(start_paused = true)]
-    async fn an_evaluation_waits_while_num_schedulers_others_are_scheduled() {
-        let (dir, server) = (tempfile::tempdir().unwrap(), Arc::new(SoleServer::new(1, None)));
-        let register =
-            RegisterJob::new(orch_model::testing::job("web", 1), EvalId::from_uuid(uuid::Uuid::from_u128(1)));
-        server.propose(Command::RegisterJob(Box::new(register))).await.unwrap();
-        for (num_schedulers, is_scheduled) in [(1, false), (2, true)] {
-            let (mut scheduling, _) =
-                start(&context(&server, dir.path(), |config| config.num_schedulers = num_schedulers));
-            let lease = scheduling.broker.lease(0, Instant::now()).unwrap();
-            let _other_evaluation = scheduling.workers.processors.acquire().await;
-            // The paused clock stands still while the scheduler runs.
-            let decided = tokio::time::timeout(MAX_TICK, scheduling.workers.decide(&lease, lease.seed(1))).await;
-            assert_eq!(matches!(decided, Ok(Ok(Some(_)))), is_scheduled, "{num_schedulers}");
-        }
-    }
-
-    #[test]
-    fn pending_proposals_reduce_evaluation_concurrency_for_a_limited_time() {
-        let waited = Nanos::ZERO;
-        for (pending, expected) in [(0, 64), (7, 64), (8, 32), (64, 7), (256, 2), (100_000, MIN_IN_FLIGHT)] {
-            assert_eq!(max_in_flight(pending, waited), expected, "{pending} proposals");
-        }
-        assert_eq!(max_in_flight(256, MAX_DELAY), MAX_IN_FLIGHT);
+        Ok(Some(Scheduled { stored, decision, took }))
     }
 }
