@@ -46,6 +46,9 @@ fn main() -> Result<()> {
     if is_selected("changes") {
         changes()?;
     }
+    if is_selected("versions") {
+        after_many_versions()?;
+    }
     if is_selected("system") {
         every_node()?;
     }
@@ -180,6 +183,27 @@ fn changes() -> Result<()> {
     let elapsed = repeat(|| replaced = cluster.plan(&changed))?;
     anyhow::ensure!(replaced == 1000, "the plan replaces {replaced} of 1000");
     report::figure("plan of a change to a job of 1000", &report::ms(elapsed), "≤ 10 ms");
+    Ok(())
+}
+
+/// Evaluates a job without changes that still has the stopped allocations of its earlier versions.
+fn after_many_versions() -> Result<()> {
+    const VERSIONS: usize = 100;
+    let mut cluster = Cluster::of(1000);
+    let mut job = sized(1);
+    rename(&mut job, "often");
+    for version in 0..VERSIONS {
+        job.task_groups[0].tasks[0].env.insert("VERSION".into(), version.to_string());
+        cluster.run(job.clone());
+    }
+    let allocs = cluster.state.allocs_of_job(&job.key()).count();
+    anyhow::ensure!(allocs == VERSIONS, "{VERSIONS} versions have left {allocs} allocations");
+    let eval = cluster.register(job);
+    let mut memo = Memo::new();
+    let mut is_empty = false;
+    let elapsed = repeat(|| is_empty = cluster.decide(&eval, &mut memo).plan.is_empty())?;
+    anyhow::ensure!(is_empty, "an unchanged job must not be changed");
+    report::figure(&format!("no-op evaluation of a job after {VERSIONS} versions"), &report::ms(elapsed), "≤ 2 ms");
     Ok(())
 }
 

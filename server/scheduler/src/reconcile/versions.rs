@@ -1,7 +1,9 @@
 //! Which update the job's current version requires of allocations of earlier ones.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use orch_model::allocation::ClientStatus;
 use orch_model::diff::{UpdateKind, update_kind};
 use orch_model::{Allocation, Job};
 
@@ -25,46 +27,90 @@ pub(super) enum RequiredUpdate {
     Current,
     /// It is updated while it runs.
     InPlace,
-    /// It must be replaced.
+    /// It must be replaced, because the versions differ too much or because it has ended.
     Destructive,
 }
 
-/// Maps the groups of earlier versions of the job to those of the current one. Each version is compared once.
+/// Maps the groups of earlier versions of the job to those of the current one.
+///
+/// A group of a version is compared at most once, and only for an allocation that can hold a slot: a comparison is
+/// costly, and a job that is deployed often has ended allocations of hundreds of versions.
 #[derive(Default)]
 pub(super) struct VersionMap {
-    compared: Vec<(u64, Vec<Option<GroupMapping>>)>,
+    /// By version and index of the group in it. `None` if the current version lacks the group.
+    groups: BTreeMap<(u64, u16), Option<MappedGroup>>,
 }
 
-/// The index of the group in the current version, and the update that its allocations need.
-type GroupMapping = (u16, RequiredUpdate);
+/// What has become of a group of an earlier version.
+struct MappedGroup {
+    /// Its index in the current version.
+    index: u16,
+    /// `None` until the versions are compared.
+    update: Option<RequiredUpdate>,
+}
 
 impl VersionMap {
-    /// The group of `job` that an allocation belongs to; `None` if it belongs to none, or to an earlier incarnation.
-    pub(super) fn group_of(&mut self, job: &Job, alloc: &Allocation) -> Option<GroupMapping> {
+    /// The index of the group of `job` that an allocation belongs to, and the update that it needs. `None` if it
+    /// belongs to none, or to an earlier incarnation.
+    pub(super) fn group_of(&mut self, job: &Job, alloc: &Allocation) -> Option<(u16, RequiredUpdate)> {
         if alloc.job.create_index != job.create_index {
             return None;
         }
         if alloc.job.version == job.version {
             return Some((alloc.group, RequiredUpdate::Current));
         }
-        let at = match self.compared.iter().position(|(version, _)| *version == alloc.job.version) {
-            Some(at) => at,
-            None => {
-                let groups =
-                    alloc.job.task_groups.iter().map(|group| map_group(&alloc.job, job, &group.name)).collect();
-                self.compared.push((alloc.job.version, groups));
-                self.compared.len() - 1
-            }
-        };
-        self.compared.get(at)?.1.get(usize::from(alloc.group)).copied()?
+        let group = self.groups.entry((alloc.job.version, alloc.group)).or_insert_with(|| map_group(job, alloc));
+        let group = group.as_mut()?;
+        if has_ended(alloc) {
+            return Some((group.index, RequiredUpdate::Destructive));
+        }
+        Some((group.index, *group.update.get_or_insert_with(|| compare(job, alloc))))
     }
 }
 
-fn map_group(old: &Job, new: &Job, group: &str) -> Option<GroupMapping> {
-    let at = new.task_groups.iter().position(|candidate| candidate.name == group)?;
-    let update = match update_kind(old, new, group) {
+fn map_group(job: &Job, alloc: &Allocation) -> Option<MappedGroup> {
+    let name = &alloc.task_group()?.name;
+    let at = job.task_groups.iter().position(|group| group.name == *name)?;
+    Some(MappedGroup { index: u16::try_from(at).ok()?, update: None })
+}
+
+/// A failed allocation has not ended in this sense: it holds its slot until it is stopped.
+fn has_ended(alloc: &Allocation) -> bool {
+    alloc.desired.is_stop() || matches!(alloc.client_status, ClientStatus::Complete | ClientStatus::Lost)
+}
+
+fn compare(job: &Job, alloc: &Allocation) -> RequiredUpdate {
+    match update_kind(&alloc.job, job, alloc.group_name()) {
         UpdateKind::None | UpdateKind::InPlace => RequiredUpdate::InPlace,
         UpdateKind::Destructive => RequiredUpdate::Destructive,
-    };
-    Some((u16::try_from(at).ok()?, update))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_model::allocation::DesiredStatus;
+    use orch_model::testing;
+
+    use super::*;
+
+    #[test]
+    fn versions_are_compared_only_for_allocations_that_can_hold_a_slot() {
+        let (old, new) = (Arc::new(testing::job("web", 1)), Job { version: 1, ..testing::job("web", 2) });
+        let alloc = |desired, client_status| Allocation { desired, client_status, ..testing::alloc(1, &old) };
+        let ended = [
+            alloc(DesiredStatus::Stop, ClientStatus::Running),
+            alloc(DesiredStatus::Stop, ClientStatus::Failed),
+            alloc(DesiredStatus::Run, ClientStatus::Complete),
+            alloc(DesiredStatus::Run, ClientStatus::Lost),
+        ];
+        for status in [ClientStatus::Pending, ClientStatus::Running, ClientStatus::Unknown, ClientStatus::Failed] {
+            let mut versions = VersionMap::default();
+            for alloc in &ended {
+                assert_eq!(versions.group_of(&new, alloc), Some((0, RequiredUpdate::Destructive)));
+            }
+            assert!(versions.groups.values().flatten().all(|group| group.update.is_none()));
+            let holder = alloc(DesiredStatus::Run, status);
+            assert_eq!(versions.group_of(&new, &holder), Some((0, RequiredUpdate::InPlace)), "{status:?}");
+        }
+    }
 }
