@@ -3,7 +3,7 @@
 use anyhow::Result;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::inputs::{
     constrained, dispatch, dynamic, evaluating, findings, hcl, inserting, job, job_with, large_middleware, letters,
@@ -88,8 +88,8 @@ fn csi_volume(target: &Target, field: &str, value: serde_json::Value) -> Result<
 }
 
 fn staged(target: &Target, label: &str, stages: Vec<String>) -> Result<Outcome> {
-    let mut job = job();
-    job["Type"] = "system".into();
+    let mut job = job_with("Type", "system");
+    job["TaskGroups"][0]["ReschedulePolicy"] = Value::Null;
     job["TaskGroups"][0]["Update"] = json!({ "StageLabel": label, "Stages": stages });
     target.register(&job)
 }
