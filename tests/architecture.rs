@@ -564,3 +564,20 @@ fn no_file_is_longer_than_the_limit() {
     let too_long: Vec<_> = lengths.filter(|(_, lines)| *lines > MAX_LINES).collect();
     assert!(too_long.is_empty(), "files with more than {MAX_LINES} lines: {too_long:#?}");
 }
+
+/// CI does not run `make test-guest`, so it would not notice that one of them was renamed.
+#[test]
+fn the_tests_that_the_emulated_machine_skips_exist() {
+    let script = fs::read_to_string(root().join("tests/guest/inside")).unwrap();
+    let list = script.lines().skip_while(|line| *line != "skipped=(").skip(1).take_while(|line| *line != ")");
+    let names: Vec<_> = list.map(str::trim).filter(|line| !line.starts_with('#')).collect();
+    assert!(!names.is_empty());
+    let sources = sources();
+    for name in names {
+        let function = format!("fn {name}(");
+        assert!(
+            sources.iter().any(|(_, text)| text.contains(&function)),
+            "tests/guest/inside skips the unknown {name}"
+        );
+    }
+}
