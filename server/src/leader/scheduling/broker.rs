@@ -5,6 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use orch_model::evaluation::{EvalStatus, Trigger};
@@ -51,6 +52,7 @@ struct Leased {
     eval: Arc<Evaluation>,
     token: u64,
     deadline: Instant,
+    is_outranked: Arc<AtomicBool>,
 }
 
 /// Evaluations of one job that are due. An older pending one is superseded by a newer one.
@@ -70,9 +72,15 @@ pub struct Lease {
     pub token: u64,
     /// Number of failed attempts before.
     pub attempt: u32,
+    is_outranked: Arc<AtomicBool>,
 }
 
 impl Lease {
+    /// Whether its job waits for room, and a more important one that waits was offered since the lease began.
+    pub fn is_outranked(&self) -> bool {
+        self.is_outranked.load(Ordering::Relaxed)
+    }
+
     /// Seed for the ids in the `round`-th plan of this attempt, counted from 1.
     ///
     /// It differs between the runs of an evaluation that blocks repeatedly. Another leader that runs the same attempt
@@ -108,6 +116,12 @@ impl Broker {
         if eval.trigger == Trigger::JobDeregister {
             // Later evaluations of a stopped job have nothing to do.
             self.supersede_waiting(&eval.job_key());
+        }
+        if waits(&eval) {
+            for other in self.leased.values().filter(|other| waits(&other.eval) && other.eval.priority < eval.priority)
+            {
+                other.is_outranked.store(true, Ordering::Relaxed);
+            }
         }
         let (job, may_wait) = (eval.job_key(), may_wait(&eval));
         self.enqueue(eval, &job);
@@ -183,7 +197,6 @@ impl Broker {
     /// A job that waits for room is evaluated after the more important ones that wait, too: side by side, the less important
     /// one could take the room that has become free.
     pub fn lease(&mut self, token: u64, now: Instant) -> Option<Lease> {
-        let waits = |eval: &Evaluation| eval.status == EvalStatus::Blocked;
         let next = self.next()?;
         let is_behind = |other: &Leased| waits(&other.eval) && other.eval.priority > next.priority;
         if waits(next) && self.leased.values().any(is_behind) {
@@ -191,8 +204,10 @@ impl Broker {
         }
         let (_, eval) = self.ready.pop_first()?;
         let attempt = self.attempts.get(&eval.id).copied().unwrap_or(0);
-        self.leased.insert(eval.id, Leased { eval: Arc::clone(&eval), token, deadline: now + LEASE });
-        Some(Lease { eval, token, attempt })
+        let (deadline, is_outranked) = (now + LEASE, Arc::default());
+        let leased = Leased { eval: Arc::clone(&eval), token, deadline, is_outranked: Arc::clone(&is_outranked) };
+        self.leased.insert(eval.id, leased);
+        Some(Lease { eval, token, attempt, is_outranked })
     }
 
     /// Whether a lease is still valid.
@@ -320,8 +335,13 @@ fn may_wait(eval: &Evaluation) -> bool {
     [Trigger::NodeUpdate, Trigger::Reconnect, Trigger::QueuedAllocs].contains(&eval.trigger)
 }
 
+/// Whether the job of an evaluation waits for room.
+fn waits(eval: &Evaluation) -> bool {
+    eval.status == EvalStatus::Blocked
+}
+
 fn rank(eval: &Evaluation) -> Rank {
-    (Reverse(eval.priority), eval.status == EvalStatus::Blocked, eval.create_index, eval.id)
+    (Reverse(eval.priority), waits(eval), eval.create_index, eval.id)
 }
 
 #[cfg(test)]
@@ -402,7 +422,7 @@ mod tests {
         let lease = |modified: u64, attempt: u32| {
             let mut eval = (*eval(1, "a", 50, 1)).clone();
             eval.modify_index = StateIndex(modified);
-            Lease { eval: Arc::new(eval), token: 1, attempt }
+            Lease { eval: Arc::new(eval), token: 1, attempt, is_outranked: Arc::default() }
         };
         let seeds = [lease(1, 0).seed(1), lease(1, 0).seed(2), lease(1, 1).seed(1), lease(2, 0).seed(1)];
         for (at, seed) in seeds.iter().enumerate() {

@@ -95,16 +95,26 @@ struct Finished {
 struct Processed {
     /// The time that the scheduler has computed.
     cost: Duration,
-    /// The evaluation, if it stays blocked for the same reasons. That is not written to the log: in a full cluster, each
-    /// task that ends would have all waiting jobs written again.
-    still_blocked: Option<Arc<Evaluation>>,
+    ending: Ending,
+}
+
+/// What has become of an evaluation.
+enum Ending {
+    /// The log says it.
+    Logged,
+    /// It stays blocked for the same reasons. That is not written: in a full cluster, each task that ends would have all
+    /// waiting jobs written again.
+    StillBlocked(Arc<Evaluation>),
+    /// It has found room that a more important job was not tried on yet, and runs again after that one.
+    GaveWay(Arc<Evaluation>),
 }
 
 /// One run of the scheduler.
 struct Scheduled {
     /// The evaluation in the state that the scheduler has used.
     stored: Arc<Evaluation>,
-    decision: Decision,
+    /// `None` if the evaluation gives way to a more important one.
+    decision: Option<Decision>,
     took: Duration,
 }
 
@@ -259,11 +269,14 @@ impl Scheduling {
             }
         };
         match finished.result {
-            Ok(Processed { cost, still_blocked }) => {
+            Ok(Processed { cost, ending }) => {
                 let is_held = self.broker.holds(&finished.id, finished.token);
                 self.broker.done(&finished.id, finished.token, cost, Instant::now());
-                if let Some(eval) = still_blocked.filter(|_| is_held) {
-                    self.block_again(eval);
+                match ending {
+                    Ending::StillBlocked(eval) if is_held => self.block_again(eval),
+                    Ending::GaveWay(eval) if is_held => self.broker.offer(eval, wall_clock()),
+                    // The broker retries an evaluation whose lease has expired.
+                    Ending::Logged | Ending::StillBlocked(_) | Ending::GaveWay(_) => {}
                 }
             }
             Err(error) => {
@@ -343,7 +356,7 @@ impl WorkerContext {
         let mut fruitless = 0;
         let mut round = 0;
         let mut cost = Duration::ZERO;
-        let done = |cost| Processed { cost, still_blocked: None };
+        let done = |cost| Processed { cost, ending: Ending::Logged };
         while fruitless < limit {
             round += 1;
             let (id, start) = (lease.eval.id, traces::begin_step(lease.eval.id));
@@ -352,10 +365,11 @@ impl WorkerContext {
             };
             traces::end_step(id, "schedule", start);
             cost += took;
+            let Some(decision) = decision else { return Ok(Processed { cost, ending: Ending::GaveWay(stored) }) };
             if decision.only_confirms(&stored) {
                 // Its wait in the broker counts from this run.
                 let eval = Evaluation { modify_time: wall_clock(), ..decision.eval };
-                return Ok(Processed { cost, still_blocked: Some(Arc::new(eval)) });
+                return Ok(Processed { cost, ending: Ending::StillBlocked(Arc::new(eval)) });
             }
             let placements = decision.plan.placements.len();
             let start = traces::begin_step(id);
@@ -398,7 +412,10 @@ impl WorkerContext {
         let (decision, memo, took) = task.await.map_err(|error| ConsensusError::Stopped(error.to_string()))?;
         metrics::scheduled(lease.eval.kind, took);
         self.memos.lock().push(memo);
-        self.overlay.lock().add(orch_scheduler::Lease(lease.token), &decision.plan);
+        let decision = Some(decision).filter(|decision| decision.plan.placements.is_empty() || !lease.is_outranked());
+        if let Some(decision) = &decision {
+            self.overlay.lock().add(orch_scheduler::Lease(lease.token), &decision.plan);
+        }
         drop(permit);
         Ok(Some(Scheduled { stored, decision, took }))
     }

@@ -1,7 +1,7 @@
 //! The scheduling loop, driven step by step.
 
 use orch_model::testing::{job, node};
-use orch_model::{NodeId, RaftId, StateIndex};
+use orch_model::{Job, NodeId, RaftId, StateIndex};
 use orch_state::commands::{RegisterJob, RegisterNode};
 use uuid::Uuid;
 
@@ -47,15 +47,20 @@ impl FullCluster {
         tokio::spawn(applier.run(CancellationToken::new()));
         let mut cluster = Self { server, scheduling, _dir: dir };
         cluster.add_node(1, 500).await;
-        let mut job = job("web", 1);
-        job.task_groups[0].tasks[0].resources.get_or_insert_default().memory_mb = 1000;
-        let register = RegisterJob::new(job, EvalId::from_uuid(Uuid::from_u128(1)));
-        cluster.server.propose(Command::RegisterJob(Box::new(register))).await.unwrap();
-        cluster.settle().await;
+        cluster.add_job("web", 50).await;
         // The first run of a blocked evaluation gives it an outcome of its own.
         cluster.lead_anew();
         cluster.settle().await;
         cluster
+    }
+
+    /// Registers and evaluates a job of 1,000 MiB.
+    async fn add_job(&mut self, id: &str, priority: u8) {
+        let mut job = Job { priority: priority.into(), ..job(id, 1) };
+        job.task_groups[0].tasks[0].resources.get_or_insert_default().memory_mb = 1000;
+        let register = RegisterJob::new(job, EvalId::from_uuid(Uuid::from_u128(priority.into())));
+        self.server.propose(Command::RegisterJob(Box::new(register))).await.unwrap();
+        self.settle().await;
     }
 
     async fn add_node(&self, number: u32, memory: u64) {
@@ -105,8 +110,8 @@ impl FullCluster {
         self.server.store.snapshot().evals().find(|eval| eval.status == EvalStatus::Blocked).cloned()
     }
 
-    fn is_placed(&self) -> bool {
-        self.blocked().is_none() && self.server.store.snapshot().allocs_of_job(&job("web", 1).key()).count() == 1
+    fn is_placed(&self, id: &str) -> bool {
+        self.server.store.snapshot().allocs_of_job(&job(id, 1).key()).count() == 1
     }
 }
 
@@ -119,7 +124,7 @@ async fn an_evaluation_that_stays_blocked_is_not_written_and_still_waits_for_roo
     assert_eq!(cluster.last_index(), before);
     cluster.add_node(2, 2000).await;
     cluster.settle().await;
-    assert!(cluster.is_placed());
+    assert!(cluster.is_placed("web"));
 }
 
 #[tokio::test]
@@ -140,7 +145,7 @@ async fn room_that_appears_during_a_run_that_is_not_written_is_used() {
     cluster.take_changes();
     cluster.scheduling.take_finished(Ok(finished));
     cluster.settle().await;
-    assert!(cluster.is_placed());
+    assert!(cluster.is_placed("web"));
 }
 
 #[tokio::test]
@@ -153,4 +158,25 @@ async fn an_evaluation_that_is_canceled_during_its_run_is_not_blocked_again() {
     cluster.take_changes();
     cluster.scheduling.take_finished(Ok(finished));
     assert_eq!(cluster.scheduling.blocked.counts(), (0, 0, 0));
+}
+
+#[tokio::test]
+async fn room_that_appears_while_a_less_important_job_is_tried_goes_to_the_more_important_one() {
+    let mut cluster = FullCluster::new().await;
+    cluster.add_job("payments", 90).await;
+    cluster.lead_anew();
+    let finished = cluster.process().await.unwrap();
+    cluster.scheduling.take_finished(Ok(finished));
+    cluster.take_changes();
+    let web = cluster.scheduling.broker.lease(1, Instant::now()).unwrap();
+    assert_eq!(web.eval.job_id.as_str(), "web");
+    cluster.add_node(2, 1500).await;
+    cluster.take_changes();
+    let finished = cluster.scheduling.workers.process(web).await;
+    cluster.scheduling.take_finished(Ok(finished));
+    assert_eq!(cluster.settle().await, 2, "the one that gave way is tried again");
+    assert!(cluster.is_placed("payments") && !cluster.is_placed("web"));
+    cluster.add_node(3, 1500).await;
+    cluster.settle().await;
+    assert!(cluster.is_placed("web"));
 }
