@@ -76,7 +76,7 @@ pub(super) fn template_answers(api: Api, cases: &BTreeMap<String, String>, vault
     cases.iter().map(|(name, case)| (name.clone(), case.lines().map(answer).collect())).collect()
 }
 
-/// Renders each list of templates in one task. Returns the outputs by template, except those of failed tasks.
+/// Renders each list of templates in one task. Returns the outputs by template, except those that were not rendered.
 fn render<'a>(api: Api, job_id: &str, tasks: &[Vec<&'a str>], vault: &Value) -> BTreeMap<&'a str, String> {
     let groups: Value =
         tasks.iter().enumerate().map(|(position, templates)| group(position, templates, vault)).collect();
@@ -98,7 +98,13 @@ fn render<'a>(api: Api, job_id: &str, tasks: &[Vec<&'a str>], vault: &Value) -> 
         let templates = &tasks[text(&alloc["TaskGroup"]).parse::<usize>().unwrap()];
         for (position, template) in templates.iter().enumerate() {
             let path = format!("/v1/client/fs/cat/{}?path=main/local/{position}", text(&alloc["ID"]));
-            outputs.insert(*template, api.get_text(&path).unwrap());
+            let file = api.send("GET", &path, &Value::Null).unwrap();
+            if file.status == 200 {
+                outputs.insert(*template, file.text());
+            } else {
+                // On rare occasions, Nomad reports a task as complete although a template has failed.
+                assert!(file.text().contains("no such file or directory"), "{path}: {}", file.text());
+            }
         }
     }
     outputs
