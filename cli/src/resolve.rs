@@ -172,6 +172,8 @@ pub(crate) async fn deployment(context: &Context, given: &str) -> anyhow::Result
 
 /// The node whose ID begins with `given`, or whose name it is.
 pub(crate) async fn node(context: &Context, given: &str) -> anyhow::Result<NodeListStub> {
+    /// Digits of an ID that tables show.
+    const SHORT_ID: usize = 8;
     let prefix = uuid_prefix(given);
     let found = match &prefix {
         Ok(prefix) => {
@@ -180,7 +182,8 @@ pub(crate) async fn node(context: &Context, given: &str) -> anyhow::Result<NodeL
         }
         Err(_) => Vec::new(),
     };
-    if found.is_empty() {
+    // A name such as `c1` or `db` can also begin the ID of another node, by chance. It means the node of that name.
+    if found.is_empty() || given.len() < SHORT_ID {
         let (mut named, _) = context.client.nodes(&QueryOptions::default()).await?;
         named.retain(|node| node.name == given);
         match (named.len(), prefix) {
