@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
-use orch_tests::{Cli, Cluster, address, wait_for};
+use orch_tests::{Cli, Cluster, Role, address, wait_for};
 
 /// Commands that must exist.
 const EXPECTED: &[&str] = &[
@@ -139,6 +139,27 @@ fn an_unreachable_agent_is_reported_with_its_address() {
         assert!(output.stderr.contains(&format!("{ip}:4646")), "{args:?}: {output:?}");
         assert!(output.stderr.to_lowercase().contains("refused"), "{args:?}: {output:?}");
     }
+}
+
+#[test]
+fn a_short_name_means_its_node_although_the_id_of_another_begins_with_it() {
+    let mut cluster = Cluster::builder().servers(1).clients(1).start();
+    let (api, cli) = (cluster.api(), cluster.cli());
+    let other = cluster.clients[0].node_id(&api);
+    let name = &other[..6];
+    let role = Role::Client { servers: vec![cluster.servers[0].ip] };
+    cluster.clients.push(cluster.agent(name, address::claim(), role, ""));
+    cluster.clients[1].start();
+    api.wait_nodes(2, super::SOON);
+    let named = cluster.clients[1].node_id(&api);
+    let eligibility = |id: &str| api.get(&format!("/v1/node/{id}")).unwrap()["SchedulingEligibility"].clone();
+
+    cli.ok(["node", "eligibility", "-disable", name]);
+    assert_eq!([eligibility(&named), eligibility(&other)], ["ineligible", "eligible"]);
+
+    // This is no node's name.
+    cli.ok(["node", "eligibility", "-disable", &other[..7]]);
+    assert_eq!(eligibility(&other), "ineligible");
 }
 
 const FIVE_ERRORS: &str = r#"job "broken" {
