@@ -72,7 +72,8 @@ async fn a_task_with_reserved_cores_runs_on_no_other() {
 #[tokio::test]
 async fn cpu_time_is_split_into_user_and_system_time() {
     let (node, driver) = node_with_driver().await;
-    let work = "i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done; head -c 2000000000 /dev/zero >/dev/null";
+    // A second of each kind, however slow the machine is.
+    let work = "(ulimit -t 1; while :; do :; done); (ulimit -t 1; exec cat /dev/zero >/dev/null)";
     let spec = node.spec(shell(&format!("{work}; echo done; exec sleep 1000")));
     let file = stdout(&spec);
     let handle = driver.start(spec).await.unwrap();
