@@ -267,14 +267,17 @@ fn grants() -> Vec<Grant> {
 }
 
 async fn check_that_each_capability_opens_exactly_its_routes(asked: Asked) {
-    let mut table = table(&router(&small_cluster())).await;
+    let original = small_cluster();
+    // The first such request creates an RSA key, which is too slow to repeat for each grant.
+    assert_eq!(ask(&router(&original), "GET", "/.well-known/jwks.json", "", "").await.status, 200);
+    let mut table = table(&router(&original)).await;
     // These answer about the token's own records, or delete them.
     table.retain(|route| route.requires != "any token");
     let mut named = BTreeSet::new();
     for Grant { rules, names } in grants() {
         let has = |name: &str| name == "none" || names.contains(name);
         let fits = |requires: &str| requires.split(" and ").all(|any| any.split(" or ").any(has));
-        let servers = small_cluster();
+        let servers = original.fork();
         let token = token_for(&servers, &rules);
         let expected = table.iter().filter(|route| fits(&route.requires)).map(Described::name);
         let mut permitted = permitted(&asked.router(&servers).await, &table, &token, "").await;

@@ -73,15 +73,7 @@ impl Servers {
 
     /// The same, while the oldest server knows only these rules.
     pub fn with_rules(version: u16) -> Arc<Self> {
-        let servers = Self {
-            state: Arc::new(watch::Sender::new(Arc::default())),
-            leader: None,
-            knows_leader: Mutex::new(true),
-            woken: Mutex::new(0),
-            asked: Mutex::default(),
-            agents: Mutex::default(),
-            bootstrap_files: Mutex::default(),
-        };
+        let servers = Self::serving(Arc::new(watch::Sender::new(Arc::default())), None);
         let cluster_id = ClusterId::from_uuid(Uuid::from_u128(99));
         servers.write(Command::FormCluster(FormCluster { cluster_id, version }));
         let node = testing::node(1);
@@ -94,15 +86,24 @@ impl Servers {
 
     /// Another server with the same state. `leader` is where the agents' API of this one listens.
     pub fn follower(&self, leader: SocketAddr) -> Arc<Self> {
-        Arc::new(Self {
-            state: Arc::clone(&self.state),
-            leader: Some(leader),
+        Arc::new(Self::serving(Arc::clone(&self.state), Some(leader)))
+    }
+
+    /// Another cluster that starts with the current state of this one.
+    pub fn fork(&self) -> Arc<Self> {
+        Arc::new(Self::serving(Arc::new(watch::Sender::new(self.state())), None))
+    }
+
+    fn serving(state: Arc<watch::Sender<Arc<State>>>, leader: Option<SocketAddr>) -> Self {
+        Self {
+            state,
+            leader,
             knows_leader: Mutex::new(true),
             woken: Mutex::new(0),
             asked: Mutex::default(),
             agents: Mutex::default(),
             bootstrap_files: Mutex::default(),
-        })
+        }
     }
 
     pub fn state(&self) -> Arc<State> {
