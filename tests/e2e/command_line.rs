@@ -78,7 +78,7 @@ fn every_command_has_help() {
     let mut found = BTreeSet::new();
     let mut unvisited = vec![Vec::<String>::new()];
     while let Some(command) = unvisited.pop() {
-        for flag in ["-help", "--help", "-h"] {
+        let [help, ..] = ["-help", "--help", "-h"].map(|flag| {
             let output = cli.run(command.iter().map(String::as_str).chain([flag]));
             assert_eq!(output.status, Some(0), "orch {command:?} {flag}: {output:?}");
             assert!(output.stdout.contains("Usage: orch"), "orch {command:?} {flag}: {output:?}");
@@ -87,8 +87,8 @@ fn every_command_has_help() {
                 "flags have one dash in orch {command:?} {flag}: {}",
                 output.stdout
             );
-        }
-        let help = cli.ok(command.iter().map(String::as_str).chain(["-help"]));
+            output.stdout
+        });
         for child in subcommands(&help) {
             let mut path = command.clone();
             path.push(child);
