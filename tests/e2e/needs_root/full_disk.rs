@@ -10,8 +10,8 @@ use serde_json::json;
 
 use crate::SOON;
 
-/// Too small for all jobs of the test.
-const SMALL: &str = "size=96m";
+/// Too small for all jobs of the test. The log fills two segments before.
+const SMALL: &str = "size=40m";
 const LARGE: &str = "size=512m";
 /// Size of the metadata of each job.
 const METADATA_BYTES: usize = 256 * 1024;
