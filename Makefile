@@ -51,6 +51,8 @@ check: setup-tests
 	cargo deny check --hide-inclusion-graph bans licenses sources
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	cargo test --workspace --doc --locked
+# For each crate, rustdoc rewrites the search index of all that earlier runs have left.
+	cargo clean --doc
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked
 
 test: setup-tests
