@@ -7,7 +7,7 @@
 ///
 /// A new command, a new field, or a change to what `apply` does raises them. The cluster's version is the newest rules
 /// that all its servers know. Nothing newer is proposed, and entries of older rules are applied as they were then.
-pub const RULES: u16 = 9;
+pub const RULES: u16 = 10;
 
 /// The oldest rules of other servers with which this build can share a cluster.
 pub const OLDEST_RULES: u16 = 4;
@@ -135,3 +135,20 @@ pub const RULES_WITH_CSI: u16 = 9;
 
 /// Host volumes that move to other nodes.
 pub const RULES_WITH_VOLUME_MOVES: u16 = 9;
+
+// Rules 9 were released, and are frozen. Fields of rules 10 are omitted from the encoding while they have their default.
+
+/// Proposals have IDs, by which the state recognises a repetition.
+pub const RULES_WITH_PROPOSAL_IDS: u16 = 10;
+
+/// A restore keeps what has happened since the backup, such as launches, locks and revocations.
+pub const RULES_WITH_LASTING_FACTS: u16 = 10;
+
+/// Host volumes that return from the trash or from a node's report, and that are known by their directory.
+pub const RULES_WITH_VOLUME_RECOVERY: u16 = 10;
+
+/// A job's claims on host volumes outlast its allocations and garbage collection.
+pub const RULES_WITH_LASTING_CLAIMS: u16 = 10;
+
+/// External volumes and snapshots belong to a namespace, and a plugin's job says whether a detach is a fence.
+pub const RULES_WITH_CSI_OWNERS: u16 = 10;
