@@ -252,7 +252,7 @@ mod tests {
             Command::RegisterNode(RegisterNode { node_id, description, server: orch_model::RaftId(1), seed: 1 }),
         ];
         for (index, command) in (1..).zip(commands) {
-            apply(&mut state, index, &Entry { rules: RULES, stamp: Timestamp(1_766_000_000_000_000_000), command });
+            apply(&mut state, index, &Entry::new(RULES, Timestamp(1_766_000_000_000_000_000), command));
         }
         state
     }

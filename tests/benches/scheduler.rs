@@ -376,7 +376,7 @@ impl Cluster {
 
     fn apply(&mut self, command: Command) -> Reply {
         self.log += 1;
-        apply(&mut self.state, self.log, &Entry { rules: RULES, stamp: Timestamp(1_000_000_000), command }).reply
+        apply(&mut self.state, self.log, &Entry::new(RULES, Timestamp(1_000_000_000), command)).reply
     }
 
     /// Registers a job, with a new name if it still has the default one. Returns its evaluation.

@@ -18,7 +18,7 @@ use orch_server::config::GcConfig;
 use orch_server::leader::gc;
 use orch_server::sessions::SilentSession;
 use orch_state::commands::*;
-use orch_state::{Command, Entry, RULES, Reply, State, apply, snapshot};
+use orch_state::{Command, Entry, ProposalId, RULES, Reply, State, apply, snapshot};
 
 use crate::client::{AllocAction, Client, is_migration};
 use crate::coverage::Coverage;
@@ -79,6 +79,9 @@ pub(crate) struct Cluster {
     events: BTreeMap<(u64, u64), Event>,
     event_count: u64,
     last_index: u64,
+    /// Number of proposals so far.
+    proposals: u64,
+    applied_ids: BTreeSet<ProposalId>,
     servers: Vec<Server>,
     leader_server: usize,
     /// Plans that wait to be committed, with the term and token of their worker.
@@ -156,6 +159,8 @@ impl Cluster {
             events: BTreeMap::new(),
             event_count: 0,
             last_index: 0,
+            proposals: 0,
+            applied_ids: BTreeSet::new(),
             servers,
             leader_server: 0,
             plans: Vec::new(),
@@ -274,7 +279,7 @@ impl Cluster {
 
     fn handle(&mut self, event: Event) {
         match event {
-            Event::Commit { command, proposer } => self.commit(command, proposer),
+            Event::Commit { id, command, proposer } => self.commit(id, command, proposer),
             Event::CommitPlans => self.commit_plans(),
             Event::PlanDone { term, token, result } if term == self.leader.term => match result {
                 Some((result, placements)) if self.leader.plan_done(token, &result, placements) => {

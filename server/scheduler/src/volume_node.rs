@@ -131,7 +131,7 @@ mod tests {
         let volume = HostVolume { state: VolumeState::Pending, ..testing::host_volume(1, "data") };
         commands.push(Command::PutHostVolume(Box::new(PutHostVolume { volume })));
         for (index, command) in (1..).zip(commands) {
-            apply(&mut state, index, &Entry { rules: RULES, stamp: Timestamp(1), command });
+            apply(&mut state, index, &Entry::new(RULES, Timestamp(1), command));
         }
         state
     }

@@ -18,7 +18,7 @@ use crate::schedule::schedule;
 /// Applies a command as the next entry of the log.
 pub fn commit(state: &mut State, command: Command) -> Reply {
     let log_index = state.last_index().0.saturating_sub(state.meta().index_base).saturating_add(1);
-    let entry = Entry { rules: state.rules(), stamp: state.now(), command };
+    let entry = Entry::new(state.rules(), state.now(), command);
     apply(state, log_index, &entry).reply
 }
 

@@ -83,6 +83,9 @@ fn apply_batch(store: &Store, entries: Vec<IndexedEntry>) -> Vec<EntryResult> {
             Ok(applied) => {
                 trace!(raft.index = index, command = name, "applied log entry");
                 metrics::applied(name, began.elapsed());
+                if let Some(id) = entry.id {
+                    store.first_results.offer(id, &applied);
+                }
                 changes.absorb(applied.changes);
                 results.push(EntryResult { index: applied.index, reply: Some(applied.reply) });
             }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use orch_failure::ErrorChain;
 use orch_model::RaftId;
 use orch_proto::v1::peers_client::PeersClient;
-use orch_state::Command;
-use orch_state::forwarded::ForwardedResult;
+use orch_state::Entry;
+use orch_state::forwarded::{ForwardedProposal, ForwardedResult};
 use tonic::{Code, Status};
 use tracing::debug;
 
@@ -31,19 +31,6 @@ pub(crate) enum ProposeError {
     Failed(ConsensusError),
 }
 
-/// What `error` means if an earlier attempt was [`ProposeError::Lost`].
-///
-/// No error may then say that nothing has changed. A rejection can even be the work of that attempt: a lock that it has
-/// released is not held any more.
-pub(super) fn after_lost_attempt(error: ConsensusError) -> ConsensusError {
-    match error {
-        ConsensusError::NoLeader | ConsensusError::Rejected(_) | ConsensusError::Busy(_) => {
-            ConsensusError::OutcomeUnknown
-        }
-        other => other,
-    }
-}
-
 /// The leader's response to a forwarded proposal.
 pub(crate) fn to_forwarded_result(result: Result<EntryResult, ProposeError>) -> ForwardedResult {
     match result {
@@ -64,14 +51,15 @@ fn from_forwarded_result(result: ForwardedResult) -> Result<EntryResult, Propose
 }
 
 impl RaftNode {
-    /// Proposes `command` to another server.
+    /// Proposes the command of `entry` to another server.
     pub(super) async fn forward_proposal(
         &self,
         (leader, addr): (RaftId, &str),
-        command: &Command,
+        entry: &Entry,
     ) -> Result<EntryResult, ProposeError> {
         let failed = |message: String| ProposeError::Failed(ConsensusError::Internal(message));
-        let encoded = command.encode().map_err(|error| failed(ErrorChain(&error).to_string()))?;
+        let encoded = ForwardedProposal::encode(entry.id, &entry.command)
+            .map_err(|error| failed(ErrorChain(&error).to_string()))?;
         let envelope = envelope::seal_encoded(&self.identity, leader.0, encoded);
         // The leader would refuse it too, but its response does not distinguish this error from others.
         check_size(envelope.document.len()).map_err(ProposeError::Failed)?;
@@ -134,20 +122,7 @@ fn propose_error(status: &Status) -> ProposeError {
 
 #[cfg(test)]
 mod tests {
-    use orch_state::{Rejection, RejectionKind};
-
     use super::*;
-
-    #[test]
-    fn after_a_lost_attempt_no_error_says_that_nothing_has_changed() {
-        let rejection = Rejection { kind: RejectionKind::Conflict, message: "the lock is not held".into() };
-        for error in
-            [ConsensusError::Rejected(rejection), ConsensusError::Busy("full".into()), ConsensusError::NoLeader]
-        {
-            assert!(matches!(after_lost_attempt(error.clone()), ConsensusError::OutcomeUnknown), "{error:?}");
-        }
-        assert!(matches!(after_lost_attempt(ConsensusError::Stopped("disk".into())), ConsensusError::Stopped(_)));
-    }
 
     #[test]
     fn after_a_broken_connection_the_outcome_is_unknown() {

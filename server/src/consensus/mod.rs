@@ -12,12 +12,14 @@ use tokio::sync::watch;
 
 mod addresses;
 mod applier;
+mod first_results;
 mod forward;
 mod leadership;
 mod log_store;
 mod network;
 mod node;
 mod peers_json;
+mod propose;
 mod raft_service;
 mod read_barrier;
 mod recent_entries;
@@ -45,7 +47,7 @@ pub use types::Member;
 pub trait Consensus: Send + Sync + std::fmt::Debug {
     /// Proposes a command to the leader, and returns when it is applied on this server.
     ///
-    /// A proposal whose outcome is unknown can be repeated if the command contains the ids that it creates.
+    /// It is repeated if the leader is lost meanwhile, and applied at most once.
     async fn propose(&self, command: Command) -> Result<Committed, ConsensusError>;
 
     /// Proposes a command only if this server leads in `term`.

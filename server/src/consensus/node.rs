@@ -15,7 +15,7 @@ use openraft::raft::ReadPolicy;
 use openraft::{ChangeMembers, Config, RaftMetrics, SnapshotPolicy};
 use orch_failure::ErrorChain;
 use orch_model::RaftId;
-use orch_state::{Command, Entry, Reply};
+use orch_state::{Command, Entry};
 use orch_thread_safe::ThreadSafe;
 use orch_wal::{Log, LogDisk};
 use parking_lot::Mutex;
@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
 use super::addresses::MemberAddresses;
-use super::forward::{ProposeError, after_lost_attempt};
+use super::forward::ProposeError;
 use super::log_store::LogStore;
 use super::network::Network;
 use super::read_barrier::ReadBarriers;
@@ -34,7 +34,6 @@ use super::storage::Storage;
 use super::store::Store;
 use super::types::{EntryResult, Member, Proposal, TypeConfig};
 use super::{Committed, Consensus, ConsensusError, Leadership, MemberStatus};
-use crate::clock::wall_clock;
 use crate::config::RaftOptions;
 use crate::data_dir::Identity;
 use crate::metrics;
@@ -43,7 +42,7 @@ use crate::transport::Channels;
 /// How long a proposal or a read barrier waits for a leader and its response.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between attempts to reach the leader.
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Size limit of a log entry. The largest contain a plan that must be applied as a whole.
 const MAX_ENTRY_BYTES: usize = 8 << 20;
 /// Longest election timeout in milliseconds, before it is multiplied by [`RaftOptions::multiplier`].
@@ -172,20 +171,10 @@ impl RaftNode {
         self.raft.is_initialized().await.map_err(|error| ConsensusError::Stopped(error.to_string()))
     }
 
-    /// Proposes a command that another server has forwarded. Fails unless this server leads.
-    pub(crate) async fn propose_forwarded(&self, command: Command) -> Result<EntryResult, ProposeError> {
-        self.append(self.new_entry(command), None, Instant::now() + LEADER_TIMEOUT).await
-    }
-
-    /// Creates a log entry with the current time and the rules version that all servers support.
-    fn new_entry(&self, command: Command) -> Arc<Entry> {
-        Arc::new(Entry { rules: self.store.snapshot().rules(), stamp: wall_clock(), command })
-    }
-
     /// Appends `entry` to the log if this server leads, and waits for its result until `deadline`.
     ///
     /// With `term`, it fails unless the server leads in that term.
-    async fn append(
+    pub(super) async fn append(
         &self,
         entry: Arc<Entry>,
         term: Option<u64>,
@@ -241,46 +230,6 @@ impl RaftNode {
                 }
             })
             .await
-    }
-
-    /// Proposes to the leader, and to its successors, until there is a result or `deadline` has passed.
-    async fn propose_until(&self, deadline: Instant, command: Command) -> Result<Committed, ConsensusError> {
-        let mut may_be_committed = false;
-        let mut entry = self.new_entry(command);
-        let result = loop {
-            let now = self.leadership.borrow().clone();
-            let result = match (now.leader_with_addr(), now.is_self) {
-                (_, true) => self.append(Arc::clone(&entry), None, deadline).await,
-                (Some(leader), false) => self.forward_proposal(leader, &entry.command).await,
-                (None, false) => Err(ProposeError::NotLeader),
-            };
-            match result {
-                Ok(result) => break self.wait_until_visible(result, deadline).await,
-                Err(ProposeError::Failed(error)) => break Err(error),
-                Err(ProposeError::Lost) => may_be_committed = true,
-                Err(ProposeError::NotLeader) => {}
-            }
-            if Instant::now() >= deadline {
-                break Err(ConsensusError::NoLeader);
-            }
-            tokio::time::sleep(RETRY_INTERVAL).await;
-            entry = self.new_entry(entry.command.clone());
-        };
-        if may_be_committed { result.map_err(after_lost_attempt) } else { result }
-    }
-
-    /// Waits until the state of this server contains a committed entry, and converts its result.
-    async fn wait_until_visible(&self, result: EntryResult, deadline: Instant) -> Result<Committed, ConsensusError> {
-        if !self.store.wait_index(result.index, deadline).await {
-            debug!(raft.index = result.index.0, "a committed entry is not applied on this server yet");
-        }
-        match result.reply {
-            Some(Reply::Rejected(rejection)) => Err(ConsensusError::Rejected(rejection)),
-            Some(reply) => Ok(Committed { index: result.index, reply }),
-            None => Err(ConsensusError::Internal(
-                "applying the command failed: the log of the leader names the entry".into(),
-            )),
-        }
     }
 
     /// Stops openraft, then syncs and closes the log.
@@ -376,13 +325,7 @@ impl Consensus for RaftNode {
 
     async fn propose_in_term(&self, term: u64, command: Command) -> Result<Committed, ConsensusError> {
         let (name, began) = (command.name(), Instant::now());
-        let deadline = began + LEADER_TIMEOUT;
-        let result = match self.append(self.new_entry(command), Some(term), deadline).await {
-            Ok(result) => self.wait_until_visible(result, deadline).await,
-            Err(ProposeError::NotLeader) => Err(ConsensusError::NoLeader),
-            Err(ProposeError::Lost) => Err(ConsensusError::OutcomeUnknown),
-            Err(ProposeError::Failed(error)) => Err(error),
-        };
+        let result = self.propose_once(term, began + LEADER_TIMEOUT, command).await;
         metrics::proposed(name, began.elapsed(), result.is_err());
         result
     }

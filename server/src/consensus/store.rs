@@ -11,6 +11,8 @@ use orch_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast, watch};
 
+use super::first_results::FirstResults;
+
 /// The most batches that a subscriber may lag behind. After that it must start over from a snapshot.
 const MAX_LAG: usize = 1024;
 
@@ -25,6 +27,7 @@ pub struct Store {
     /// Notified when a snapshot from the leader has replaced the state.
     replaced: watch::Sender<()>,
     waiters: Mutex<BTreeMap<Scope, Waiters>>,
+    pub(super) first_results: FirstResults,
 }
 
 /// Blocking queries that wait for changes in one scope.
@@ -44,6 +47,7 @@ impl Store {
             replaced: watch::Sender::new(()),
             changes: broadcast::Sender::new(MAX_LAG),
             waiters: Mutex::default(),
+            first_results: FirstResults::default(),
         }
     }
 

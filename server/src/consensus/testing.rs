@@ -44,7 +44,7 @@ impl Consensus for SoleServer {
         let mut index = self.applied.lock();
         *index += 1;
         let mut state = (*self.store.snapshot()).clone();
-        let applied = apply(&mut state, *index, &Entry { rules: RULES, stamp: Timestamp(1), command });
+        let applied = apply(&mut state, *index, &Entry::new(RULES, Timestamp(1), command));
         self.store.publish(state, *index, applied.changes);
         Ok(Committed { index: StateIndex(*index), reply: applied.reply })
     }

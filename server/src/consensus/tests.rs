@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use openraft::alias::VoteOf;
 use openraft::testing::blank_ent;
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{ServerState, StorageError};
-use orch_state::Command;
-use orch_state::commands::{RaiseVersion, RestoreState};
+use orch_model::{RaftId, testing};
+use orch_state::commands::{RaiseVersion, RegisterNode, RestoreState};
+use orch_state::forwarded::ForwardedProposal;
+use orch_state::{Command, RULES, Reply};
 use orch_wal::{Log, Options, RealDisk};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
@@ -86,6 +88,24 @@ async fn a_command_that_is_too_large_for_a_log_entry_is_refused() {
     let data = Arc::from(vec![0; 9 << 20]);
     let command = Command::RestoreState(RestoreState { id: Uuid::nil(), part: 0, parts: 2, data });
     assert!(matches!(node.propose_in_term(term, command).await, Err(ConsensusError::TooLarge(_))));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repetition_gets_the_result_of_the_first_attempt() {
+    let dir = TempDir::new().unwrap();
+    let (node, term) = single_server(&dir).await;
+    node.propose_in_term(term, Command::RaiseVersion(RaiseVersion { version: RULES })).await.unwrap();
+    let awaited = node.new_proposal(node.store().snapshot().last_index()).unwrap();
+    let description = Arc::new(testing::node(1).description());
+    let register = RegisterNode { node_id: testing::node(1).build().id, description, server: RaftId(1), seed: 1 };
+    let proposal = || ForwardedProposal { id: Some(awaited.id), command: Command::RegisterNode(register.clone()) };
+    let lost = node.propose_forwarded(proposal()).await.unwrap();
+    let repeated = node.propose_forwarded(proposal()).await.unwrap();
+    let deadline = Instant::now() + Duration::from_secs(20);
+    let committed = node.wait_until_visible(repeated, Some(&awaited), deadline).await.unwrap();
+    assert!(matches!(committed.reply, Reply::Session { .. }), "{committed:?}");
+    assert_eq!((committed.index, Some(committed.reply)), (lost.index, lost.reply));
     node.stop().await;
 }
 

@@ -42,7 +42,7 @@ impl Server {
 fn change(store: &Store, change: ChangeRootKeys) {
     let mut state = State::clone(&store.snapshot());
     let index = state.last_index().0 + 1;
-    let entry = Entry { rules: RULES, stamp: Timestamp(1), command: Command::ChangeRootKeys(change) };
+    let entry = Entry::new(RULES, Timestamp(1), Command::ChangeRootKeys(change));
     assert_eq!(apply(&mut state, index, &entry).reply, Reply::Done);
     store.publish(state, index, Changes::default());
 }

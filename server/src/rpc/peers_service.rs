@@ -11,7 +11,7 @@ use orch_proto::v1::{
     Bytes, Empty, Envelope, JoinReply, JoinRequest, KeyEncryptionKeysMessage, LeaveRequest, PromiseReply,
     PromiseRequest, ReadIndexReply, SessionDigestRequest, StatusReply, StatusRequest,
 };
-use orch_state::Command;
+use orch_state::forwarded::ForwardedProposal;
 use orch_tls::Peer;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::info;
@@ -160,8 +160,9 @@ impl Peers for PeersService {
     async fn propose(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let from = request.get_ref().from;
         let encoded = envelope::open_encoded(&self.identity, request.get_ref())?;
-        let command = Command::decode(encoded).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let result = to_forwarded_result(self.node.propose_forwarded(command).await);
+        let proposal =
+            ForwardedProposal::decode(encoded).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let result = to_forwarded_result(self.node.propose_forwarded(proposal).await);
         let encoded = result.encode().map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(envelope::seal_encoded(&self.identity, from, encoded)))
     }

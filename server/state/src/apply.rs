@@ -8,7 +8,8 @@ use orch_model::StateIndex;
 use crate::commands::{Reply, discard_stalled_restore};
 use crate::digest::{CHECKPOINT_EVERY, Digest, DigestTag};
 use crate::entry::Entry;
-use crate::rules::{RULES, RULES_WITH_DEPLOYMENTS};
+use crate::proposal::Sighting;
+use crate::rules::{RULES, RULES_WITH_DEPLOYMENTS, RULES_WITH_PROPOSAL_IDS};
 use crate::state::{Meta, State};
 use crate::tables::deployments;
 use crate::tx::{Changes, Tx};
@@ -26,11 +27,12 @@ pub struct Applied {
 /// Applies the entry at `log_index`.
 ///
 /// Deterministic, and never fails: a command that cannot be honoured gets [`Reply::Rejected`], and changes nothing but
-/// the time and the last index.
+/// the time and the last index. Of the entries with one ID, only the first is applied.
 pub fn apply(state: &mut State, log_index: u64, entry: &Entry) -> Applied {
     let meta = Arc::make_mut(&mut state.meta);
     let index = StateIndex(meta.index_base.saturating_add(log_index));
     let is_checkpoint = crosses_checkpoint(meta, index);
+    let previous = (meta.last_index, meta.now);
     meta.now = meta.now.max(entry.stamp);
     meta.last_index = index;
     let now = meta.now;
@@ -40,9 +42,25 @@ pub fn apply(state: &mut State, log_index: u64, entry: &Entry) -> Applied {
     let keeps_digest = rules >= RULES_WITH_DEPLOYMENTS;
     let mut digest = Digest::resume(state.meta.digest, keeps_digest);
     digest.number(DigestTag::Entry, &[index.0, now.0.cast_unsigned()]);
-    let mut tx =
-        Tx { state, index, now, rules, digest, changes: Changes::default(), deployments_written: BTreeSet::new() };
-    let reply = entry.command.apply(&mut tx);
+    if rules >= RULES_WITH_PROPOSAL_IDS {
+        state.proposals.expire(previous, (index, now));
+    }
+    let sighting = entry.id.map(|id| state.proposals.record(id));
+    let mut tx = Tx {
+        state,
+        index,
+        now,
+        rules,
+        may_be_repetition: sighting.is_none(),
+        digest,
+        changes: Changes::default(),
+        deployments_written: BTreeSet::new(),
+    };
+    let reply = match sighting {
+        None | Some(Sighting::First) => entry.command.apply(&mut tx),
+        Some(Sighting::Repeated) => Reply::Repeated,
+        Some(Sighting::Expired) => Reply::Expired,
+    };
     // After the whole command, so that a replacement can take over the attachment of an allocation that it stops.
     tx.settle_volumes();
     // Restoring a backup moves the entry to a higher index.

@@ -4,6 +4,7 @@ use orch_model::{Timestamp, document};
 use serde::{Deserialize, Serialize};
 
 use crate::commands::Command;
+use crate::proposal::ProposalId;
 use crate::rules::RULES;
 
 /// An entry of the replicated log.
@@ -14,6 +15,9 @@ pub struct Entry {
     /// Time of the leader's clock. The state's time is the latest stamp so far, so it never goes back.
     pub stamp: Timestamp,
     pub command: Command,
+    /// `None` if its proposer never repeats it, and before [`RULES_WITH_PROPOSAL_IDS`](crate::RULES_WITH_PROPOSAL_IDS).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<ProposalId>,
 }
 
 /// An entry that this build cannot apply.
@@ -26,6 +30,11 @@ pub enum EntryError {
 }
 
 impl Entry {
+    /// An entry without an ID.
+    pub const fn new(rules: u16, stamp: Timestamp, command: Command) -> Self {
+        Self { rules, stamp, command, id: None }
+    }
+
     /// Encodes the entry for the log.
     pub fn encode(&self) -> Result<Vec<u8>, document::Error> {
         document::encode(self)

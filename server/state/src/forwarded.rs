@@ -6,6 +6,7 @@ use orch_model::{StateIndex, document};
 use serde::{Deserialize, Serialize};
 
 use crate::commands::{Command, Reply};
+use crate::proposal::ProposalId;
 
 /// Result of applying a log entry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -27,15 +28,30 @@ pub enum ForwardedResult {
     Failed(String),
 }
 
-impl Command {
-    /// Encodes the command for the leader.
-    pub fn encode(&self) -> Result<Vec<u8>, document::Error> {
-        document::encode(self)
+/// A command with the ID of its proposal.
+#[derive(Debug, Deserialize)]
+pub struct ForwardedProposal {
+    pub id: Option<ProposalId>,
+    pub command: Command,
+}
+
+impl ForwardedProposal {
+    /// Encodes a proposal for the leader. Without an ID it is the bare command, which leaders with older rules read.
+    pub fn encode(id: Option<ProposalId>, command: &Command) -> Result<Vec<u8>, document::Error> {
+        #[derive(Serialize)]
+        struct WithId<'a> {
+            id: ProposalId,
+            command: &'a Command,
+        }
+        match id {
+            Some(id) => document::encode(&WithId { id, command }),
+            None => document::encode(command),
+        }
     }
 
-    /// Decodes a forwarded command. Unknown fields are ignored.
+    /// Decodes either form. Unknown fields are ignored.
     pub fn decode(bytes: &[u8]) -> Result<Self, document::Error> {
-        document::decode(bytes)
+        document::decode(bytes).or_else(|_| document::decode(bytes).map(|command| Self { id: None, command }))
     }
 }
 
@@ -48,5 +64,21 @@ impl ForwardedResult {
     /// Decodes the leader's response. Unknown fields are ignored.
     pub fn decode(bytes: &[u8]) -> Result<Self, document::Error> {
         document::decode(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::RaiseVersion;
+
+    #[test]
+    fn a_proposal_keeps_its_id_and_is_the_bare_command_without_one() {
+        let command = Command::RaiseVersion(RaiseVersion { version: 4 });
+        for id in [None, Some(ProposalId { after: StateIndex(3), nonce: 7 })] {
+            let decoded = ForwardedProposal::decode(&ForwardedProposal::encode(id, &command).unwrap()).unwrap();
+            assert_eq!((decoded.id, &decoded.command), (id, &command));
+        }
+        assert_eq!(ForwardedProposal::encode(None, &command).unwrap(), document::encode(&command).unwrap());
     }
 }

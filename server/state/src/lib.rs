@@ -5,7 +5,7 @@
 //! cannot honour gets the reply [`Reply::Rejected`]. Side effects are returned as data, in [`Changes`].
 //!
 //! Modules in the order of their dependence, which is also a good order to read them: [`rules`], `table_list`, [`scope`], [`row`],
-//! `job_change`, [`region_rollout`], `restore`, [`usage`], [`route_index`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`csi_fit`], [`csi_duties`], [`differences`], [`snapshot`],
+//! `job_change`, `proposal`, [`region_rollout`], `restore`, [`usage`], [`route_index`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`csi_fit`], [`csi_duties`], [`differences`], [`snapshot`],
 //! `region_steps`, [`commands`], [`entry`], [`forwarded`], [`apply`](mod@apply), [`invariants`].
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
@@ -34,6 +34,7 @@ pub mod state;
 pub mod usage;
 
 mod job_change;
+mod proposal;
 mod records;
 mod region_steps;
 mod restore;
@@ -46,6 +47,7 @@ pub use commands::{Command, Committed, Rejection, RejectionKind, Reply};
 pub use digest::CHECKPOINT_EVERY;
 pub use entry::Entry;
 pub use fits::fits;
+pub use proposal::{PROPOSAL_LIFETIME, ProposalId};
 pub use row::{GroupSummary, JobRow, RecommendationRow, Submission, Submitter};
 pub use rules::*;
 pub use scope::{Scope, Scopes, Table};

@@ -7,8 +7,8 @@ macro_rules! commands {
     ($($(#[$doc:meta])* $variant:ident($payload:ty) = $name:literal,)*) => {
         /// A change to the state.
         ///
-        /// The proposer chooses the IDs of new records. A command that is delivered twice is recognised by them, and
-        /// gets the same reply again.
+        /// The proposer chooses the IDs of new records. A command need not recognise its own repetition:
+        /// [`apply`](crate::apply()) does that by the ID of the entry.
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, orch_thread_safe::ThreadSafe)]
         pub enum Command {
             $($(#[$doc])* $variant($payload),)*

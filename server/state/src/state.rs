@@ -24,6 +24,7 @@ use orch_model::{
 use orch_thread_safe::ThreadSafe;
 use serde::{Deserialize, Serialize};
 
+use crate::proposal::RecentProposals;
 use crate::region_rollout::RegionRollout;
 use crate::restore::{PendingRestore, Restored};
 use crate::route_index::RouteIndex;
@@ -115,6 +116,7 @@ pub struct State {
     /// By the hash of their secret.
     pub(crate) region_tokens: OrdMap<[u8; 32], RegionToken>,
     pub(crate) region_rollouts: OrdMap<JobKey, Arc<RegionRollout>>,
+    pub(crate) proposals: RecentProposals,
     pub(crate) usage: UsageView,
     /// The received parts of a backup that is being restored.
     pub(crate) restore: Option<Arc<PendingRestore>>,

@@ -213,4 +213,10 @@ tables! {
         save: 21,
         check: [check],
     }
+    proposals {
+        tables: [],
+        digest: [],
+        records: [ProposalGenerations = 90 => load_generations, ProposalIds = 91 => load_ids],
+        save: 22,
+    }
 }

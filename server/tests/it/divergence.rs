@@ -33,7 +33,7 @@ async fn a_diverged_server_leaves_and_rejoins_with_the_leaders_state() {
     let store = members[diverged].server.as_ref().unwrap().store();
     let mut state = (*store.snapshot()).clone();
     let command = Command::EvaluateJob(EvaluateJob { job: key("a"), eval_id: only_here });
-    let entry = Entry { rules: RULES, stamp: Timestamp(0), command };
+    let entry = Entry::new(RULES, Timestamp(0), command);
     let changes = apply(&mut state, store.applied(), &entry).changes;
     store.publish(state, store.applied(), changes);
     assert!(plane.view(Consistency::Stale).await.unwrap().eval(&only_here).is_some());

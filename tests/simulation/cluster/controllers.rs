@@ -137,7 +137,7 @@ impl Cluster {
     fn scale_pool(&mut self) {
         let (now, seed) = (self.now().wall, Seed::new(self.seed.next_u64()));
         let Some(action) = self.leader.controllers.pool.step(&self.state, now, seed) else { return };
-        action.commands(seed).into_iter().for_each(|command| self.commit(command, Proposer::User));
+        action.commands(seed).into_iter().for_each(|command| self.commit(None, command, Proposer::User));
         let PoolAction::Request(request) = action else { return };
         self.trace.add(&self.time(), &format!("{request:?}"));
         if self.injects_faults && self.chance(20) {

@@ -6,6 +6,7 @@ use super::*;
 pub(super) enum Event {
     /// A proposal reaches the log.
     Commit {
+        id: Option<ProposalId>,
         command: Command,
         proposer: Proposer,
     },

@@ -57,11 +57,14 @@ impl Cluster {
             return;
         }
         let command = Command::ApplyPlans(ApplyPlans { plans });
+        let id = self.new_proposal_id();
         if self.injects_faults && self.chance(8) {
             let later = self.between(1, 10_000);
-            self.after(later, Event::Commit { command: command.clone(), proposer: Proposer::Duplicate });
+            self.after(later, Event::Commit { id, command: command.clone(), proposer: Proposer::Duplicate });
         }
-        let Reply::Plans(results) = self.apply(command) else { panic!("the reply to plans must be their results") };
+        let Reply::Plans(results) = self.apply_proposal(id, command) else {
+            panic!("the reply to plans must be their results")
+        };
         for ((term, token, placements), result) in workers.into_iter().zip(results) {
             let is_lost = self.injects_faults && (self.has_no_quorum() || self.chance(3));
             let result = (!is_lost).then_some((result, placements));

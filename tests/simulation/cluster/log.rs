@@ -5,14 +5,21 @@ use super::*;
 impl Cluster {
     pub(super) fn propose(&mut self, command: Command, proposer: Proposer) {
         let delay = self.latency() + 2;
+        let id = self.new_proposal_id();
         if self.injects_faults && self.chance(4) {
             let later = delay + self.between(1, 20_000);
-            self.after(later, Event::Commit { command: command.clone(), proposer: Proposer::Duplicate });
+            self.after(later, Event::Commit { id, command: command.clone(), proposer: Proposer::Duplicate });
         }
-        self.after(delay, Event::Commit { command, proposer });
+        self.after(delay, Event::Commit { id, command, proposer });
     }
 
-    pub(super) fn commit(&mut self, command: Command, proposer: Proposer) {
+    /// Every other proposal has no ID, as during an upgrade, so that its command has to recognise a repetition.
+    pub(super) fn new_proposal_id(&mut self) -> Option<ProposalId> {
+        self.proposals += 1;
+        self.proposals.is_multiple_of(2).then_some(ProposalId { after: self.state.last_index(), nonce: self.proposals })
+    }
+
+    pub(super) fn commit(&mut self, id: Option<ProposalId>, command: Command, proposer: Proposer) {
         if proposer == Proposer::Duplicate {
             self.coverage.add("repeated log entry", 1);
         }
@@ -44,7 +51,10 @@ impl Cluster {
             _ => None,
         };
         let updates = if let Command::UpdateAllocs(command) = &command { command.updates.clone() } else { Vec::new() };
-        let reply = self.apply(command);
+        let reply = self.apply_proposal(id, command.clone());
+        if reply == Reply::Expired {
+            return self.proposal_failed(command, proposer);
+        }
         match proposer {
             Proposer::Duplicate | Proposer::Leader { .. } => {}
             Proposer::User => {
@@ -90,7 +100,8 @@ impl Cluster {
             }
             Proposer::Session { client, server } => self.session_opened(client, server, None),
             Proposer::Leader { term } if term == self.leader.term => {
-                self.after(1000, Event::Commit { command, proposer });
+                let id = self.new_proposal_id();
+                self.after(1000, Event::Commit { id, command, proposer });
             }
             Proposer::DeploymentWatcher { term, id } => {
                 self.after(1000, Event::WatcherActionDone { term, id, done: false });
@@ -100,14 +111,23 @@ impl Cluster {
         }
     }
 
-    /// Applies a log entry to the state, notifies leader and clients, and checks the invariants of single entries.
     pub(super) fn apply(&mut self, command: Command) -> Reply {
+        self.apply_proposal(None, command)
+    }
+
+    /// Applies a log entry to the state, notifies leader and clients, and checks the invariants of single entries.
+    pub(super) fn apply_proposal(&mut self, id: Option<ProposalId>, command: Command) -> Reply {
         self.last_index += 1;
         self.trace.add(&self.time(), &summary(&command));
         self.registrations.before(&command, &self.state);
         let before = self.state.clone();
-        let entry = Entry { rules: RULES, stamp: self.now().wall, command };
+        let entry = Entry { id, ..Entry::new(RULES, self.now().wall, command) };
         let applied = apply(&mut self.state, self.last_index, &entry);
+        if matches!(applied.reply, Reply::Repeated | Reply::Expired) {
+            assert!(applied.changes.scopes.iter().next().is_none(), "an ignored entry has changed the state");
+            return applied.reply;
+        }
+        assert!(id.is_none_or(|id| self.applied_ids.insert(id)), "proposal {id:?} was applied twice");
         self.coverage.record(&before, &self.state, &applied.reply);
         invariants::launches::check(&before, &self.state, &entry.command);
         self.succeeded_steps.check(&before, &self.state);

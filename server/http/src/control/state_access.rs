@@ -24,8 +24,7 @@ pub trait StateAccess {
 
     /// Proposes a command to the leader, and returns once this server's own state contains the result.
     ///
-    /// A proposal with an unknown outcome can be repeated: commands contain the IDs that they create, so the repetition
-    /// creates nothing twice. If the state rejects the command, the error has the matching kind. Other errors are
-    /// `NotLeader` and `TooMany`.
+    /// The command is applied at most once, also if the leader is lost meanwhile. If the state rejects it, the error has
+    /// the matching kind. Other errors are `NotLeader`, `Unavailable` and `TooMany`.
     async fn propose(&self, command: Command) -> Result<Committed, Error>;
 }

@@ -114,7 +114,7 @@ impl Servers {
         let mut state = State::clone(&self.state());
         let index = state.last_index().0 + 1;
         let stamp = Timestamp(EPOCH + i64::try_from(index - 1).unwrap() * 1_000_000_000);
-        let reply = apply(&mut state, index, &Entry { rules: RULES, stamp, command }).reply;
+        let reply = apply(&mut state, index, &Entry::new(RULES, stamp, command)).reply;
         if let Reply::Rejected(rejection) = reply {
             return Err(rejection);
         }

@@ -43,7 +43,7 @@ impl World {
 
     fn apply(&mut self, command: Command) -> Reply {
         self.log += 1;
-        let entry = Entry { rules: RULES, stamp: self.now, command };
+        let entry = Entry::new(RULES, self.now, command);
         let reply = apply(&mut self.state, self.log, &entry).reply;
         assert_eq!(invariants::check(&self.state), Vec::<String>::new());
         reply

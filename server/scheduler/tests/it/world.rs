@@ -54,7 +54,7 @@ impl World {
 
     pub(crate) fn apply(&mut self, command: Command) -> Applied {
         self.log += 1;
-        let applied = apply(&mut self.state, self.log, &Entry { rules: RULES, stamp: self.now, command });
+        let applied = apply(&mut self.state, self.log, &Entry::new(RULES, self.now, command));
         let breaches = invariants::check(&self.state);
         assert!(breaches.is_empty(), "{breaches:#?}");
         applied

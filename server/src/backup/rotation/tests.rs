@@ -96,7 +96,7 @@ fn name(time: &str) -> String {
 async fn advance(rotation: &mut Rotation, number: u128, second: i64) -> Result<i64, String> {
     let mut state = State::default();
     let command = Command::FormCluster(FormCluster { cluster_id: cluster(number), version: RULES });
-    apply(&mut state, 1, &Entry { rules: RULES, stamp: Timestamp(1), command });
+    apply(&mut state, 1, &Entry::new(RULES, Timestamp(1), command));
     let due = rotation.advance(Arc::new(state), cluster(number), Timestamp((START + second) * 1_000_000_000)).await?;
     Ok(due.0 / 1_000_000_000 - START)
 }

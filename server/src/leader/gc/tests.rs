@@ -22,7 +22,7 @@ impl World {
     fn apply(&mut self, command: Command) {
         self.entries += 1;
         let stamp = Timestamp(i64::try_from(self.entries).unwrap() * 1_000_000_000);
-        apply(&mut self.state, self.entries, &Entry { rules: RULES, stamp, command });
+        apply(&mut self.state, self.entries, &Entry::new(RULES, stamp, command));
     }
 
     fn register(&mut self, id: &str) -> EvalId {

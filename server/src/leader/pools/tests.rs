@@ -43,7 +43,7 @@ impl Pool {
     fn of(nodes: u32) -> Self {
         let (mut state, now) = (State::default(), Timestamp(1_000_000_000));
         let command = Command::FormCluster(FormCluster { cluster_id: Default::default(), version: RULES });
-        apply(&mut state, 1, &Entry { rules: RULES, stamp: now, command });
+        apply(&mut state, 1, &Entry::new(RULES, now, command));
         let controller = PoolController::new("default".into(), LIMITS);
         let mut pool = Self { state, controller, now, seed: Seed::new(1), answer: Ok(()), obeys: true };
         (1..=nodes).for_each(|number| pool.join(number, |_| {}));
@@ -75,7 +75,7 @@ impl Pool {
     /// Applies a command, and lets scheduler, clients and drains react.
     fn apply(&mut self, command: Command) {
         let index = self.state.last_index().0 + 1;
-        apply(&mut self.state, index, &Entry { rules: RULES, stamp: self.now, command });
+        apply(&mut self.state, index, &Entry::new(RULES, self.now, command));
         for _ in 0..4 {
             let open =
                 self.state.evals().filter(|eval| matches!(eval.status, EvalStatus::Pending | EvalStatus::Blocked));

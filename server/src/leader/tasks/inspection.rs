@@ -204,7 +204,7 @@ mod tests {
     fn an_evaluation_that_is_not_processed_is_reported() {
         let mut state = State::default();
         let job = RegisterJob::new(orch_model::testing::job("a", 1), EvalId::from_uuid(Uuid::from_u128(1)));
-        let entry = |stamp, command| Entry { rules: RULES, stamp: Timestamp(1).plus(Nanos::from_secs(stamp)), command };
+        let entry = |stamp, command| Entry::new(RULES, Timestamp(1).plus(Nanos::from_secs(stamp)), command);
         apply(&mut state, 1, &entry(0, Command::RegisterJob(Box::new(job))));
         let round = |state: &State| {
             let mut inspection = Inspection::default();

@@ -11,6 +11,7 @@ mod garbage;
 mod inspection;
 mod launches;
 mod members;
+mod proposal_ids;
 mod region_rollouts;
 mod resealing;
 mod restored_mounts;
@@ -57,6 +58,7 @@ pub(super) fn all(nodes: Arc<dyn Forwarding>) -> Vec<Box<dyn Task>> {
         Box::new(volume_copies::TidyVolumeCopies::new(Arc::clone(&nodes))),
         Box::new(sizes::RecommendSizes::new(nodes)),
         Box::new(garbage::CollectGarbage),
+        Box::new(proposal_ids::ExpireProposalIds),
         Box::new(certificates::MaintainCertificates::default()),
         Box::new(acl_tokens::DeleteExpiredTokens),
         Box::new(members::MaintainMembers::default()),

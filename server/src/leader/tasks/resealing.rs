@@ -139,7 +139,7 @@ mod tests {
         // The token's secret is encrypted with key 0.
         let token = Command::ChangeAcl(Box::new(ChangeAcl::CreateToken(testing::acl_token(1))));
         for (index, command) in (1..).zip([add(0, None), token, add(1, Some(0)), add(2, Some(1))]) {
-            apply(&mut state, index, &Entry { rules: RULES, stamp: Timestamp(1), command });
+            apply(&mut state, index, &Entry::new(RULES, Timestamp(1), command));
         }
         let (created, hour) = (state.active_root_key().unwrap().created, Nanos::from_secs(3600));
         assert_eq!(unused(&state, created.plus(Nanos::from_secs(3599)), hour), []);

@@ -129,7 +129,7 @@ mod tests {
         let former = FormerKey { id: state.active_root_key().map(|key| key.id), rekey: false };
         let command = Command::ChangeRootKeys(ChangeRootKeys::Add { key, former });
         let index = state.last_index().0 + 1;
-        apply(state, index, &Entry { rules: RULES, stamp: Timestamp(1), command });
+        apply(state, index, &Entry::new(RULES, Timestamp(1), command));
     }
 
     #[test]

@@ -380,7 +380,7 @@ mod tests {
         let register = orch_state::commands::RegisterJob::new(job, orch_model::EvalId::default());
         let command = orch_state::Command::RegisterJob(Box::new(register));
         let mut state = State::default();
-        orch_state::apply(&mut state, 1, &orch_state::Entry { rules: orch_state::RULES, stamp: wall_clock(), command });
+        orch_state::apply(&mut state, 1, &orch_state::Entry::new(orch_state::RULES, wall_clock(), command));
         let (directory, challenge) = (String::new(), ChallengeKind::Http);
         let settings =
             Settings { directory, email: None, ca_file: None, binding: None, challenge, domains: Vec::new() };

@@ -44,7 +44,7 @@ impl World {
 
     fn write(&mut self, command: Command) {
         let index = self.state.last_index().0 + 1;
-        let reply = apply(&mut self.state, index, &Entry { rules: RULES, stamp: Timestamp(1), command }).reply;
+        let reply = apply(&mut self.state, index, &Entry::new(RULES, Timestamp(1), command)).reply;
         assert!(!matches!(reply, Reply::Rejected(_)), "{reply:?}");
     }
 

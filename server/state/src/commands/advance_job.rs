@@ -33,7 +33,7 @@ impl AdvanceJob {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
         let key = &self.job.job;
         let is_current = |row: &Arc<JobRow>| row.job.version_key() == self.job && row.progress.attempt == self.attempt;
-        if tx.state.eval(&self.eval_id).is_some() || !tx.state.job_row(key).is_some_and(is_current) {
+        if tx.eval_of_first_delivery(&self.eval_id).is_some() || !tx.state.job_row(key).is_some_and(is_current) {
             return Reply::Done;
         }
         tx.update_progress(key, |progress| {
@@ -91,7 +91,7 @@ pub struct RetryJob {
 
 impl RetryJob {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
-        if let Some(eval) = tx.state.eval(&self.eval_id) {
+        if let Some(eval) = tx.eval_of_first_delivery(&self.eval_id) {
             return Reply::Job { eval_id: Some(eval.id), job_modify_index: eval.job_modify_index };
         }
         if tx.state.meta.scheduler.reject_job_registration {

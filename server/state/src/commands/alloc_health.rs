@@ -26,7 +26,7 @@ impl SetAllocHealth {
             return Reply::not_found("deployment not found");
         };
         let modify_index = deployment.modify_index;
-        if tx.state.eval(&self.eval_id).is_some() {
+        if tx.eval_of_first_delivery(&self.eval_id).is_some() {
             return Reply::Deployment { eval_id: Some(self.eval_id), modify_index, reverted_to: None };
         }
         if !deployment.is_active() {

@@ -93,7 +93,7 @@ impl ChangeDeployment {
         let Some(deployment) = tx.state.deployment(&self.id).cloned() else {
             return Reply::not_found("deployment not found");
         };
-        if tx.state.eval(&self.eval_id).is_some() {
+        if tx.eval_of_first_delivery(&self.eval_id).is_some() {
             return reply(&deployment, Some(self.eval_id));
         }
         if !deployment.is_active() {

@@ -10,7 +10,7 @@ use crate::tx::Tx;
 
 impl DeregisterJob {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
-        if let Some(eval) = tx.state.eval(&self.eval_id) {
+        if let Some(eval) = tx.eval_of_first_delivery(&self.eval_id) {
             return Reply::Job { eval_id: Some(eval.id), job_modify_index: eval.job_modify_index };
         }
         let Some(job) = tx.state.job(&self.job).cloned() else {

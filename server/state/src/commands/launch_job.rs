@@ -30,7 +30,7 @@ impl LaunchJob {
         if parent.is_stopped() {
             return Reply::invalid(format!("job {:?} is stopped", parent.id.as_str()));
         }
-        if let Some(eval) = tx.state.eval(&self.eval_id) {
+        if let Some(eval) = tx.eval_of_first_delivery(&self.eval_id) {
             return Reply::Job { eval_id: Some(eval.id), job_modify_index: eval.job_modify_index };
         }
         let seconds = self.at.0.div_euclid(1_000_000_000);

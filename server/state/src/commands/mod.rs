@@ -278,6 +278,10 @@ pub enum Reply {
     Plans(Vec<PlanResult>),
     /// The command was not applied.
     Rejected(Rejection),
+    /// An earlier entry had the same ID, and the proposer has that entry's reply.
+    Repeated,
+    /// The command was not applied, because its ID is too old to tell whether it repeats an earlier entry.
+    Expired,
 }
 
 /// A command that was logged and applied.
@@ -285,7 +289,7 @@ pub enum Reply {
 pub struct Committed {
     /// Index of its entry.
     pub index: StateIndex,
-    /// Never [`Reply::Rejected`]: proposers get a rejection as an error.
+    /// The reply of the command itself, and never [`Reply::Rejected`]: proposers get a rejection as an error.
     pub reply: Reply,
 }
 

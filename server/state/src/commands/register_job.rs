@@ -27,7 +27,7 @@ impl RegisterJob {
     }
 
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
-        if let Some(eval) = tx.state.eval(&self.eval_id) {
+        if let Some(eval) = tx.eval_of_first_delivery(&self.eval_id) {
             return Reply::Job { eval_id: Some(eval.id), job_modify_index: eval.job_modify_index };
         }
         if tx.state.meta.scheduler.reject_job_registration {

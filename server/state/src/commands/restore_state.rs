@@ -108,6 +108,7 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         tx.state.enrolled.entry(id).or_insert_with(agent);
     }
     tx.state.join_tokens = replaced.join_tokens;
+    tx.state.proposals = replaced.proposals;
     // A region that was removed since the backup is not trusted again, and the present CAs of the others stay.
     let their_regions = std::mem::replace(&mut tx.state.regions, replaced.regions);
     for (name, region) in their_regions.into_iter().filter(|_| is_other) {

@@ -21,7 +21,7 @@ pub struct StopAlloc {
 
 impl StopAlloc {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
-        if tx.state.eval(&self.eval_id).is_some() {
+        if tx.eval_of_first_delivery(&self.eval_id).is_some() {
             return Reply::Evals { eval_ids: vec![self.eval_id] };
         }
         let Some(old) = tx.state.alloc(&self.alloc_id).cloned() else {

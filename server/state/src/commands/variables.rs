@@ -135,7 +135,7 @@ impl ChangeVariable {
         same_since: Option<StateIndex>,
     ) -> Reply {
         // Each encryption has a nonce of its own, so this command was delivered before.
-        if current.as_ref().is_some_and(|current| current.items == *items) {
+        if tx.may_be_repetition && current.as_ref().is_some_and(|current| current.items == *items) {
             return Reply::Done;
         }
         if let Some(refusal) = refusal(tx, current.as_ref(), check_index, lock) {

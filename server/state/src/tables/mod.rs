@@ -33,6 +33,7 @@ pub(crate) mod namespaces;
 pub(crate) mod node_pools;
 pub(crate) mod nodes;
 pub(crate) mod progress;
+pub(crate) mod proposals;
 pub(crate) mod purges;
 pub(crate) mod quotas;
 pub(crate) mod recommendations;

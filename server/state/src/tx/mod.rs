@@ -1,8 +1,9 @@
 //! The context in which an entry is applied. All writes to tables go through it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use orch_model::{DeploymentId, StateIndex, Timestamp};
+use orch_model::{DeploymentId, EvalId, Evaluation, StateIndex, Timestamp};
 
 use crate::digest::Digest;
 use crate::rules::{
@@ -24,6 +25,8 @@ pub(crate) struct Tx<'a> {
     pub(crate) now: Timestamp,
     /// The rules to apply it by.
     pub(crate) rules: u16,
+    /// Whether the entry has no ID, so that its command has to recognise a repetition by itself.
+    pub(crate) may_be_repetition: bool,
     pub(crate) digest: Digest,
     pub(crate) changes: Changes,
     /// Deployments that were written. They are hashed once, at the end of the entry.
@@ -38,6 +41,7 @@ impl Tx<'_> {
             index: self.index,
             now: self.now,
             rules: self.rules,
+            may_be_repetition: self.may_be_repetition,
             digest: self.digest,
             changes: self.changes.clone(),
             deployments_written: self.deployments_written.clone(),
@@ -56,6 +60,11 @@ impl Tx<'_> {
         self.digest = digest;
         self.changes = changes;
         self.deployments_written = deployments;
+    }
+
+    /// The evaluation that an earlier delivery of an entry without an ID has created.
+    pub(crate) fn eval_of_first_delivery(&self, id: &EvalId) -> Option<&Arc<Evaluation>> {
+        self.state.evals.get(id).filter(|_| self.may_be_repetition)
     }
 
     /// See [`RULES_WITH_DEPLOYMENTS`].

@@ -160,7 +160,7 @@ pub(crate) fn history() -> Vec<Entry> {
     ];
     let commands = [first_commands()].into_iter().chain(later);
     let stamped = (1..).zip(commands.flatten());
-    stamped.map(|(stamp, command)| Entry { rules: RULES, stamp: Timestamp(stamp * 1_000_000_000), command }).collect()
+    stamped.map(|(stamp, command)| Entry::new(RULES, Timestamp(stamp * 1_000_000_000), command)).collect()
 }
 
 pub(crate) fn deployment_id(number: u128) -> DeploymentId {

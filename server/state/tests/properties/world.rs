@@ -51,7 +51,7 @@ pub(crate) fn node_id(number: u32) -> NodeId {
 impl World {
     pub(crate) fn apply(&mut self, command: Command) -> Applied {
         self.now += if self.is_frozen { 0 } else { 1_000_000_000 };
-        let entry = Entry { rules: RULES, stamp: Timestamp(self.now), command };
+        let entry = Entry::new(RULES, Timestamp(self.now), command);
         let before = self.state.clone();
         let scopes = self.scopes();
         let index = self.log.len() as u64 + 1;

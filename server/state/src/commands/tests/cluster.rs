@@ -30,7 +30,7 @@ fn time_never_goes_back_even_if_a_leaders_clock_does() {
     let mut state = State::default();
     for (index, stamp, now) in [(1, 10, 10), (2, 5, 10), (3, 11, 11)] {
         let command = Command::RaiseVersion(RaiseVersion { version: 1 });
-        let entry = Entry { rules: RULES, stamp: Timestamp(stamp), command };
+        let entry = Entry::new(RULES, Timestamp(stamp), command);
         assert_eq!(apply(&mut state, index, &entry).index, StateIndex(index));
         assert_eq!(state.now(), Timestamp(now));
     }

@@ -16,7 +16,7 @@ use orch_model::{
 use uuid::Uuid;
 
 use super::*;
-use crate::{Applied, Entry, RULES, State, apply, invariants};
+use crate::{Applied, Entry, ProposalId, RULES, State, apply, invariants};
 
 mod acl;
 mod allocs;
@@ -32,6 +32,7 @@ mod logins;
 mod namespaces_and_pools;
 mod nodes;
 mod plans;
+mod proposals;
 mod quotas;
 mod reap;
 mod recommendations;
@@ -59,9 +60,13 @@ impl Log {
     }
 
     fn apply_under(&mut self, rules: u16, command: Command) -> Applied {
+        self.apply_entry(rules, None, command)
+    }
+
+    fn apply_entry(&mut self, rules: u16, id: Option<ProposalId>, command: Command) -> Applied {
         self.index += 1;
         self.now += 1;
-        let entry = Entry { rules, stamp: Timestamp(self.now * 1_000_000_000), command };
+        let entry = Entry { id, ..Entry::new(rules, Timestamp(self.now * 1_000_000_000), command) };
         let applied = apply(&mut self.state, self.index, &entry);
         assert_eq!(invariants::check(&self.state), Vec::<String>::new(), "after entry {}", self.index);
         applied
@@ -241,7 +246,9 @@ fn rejected(applied: &Applied) -> Option<RejectionKind> {
         | Reply::Evals { .. }
         | Reply::Session { .. }
         | Reply::Deployment { .. }
-        | Reply::Plans(_) => None,
+        | Reply::Plans(_)
+        | Reply::Repeated
+        | Reply::Expired => None,
     }
 }
 

@@ -16,7 +16,7 @@ fn cluster_id(number: u128) -> ClusterId {
 }
 
 /// The backup of `state`, in `parts` parts.
-fn backup(state: &State, id: u128, parts: u32) -> Vec<Command> {
+pub(super) fn backup(state: &State, id: u128, parts: u32) -> Vec<Command> {
     let mut bytes = Vec::new();
     snapshot::write(state, &mut bytes).unwrap();
     let chunks = bytes.chunks(bytes.len().div_ceil(parts as usize));

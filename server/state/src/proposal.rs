@@ -1,0 +1,83 @@
+//! IDs of proposals, by which the state applies a write once although its proposer repeats it.
+
+use imbl::OrdSet;
+use orch_model::{Nanos, StateIndex, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// Time for which an ID is remembered at least. A server repeats a proposal for a third of it.
+pub const PROPOSAL_LIFETIME: Nanos = Nanos::from_secs(30);
+
+/// Most entries of one generation of IDs. It bounds their memory while the clock of the state stands still.
+const GENERATION_ENTRIES: u64 = 1_000_000;
+
+/// Identifies a proposal and its repetitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ProposalId {
+    /// An index that the log had reached before the first attempt. It gives the ID an age without the proposer's clock.
+    pub after: StateIndex,
+    /// A random number.
+    pub nonce: u64,
+}
+
+/// What the state knows of a proposal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sighting {
+    First,
+    Repeated,
+    /// The IDs of its time are forgotten, so it may be a repetition.
+    Expired,
+}
+
+/// The bounds of the two generations of remembered IDs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Generations {
+    /// IDs below this index are forgotten.
+    older_from: StateIndex,
+    /// The entry with which the newer generation began, and its time.
+    newer_from: StateIndex,
+    newer_since: Timestamp,
+}
+
+/// The IDs of the proposals that were applied recently.
+///
+/// They are kept in two generations, so that forgetting drops a whole set instead of removing its IDs one by one.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct RecentProposals {
+    pub(crate) generations: Generations,
+    older: OrdSet<ProposalId>,
+    newer: OrdSet<ProposalId>,
+}
+
+impl RecentProposals {
+    /// Forgets the IDs that have had their time. The arguments are index and time of the previous and the present entry.
+    pub(crate) fn expire(&mut self, previous: (StateIndex, Timestamp), present: (StateIndex, Timestamp)) {
+        let (previous_index, previous_time) = previous;
+        let (index, now) = present;
+        let Generations { newer_from, newer_since, .. } = self.generations;
+        let is_full = index.0.saturating_sub(newer_from.0) >= GENERATION_ENTRIES;
+        if now.since(previous_time) >= PROPOSAL_LIFETIME {
+            let generations = Generations { older_from: previous_index, newer_from: index, newer_since: now };
+            *self = Self { generations, ..Self::default() };
+        } else if now.since(newer_since) >= PROPOSAL_LIFETIME || is_full {
+            self.generations = Generations { older_from: newer_from, newer_from: index, newer_since: now };
+            self.older = std::mem::take(&mut self.newer);
+        }
+    }
+
+    /// Remembers an ID, unless it has expired.
+    pub(crate) fn record(&mut self, id: ProposalId) -> Sighting {
+        if id.after < self.generations.older_from {
+            return Sighting::Expired;
+        }
+        let generation = if id.after < self.generations.newer_from { &mut self.older } else { &mut self.newer };
+        if generation.insert(id).is_some() { Sighting::Repeated } else { Sighting::First }
+    }
+
+    pub(crate) fn ids(&self) -> impl Iterator<Item = &ProposalId> {
+        self.older.iter().chain(&self.newer)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.older.len() + self.newer.len()
+    }
+}
