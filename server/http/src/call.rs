@@ -20,7 +20,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::access::{self, Caller, Lease, Resolver, Target, denied};
+use crate::access::{Caller, Lease, Resolver, Target, denied};
 use crate::agent::Agent;
 use crate::body;
 use crate::control::View;
@@ -134,7 +134,7 @@ impl Call {
 
     /// Fails if `command` is about another namespace or node pool than the caller was authorised for.
     pub(crate) fn permit_command(&self, command: &Command) -> Result<(), Error> {
-        access::target_of(command).map_or(Ok(()), |target| self.permit_target(&target))
+        Target::of_command(command).map_or(Ok(()), |target| self.permit_target(&target))
     }
 
     fn permit_target(&self, target: &Target) -> Result<(), Error> {

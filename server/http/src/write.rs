@@ -3,6 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use orch_model::{EvalId, StateIndex, Timestamp};
+use orch_state::commands::TooNew;
 use orch_state::{Command, Committed, RULES_WITH_SUBMITTERS, Reply, Submitter};
 use uuid::Uuid;
 
@@ -72,13 +73,13 @@ impl Call {
         Ok(committed)
     }
 
-    /// Fails while some server is too old for commands of `rules`.
+    /// Fails while some server is too old for `rules`. Proposing checks the rules of the command itself, so this is for
+    /// newer fields, and for work that precedes the command.
     pub(crate) async fn need_rules(&self, rules: u16) -> Result<(), Error> {
         if self.agent.control()?.view(Consistency::Stale).await?.rules() >= rules {
             return Ok(());
         }
-        let message = "some servers are too old for this request: upgrade all of them first (`orch server members` lists their versions)";
-        Err(Error::new(Kind::Unavailable, message))
+        Err(Error::new(Kind::Unavailable, TooNew.to_string()))
     }
 
     /// The caller, as the author of a version of a job. `None` without a token, or while some server could not store it.

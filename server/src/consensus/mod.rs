@@ -7,6 +7,7 @@ use std::time::Instant;
 use async_trait::async_trait;
 use orch_model::RaftId;
 pub use orch_state::Committed;
+use orch_state::commands::TooNew;
 use orch_state::{Command, Rejection};
 use tokio::sync::watch;
 
@@ -47,7 +48,8 @@ pub use types::Member;
 pub trait Consensus: Send + Sync + std::fmt::Debug {
     /// Proposes a command to the leader, and returns when it is applied on this server.
     ///
-    /// It is repeated if the leader is lost meanwhile, and applied at most once.
+    /// It is repeated if the leader is lost meanwhile, and applied at most once. A command that some server
+    /// could not read is refused.
     async fn propose(&self, command: Command) -> Result<Committed, ConsensusError>;
 
     /// Proposes a command only if this server leads in `term`.
@@ -133,6 +135,8 @@ pub enum ConsensusError {
     /// The command exceeds the maximum size of a log entry.
     #[error("{0}")]
     TooLarge(String),
+    #[error(transparent)]
+    TooNew(#[from] TooNew),
     /// This server is stopping, or its storage has failed.
     #[error("{0}")]
     Stopped(String),

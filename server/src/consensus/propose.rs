@@ -29,6 +29,7 @@ impl RaftNode {
         deadline: Instant,
         command: Command,
     ) -> Result<Committed, ConsensusError> {
+        self.store().snapshot().check_rules_of(&command)?;
         match self.append(self.new_entry(None, command), Some(term), deadline).await {
             Ok(result) => self.wait_until_visible(result, None, deadline).await,
             Err(ProposeError::NotLeader) => Err(ConsensusError::NoLeader),
@@ -39,6 +40,7 @@ impl RaftNode {
 
     /// Proposes to the leader, and to its successors, until there is a result or `deadline` has passed.
     pub(super) async fn propose_until(&self, deadline: Instant, command: Command) -> Result<Committed, ConsensusError> {
+        self.store().snapshot().check_rules_of(&command)?;
         let mut awaited = self.new_proposal(self.store().snapshot().last_index());
         let mut entry = self.new_entry(awaited.as_ref().map(|awaited| awaited.id), command);
         let mut may_be_committed = false;

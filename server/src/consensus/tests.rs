@@ -85,6 +85,7 @@ async fn a_proposal_for_another_term_is_refused() {
 async fn a_command_that_is_too_large_for_a_log_entry_is_refused() {
     let dir = TempDir::new().unwrap();
     let (node, term) = single_server(&dir).await;
+    node.propose_in_term(term, Command::RaiseVersion(RaiseVersion { version: RULES })).await.unwrap();
     let data = Arc::from(vec![0; 9 << 20]);
     let command = Command::RestoreState(RestoreState { id: Uuid::nil(), part: 0, parts: 2, data });
     assert!(matches!(node.propose_in_term(term, command).await, Err(ConsensusError::TooLarge(_))));
@@ -106,6 +107,19 @@ async fn a_repetition_gets_the_result_of_the_first_attempt() {
     let committed = node.wait_until_visible(repeated, Some(&awaited), deadline).await.unwrap();
     assert!(matches!(committed.reply, Reply::Session { .. }), "{committed:?}");
     assert_eq!((committed.index, Some(committed.reply)), (lost.index, lost.reply));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_is_refused_until_all_servers_can_read_it() {
+    let dir = TempDir::new().unwrap();
+    let (node, term) = single_server(&dir).await;
+    let command = Command::RestoreState(RestoreState { id: Uuid::nil(), part: 0, parts: 2, data: Arc::default() });
+    assert!(matches!(node.propose_in_term(term, command.clone()).await, Err(ConsensusError::TooNew(_))));
+    assert!(matches!(node.propose(command.clone()).await, Err(ConsensusError::TooNew(_))));
+    let version = command.first_rules();
+    node.propose_in_term(term, Command::RaiseVersion(RaiseVersion { version })).await.unwrap();
+    node.propose_in_term(term, command).await.unwrap();
     node.stop().await;
 }
 

@@ -74,7 +74,9 @@ fn to_http_error(error: ConsensusError) -> orch_http::Error {
         ConsensusError::Busy(message) => orch_http::Error::new(Kind::TooMany, message),
         ConsensusError::TooLarge(message) => orch_http::Error::new(Kind::Invalid, message),
         ConsensusError::OutcomeUnknown => orch_http::Error::outcome_unknown(error.to_string()),
-        ConsensusError::Stopped(_) => orch_http::Error::new(Kind::Unavailable, error.to_string()),
+        ConsensusError::Stopped(_) | ConsensusError::TooNew(_) => {
+            orch_http::Error::new(Kind::Unavailable, error.to_string())
+        }
         ConsensusError::Internal(message) => orch_http::Error::internal(message),
     }
 }

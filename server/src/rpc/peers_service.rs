@@ -39,7 +39,7 @@ pub struct PeersService {
 
 fn to_status(error: ConsensusError) -> Status {
     match error {
-        ConsensusError::NoLeader => Status::unavailable(error.to_string()),
+        ConsensusError::NoLeader | ConsensusError::TooNew(_) => Status::unavailable(error.to_string()),
         ConsensusError::Rejected(rejection) => Status::failed_precondition(rejection.message),
         ConsensusError::Busy(message) => Status::resource_exhausted(message),
         ConsensusError::TooLarge(message) => Status::invalid_argument(message),

@@ -2,9 +2,9 @@
 //!
 //! They declare no modules, because rustfmt would not find the files of those modules.
 
-/// Generates `Command` with its `name` and `apply`, from entries of the form `Variant(Payload) = "name"`.
+/// Generates `Command` and its methods, from entries of the form `Variant(Payload) = "name", rules 4, |payload| subject;`.
 macro_rules! commands {
-    ($($(#[$doc:meta])* $variant:ident($payload:ty) = $name:literal,)*) => {
+    ($($(#[$doc:meta])* $variant:ident($payload:ty) = $name:literal, rules $rules:literal, $subject:expr;)*) => {
         /// A change to the state.
         ///
         /// The proposer chooses the IDs of new records. A command need not recognise its own repetition:
@@ -19,6 +19,23 @@ macro_rules! commands {
             pub const fn name(&self) -> &'static str {
                 match self {
                     $(Self::$variant(_) => $name,)*
+                }
+            }
+
+            /// The oldest rules whose servers can read the command.
+            pub const fn first_rules(&self) -> u16 {
+                match self {
+                    $(Self::$variant(_) => $rules,)*
+                }
+            }
+
+            pub fn subject(&self) -> Subject<'_> {
+                use Subject::{Cluster, Namespace, NodePool, Record, Variable};
+                match self {
+                    $(Self::$variant(command) => {
+                        let subject_of: fn(&$payload) -> Subject<'_> = $subject;
+                        subject_of(command)
+                    })*
                 }
             }
 

@@ -6,6 +6,7 @@
 #[path = "golden/history.rs"]
 mod history;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
@@ -313,6 +314,19 @@ fn entries_of_released_rules_are_encoded_as_their_release_did() {
     for rules in RELEASED {
         let log = read(&golden(rules, "log"));
         assert!(write_log(&read_log(&log)) == log, "rules {rules}: omit a new field while it has its default");
+    }
+}
+
+/// The log of each format has all commands of that format.
+#[test]
+fn each_command_names_the_rules_whose_log_has_it_first() {
+    let mut seen = BTreeSet::new();
+    for format in FORMATS {
+        for Entry { command, .. } in read_log(&read(&golden(format, "log"))) {
+            if seen.insert(command.name()) {
+                assert_eq!(command.first_rules(), format, "{}", command.name());
+            }
+        }
     }
 }
 

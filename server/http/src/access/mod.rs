@@ -9,10 +9,11 @@ use orch_acl::{
     Capability as _, Level, NamespaceCapability, NodePoolCapability, OperatorCapability, VariableCapability,
 };
 use orch_model::{Namespace, NodeId};
+use orch_state::Command;
+use orch_state::commands::Subject;
 
 mod authorise;
 mod caller;
-mod command;
 mod lease;
 mod object;
 mod remote;
@@ -21,7 +22,6 @@ mod workload;
 
 pub(crate) use authorise::{Verdict, authorise};
 pub(crate) use caller::Caller;
-pub(crate) use command::target as target_of;
 pub(crate) use lease::Lease;
 pub(crate) use object::Object;
 pub(crate) use resolve::{Door, Resolver, hash_of};
@@ -213,6 +213,16 @@ pub(crate) struct Target {
 impl Target {
     pub(crate) fn in_namespace(namespace: &Namespace) -> Self {
         Self { namespace: Some(namespace.clone()), ..Self::default() }
+    }
+
+    /// The namespace or node pool that a command names.
+    pub(crate) fn of_command(command: &Command) -> Option<Self> {
+        match command.subject() {
+            Subject::Namespace(namespace) => Some(Self::in_namespace(namespace)),
+            Subject::Variable(namespace, path) => Some(Self { name: path.to_owned(), ..Self::in_namespace(namespace) }),
+            Subject::NodePool(name) => Some(Self { name: name.to_owned(), ..Self::default() }),
+            Subject::Record | Subject::Cluster => None,
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use orch_acl::Policy;
 use orch_api::Blob;
 use orch_api::acl::{AclPolicy, AclPolicyListStub, CallerPermissions, CallerTask, PolicyText};
 use orch_model::acl::{ANONYMOUS, AclPolicy as StoredPolicy};
-use orch_state::{Command, RULES_WITH_ACL, State, commands};
+use orch_state::{Command, State, commands};
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
@@ -64,7 +64,6 @@ pub(crate) fn must_be_enabled(call: &Call) -> Result<(), Error> {
 
 /// Proposes a change of access control.
 pub(crate) async fn change(call: &Call, change: commands::ChangeAcl) -> Result<orch_state::Committed, Error> {
-    call.need_rules(RULES_WITH_ACL).await?;
     call.propose(Command::ChangeAcl(Box::new(change))).await
 }
 

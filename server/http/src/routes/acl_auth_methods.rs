@@ -6,7 +6,7 @@ use orch_model::keyring::SealedRecord;
 use orch_model::{Nanos, StateIndex, Timestamp};
 use orch_oidc::{assertion, is_public_key};
 use orch_state::commands::ChangeLogin;
-use orch_state::{Command, Committed, RULES_WITH_ACL};
+use orch_state::{Command, Committed};
 
 use super::acl::{hash, must_be_enabled};
 use super::forward::{Answerer, to_keyring};
@@ -49,7 +49,6 @@ pub(crate) fn routes() -> Vec<Route> {
 
 /// Proposes a change of auth methods and what belongs to them.
 pub(super) async fn change(call: &Call, change: ChangeLogin) -> Result<Committed, Error> {
-    call.need_rules(RULES_WITH_ACL).await?;
     call.propose(Command::ChangeLogin(change)).await
 }
 

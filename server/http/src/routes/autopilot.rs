@@ -4,8 +4,8 @@ use http::StatusCode;
 use orch_api::operator::{AutopilotConfiguration, AutopilotHealth};
 use orch_model::operator::{AutopilotConfig, StoredAutopilot};
 use orch_model::{Nanos, StateIndex};
+use orch_state::Command;
 use orch_state::commands::SetAutopilot;
-use orch_state::{Command, RULES_WITH_AUTOPILOT};
 use serde_json::Value;
 
 use crate::Response;
@@ -80,7 +80,6 @@ async fn write(mut call: Call) -> Result<Response, Error> {
     if wanted.enable_redundancy_zones || wanted.enable_custom_upgrades {
         return Err(Error::invalid("EnableRedundancyZones and EnableCustomUpgrades are not supported: leave them out"));
     }
-    call.need_rules(RULES_WITH_AUTOPILOT).await?;
     let AutopilotConfiguration { cleanup_dead_servers, min_quorum, max_trailing_logs, .. } = wanted;
     let config = AutopilotConfig { cleanup_dead_servers, min_quorum: min_quorum.into(), max_trailing_logs };
     let check_index = call.params.number("cas")?.map(StateIndex);

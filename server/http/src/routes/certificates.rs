@@ -145,7 +145,6 @@ async fn rotate(call: Call) -> Result<Response, Error> {
 }
 
 async fn require(call: Call) -> Result<Response, Error> {
-    call.need_rules(RULES_WITH_CERTIFICATES).await?;
     let required = CertificatesRequired::All;
     call.write_plain(Command::RequireCertificates(commands::RequireCertificates { required })).await
 }
@@ -181,7 +180,6 @@ async fn approve(call: Call, code: String) -> Result<Response, Error> {
     hex::decode_to_slice(&code, &mut secret).map_err(|_| {
         Error::invalid("the code has 64 hexadecimal digits: the servers log it when they refuse a client")
     })?;
-    call.need_rules(RULES_WITH_CERTIFICATES).await?;
     let token = JoinToken {
         secret,
         for_servers: false,

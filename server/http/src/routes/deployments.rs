@@ -7,8 +7,8 @@ use orch_api::deployment::{
 };
 use orch_api::{AllocListStub, Deployment as DeploymentShape};
 use orch_model::{AllocId, Deployment, DeploymentId, JobKey};
+use orch_state::Command;
 use orch_state::commands::{self, DeploymentChange, DeploymentFailure};
-use orch_state::{Command, RULES_WITH_REGIONS};
 
 use super::allocations;
 use crate::Response;
@@ -132,7 +132,6 @@ async fn fail(call: Call, id: String) -> Result<Response, Error> {
 }
 
 async fn unblock(call: Call, id: String) -> Result<Response, Error> {
-    call.need_rules(RULES_WITH_REGIONS).await?;
     let command = commands::ChangeRollout::Unblock { deployment: parse(&id)? };
     updated(&call, &call.write_deployment(Command::ChangeRollout(command)).await?)
 }

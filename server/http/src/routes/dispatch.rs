@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use orch_api::job::{JobDispatchRequest, JobDispatchResponse, PeriodicForceResponse};
 use orch_model::job::MAX_JOB_NAME;
-use orch_state::{Command, Committed, RULES_WITH_DISPATCH, RULES_WITH_PERIODIC_JOBS, Reply, commands};
+use orch_state::{Command, Committed, Reply, commands};
 use uuid::Uuid;
 
 use super::jobs;
@@ -43,7 +43,6 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn launch(call: Call, id: String) -> Result<Response, Error> {
     jobs::must_be_named(&id)?;
-    call.need_rules(RULES_WITH_PERIODIC_JOBS).await?;
     let command = commands::LaunchJob { job: jobs::key(&call, &id), at: now(), force: true, eval_id: new_eval_id() };
     let written = call.write_job(Command::LaunchJob(command)).await?;
     let response = PeriodicForceResponse {
@@ -83,7 +82,6 @@ async fn run(call: &Call, id: &str, request: JobDispatchRequest) -> Result<Respo
     if id_prefix_template.len() > MAX_JOB_NAME {
         return Err(Error::invalid(format!("IdPrefixTemplate must not be longer than {MAX_JOB_NAME} bytes")));
     }
-    call.need_rules(RULES_WITH_DISPATCH).await?;
     let command = commands::DispatchJob {
         job: jobs::key(call, id),
         child_id: child_id(id, &id_prefix_template).as_str().into(),

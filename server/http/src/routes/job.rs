@@ -9,7 +9,7 @@ use orch_api::job::{
 use orch_api::{AllocListParts, AllocListStub, AllocMetric, Deployment, Evaluation, JobSubmission};
 use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::{Allocation, Job, JobKey, diff};
-use orch_state::{Command, RULES_WITH_DEPENDENCIES, commands};
+use orch_state::{Command, commands};
 
 use super::{allocations, deployments, evaluations, jobs};
 use crate::Response;
@@ -276,7 +276,6 @@ async fn evaluate(mut call: Call, id: String) -> Result<Response, Error> {
 }
 
 async fn retry(call: Call, id: String) -> Result<Response, Error> {
-    call.need_rules(RULES_WITH_DEPENDENCIES).await?;
     let (key, submitter) = (jobs::key(&call, &id), call.submitter().await?);
     let command = commands::RetryJob { key, eval_id: new_eval_id(), submitter };
     let written = call.write_job(Command::RetryJob(command)).await?;

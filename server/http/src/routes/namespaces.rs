@@ -1,7 +1,7 @@
 //! Namespaces.
 
 use orch_api::Namespace;
-use orch_state::{Command, RULES_WITH_PARTITIONS, commands};
+use orch_state::{Command, commands};
 
 use crate::Response;
 use crate::call::Call;
@@ -66,7 +66,6 @@ async fn read_namespace(call: Call, name: String) -> Result<Response, Error> {
 }
 
 async fn delete(call: Call, name: String) -> Result<Response, Error> {
-    call.need_rules(RULES_WITH_PARTITIONS).await?;
     call.write_plain(Command::DeleteNamespace(commands::DeleteNamespace { name: name.as_str().into() })).await
 }
 
@@ -78,6 +77,5 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
         return Err(Error::invalid("Namespace name does not match the one in the path"));
     }
     let namespace = given.to_model().map_err(Error::invalid)?;
-    call.need_rules(RULES_WITH_PARTITIONS).await?;
     call.write_plain(Command::PutNamespace(commands::PutNamespace { namespace: namespace.into() })).await
 }

@@ -8,7 +8,7 @@ use orch_api::node::{
 use orch_api::{Allocation, Node as NodeShape, NodeListParts, NodeListStub};
 use orch_model::node::{DrainDeadline, Eligibility};
 use orch_model::{Node, NodeId};
-use orch_state::{Command, RULES_WITH_DRAINS, commands};
+use orch_state::{Command, commands};
 
 use super::allocations;
 use crate::Response;
@@ -149,7 +149,6 @@ async fn drain(mut call: Call, path_id: String) -> Result<Response, Error> {
     let node_id: NodeId = ids::parse(&path_id, MISSING)?;
     let NodeDrainRequest { node_id: named, drain_spec, mark_eligible, meta } = call.json().await?;
     must_match(&named, &path_id)?;
-    call.need_rules(RULES_WITH_DRAINS).await?;
     let command = commands::SetDrain { node_id, drain: drain_spec.map(drain_request), mark_eligible, meta };
     let written = call.write_evals(Command::SetDrain(command)).await?;
     let response = NodeDrainResponse {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use orch_api::scaling::PoolScaling;
 use orch_api::{JobListStub, NodeListStub, NodePool};
-use orch_state::{Command, RULES_WITH_FLEETS, RULES_WITH_PARTITIONS, commands};
+use orch_state::{Command, RULES_WITH_FLEETS, commands};
 
 use super::{jobs, nodes};
 use crate::Response;
@@ -105,7 +105,6 @@ async fn read_pool(call: Call, name: String) -> Result<Response, Error> {
 }
 
 async fn delete(call: Call, name: String) -> Result<Response, Error> {
-    call.need_rules(RULES_WITH_PARTITIONS).await?;
     call.write_plain(Command::DeleteNodePool(commands::DeleteNodePool { name })).await
 }
 
@@ -117,7 +116,9 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
         return Err(Error::invalid("node pool name does not match the one in the path"));
     }
     let pool = given.to_model().map_err(Error::invalid)?;
-    call.need_rules(if pool.node_gc_threshold.is_some() { RULES_WITH_FLEETS } else { RULES_WITH_PARTITIONS }).await?;
+    if pool.node_gc_threshold.is_some() {
+        call.need_rules(RULES_WITH_FLEETS).await?;
+    }
     call.write_plain(Command::PutNodePool(commands::PutNodePool { pool })).await
 }
 

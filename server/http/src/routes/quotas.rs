@@ -4,8 +4,8 @@ use orch_acl::Level;
 use orch_api::Blob;
 use orch_api::quota::{QuotaSpec, QuotaUsage};
 use orch_model::quota::{Quota, RegionLimits};
+use orch_state::Command;
 use orch_state::commands::ChangeQuota;
-use orch_state::{Command, RULES_WITH_QUOTAS};
 
 use super::acl::hash;
 use crate::Response;
@@ -99,11 +99,9 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
         return Err(Error::invalid("Quota name does not match the one in the path"));
     }
     let quota = given.to_model(&call.agent.info.region).map_err(Error::invalid)?;
-    call.need_rules(RULES_WITH_QUOTAS).await?;
     call.write_plain(Command::ChangeQuota(ChangeQuota::Put(quota))).await
 }
 
 async fn delete(call: Call, name: String) -> Result<Response, Error> {
-    call.need_rules(RULES_WITH_QUOTAS).await?;
     call.write_plain(Command::ChangeQuota(ChangeQuota::Delete { name })).await
 }

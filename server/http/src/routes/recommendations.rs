@@ -8,7 +8,7 @@ use orch_api::sizing::{
 };
 use orch_model::{Job, JobKey, StateIndex};
 use orch_state::commands::{ChangeRecommendations, RegisterJob};
-use orch_state::{Command, RULES_WITH_RECOMMENDATIONS, State, Submission};
+use orch_state::{Command, State, Submission};
 use uuid::Uuid;
 
 use super::jobs;
@@ -113,7 +113,6 @@ async fn submit(mut call: Call) -> Result<Response, Error> {
     } = call.json().await?;
     let namespace = if namespace.is_empty() { call.params.namespace() } else { namespace.as_str().into() };
     call.permit(&namespace)?;
-    call.need_rules(RULES_WITH_RECOMMENDATIONS).await?;
     let resource = resource.ok_or_else(|| Error::invalid("Resource must be CPU or MemoryMB"))?;
     let bytes = serde_json::json!(meta).to_string().len() + serde_json::json!(stats).to_string().len();
     if bytes > MAX_NOTES_BYTES {

@@ -122,7 +122,6 @@ async fn join(mut call: Call) -> Result<Response, Error> {
 }
 
 async fn remove(call: Call, name: String) -> Result<Response, Error> {
-    call.need_rules(RULES_WITH_REGIONS).await?;
     call.write_plain(Command::ChangeRegion(Box::new(ChangeRegion::Remove { name }))).await
 }
 

@@ -7,8 +7,8 @@ use orch_api::variable::VariableLock;
 use orch_model::keyring::Sealed;
 use orch_model::variable::{self, DEFAULT_LOCK_TIME, Items};
 use orch_model::{Namespace, Nanos, StateIndex, Timestamp};
+use orch_state::Command;
 use orch_state::commands::{ChangeVariable, VariableChange};
-use orch_state::{Command, RULES_WITH_KEYRING};
 use uuid::Uuid;
 
 use crate::Response;
@@ -216,7 +216,6 @@ async fn write(
     path: &str,
     change: VariableChange,
 ) -> Result<Option<StateIndex>, Error> {
-    call.need_rules(RULES_WITH_KEYRING).await?;
     let command = ChangeVariable { namespace: namespace.clone(), path: path.to_owned(), change };
     match call.propose(Command::ChangeVariable(Box::new(command))).await {
         Ok(committed) => Ok(Some(committed.index)),

@@ -8,7 +8,7 @@ use orch_api::job::{
 };
 use orch_model::diff::{self, JobDiff};
 use orch_model::{Job, JobKey};
-use orch_state::{Command, RULES_WITH_VERSION_TAGS, Submitter, commands};
+use orch_state::{Command, Submitter, commands};
 
 use super::jobs;
 use crate::Response;
@@ -176,7 +176,6 @@ async fn write_tag(
     else {
         return Err(Error::invalid("the path must be /v1/job/JOB/versions/NAME/tag"));
     };
-    call.need_rules(RULES_WITH_VERSION_TAGS).await?;
     let tagged_time = if tag.is_some() { now().0 } else { 0 };
     let command = commands::TagJobVersion { key: jobs::key(call, id), name: name.to_owned(), tag };
     let index = call.propose(Command::TagJobVersion(command)).await?.index;

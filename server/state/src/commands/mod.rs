@@ -10,6 +10,7 @@ use orch_thread_safe::ThreadSafe;
 use serde::{Deserialize, Serialize};
 
 use crate::row::{Submission, Submitter};
+use crate::state::State;
 use crate::tx::Tx;
 
 mod acl;
@@ -106,134 +107,163 @@ pub use crate::job_change::{DeregisterJob, RegisterJob};
 pub use crate::restore::{PART_BYTES, RestoreState, Restored};
 
 // The names of the variants are stored in the log. Each payload has `fn apply(&self, tx: &mut Tx<'_>) -> Reply`.
+// After its name in metrics, an entry has the first rules that know the command, and its `Subject`.
 commands! {
     /// Create a cluster: its first entry.
-    FormCluster(FormCluster) = "form_cluster",
+    FormCluster(FormCluster) = "form_cluster", rules 1, |_| Cluster;
     /// Write a new version of a job.
-    RegisterJob(Box<RegisterJob>) = "register_job",
+    RegisterJob(Box<RegisterJob>) = "register_job", rules 1, |it| Namespace(&it.job.namespace);
     /// Stop or purge a job.
-    DeregisterJob(DeregisterJob) = "deregister_job",
+    DeregisterJob(DeregisterJob) = "deregister_job", rules 1, |it| Namespace(&it.job.namespace);
     /// Create an evaluation of a job.
-    EvaluateJob(EvaluateJob) = "evaluate_job",
+    EvaluateJob(EvaluateJob) = "evaluate_job", rules 1, |it| Namespace(&it.job.namespace);
     /// Register a node that has opened a session.
-    RegisterNode(RegisterNode) = "register_node",
+    RegisterNode(RegisterNode) = "register_node", rules 1, |_| Cluster;
     /// Update the description of a node.
-    DescribeNode(DescribeNode) = "describe_node",
+    DescribeNode(DescribeNode) = "describe_node", rules 1, |_| Cluster;
     /// Mark silent nodes as down or disconnected.
-    NodeTransitions(NodeTransitions) = "node_transitions",
+    NodeTransitions(NodeTransitions) = "node_transitions", rules 1, |_| Cluster;
     /// Set whether a node is eligible for scheduling.
-    SetEligibility(SetEligibility) = "set_eligibility",
+    SetEligibility(SetEligibility) = "set_eligibility", rules 1, |_| Cluster;
     /// Create an evaluation of each job on a node.
-    EvaluateNode(EvaluateNode) = "evaluate_node",
+    EvaluateNode(EvaluateNode) = "evaluate_node", rules 1, |_| Cluster;
     /// Purge a node.
-    PurgeNode(PurgeNode) = "purge_node",
+    PurgeNode(PurgeNode) = "purge_node", rules 1, |_| Cluster;
     /// Commit plans of the scheduler.
-    ApplyPlans(ApplyPlans) = "apply_plans",
+    ApplyPlans(ApplyPlans) = "apply_plans", rules 1, |_| Cluster;
     /// Update allocations with reports of their clients.
-    UpdateAllocs(UpdateAllocs) = "update_allocs",
+    UpdateAllocs(UpdateAllocs) = "update_allocs", rules 1, |_| Cluster;
     /// Stop an allocation.
-    StopAlloc(StopAlloc) = "stop_alloc",
+    StopAlloc(StopAlloc) = "stop_alloc", rules 1, |_| Record;
     /// Write evaluations.
-    PutEvals(PutEvals) = "put_evals",
+    PutEvals(PutEvals) = "put_evals", rules 1, |_| Cluster;
     /// Garbage collect records that have ended.
-    Reap(Reap) = "reap",
+    Reap(Reap) = "reap", rules 1, |_| Cluster;
     /// Set the configuration of the scheduler.
-    SetSchedulerConfig(SetSchedulerConfig) = "set_scheduler_config",
+    SetSchedulerConfig(SetSchedulerConfig) = "set_scheduler_config", rules 1, |_| Cluster;
     /// Raise the rules to those that all servers know.
-    RaiseVersion(RaiseVersion) = "raise_version",
+    RaiseVersion(RaiseVersion) = "raise_version", rules 1, |_| Cluster;
     /// Pause, resume, promote or end a deployment.
-    ChangeDeployment(ChangeDeployment) = "change_deployment",
+    ChangeDeployment(ChangeDeployment) = "change_deployment", rules 2, |_| Record;
     /// Set the health of allocations of a deployment manually.
-    SetAllocHealth(SetAllocHealth) = "set_alloc_health",
+    SetAllocHealth(SetAllocHealth) = "set_alloc_health", rules 2, |_| Record;
     /// Reschedule failed allocations now.
-    RescheduleAllocs(RescheduleAllocs) = "reschedule_allocs",
+    RescheduleAllocs(RescheduleAllocs) = "reschedule_allocs", rules 2, |_| Record;
     /// Mark a version of a job as stable or not.
-    SetJobStability(SetJobStability) = "set_job_stability",
+    SetJobStability(SetJobStability) = "set_job_stability", rules 2, |it| Namespace(&it.key.namespace);
     /// Revert a job to an earlier version.
-    RevertJob(RevertJob) = "revert_job",
+    RevertJob(RevertJob) = "revert_job", rules 2, |it| Namespace(&it.key.namespace);
     /// Change the count of a group.
-    ScaleJob(ScaleJob) = "scale_job",
+    ScaleJob(ScaleJob) = "scale_job", rules 2, |it| Namespace(&it.key.namespace);
     /// Compare the digest of each server's state with the leader's.
-    CheckDigest(CheckDigest) = "check_digest",
+    CheckDigest(CheckDigest) = "check_digest", rules 2, |_| Cluster;
     /// Create or update a dynamic host volume.
-    PutHostVolume(Box<PutHostVolume>) = "put_host_volume",
+    PutHostVolume(Box<PutHostVolume>) = "put_host_volume", rules 3, |it| Namespace(&it.volume.namespace);
     /// Delete a dynamic host volume, in steps.
-    DeleteHostVolume(DeleteHostVolume) = "delete_host_volume",
+    DeleteHostVolume(DeleteHostVolume) = "delete_host_volume", rules 3, |_| Record;
     /// Delete a claim on a host volume.
-    DeleteVolumeClaim(DeleteVolumeClaim) = "delete_volume_claim",
+    DeleteVolumeClaim(DeleteVolumeClaim) = "delete_volume_claim", rules 3, |_| Record;
     /// Replace the state by that of a backup.
-    RestoreState(RestoreState) = "restore_state",
+    RestoreState(RestoreState) = "restore_state", rules 5, |_| Cluster;
     /// Create or update a namespace.
-    PutNamespace(PutNamespace) = "put_namespace",
+    PutNamespace(PutNamespace) = "put_namespace", rules 6, |_| Cluster;
     /// Delete a namespace.
-    DeleteNamespace(DeleteNamespace) = "delete_namespace",
+    DeleteNamespace(DeleteNamespace) = "delete_namespace", rules 6, |_| Cluster;
     /// Create or update a node pool.
-    PutNodePool(PutNodePool) = "put_node_pool",
+    PutNodePool(PutNodePool) = "put_node_pool", rules 6, |it| NodePool(&it.pool.name);
     /// Delete a node pool.
-    DeleteNodePool(DeleteNodePool) = "delete_node_pool",
+    DeleteNodePool(DeleteNodePool) = "delete_node_pool", rules 6, |_| Cluster;
     /// Start or cancel the drain of a node.
-    SetDrain(SetDrain) = "set_drain",
+    SetDrain(SetDrain) = "set_drain", rules 7, |_| Cluster;
     /// Move allocations off nodes that are being drained.
-    MigrateAllocs(MigrateAllocs) = "migrate_allocs",
+    MigrateAllocs(MigrateAllocs) = "migrate_allocs", rules 7, |_| Cluster;
     /// Complete the drain of a node.
-    CompleteDrain(CompleteDrain) = "complete_drain",
+    CompleteDrain(CompleteDrain) = "complete_drain", rules 7, |_| Cluster;
     /// Run a parameterized job.
-    DispatchJob(Box<DispatchJob>) = "dispatch_job",
+    DispatchJob(Box<DispatchJob>) = "dispatch_job", rules 7, |it| Namespace(&it.job.namespace);
     /// Launch a periodic job.
-    LaunchJob(LaunchJob) = "launch_job",
+    LaunchJob(LaunchJob) = "launch_job", rules 7, |it| Namespace(&it.job.namespace);
     /// Name a version of a job.
-    TagJobVersion(TagJobVersion) = "tag_job_version",
+    TagJobVersion(TagJobVersion) = "tag_job_version", rules 7, |it| Namespace(&it.key.namespace);
     /// Create the built-in CA.
-    CreateAuthority(CreateAuthority) = "create_authority",
+    CreateAuthority(CreateAuthority) = "create_authority", rules 8, |_| Cluster;
     /// Replace the built-in CA.
-    ChangeAuthority(ChangeAuthority) = "change_authority",
+    ChangeAuthority(ChangeAuthority) = "change_authority", rules 8, |_| Cluster;
     /// Create a token with which agents join.
-    CreateJoinToken(CreateJoinToken) = "create_join_token",
+    CreateJoinToken(CreateJoinToken) = "create_join_token", rules 8, |_| Cluster;
     /// Admit an agent to the cluster.
-    EnrolAgent(EnrolAgent) = "enrol_agent",
+    EnrolAgent(EnrolAgent) = "enrol_agent", rules 8, |_| Cluster;
     /// Revoke the certificate of an agent.
-    RevokeAgent(RevokeAgent) = "revoke_agent",
+    RevokeAgent(RevokeAgent) = "revoke_agent", rules 8, |_| Cluster;
     /// Refuse connections in plain text.
-    RequireCertificates(RequireCertificates) = "require_certificates",
+    RequireCertificates(RequireCertificates) = "require_certificates", rules 8, |_| Cluster;
     /// Add, activate or delete root keys.
-    ChangeRootKeys(ChangeRootKeys) = "change_root_keys",
-    AddSigningKey(AddSigningKey) = "add_signing_key",
-    RollOutVariables(RollOutVariables) = "roll_out_variables",
+    ChangeRootKeys(ChangeRootKeys) = "change_root_keys", rules 8, |_| Cluster;
+    AddSigningKey(AddSigningKey) = "add_signing_key", rules 8, |_| Cluster;
+    RollOutVariables(RollOutVariables) = "roll_out_variables", rules 8, |it| Namespace(&it.key.namespace);
     /// Change the policies, tokens and roles of access control.
-    ChangeAcl(Box<ChangeAcl>) = "change_acl",
-    ChangeLogin(ChangeLogin) = "change_login",
+    ChangeAcl(Box<ChangeAcl>) = "change_acl", rules 8, |_| Cluster;
+    ChangeLogin(ChangeLogin) = "change_login", rules 8, |_| Cluster;
     /// Require tokens for requests and new agents.
-    CloseCluster(Box<CloseCluster>) = "close_cluster",
+    CloseCluster(Box<CloseCluster>) = "close_cluster", rules 8, |_| Cluster;
     /// Write, delete or lock a variable.
-    ChangeVariable(Box<ChangeVariable>) = "change_variable",
+    ChangeVariable(Box<ChangeVariable>) = "change_variable", rules 8, |it| Variable(&it.namespace, &it.path);
     /// Create, update or delete a quota.
-    ChangeQuota(ChangeQuota) = "change_quota",
+    ChangeQuota(ChangeQuota) = "change_quota", rules 8, |_| Cluster;
     /// Change the count of a group without a new version.
-    Autoscale(Box<Autoscale>) = "autoscale",
+    Autoscale(Box<Autoscale>) = "autoscale", rules 9, |it| Namespace(&it.job.job.namespace);
     /// Open or skip the gates of groups, and record groups as complete.
-    AdvanceJob(Box<AdvanceJob>) = "advance_job",
+    AdvanceJob(Box<AdvanceJob>) = "advance_job", rules 9, |it| Namespace(&it.job.job.namespace);
     /// Run the failed and skipped groups of a job again.
-    RetryJob(RetryJob) = "retry_job",
+    RetryJob(RetryJob) = "retry_job", rules 9, |it| Namespace(&it.key.namespace);
     /// Make, dismiss or withdraw recommendations for the resources of tasks.
-    ChangeRecommendations(ChangeRecommendations) = "change_recommendations",
+    ChangeRecommendations(ChangeRecommendations) = "change_recommendations", rules 9, |it| Namespace(it.namespace());
     /// Join, describe or remove another region.
-    ChangeRegion(Box<ChangeRegion>) = "change_region",
+    ChangeRegion(Box<ChangeRegion>) = "change_region", rules 9, |_| Cluster;
     /// Begin or advance the rollout of a job over regions.
-    ChangeRollout(ChangeRollout) = "change_rollout",
+    ChangeRollout(ChangeRollout) = "change_rollout", rules 9,
+        |it| it.job_key().map_or(Record, |job| Namespace(&job.namespace));
     /// Write records of the authoritative region.
-    Replicate(Replicate) = "replicate",
+    Replicate(Replicate) = "replicate", rules 9, |_| Cluster;
     /// Change how the leader maintains the set of servers.
-    SetAutopilot(SetAutopilot) = "set_autopilot",
+    SetAutopilot(SetAutopilot) = "set_autopilot", rules 9, |_| Cluster;
     /// Write or remove a CSI volume.
-    ChangeCsiVolume(ChangeCsiVolume) = "change_csi_volume",
+    ChangeCsiVolume(ChangeCsiVolume) = "change_csi_volume", rules 9, |it| Namespace(&it.key().namespace);
     /// Record the outcome of a call about an attachment.
-    AdvanceAttachment(Box<AdvanceAttachment>) = "advance_attachment",
+    AdvanceAttachment(Box<AdvanceAttachment>) = "advance_attachment", rules 9, |it| Namespace(&it.volume.namespace);
     /// Take a CSI volume from a node that does not release it.
-    ForceDetach(ForceDetach) = "force_detach",
+    ForceDetach(ForceDetach) = "force_detach", rules 9, |it| Namespace(&it.volume.namespace);
     /// Record that a node has no mounts beside those of a restored state.
-    ConfirmMounts(ConfirmMounts) = "confirm_mounts",
+    ConfirmMounts(ConfirmMounts) = "confirm_mounts", rules 9, |_| Cluster;
     /// Begin, advance or clean up after the move of host volumes.
-    MoveVolumes(MoveVolumes) = "move_volumes",
+    MoveVolumes(MoveVolumes) = "move_volumes", rules 9, |_| Record;
+}
+
+/// What a command changes. The HTTP API refuses a command about another subject than its request was authorised for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Subject<'a> {
+    Namespace(&'a orch_model::Namespace),
+    /// By namespace and path.
+    Variable(&'a orch_model::Namespace, &'a str),
+    NodePool(&'a str),
+    /// A record of some namespace, named by its ID. The route has to look that namespace up.
+    Record,
+    /// Nothing of a single namespace.
+    Cluster,
+}
+
+/// A command that some server of the cluster could not read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "some servers are too old for this request: upgrade all of them first (`orch server members` lists their versions)"
+)]
+pub struct TooNew;
+
+impl State {
+    /// Fails unless all servers know the command. A field or variant that is newer than its command needs a check of its own.
+    pub fn check_rules_of(&self, command: &Command) -> Result<(), TooNew> {
+        if command.first_rules() <= self.rules() { Ok(()) } else { Err(TooNew) }
+    }
 }
 
 /// The reply to a command.

@@ -24,6 +24,13 @@ pub enum ChangeRecommendations {
 }
 
 impl ChangeRecommendations {
+    pub(super) fn namespace(&self) -> &orch_model::Namespace {
+        match self {
+            Self::Put(recommendation) => &recommendation.namespace,
+            Self::Dismiss { job, .. } | Self::Withdraw { job, .. } => &job.namespace,
+        }
+    }
+
     pub fn job_key(&self) -> JobKey {
         match self {
             Self::Put(recommendation) => recommendation.job_key(),
