@@ -12,6 +12,7 @@ mod driver_options;
 mod limits;
 mod names;
 mod reading_back;
+mod regions;
 mod services;
 mod vault;
 

@@ -46,10 +46,19 @@ fn counts(checks: &mut Checks<'_>, group: &TaskGroup) {
                 checks.refuse_block("a system job cannot be scaled");
             }
             checks.choice("type", &scaling.r#type, &["horizontal"]);
-            bounds(checks, scaling, Some(group.count));
+            let count = count_in_region(checks, group, scaling);
+            bounds(checks, scaling, Some(count));
             scaling::policy(checks, scaling, group);
         });
     }
+}
+
+/// The count with which a group starts. A count of 0 in a multiregion job stands for that of the region.
+fn count_in_region(checks: &Checks<'_>, group: &TaskGroup, scaling: &ScalingPolicy) -> i64 {
+    let Some(multiregion) = checks.job.multiregion.as_ref().filter(|_| group.count == 0) else { return group.count };
+    let own = multiregion.regions.iter().find(|region| region.name == checks.ctx.region);
+    // Outside its regions there is no count to check: each of them checks its own.
+    own.map_or(scaling.min.unwrap_or_default(), |region| region.count)
 }
 
 /// Rules about the bounds of a scaling policy; `count` is the group's count if the policy scales it.

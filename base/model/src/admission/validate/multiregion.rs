@@ -20,6 +20,12 @@ pub(super) fn check(checks: &mut Checks<'_>, multiregion: &Multiregion) {
             checks.refuse_if(region.count < 0, "count", "must not be negative");
         });
     }
+    // A region's copy has that region's count in place of 0.
+    let is_used = |count: i64| count == 0 || multiregion.regions.iter().any(|region| region.count == count);
+    let has_counts = multiregion.regions.iter().any(|region| region.count > 1);
+    if has_counts && !checks.job.task_groups.iter().any(|group| is_used(group.count)) {
+        checks.warn("the counts of the regions have no effect: they apply only to groups with `count = 0`");
+    }
     let Some(strategy) = &multiregion.strategy else { return };
     checks.block("strategy", "", |checks| {
         checks.refuse_if(strategy.max_parallel < 0, "max_parallel", "must not be negative");
