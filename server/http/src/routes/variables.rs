@@ -1,5 +1,7 @@
 //! Variables: encrypted keys and values under a path.
 
+use std::sync::Arc;
+
 use http::StatusCode;
 use orch_acl::VariableCapability;
 use orch_api::Variable;
@@ -20,6 +22,7 @@ use crate::list::{Key, Rows, page, to_value};
 use crate::query;
 use crate::route::{Access, Param, Route, flag, number, text};
 use crate::routes::forward::{Answerer, to_keyring};
+use crate::write::now;
 
 const CHECK: Param = number("cas", "Only if the variable was last written at this index; 0: if it does not exist");
 
@@ -167,7 +170,12 @@ async fn put(call: Call, path: String) -> Result<Response, Error> {
     };
     let view = control.view(Consistency::Stale).await?;
     let stored = view.variable(&namespace, &path);
-    let stored = stored.ok_or_else(|| Error::not_found("the variable was deleted right after this write"))?;
+    let Some(stored) = stored.filter(|stored| stored.modify_index <= index) else {
+        // The caller must not take a later write for its own, and check its next one against that index.
+        let items = if shows_items { given.items } else { Items::default() };
+        let own = Variable { namespace: namespace.to_string(), path, items, ..overtaken_write(stored, index) };
+        return call.written(&own, index);
+    };
     let mut written = if shows_items { opened(&**control, stored)? } else { Variable::of(stored) };
     if let Some(lock) = &mut written.lock
         && stored.lock.map(|held| held.id) == own_lock
@@ -175,6 +183,15 @@ async fn put(call: Call, path: String) -> Result<Response, Error> {
         lock.id = own_lock.map(|id| id.to_string()).unwrap_or_default();
     }
     call.written(&written, index)
+}
+
+/// Indexes and times of the write at `index`, after which the variable was changed to `stored`.
+fn overtaken_write(stored: Option<&Arc<variable::Variable>>, index: StateIndex) -> Variable {
+    let modify_time = now().0;
+    let existing = stored.filter(|stored| stored.create_index <= index);
+    let (create_index, create_time) =
+        existing.map_or((index.0, modify_time), |it| (it.create_index.0, it.create_time.0));
+    Variable { create_index, create_time, modify_index: index.0, modify_time, ..Variable::default() }
 }
 
 async fn delete(call: Call, path: String) -> Result<Response, Error> {
