@@ -104,7 +104,7 @@ impl Context {
     /// This context with the namespace and the region that a job file names.
     pub(crate) async fn for_job(&self, job: &orch_model::Job) -> Self {
         let (context, chosen) = (self.in_namespace(job.namespace.as_str()), &self.client.config().region);
-        if job.multiregion.is_some() || ["", "global", chosen].contains(&job.region.as_str()) {
+        if job.multiregion.is_some() || ["", chosen].contains(&job.region.as_str()) {
             return context;
         }
         // `-region` still overrides the name of a region that is not joined, so that one file fits several clusters.

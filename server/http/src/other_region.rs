@@ -11,7 +11,7 @@ use orch_state::State;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::access::{Access, Door};
+use crate::access::{Access, Door, permit_region};
 use crate::body::field;
 use crate::call::{Call, INDEX, Shared};
 use crate::control::{Consistency, ControlPlane, Scope, Table};
@@ -62,15 +62,10 @@ pub(crate) async fn forward(shared: &Shared, name: &str, mut request: Request) -
     if request.headers().get_all(HOP).iter().count() >= MAX_HOPS {
         return Err(Error::invalid("the request goes in circles: give all regions the same `authoritative_region`"));
     }
-    // Or everyone who reaches this agent could do everything there.
     if region.description.is_open {
         let (caller, _) =
             shared.callers.caller(agent, Door::Users, Access::Management, request.headers(), None).await?;
-        if !caller.acl().is_management() {
-            let message =
-                format!("Permission denied: region {name:?} checks no tokens, so it takes a management token");
-            return Err(Error::new(Kind::Forbidden, message));
-        }
+        permit_region(&caller.acl(), &region.description)?;
     }
     request.headers_mut().append(HOP, HeaderValue::from_static("1"));
     *request.uri_mut() = with_region(request.uri(), name)?;
@@ -143,9 +138,7 @@ fn region_of_job<'a>(body: &Value, requested: &str, own: &str, state: &'a State)
         let joined = names().filter_map(|name| state.region(name));
         return joined.min_by_key(|region| region.absence.is_some()).filter(|_| names().all(|name| name != own));
     }
-    // Clients send `global` if the job has no region.
-    let of_job = Some(text(job, "Region")).filter(|name| *name != "global").unwrap_or_default();
-    [requested, text(body, "Region"), of_job]
+    [requested, text(body, "Region"), text(job, "Region")]
         .into_iter()
         .find(|name| !name.is_empty())
         .and_then(|name| state.region(name))
@@ -172,7 +165,24 @@ async fn wait_for_replication(control: &dyn ControlPlane, region: &str, index: S
 
 #[cfg(test)]
 mod tests {
+    use orch_model::Timestamp;
+    use orch_model::region::RegionDescription;
+    use orch_state::commands::ChangeRegion;
+    use orch_state::{Command, Entry, RULES, apply};
+
     use super::*;
+
+    #[test]
+    fn a_job_that_names_the_region_global_goes_there_if_that_is_joined() {
+        let body = serde_json::json!({"Job": {"Region": "global"}});
+        let mut state = State::default();
+        assert_eq!(region_of_job(&body, "", "east", &state), None);
+        let description = RegionDescription { name: "global".into(), ..RegionDescription::default() };
+        let join = Command::ChangeRegion(Box::new(ChangeRegion::Join { description, token: None }));
+        apply(&mut state, 1, &Entry::new(RULES, Timestamp(1), join));
+        assert_eq!(region_of_job(&body, "", "east", &state), state.region("global"));
+        assert_eq!(region_of_job(&body, "east", "east", &state), None, "the request's own region takes precedence");
+    }
 
     #[test]
     fn a_forwarded_request_names_only_its_target_region() {

@@ -11,11 +11,11 @@ use orch_model::{Job, JobKey, StateIndex, Timestamp};
 use orch_node_api::token_of;
 use orch_state::commands::{ChangeRollout, DeregisterJob, RegisterJob};
 use orch_state::region_rollout::{RegionRollout, RegionalChange};
-use orch_state::{Command, RULES_WITH_REGIONS, State};
+use orch_state::{Command, RULES_WITH_LOCAL_OVERRIDES, RULES_WITH_REGIONS, State};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use uuid::Uuid;
 
-use crate::access::hash_of;
+use crate::access::{hash_of, permit_region};
 use crate::call::Call;
 use crate::control::Consistency;
 use crate::error::Error;
@@ -79,7 +79,10 @@ pub(crate) async fn register(
             // As `job start` after a stop in this region alone.
             if is_stored && matches!(last.order.request, OrderedRequest::Register { .. }) {
                 drop(view);
-                return call.write_job(Command::RegisterJob(Box::new(command))).await;
+                let key = job.key();
+                let written = call.write_job(Command::RegisterJob(Box::new(command))).await?;
+                withdraw(call, key).await?;
+                return Ok(written);
             }
             original_request(job, last, &view)?
         }
@@ -133,8 +136,9 @@ fn new_order(
     request: OrderedRequest,
     state: &State,
 ) -> RolloutOrder {
-    // The clock of the region that has made the last one may be ahead.
-    let earliest = state.region_rollout(&job).map(|last| Timestamp(last.order.id.stamp.0.saturating_add(1)));
+    // The clock that has stamped the last change may be ahead.
+    let last_change = state.region_rollout(&job).map(|last| last.order.id.stamp).max(state.last_local_change(&job));
+    let earliest = last_change.map(|stamp| Timestamp(stamp.0.saturating_add(1)));
     let id = RolloutId { stamp: now().max(earliest.unwrap_or_default()), unique: Uuid::new_v4() };
     // From the header: this region may check no tokens, while another does.
     let token = Uuid::try_parse(token_of(call.request_mut().headers())).ok();
@@ -152,6 +156,11 @@ async fn begin(
     if !order.regions.contains(own) {
         return Err(Error::invalid(format!("the job does not name region {own:?}: send it to one of its regions")));
     }
+    let view = call.agent.control()?.view(Consistency::Stale).await?;
+    for region in order.regions.iter().filter_map(|name| view.region(name)) {
+        permit_region(&call.acl(), &region.description)?;
+    }
+    drop(view);
     let mut phases = BTreeMap::new();
     if let Some(offered) = call.extension::<OfferedRollout>() {
         (order.id, order.author) = (offered.order.id, offered.order.author);
@@ -162,10 +171,11 @@ async fn begin(
     call.write_job(Command::ChangeRollout(ChangeRollout::Begin { rollout, enforce_index })).await
 }
 
-/// Keeps a rollout that has not started here from undoing a later change of the job in this region alone.
+/// Keeps a rollout that has not started or not arrived here from undoing a later change of the job in this region alone.
 pub(crate) async fn withdraw(call: &Call, job: JobKey) -> Result<(), Error> {
     let view = call.agent.control()?.view(Consistency::Stale).await?;
-    if view.region_rollout(&job).is_some_and(|rollout| rollout.pending.is_some()) {
+    let awaits_late_orders = view.rules() >= RULES_WITH_LOCAL_OVERRIDES;
+    if view.region_rollout(&job).is_some_and(|rollout| rollout.pending.is_some() || awaits_late_orders) {
         call.propose(Command::ChangeRollout(ChangeRollout::Withdraw { job })).await?;
     }
     Ok(())

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_model::Nanos;
 use orch_model::region::{OnFailure, OrderedRequest, RegionPhase, RolloutOrder};
+use orch_model::{Nanos, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::job_change::{DeregisterJob, RegisterJob};
@@ -33,6 +33,9 @@ pub struct RegionRollout {
     pub inherited: Option<u64>,
     /// If the order is a stop: the registration before it, and its version here. `job start` repeats it.
     pub stopped: Option<(OrderedRequest, u64)>,
+    /// When a user last changed the job in this region alone. An older order that arrives later does not start here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overridden_at: Option<Timestamp>,
 }
 
 /// The change of a job in one region.
@@ -76,7 +79,17 @@ impl RegionRollout {
             is_new_version: false,
             inherited: None,
             stopped: None,
+            overridden_at: None,
         }
+    }
+
+    /// Ends this region's part without a version of its own, because a later change of the job stands here.
+    pub(crate) fn supersede(&mut self) {
+        self.pending = None;
+        self.version = None;
+        self.inherited = None;
+        self.is_new_version = false;
+        self.set_own_phase(RegionPhase::Superseded);
     }
 
     /// The last registration that this region has carried out, and the version that it has made.

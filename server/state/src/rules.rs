@@ -144,6 +144,9 @@ pub const RULES_WITH_PROPOSAL_IDS: u16 = 10;
 /// A restore keeps what has happened since the backup, such as launches, locks and revocations.
 pub const RULES_WITH_LASTING_FACTS: u16 = 10;
 
+/// A rollout over regions does not undo a later change of the job in one region.
+pub const RULES_WITH_LOCAL_OVERRIDES: u16 = 10;
+
 /// Host volumes that return from the trash or from a node's report, and that are known by their directory.
 pub const RULES_WITH_VOLUME_RECOVERY: u16 = 10;
 

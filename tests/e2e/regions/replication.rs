@@ -125,4 +125,12 @@ fn a_joined_region_opens_nothing_to_callers_without_its_tokens() {
     assert_eq!(west.get("/v1/jobs").unwrap(), json!([]));
     open.api().with_token(WEST).register(&job).unwrap();
     wait_for_list(&west, "/v1/jobs", "ID", &["both"]);
+
+    west.put("/v1/acl/policy/jobs", &policy("jobs", r#"namespace "default" { policy = "write" }"#)).unwrap();
+    west.put("/v1/acl/token", &json!({"Type": "client", "Policies": ["jobs"], "SecretID": LOCAL})).unwrap();
+    let tenant = secured.api().with_token(LOCAL);
+    for (method, path) in [("PUT", "/v1/jobs"), ("DELETE", "/v1/job/both?global=true")] {
+        let (code, text) = status(&tenant, method, path, &json!({ "Job": job }));
+        assert!(code == 403 && text.contains("checks no tokens"), "{method}: {code} {text}");
+    }
 }

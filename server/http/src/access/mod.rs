@@ -6,8 +6,9 @@
 use std::fmt;
 
 use orch_acl::{
-    Capability as _, Level, NamespaceCapability, NodePoolCapability, OperatorCapability, VariableCapability,
+    Acl, Capability as _, Level, NamespaceCapability, NodePoolCapability, OperatorCapability, VariableCapability,
 };
+use orch_model::region::RegionDescription;
 use orch_model::{Namespace, NodeId};
 use orch_state::Command;
 use orch_state::commands::Subject;
@@ -224,6 +225,18 @@ impl Target {
             Subject::Record | Subject::Cluster => None,
         }
     }
+}
+
+/// Fails unless the caller may have work passed on to `region`, as a request or as a rollout.
+///
+/// In a region that checks no tokens, everyone who reaches this agent could otherwise do everything.
+pub(crate) fn permit_region(acl: &Acl, region: &RegionDescription) -> Result<(), Error> {
+    if !region.is_open || acl.is_management() {
+        return Ok(());
+    }
+    let message =
+        format!("Permission denied: region {:?} checks no tokens, so it takes a management token", region.name);
+    Err(Error::new(Kind::Forbidden, message))
 }
 
 /// The error for a request that is not authorised. Clients match on the text.

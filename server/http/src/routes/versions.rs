@@ -15,9 +15,9 @@ use crate::Response;
 use crate::call::Call;
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
-use crate::query;
 use crate::route::{Access, Capability, Route, flag, number, text};
 use crate::write::{new_eval_id, now};
+use crate::{query, region_rollout};
 
 pub(crate) fn routes() -> Vec<Route> {
     const REVERT: Access = Access::Namespace(&[Capability::SubmitJob, Capability::RevertJob]);
@@ -137,13 +137,14 @@ async fn revert(mut call: Call, id: String) -> Result<Response, Error> {
     }
     drop(view);
     let command = commands::RevertJob {
-        key,
+        key: key.clone(),
         to_version: request.job_version,
         enforce_prior: request.enforce_prior_version,
         eval_id: new_eval_id(),
         submitter: call.submitter().await?,
     };
     let written = call.write_job(Command::RevertJob(command)).await.map_err(Error::about_job)?;
+    region_rollout::withdraw(&call, key).await?;
     jobs::registered(&call, &written, String::new())
 }
 

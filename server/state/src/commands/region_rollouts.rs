@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::change_deployment::{fail, revert};
 use super::{Reply, index_conflict, requested_eval};
 use crate::region_rollout::{RegionRollout, RegionalChange, RolloutStep};
+use crate::rules::RULES_WITH_LOCAL_OVERRIDES;
 use crate::tx::Tx;
 
 /// Change the rollout of a job over regions.
@@ -27,7 +28,7 @@ pub enum ChangeRollout {
     Report { job: JobKey, id: RolloutId, region: String, phase: RegionPhase },
     /// Let other regions go on, although this deployment has failed.
     Unblock { deployment: DeploymentId },
-    /// Do not start in this region, because the job was changed here meanwhile.
+    /// Start no earlier order in this region, because a user has changed the job here.
     Withdraw { job: JobKey },
 }
 
@@ -50,14 +51,24 @@ impl ChangeRollout {
             (Self::Report { id, region, phase, .. }, Some(stored)) if stored.order.id == *id => {
                 report(tx, stored, region, phase);
             }
-            (Self::Withdraw { .. }, Some(mut stored)) if stored.pending.is_some() => {
-                stored.pending = None;
-                stored.set_own_phase(RegionPhase::Superseded);
-                tx.put_region_rollout(stored);
-            }
+            (Self::Withdraw { .. }, Some(stored)) => withdraw(tx, stored),
             (Self::Advance { .. } | Self::Report { .. } | Self::Withdraw { .. }, _) => {}
         }
         Reply::Done
+    }
+}
+
+fn withdraw(tx: &mut Tx<'_>, mut rollout: RegionRollout) {
+    let keeps_time = tx.rules >= RULES_WITH_LOCAL_OVERRIDES;
+    if keeps_time {
+        rollout.overridden_at = Some(tx.now);
+    }
+    let was_pending = rollout.pending.take().is_some();
+    if was_pending {
+        rollout.set_own_phase(RegionPhase::Superseded);
+    }
+    if was_pending || keeps_time {
+        tx.put_region_rollout(rollout);
     }
 }
 
@@ -88,6 +99,12 @@ fn begin(tx: &mut Tx<'_>, rollout: &RegionRollout, enforce_index: Option<StateIn
         rollout.stopped = registration.map(|(request, version)| (request.clone(), version));
     } else {
         rollout.inherited = last.and_then(|last| last.revertible_version());
+    }
+    if tx.rules >= RULES_WITH_LOCAL_OVERRIDES {
+        rollout.overridden_at = tx.state.last_local_change(key);
+        if rollout.overridden_at > Some(id.stamp) {
+            rollout.supersede();
+        }
     }
     let has_turn = rollout.next_step(tx.state) == Some(RolloutStep::Start);
     let reply = if has_turn { start(tx, &mut rollout) } else { unchanged };

@@ -49,6 +49,14 @@ impl State {
         self.region_rollouts.get(job)
     }
 
+    /// When a user last changed a job in this region alone.
+    pub fn last_local_change(&self, job: &JobKey) -> Option<Timestamp> {
+        match self.region_rollout(job) {
+            Some(rollout) => rollout.overridden_at,
+            None => self.job(job).map(|job| job.submit_time),
+        }
+    }
+
     pub fn region_rollouts(&self) -> impl Iterator<Item = &Arc<RegionRollout>> {
         self.region_rollouts.values()
     }
