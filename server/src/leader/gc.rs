@@ -15,7 +15,7 @@ use orch_model::{
     AllocId, Allocation, DeploymentId, EvalId, Evaluation, JobKey, Nanos, Node, NodeId, StateIndex, Timestamp,
 };
 use orch_state::commands::Reap;
-use orch_state::{JobRow, State};
+use orch_state::{Garbage, JobRow, State};
 use uuid::Uuid;
 
 use crate::config::GcConfig;
@@ -222,7 +222,7 @@ impl<'a> GcStep<'a> {
         let kind = alloc.job.kind();
         let limit = if kind == Some(JobType::Batch) { self.config.batch_evals } else { self.config.evals };
         self.is_old(alloc.modify_time, limit)
-            && self.state.may_forget_alloc(alloc)
+            && self.state.may_collect(Garbage::Alloc(alloc))
             && !self.is_awaited(alloc)
             && !self.may_stand_in(alloc)
             && !self.has_stand_in(alloc)
@@ -310,6 +310,9 @@ impl<'a> GcStep<'a> {
     /// Whether an evaluation ended long enough ago, and none of its allocations exist any more.
     fn is_eval_collectable(&mut self, eval: &Evaluation) -> bool {
         let limit = if eval.kind == JobType::Batch { self.config.batch_evals } else { self.config.evals };
+        if !self.state.may_collect(Garbage::Eval(eval)) {
+            return false;
+        }
         match eval.status {
             EvalStatus::Pending | EvalStatus::Blocked => false,
             EvalStatus::Canceled | EvalStatus::Failed => self.is_old(eval.modify_time, limit),
@@ -352,7 +355,7 @@ impl<'a> GcStep<'a> {
         }
         // The command visits them, too, and must not hold up the log.
         self.visited += self.state.allocs_of_job(deployment.job_key()).count();
-        self.state.may_forget_deployment(deployment)
+        self.state.may_collect(Garbage::Deployment(deployment))
     }
 
     fn is_job_collectable(&mut self, row: &JobRow, key: &JobKey) -> bool {
@@ -362,7 +365,9 @@ impl<'a> GcStep<'a> {
         if !ended || row.job.create_index == StateIndex(0) || !self.is_old(row.job.submit_time, self.config.jobs) {
             return false;
         }
-        if self.state.job_versions(key).any(|job| job.version_tag.is_some()) || self.state.has_dependents(key) {
+        if self.state.job_versions(key).any(|job| job.version_tag.is_some())
+            || !self.state.may_collect(Garbage::Job(key))
+        {
             return false;
         }
         // Jobs do not record when they ended, so the last change of their allocations and evaluations counts.
@@ -388,8 +393,8 @@ impl<'a> GcStep<'a> {
         if self.is_node_awaited(node) {
             return false;
         }
-        let mut allocs = self.state.allocs_of_node(&node.id).inspect(|_| self.visited += 1);
-        allocs.all(|alloc| alloc.is_client_terminal())
+        self.visited += self.state.allocs_of_node(&node.id).count();
+        self.state.may_collect(Garbage::Node(node))
     }
 }
 

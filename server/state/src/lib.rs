@@ -52,6 +52,7 @@ pub use row::{GroupSummary, JobRow, RecommendationRow, Submission, Submitter};
 pub use rules::*;
 pub use scope::{Scope, Scopes, Table};
 pub use state::{Meta, State};
+pub use tables::Garbage;
 pub use tables::nodes::must_register_again;
 pub use tables::services::by_namespace;
 pub use tx::Changes;

@@ -56,7 +56,11 @@ macro_rules! commands {
 /// - `records`: its variants of `RecordTag`, with their numbers in snapshots and the functions that load them;
 /// - `save` (optional): the position in a snapshot of the records that its function `save` writes;
 /// - `check` (optional): the functions that check its invariants;
-/// - `sealed` (optional): the function that lists its encrypted data.
+/// - `sealed` (optional): the function that lists its encrypted data;
+/// - `restore`: the rows that a restore leaves: those of the `backup`, the `present(field)` of `State`, or a
+///   `merge(function)` of both, by a function in `tables/merges`. Merges run in the order of the entries;
+/// - `gc`: the records that garbage collection must leave for it: `nothing`, or `keep(function)`, by a function in
+///   `tables/retention.rs`.
 macro_rules! tables {
     ($($module:ident {
         tables: [$($(#[$table_doc:meta])* $table:ident = $code:literal),* $(,)?],
@@ -65,6 +69,8 @@ macro_rules! tables {
         $(save: $position:literal,)?
         $(check: [$($check:ident),+],)?
         $(sealed: $sealed:ident,)?
+        restore: $restore:ident $(($restored:ident))?,
+        gc: $gc:ident $(($keeps:ident))?,
     })*) => {
         /// A table that the API lists.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -144,6 +150,16 @@ macro_rules! tables {
                     $($($($module::$check(state, breaches);)+)?)*
                 }
 
+                /// Applies the `restore` rule of each table. The state of `tx` is that of the backup.
+                pub(crate) fn merge(tx: &mut Tx<'_>, present: &Present) {
+                    $(restore_rule!(tx, present, $restore $($restored)?);)*
+                }
+
+                /// Whether the `gc` rule of any table keeps a record.
+                fn is_kept(state: &State, garbage: Garbage<'_>) -> bool {
+                    [$(gc_rule!($gc $($keeps)?)),*].into_iter().flatten().any(|keeps| keeps(state, garbage))
+                }
+
                 /// The encrypted data of all tables.
                 fn all_sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedRecord)> {
                     std::iter::empty()$($(.chain($module::$sealed(state)))?)*
@@ -151,5 +167,24 @@ macro_rules! tables {
             };
         }
         pub(crate) use table_functions;
+    };
+}
+
+macro_rules! restore_rule {
+    ($tx:ident, $present:ident, backup) => {};
+    ($tx:ident, $present:ident, present $field:ident) => {
+        $tx.state.$field = $present.state.$field.clone()
+    };
+    ($tx:ident, $present:ident, merge $function:ident) => {
+        merges::$function($tx, $present)
+    };
+}
+
+macro_rules! gc_rule {
+    (nothing) => {
+        None
+    };
+    (keep $function:ident) => {
+        Some(retention::$function as fn(&State, Garbage<'_>) -> bool)
     };
 }

@@ -18,12 +18,16 @@ tables! {
         ],
         save: 1,
         check: [check_rows, check_routes],
+        restore: merge(jobs),
+        gc: keep(for_jobs),
     }
     evals {
         tables: [Evals = 2],
         digest: [Eval = 4],
         records: [Eval = 7 => load],
         save: 4,
+        restore: backup,
+        gc: keep(for_evals),
     }
     allocs {
         tables: [Allocs = 3],
@@ -31,12 +35,16 @@ tables! {
         records: [Alloc = 6 => load, NodeAllocsIndex = 10 => load_index],
         save: 3,
         check: [check_nodes, check_indexes],
+        restore: merge(allocs),
+        gc: keep(for_allocs),
     }
     nodes {
         tables: [Nodes = 4],
         digest: [Node = 6],
         records: [Node = 5 => load],
         save: 2,
+        restore: merge(nodes),
+        gc: keep(for_nodes),
     }
     meta {
         tables: [SchedulerConfig = 5],
@@ -48,6 +56,8 @@ tables! {
             /// A received part of a backup that is being restored.
             RestorePart = 15 => load_restore_part,
         ],
+        restore: merge(meta),
+        gc: nothing,
     }
     deployments {
         tables: [Deployments = 6],
@@ -55,6 +65,8 @@ tables! {
         records: [Deployment = 12 => load],
         save: 5,
         check: [check_deployments],
+        restore: backup,
+        gc: keep(for_deployments),
     }
     host_volumes {
         tables: [
@@ -67,6 +79,8 @@ tables! {
         records: [HostVolume = 13 => load, VolumeClaim = 14 => load_claim],
         save: 6,
         check: [check_volumes],
+        restore: merge(host_volumes),
+        gc: nothing,
     }
     namespaces {
         tables: [Namespaces = 9],
@@ -74,6 +88,8 @@ tables! {
         records: [Namespace = 16 => load],
         save: 7,
         check: [check],
+        restore: merge(namespaces),
+        gc: nothing,
     }
     node_pools {
         tables: [NodePools = 10],
@@ -81,6 +97,8 @@ tables! {
         records: [NodePool = 17 => load],
         save: 8,
         check: [check],
+        restore: backup,
+        gc: nothing,
     }
     quotas {
         tables: [
@@ -91,6 +109,8 @@ tables! {
         records: [Quota = 50 => load],
         save: 9,
         check: [check],
+        restore: backup,
+        gc: nothing,
     }
     enrolment {
         tables: [
@@ -105,6 +125,8 @@ tables! {
         ],
         save: 10,
         sealed: sealed,
+        restore: merge(enrolment),
+        gc: nothing,
     }
     root_keys {
         tables: [RootKeys = 11],
@@ -112,6 +134,8 @@ tables! {
         records: [RootKey = 18 => load],
         save: 11,
         check: [check],
+        restore: merge(root_keys),
+        gc: nothing,
     }
     signing_keys {
         tables: [
@@ -122,6 +146,8 @@ tables! {
         records: [SigningKey = 40 => load],
         save: 12,
         sealed: sealed,
+        restore: merge(signing_keys),
+        gc: nothing,
     }
     acl {
         tables: [AclPolicies = 30, AclRoles = 31, AclTokens = 32],
@@ -130,6 +156,8 @@ tables! {
         save: 15,
         check: [check],
         sealed: sealed,
+        restore: merge(acl),
+        gc: nothing,
     }
     logins {
         tables: [
@@ -145,6 +173,8 @@ tables! {
         ],
         save: 16,
         sealed: sealed,
+        restore: merge(logins),
+        gc: nothing,
     }
     variables {
         tables: [Variables = 12],
@@ -152,6 +182,8 @@ tables! {
         records: [Variable = 19 => load],
         save: 13,
         sealed: sealed,
+        restore: merge(variables),
+        gc: nothing,
     }
     named_items {
         tables: [],
@@ -160,6 +192,8 @@ tables! {
         save: 14,
         check: [check],
         sealed: sealed,
+        restore: backup,
+        gc: nothing,
     }
     services {
         tables: [
@@ -169,12 +203,16 @@ tables! {
         digest: [Service = 60],
         records: [ServiceIndex = 60 => load_index],
         check: [check],
+        restore: backup,
+        gc: nothing,
     }
     purges {
         tables: [],
         digest: [Purge = 42],
         records: [Purge = 42 => load],
         save: 17,
+        restore: merge(purges),
+        gc: nothing,
     }
     recommendations {
         tables: [Recommendations = 43],
@@ -182,6 +220,8 @@ tables! {
         records: [Recommendation = 43 => load],
         save: 18,
         check: [check],
+        restore: backup,
+        gc: nothing,
     }
     regions {
         tables: [
@@ -192,6 +232,8 @@ tables! {
         digest: [Region = 70, RegionRollout = 71],
         records: [Region = 70 => load, RegionToken = 72 => load_token, RegionRollout = 71 => load_rollout],
         save: 19,
+        restore: merge(regions),
+        gc: nothing,
     }
     csi_volumes {
         tables: [
@@ -205,6 +247,8 @@ tables! {
         save: 20,
         check: [check],
         sealed: sealed,
+        restore: merge(csi_volumes),
+        gc: nothing,
     }
     attachments {
         tables: [],
@@ -212,11 +256,15 @@ tables! {
         records: [Attachment = 81 => load],
         save: 21,
         check: [check],
+        restore: merge(attachments),
+        gc: nothing,
     }
     proposals {
         tables: [],
         digest: [],
         records: [ProposalGenerations = 90 => load_generations, ProposalIds = 91 => load_ids],
         save: 22,
+        restore: present(proposals),
+        gc: nothing,
     }
 }

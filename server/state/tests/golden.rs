@@ -19,7 +19,7 @@ use orch_model::keyring::RootKeyState;
 use orch_model::node::{DrainStatus, NodeStatus};
 use orch_model::operator::Algorithm;
 use orch_model::volume::VolumeState;
-use orch_model::{AllocId, EvalId, Job, Mhz, Nanos, StateIndex, testing};
+use orch_model::{AllocId, EvalId, Job, Mhz, Nanos, StateIndex, Timestamp, testing};
 use orch_state::{Entry, RULES, State, apply, invariants, snapshot};
 
 use history::{deployment_id, history, key, node_id, uuid};
@@ -93,7 +93,7 @@ fn check(state: &State, format: u16) {
             check_volumes(state);
         }
         _ => {
-            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168][usize::from(format) - 4]));
+            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 170][usize::from(format) - 4]));
             check_volumes(state);
             check_disconnect(state);
         }
@@ -119,6 +119,10 @@ fn check(state: &State, format: u16) {
         assert_eq!((left.collect::<Vec<_>>(), state.csi_volumes().count()), (vec![("detaching", "sdb")], 1));
         let moved = state.host_volumes().find(|volume| volume.name == "moves").unwrap();
         assert_eq!((moved.node_id, moved.host_path.as_str()), (node_id(10), "/moved"));
+    }
+    if format >= 10 {
+        assert_eq!(state.remembered_proposals(), 1);
+        assert_eq!(state.last_local_change(&key("far")), Some(Timestamp(169_000_000_000)));
     }
     check_keyring(state, format);
     check_acl(state, format);

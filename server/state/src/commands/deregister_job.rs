@@ -27,14 +27,8 @@ impl DeregisterJob {
                 tx.record_purge(&self.job);
             }
         } else if !job.stop {
-            let mut stopped = (*job).clone();
-            stopped.stop = true;
-            stopped.stable = false;
-            stopped.version = job.version.saturating_add(1);
-            stopped.job_modify_index = tx.index;
-            stopped.submit_time = tx.now;
-            let (version, submission) = (stopped.version_key(), resubmission(tx, &job, self.submitter.as_ref()));
-            tx.put_job(stopped);
+            let submission = resubmission(tx, &job, self.submitter.as_ref());
+            let version = tx.put_stopped_version(&job);
             if let Some(submission) = submission.filter(|_| tx.rules >= RULES_WITH_SUBMITTERS) {
                 tx.state.submissions.insert(version, submission);
             }

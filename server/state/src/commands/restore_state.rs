@@ -3,19 +3,18 @@
 use std::sync::Arc;
 
 use orch_model::allocation::ClientStatus;
-use orch_model::enrolment::{AgentId, CertificateAuthority, EnrolledAgent, FormerAuthority};
-use orch_model::keyring::{RootKey, RootKeyState};
+use orch_model::enrolment::{CertificateAuthority, FormerAuthority};
 use orch_model::node::{NodeStatus, SessionRef};
 use orch_model::{Nanos, Node, StateIndex, Timestamp};
 use uuid::Uuid;
 
 use super::Reply;
 use crate::restore::{BackupReader, PendingRestore, RestoreState, Restored};
-use crate::row::JobRow;
-use crate::rules::RULES_WITH_PARTITIONS;
+use crate::rules::{RULES_WITH_LASTING_FACTS, RULES_WITH_PARTITIONS};
 use crate::snapshot;
 use crate::state::{Meta, State};
 use crate::tables::deployments::restart_deadline;
+use crate::tables::{self, Present};
 use crate::tx::Tx;
 
 /// Maximum time between two parts, after which a restore is discarded.
@@ -67,105 +66,51 @@ pub(crate) fn discard_stalled_restore(state: &mut State, now: Timestamp) {
     }
 }
 
-/// Replaces the state by `backup`. Indexes continue above all that clients have seen, and nodes must register again.
+/// Replaces the state by `backup`, as far as the `restore` rule of each table says.
+///
+/// Indexes continue above all that clients have seen, and nodes must register again.
 fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
-    let current = Arc::clone(&tx.state.meta);
-    let log_index = tx.index.0.saturating_sub(current.index_base);
-    let epochs = |state: &State| state.nodes().map(|node| node.session.epoch).max().unwrap_or_default();
-    let epoch = epochs(tx.state).max(epochs(&backup));
-    let Meta {
-        cluster_id,
-        index_base: _,
-        version: _,
-        now: made,
-        last_index,
-        scheduler,
-        purged_epoch,
-        digest: _,
-        checkpoint: _,
-        restored,
-        certificates: _,
-        acl_bootstrapped,
-        is_closed,
-        mut recoverable,
-        autopilot,
-    } = (*backup.meta).clone();
-    // Above all sessions of both states, so that reports about them are ignored.
-    let epoch = epoch.max(purged_epoch).max(current.purged_epoch).saturating_add(1);
-    let is_other = cluster_id != current.cluster_id;
-    let index_base = current.last_index.max(last_index).0 + 1 + if is_other { FOREIGN_INDEX_GAP } else { 0 };
+    let present = Present::new(tx.state.clone(), &backup, tx.rules);
+    let (own, saved) = (present.state.meta(), backup.meta());
+    let log_index = tx.index.0.saturating_sub(own.index_base);
+    let gap = if present.is_other_cluster { FOREIGN_INDEX_GAP } else { 0 };
+    let index_base = own.last_index.max(saved.last_index).0 + 1 + gap;
     tx.index = StateIndex(index_base.saturating_add(log_index));
-    let former = [&current.restored, &restored].into_iter().flatten().flat_map(|restored| restored.clusters.clone());
-    let clusters = former.chain(cluster_id).filter(|id| Some(*id) != current.cluster_id).collect();
-    let unconfirmed = backup.nodes_without_fence();
-    let replaced = std::mem::replace(tx.state, backup);
-    // The agents of this cluster keep their certificates. Clients of the backup's cluster are enrolled anew, by the keys that
-    // it knows.
-    let theirs = std::mem::replace(&mut tx.state.authorities, replaced.authorities);
-    let their_agents = std::mem::replace(&mut tx.state.enrolled, replaced.enrolled);
-    for (id, agent) in their_agents.into_iter().filter(|(id, _)| matches!(id, AgentId::Client(_))) {
-        let agent = || Arc::new(EnrolledAgent { authority: StateIndex(0), ..(*agent).clone() });
-        tx.state.enrolled.entry(id).or_insert_with(agent);
+    // Above all sessions of both states, so that reports about them are ignored.
+    let epoch = last_epoch(&present.state).max(last_epoch(&backup)).saturating_add(1);
+    let former = [&own.restored, &saved.restored].into_iter().flatten().flat_map(|restored| restored.clusters.clone());
+    let clusters = former.chain(saved.cluster_id).filter(|id| Some(*id) != own.cluster_id).collect();
+    let mut unconfirmed = backup.nodes_without_fence();
+    if tx.rules >= RULES_WITH_LASTING_FACTS {
+        unconfirmed
+            .extend(present.state.unconfirmed_nodes().map(|node| node.id).filter(|id| backup.node(id).is_some()));
     }
-    tx.state.join_tokens = replaced.join_tokens;
-    tx.state.proposals = replaced.proposals;
-    // A region that was removed since the backup is not trusted again, and the present CAs of the others stay.
-    let their_regions = std::mem::replace(&mut tx.state.regions, replaced.regions);
-    for (name, region) in their_regions.into_iter().filter(|_| is_other) {
-        tx.state.regions.entry(name).or_insert(region);
-    }
-    tx.state.region_tokens = replaced.region_tokens;
-    // This cluster's CA stays, and its key is encrypted with one of this cluster's root keys.
-    let has_active = tx.state.active_root_key().is_some();
-    for (id, key) in replaced.root_keys {
-        if !tx.state.root_keys.contains_key(&id) {
-            let state = if has_active { RootKeyState::Inactive } else { key.state };
-            tx.state.root_keys.insert(id, Arc::new(RootKey { state, ..(*key).clone() }));
-        }
-    }
-    // Running tasks have tokens that they have signed.
-    for (id, key) in replaced.signing_keys {
-        tx.state.signing_keys.insert(id, key);
-    }
-    for own in &current.recoverable {
-        if !recoverable.iter().any(|known| known.id == own.id) {
-            recoverable.push(own.clone());
-        }
-    }
-    tx.state.restore = None;
-    tx.state.meta = Arc::new(Meta {
-        cluster_id: current.cluster_id,
+    let meta = Meta {
         index_base,
-        version: current.version,
         now: tx.now,
         last_index: tx.index,
-        scheduler,
         purged_epoch: epoch,
-        digest: current.digest,
         checkpoint: None,
         restored: Some(Restored { id, clusters, unconfirmed }),
-        certificates: current.certificates,
-        acl_bootstrapped,
-        is_closed: is_closed || current.is_closed,
-        recoverable,
-        autopilot,
-    });
-    let rows = tx.state.jobs.iter().map(|(key, row)| {
-        // Makes plans stale that were made from the replaced state.
-        (key.clone(), Arc::new(JobRow { placed_index: tx.index, ..(**row).clone() }))
-    });
-    tx.state.jobs = rows.collect();
+        ..saved.clone()
+    };
+    *tx.state = State { meta: Arc::new(meta), restore: None, ..backup.clone() };
+    tables::merge(tx, &present);
     if tx.state.meta.version >= RULES_WITH_PARTITIONS {
         // The backup may be older than these rules.
         tx.create_named_namespaces_and_pools();
     }
-    if is_other {
-        tx.add_predecessors(theirs.values().flat_map(|authority| former_authorities(authority)));
+    if present.is_other_cluster {
+        tx.add_predecessors(backup.certificate_authorities().flat_map(|authority| former_authorities(authority)));
     }
     reset_nodes(tx, epoch);
     super::move_volumes::forget_moves(tx);
-    restart_deadlines(tx, made);
+    restart_deadlines(tx, saved.now);
     Reply::Done
+}
+
+fn last_epoch(state: &State) -> u64 {
+    state.nodes().map(|node| node.session.epoch).fold(state.meta.purged_epoch, u64::max)
 }
 
 /// A backup's CA and its predecessors, none of which has cross-signed this cluster's CA yet.

@@ -140,6 +140,16 @@ impl Tx<'_> {
         self.review_recommendations(&key);
     }
 
+    /// Writes the version that stops `job`.
+    pub(crate) fn put_stopped_version(&mut self, job: &Job) -> JobVersionKey {
+        let mut stopped = Job { stop: true, stable: false, version: job.version.saturating_add(1), ..job.clone() };
+        stopped.job_modify_index = self.index;
+        stopped.submit_time = self.now;
+        let version = stopped.version_key();
+        self.put_job(stopped);
+        version
+    }
+
     /// The row of a new job. Allocations and evaluations of a purged job with the same key count towards it.
     fn new_row(&self, key: &JobKey, job: Arc<Job>) -> JobRow {
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);

@@ -27,6 +27,7 @@ pub(crate) mod evals;
 pub(crate) mod host_volumes;
 pub(crate) mod jobs;
 pub(crate) mod logins;
+mod merges;
 pub(crate) mod meta;
 pub(crate) mod named_items;
 pub(crate) mod namespaces;
@@ -38,10 +39,14 @@ pub(crate) mod purges;
 pub(crate) mod quotas;
 pub(crate) mod recommendations;
 pub(crate) mod regions;
+mod retention;
 pub(crate) mod root_keys;
 pub(crate) mod services;
 pub(crate) mod signing_keys;
 pub(crate) mod variables;
+
+pub(crate) use merges::Present;
+pub use retention::Garbage;
 
 crate::table_list::table_functions!();
 

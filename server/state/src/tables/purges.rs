@@ -41,7 +41,7 @@ impl State {
         })
     }
 
-    fn insert_purge(&mut self, Purge { job, index }: Purge) {
+    pub(super) fn insert_purge(&mut self, job: JobKey, index: StateIndex) {
         if let Some(earlier) = self.purges.insert(job.clone(), index) {
             self.purges_by_index.remove(&earlier);
         }
@@ -59,7 +59,7 @@ impl Tx<'_> {
     /// Records that this entry purges a job. An entry purges at most one.
     pub(crate) fn record_purge(&mut self, job: &JobKey) {
         self.digest.job(DigestTag::Purge, job, &[self.index.0]);
-        self.state.insert_purge(Purge { job: job.clone(), index: self.index });
+        self.state.insert_purge(job.clone(), self.index);
     }
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), S
 }
 
 pub(crate) fn load(loader: &mut SnapshotLoader, purge: Purge) {
-    loader.state.insert_purge(purge);
+    loader.state.insert_purge(purge.job, purge.index);
 }
 
 #[cfg(test)]
@@ -81,11 +81,11 @@ mod tests {
         let key = |number: u64| JobKey::new(&"default".into(), &number.to_string().as_str().into());
         let mut state = State::default();
         for number in 1..10_000 {
-            state.insert_purge(Purge { job: key(number), index: StateIndex(number) });
+            state.insert_purge(key(number), StateIndex(number));
         }
         assert_eq!(state.purge_index(&key(0)), StateIndex(0));
         for number in 10_000..10_003 {
-            state.insert_purge(Purge { job: key(number), index: StateIndex(number) });
+            state.insert_purge(key(number), StateIndex(number));
         }
         assert_eq!((state.purges.len(), state.last_purge()), (MAX_PURGES, StateIndex(10_002)));
         assert_eq!([0, 1, 7].map(|number| state.purge_index(&key(number)).0), [3, 3, 7]);

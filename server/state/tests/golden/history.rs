@@ -35,7 +35,7 @@ use orch_model::{
     Nanos, NodeId, RootKeyId, StateIndex, Timestamp, testing,
 };
 use orch_state::commands::*;
-use orch_state::{Command, Entry, RULES, Submission};
+use orch_state::{Command, Entry, ProposalId, RULES, Submission};
 use uuid::Uuid;
 
 #[path = "csi.rs"]
@@ -159,8 +159,14 @@ pub(crate) fn history() -> Vec<Entry> {
         volume_moves::commands(158),
     ];
     let commands = [first_commands()].into_iter().chain(later);
-    let stamped = (1..).zip(commands.flatten());
-    stamped.map(|(stamp, command)| Entry::new(RULES, Timestamp(stamp * 1_000_000_000), command)).collect()
+    let entry = |second: i64, command| Entry::new(RULES, Timestamp(second * 1_000_000_000), command);
+    let mut entries: Vec<_> = (1..).zip(commands.flatten()).map(|(second, command)| entry(second, command)).collect();
+    // A proposal and its repetition.
+    let id = Some(ProposalId { after: StateIndex(entries.len() as u64), nonce: 7 });
+    let first = i64::try_from(entries.len()).unwrap() + 1;
+    let withdraw = Command::ChangeRollout(ChangeRollout::Withdraw { job: key("far") });
+    entries.extend([first, first + 1].map(|second| Entry { id, ..entry(second, withdraw.clone()) }));
+    entries
 }
 
 pub(crate) fn deployment_id(number: u128) -> DeploymentId {

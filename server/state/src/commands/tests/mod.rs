@@ -27,6 +27,7 @@ mod deployments;
 mod digest;
 mod enrolment;
 mod jobs;
+mod lasting_facts;
 mod launches;
 mod logins;
 mod namespaces_and_pools;

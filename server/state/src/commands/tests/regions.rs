@@ -25,8 +25,9 @@ fn lose(log: &mut Log, name: &str) {
     change_region(log, ChangeRegion::SetAbsence { name: name.into(), absence: Some("silent".into()) });
 }
 
+/// The ID of an order that is given `stamp` seconds after the region was set up.
 fn id(stamp: i64) -> RolloutId {
-    RolloutId { stamp: Timestamp(stamp), unique: Uuid::nil() }
+    RolloutId { stamp: Timestamp((stamp + 20) * 1_000_000_000), unique: Uuid::nil() }
 }
 
 /// The region `own` with a stable version 0 of `web`, joined to `a`, `b` and `c`.
@@ -214,4 +215,40 @@ fn a_withdrawn_rollout_never_starts_and_is_forgotten_long_after_its_job() {
     log.now += 61 * 24 * 3600;
     log.apply(Command::ChangeRollout(ChangeRollout::Advance { job: key("web"), eval_id: eval_id(51) }));
     assert_eq!(log.state.region_rollouts().count(), 0);
+}
+
+#[test]
+fn an_order_that_arrives_after_a_later_change_in_this_region_does_not_start() {
+    let mut log = federated();
+    begin(&mut log, 100, "own a", 0, OnFailure::FailLocal);
+    log.now = 300;
+    log.apply(deregister("web", false, 7));
+    log.apply(Command::ChangeRollout(ChangeRollout::Withdraw { job: key("web") }));
+    for stamp in [200, 250] {
+        begin(&mut log, stamp, "own a", 0, OnFailure::FailLocal);
+        assert_eq!((stored(&log).own_phase(), log.row("web").job.stop), (&RegionPhase::Superseded, true));
+    }
+    begin(&mut log, 400, "own a", 0, OnFailure::FailLocal);
+    assert!(!log.row("web").job.stop);
+}
+
+#[test]
+fn an_order_that_has_started_late_does_not_override_the_next_one() {
+    let mut log = federated();
+    log.now = 300;
+    for stamp in [100, 200] {
+        begin(&mut log, stamp, "own a", 0, OnFailure::FailLocal);
+        assert_eq!(stored(&log).own_phase(), &RegionPhase::Running);
+    }
+}
+
+#[test]
+fn a_restore_remembers_the_rollouts_that_it_takes_back() {
+    let mut log = federated();
+    log.apply(Command::RaiseVersion(RaiseVersion { version: RULES }));
+    let saved = log.state.clone();
+    begin(&mut log, 100, "own a", 0, OnFailure::FailLocal);
+    log.restore(&saved);
+    begin(&mut log, 100, "own a", 0, OnFailure::FailLocal);
+    assert_eq!((stored(&log).own_phase(), version_in_job(&log)), (&RegionPhase::Superseded, "0"));
 }

@@ -1,0 +1,200 @@
+//! What has happened since a backup, and outlasts its restore.
+
+use orch_model::acl::AclPolicy;
+use orch_model::ids::ClusterId;
+use orch_model::job::{JobStatus, PeriodicConfig};
+use orch_model::keyring::{RootKeyState, Sealed};
+use orch_model::variable::VariableLock;
+use orch_model::volume::VolumeState;
+use orch_model::{HostVolume, Nanos, RootKeyId};
+
+use super::restore::backup;
+use super::*;
+
+const SECOND: i64 = 1_000_000_000;
+
+impl Log {
+    /// A cluster with node 1 and root key 1.
+    fn of_cluster(number: u128, version: u16) -> Self {
+        let mut log = Self::default();
+        let cluster_id = ClusterId::from_uuid(Uuid::from_u128(number));
+        log.apply_under(version, Command::FormCluster(FormCluster { cluster_id, version }));
+        log.register_node(1);
+        log.activate_key(number, None);
+        log
+    }
+
+    pub(super) fn restore(&mut self, saved: &State) {
+        let part = backup(saved, u128::from(self.index), 1).remove(0);
+        assert_eq!(self.apply_under(self.state.rules(), part).reply, Reply::Done);
+    }
+
+    fn activate_key(&mut self, number: u128, former: Option<u128>) {
+        let key = testing::root_key(key_id(number), RootKeyState::Active);
+        let former = FormerKey { id: former.map(key_id), rekey: false };
+        self.apply(Command::ChangeRootKeys(ChangeRootKeys::Add { key, former }));
+    }
+
+    fn change_access(&mut self, change: ChangeAcl) -> Option<RejectionKind> {
+        rejected(&self.apply(Command::ChangeAcl(Box::new(change))))
+    }
+
+    fn token_names(&self) -> Vec<&str> {
+        self.state.acl_tokens().map(|token| token.name.as_str()).collect()
+    }
+
+    fn change_lock(&mut self, change: VariableChange) -> Option<RejectionKind> {
+        let command = ChangeVariable { namespace: "default".into(), path: "leader".into(), change };
+        rejected(&self.apply(Command::ChangeVariable(Box::new(command))))
+    }
+
+    fn launch_report(&mut self, seconds: i64) {
+        let eval_id = eval_id(seconds.unsigned_abs().into());
+        let launch = LaunchJob { job: key("report"), at: Timestamp(seconds * SECOND), force: false, eval_id };
+        self.apply(Command::LaunchJob(launch));
+    }
+}
+
+fn key_id(number: u128) -> RootKeyId {
+    RootKeyId::from_uuid(Uuid::from_u128(number))
+}
+
+fn with_periodic_job() -> Log {
+    let periodic = PeriodicConfig { specs: vec!["@hourly".into()], ..PeriodicConfig::default() };
+    let mut log = Log::of_cluster(1, RULES);
+    log.register(Job { r#type: "batch".into(), periodic: Some(periodic), ..testing::job("report", 1) }, 1);
+    log
+}
+
+fn acquire(holder: u128) -> VariableChange {
+    let (ttl, delay) = (Nanos::from_secs(60), Nanos::ZERO);
+    let lock = VariableLock { id: Uuid::from_u128(holder), ttl, delay, renewed: Timestamp::NONE };
+    VariableChange::Lock { lock, items: Sealed { key_id: key_id(1), bytes: [0].into() }, replace: false }
+}
+
+#[test]
+fn a_launch_is_not_due_again_even_if_its_job_was_purged() {
+    let mut log = with_periodic_job();
+    let saved = log.state.clone();
+    log.now = 3600;
+    log.launch_report(3600);
+    log.restore(&saved);
+    assert_eq!(log.row("report").last_launch, Timestamp(3600 * SECOND));
+    log.apply(deregister("report", true, 2));
+    log.restore(&saved);
+    assert_eq!(log.row("report").last_launch, log.state.now());
+}
+
+#[test]
+fn a_launch_that_was_waiting_in_the_backup_and_has_run_since_does_not_run_again() {
+    for is_collected in [false, true] {
+        let mut log = with_periodic_job();
+        log.launch_report(100);
+        let saved = log.state.clone();
+        log.complete(eval_id(100));
+        if is_collected {
+            log.apply(Command::Reap(Reap { jobs: vec![key("report/periodic-100")], ..Reap::default() }));
+        }
+        log.restore(&saved);
+        assert!(log.row("report/periodic-100").job.stop);
+        // Its evaluation is pending again.
+        log.restore(&saved);
+        assert!(log.row("report/periodic-100").job.stop, "nor at a second restore");
+        let mut new_cluster = Log::of_cluster(2, RULES);
+        new_cluster.restore(&saved);
+        assert!(!new_cluster.row("report/periodic-100").job.stop);
+    }
+}
+
+#[test]
+fn a_batch_allocation_that_has_completed_stays_complete() {
+    let mut log = Log::of_cluster(1, RULES);
+    log.register(Job { r#type: "batch".into(), ..testing::job("import", 1) }, 1);
+    log.place("import", 1, &[(1, 1)]);
+    log.complete(eval_id(1));
+    let saved = log.state.clone();
+    log.report(1, ClientStatus::Complete);
+    log.restore(&saved);
+    assert_eq!((log.alloc(1).client_status, log.row("import").status), (ClientStatus::Complete, JobStatus::Dead));
+}
+
+#[test]
+fn a_lock_keeps_its_present_holder() {
+    let mut log = Log::of_cluster(1, RULES);
+    let without_variable = log.state.clone();
+    log.change_lock(acquire(1));
+    let with_first_holder = log.state.clone();
+    log.change_lock(VariableChange::Unlock { lock: Uuid::from_u128(1) });
+    log.restore(&with_first_holder);
+    assert_eq!(log.change_lock(acquire(2)), None, "the first holder has given it up");
+    for saved in [with_first_holder, without_variable] {
+        log.restore(&saved);
+        assert_eq!(log.change_lock(acquire(3)), Some(RejectionKind::Conflict));
+        assert_eq!(log.change_lock(VariableChange::Renew { lock: Uuid::from_u128(2) }), None);
+    }
+}
+
+#[test]
+fn a_deleted_token_stays_deleted_and_a_deleted_policy_returns() {
+    let mut log = Log::of_cluster(1, RULES);
+    let policy = |name: &str| ChangeAcl::PutPolicy(AclPolicy { name: name.into(), ..AclPolicy::default() });
+    log.change_access(ChangeAcl::Bootstrap { token: testing::acl_token(1), reset: None });
+    log.change_access(policy("old"));
+    let saved = log.state.clone();
+    log.change_access(ChangeAcl::CreateToken(testing::acl_token(2)));
+    log.change_access(ChangeAcl::DeleteTokens { accessors: vec![testing::acl_token(1).accessor] });
+    log.change_access(ChangeAcl::DeletePolicy { name: "old".into() });
+    log.change_access(policy("new"));
+    log.restore(&saved);
+    assert_eq!(log.token_names(), ["token 2"]);
+    assert_eq!(log.state.acl_policies().map(|policy| policy.name.as_str()).collect::<Vec<_>>(), ["new", "old"]);
+
+    let mut new_cluster = Log::of_cluster(2, RULES);
+    new_cluster.change_access(ChangeAcl::Bootstrap { token: testing::acl_token(3), reset: None });
+    new_cluster.restore(&saved);
+    assert_eq!(new_cluster.token_names(), ["token 1"]);
+}
+
+#[test]
+fn a_backup_without_tokens_does_not_open_the_bootstrap_again() {
+    for cluster in [1, 2] {
+        let saved = Log::of_cluster(1, RULES).state;
+        let mut log = Log::of_cluster(cluster, RULES);
+        log.change_access(ChangeAcl::Bootstrap { token: testing::acl_token(1), reset: None });
+        log.restore(&saved);
+        assert_eq!(log.token_names(), ["token 1"]);
+        let second = ChangeAcl::Bootstrap { token: testing::acl_token(2), reset: None };
+        assert_eq!(log.change_access(second), Some(RejectionKind::Invalid));
+    }
+}
+
+#[test]
+fn a_replaced_root_key_does_not_become_active_again_unless_older_servers_would_differ() {
+    use RootKeyState::{Active, Inactive, Rekeying};
+    for (rules, expected) in [(RULES, [Rekeying, Active]), (9, [Active, Inactive])] {
+        let mut log = Log::of_cluster(1, rules);
+        let saved = log.state.clone();
+        log.activate_key(2, Some(1));
+        log.restore(&saved);
+        assert_eq!(log.state.root_keys().map(|key| key.state).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
+fn host_volumes_stay_as_they_are_with_their_nodes() {
+    let mut log = Log::of_cluster(1, RULES);
+    let create = |log: &mut Log, number, node| {
+        for state in [VolumeState::Pending, VolumeState::Ready] {
+            let volume = HostVolume { node_id: node_id(node), state, ..testing::host_volume(number, "data") };
+            assert_eq!(log.apply(Command::PutHostVolume(Box::new(PutHostVolume { volume }))).reply, Reply::Done);
+        }
+    };
+    create(&mut log, 1, 1);
+    let saved = log.state.clone();
+    log.register_node(2);
+    create(&mut log, 2, 2);
+    log.restore(&saved);
+    let nodes: Vec<_> = log.state.host_volumes().map(|volume| volume.node_id).collect();
+    assert_eq!(nodes, [node_id(1), node_id(2)]);
+    assert!(log.state.node(&node_id(2)).is_some());
+}

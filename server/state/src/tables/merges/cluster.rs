@@ -1,0 +1,67 @@
+//! The identity of the cluster and its trust in other regions outlast a restore.
+
+use std::sync::Arc;
+
+use super::Present;
+use crate::region_rollout::RegionRollout;
+use crate::state::Meta;
+use crate::tx::Tx;
+
+/// A closed cluster stays closed. The command itself sets indexes, epochs and the record of the restore.
+pub(crate) fn meta(tx: &mut Tx<'_>, present: &Present) {
+    let own = present.state.meta();
+    let Meta {
+        cluster_id,
+        version,
+        digest,
+        certificates,
+        is_closed,
+        acl_bootstrapped,
+        recoverable,
+        scheduler: _,
+        autopilot: _,
+        index_base: _,
+        now: _,
+        last_index: _,
+        purged_epoch: _,
+        checkpoint: _,
+        restored: _,
+    } = Arc::make_mut(&mut tx.state.meta);
+    *cluster_id = own.cluster_id;
+    *version = own.version;
+    *digest = own.digest;
+    *certificates = own.certificates;
+    *is_closed |= own.is_closed;
+    if present.keeps_tokens {
+        *acl_bootstrapped = own.acl_bootstrapped;
+    }
+    for key in &own.recoverable {
+        match recoverable.iter_mut().find(|saved| saved.id == key.id) {
+            // The recovery key may have been replaced since.
+            Some(saved) if present.is_later => saved.clone_from(key),
+            Some(_) => {}
+            None => recoverable.push(key.clone()),
+        }
+    }
+}
+
+/// A region that was removed since the backup is not trusted again, and the present CAs of the others stay.
+pub(crate) fn regions(tx: &mut Tx<'_>, present: &Present) {
+    let saved = std::mem::replace(&mut tx.state.regions, present.state.regions.clone());
+    let is_new_cluster = present.is_other_cluster && !present.is_later;
+    for (name, region) in saved.into_iter().filter(|_| is_new_cluster) {
+        tx.state.regions.entry(name).or_insert(region);
+    }
+    tx.state.region_tokens = present.state.region_tokens.clone();
+    let Some(later) = present.later() else { return };
+    // The restore is the operator's last word here. If this region forgot a rollout, the others would send it again.
+    for rollout in later.region_rollouts() {
+        let saved = tx.state.region_rollout(&rollout.order.job);
+        if saved.is_none_or(|saved| saved.order.id < rollout.order.id) {
+            let mut rollout = RegionRollout::clone(rollout);
+            rollout.supersede();
+            rollout.overridden_at = Some(tx.now);
+            tx.put_region_rollout(rollout);
+        }
+    }
+}

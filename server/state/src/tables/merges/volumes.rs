@@ -1,0 +1,83 @@
+//! Volumes outlast a restore. Their records describe directories and disks, which do not go back in time.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use orch_model::csi::{Attachment, CsiVolume};
+use orch_model::namespace::NamespaceSpec;
+use orch_model::{HostVolume, Node};
+
+use super::Present;
+use super::work::held_locks;
+use crate::tables::host_volumes::claim_key;
+use crate::tx::Tx;
+
+/// A node that has joined since the backup stays if it has a volume. A missing node would count as switched off.
+pub(crate) fn nodes(tx: &mut Tx<'_>, present: &Present) {
+    let Some(later) = present.later() else { return };
+    for node in later.nodes() {
+        let has_volume = later.host_volumes_of_node(&node.id).next().is_some();
+        let has_attachment = later.attachments_on(node.id).next().is_some();
+        if (has_volume || has_attachment) && tx.state.node(&node.id).is_none() {
+            tx.put_node(Node::clone(node));
+        }
+    }
+}
+
+/// A namespace that was created since the backup stays if it has a volume or a lock.
+pub(crate) fn namespaces(tx: &mut Tx<'_>, present: &Present) {
+    let Some(later) = present.later() else { return };
+    let of_host_volumes = later.host_volumes().map(|volume| &volume.namespace);
+    let of_csi_volumes = later.csi_volumes().map(|volume| &volume.key.namespace);
+    let of_locks = held_locks(later).map(|variable| &variable.namespace);
+    let needed: BTreeSet<_> = of_host_volumes.chain(of_csi_volumes).chain(of_locks).collect();
+    for namespace in needed.into_iter().filter_map(|name| later.namespace(name)) {
+        if tx.state.namespace(&namespace.name).is_none() {
+            let quota = tx.state.quota(&namespace.quota).map(|quota| quota.name.clone()).unwrap_or_default();
+            tx.put_namespace(NamespaceSpec { quota, ..NamespaceSpec::clone(namespace) });
+        }
+    }
+}
+
+/// Host volumes stay where they are, and so do the claims of jobs on them.
+pub(crate) fn host_volumes(tx: &mut Tx<'_>, present: &Present) {
+    let Some(later) = present.later() else { return };
+    let has_left = |saved: &&Arc<HostVolume>| later.host_volume(&saved.id).is_none_or(|it| it.node_id != saved.node_id);
+    for id in tx.state.host_volumes().filter(has_left).map(|saved| saved.id).collect::<Vec<_>>() {
+        tx.remove_volume(&id);
+    }
+    for volume in later.host_volumes() {
+        tx.put_volume(HostVolume::clone(volume));
+    }
+    for claim in later.volume_claims() {
+        if tx.state.job(&claim.job).is_some() {
+            tx.state.volume_claims.insert(claim_key(claim), Arc::clone(claim));
+        }
+    }
+}
+
+/// The present CSI volumes stay. One that was deregistered since returns, unless its disk has another ID by now.
+pub(crate) fn csi_volumes(tx: &mut Tx<'_>, present: &Present) {
+    let Some(later) = present.later() else { return };
+    let disks: BTreeSet<_> = later.csi_volumes().map(|volume| (&volume.plugin_id, &volume.external_id)).collect();
+    let is_renamed = |saved: &&Arc<CsiVolume>| {
+        later.csi_volume(&saved.key).is_none() && disks.contains(&(&saved.plugin_id, &saved.external_id))
+    };
+    for key in tx.state.csi_volumes().filter(is_renamed).map(|saved| saved.key.clone()).collect::<Vec<_>>() {
+        tx.remove_csi_volume(&key);
+    }
+    for volume in later.csi_volumes() {
+        tx.put_csi_volume(CsiVolume::clone(volume));
+    }
+}
+
+/// A volume stays attached where it is, until its node has released it or a fence holds.
+pub(crate) fn attachments(tx: &mut Tx<'_>, present: &Present) {
+    let Some(later) = present.later() else { return };
+    for saved in tx.state.attachments.clone().values() {
+        tx.remove_attachment(saved);
+    }
+    for attachment in later.attachments.values() {
+        tx.put_attachment(Attachment::clone(attachment));
+    }
+}

@@ -1,0 +1,87 @@
+//! Work that was done is not done again after a restore, and a lock keeps its holder.
+
+use std::sync::Arc;
+
+use orch_model::allocation::{ClientStatus, DesiredStatus, StopReason};
+use orch_model::job::JobStatus;
+use orch_model::variable::Variable;
+use orch_model::{Allocation, Job};
+
+use super::Present;
+use crate::row::JobRow;
+use crate::state::State;
+use crate::tx::Tx;
+
+/// Each periodic job keeps the time of its last launch.
+pub(crate) fn jobs(tx: &mut Tx<'_>, present: &Present) {
+    let rows = tx.state.jobs.iter().map(|(key, row)| {
+        // The new index makes plans stale that were made from the replaced state.
+        let mut row = JobRow { placed_index: tx.index, ..JobRow::clone(row) };
+        if present.keeps_facts && row.job.is_periodic() {
+            let last_launch = present.state.job_row(key).map(|own| own.last_launch).unwrap_or_default();
+            // A job that was stopped or purged has not missed the launches since: none is made up for.
+            let was_off = present.is_later && !present.state.periodic_jobs.contains(key);
+            row.last_launch = row.last_launch.max(if was_off { tx.now } else { last_launch });
+        }
+        (key.clone(), Arc::new(row))
+    });
+    tx.state.jobs = rows.collect();
+}
+
+/// Batch allocations that have completed stay complete, and launches and dispatches that have ended stay ended.
+pub(crate) fn allocs(tx: &mut Tx<'_>, present: &Present) {
+    let Some(later) = present.later() else { return };
+    for done in later.allocs().filter(|alloc| alloc.job.is_batch() && alloc.client_status == ClientStatus::Complete) {
+        let saved = tx.state.alloc(&done.id).filter(|saved| !saved.is_client_terminal() && !done.desired.is_stop());
+        if let Some(saved) = saved.map(|saved| Allocation::clone(saved)) {
+            tx.put_alloc(Allocation { client_status: done.client_status, tasks: done.tasks.clone(), ..saved });
+        }
+    }
+    let has_ended = |row: &&Arc<JobRow>| match later.job_row(&row.job.key()) {
+        Some(own) => own.status == JobStatus::Dead || own.job.stop,
+        None => present.is_unbroken,
+    };
+    let is_open_child = |row: &&Arc<JobRow>| {
+        !row.job.parent_id.is_empty() && !row.job.is_template() && !row.job.stop && row.status != JobStatus::Dead
+    };
+    let ended = tx.state.jobs().filter(is_open_child).filter(has_ended);
+    for child in ended.map(|row| Arc::clone(&row.job)).collect::<Vec<_>>() {
+        stop(tx, &child);
+    }
+}
+
+/// Stops the allocations at once: their nodes would start them again before an evaluation has run.
+fn stop(tx: &mut Tx<'_>, job: &Job) {
+    tx.put_stopped_version(job);
+    let live = tx.state.allocs_of_job(&job.key()).filter(|alloc| !alloc.is_terminal()).cloned().collect::<Vec<_>>();
+    for alloc in live {
+        let stop_reason = Some(StopReason::NotNeeded);
+        tx.put_alloc_and_notify(Allocation { desired: DesiredStatus::Stop, stop_reason, ..Allocation::clone(&alloc) });
+    }
+}
+
+/// Nodes that were away still have to delete the logs of jobs that were purged since, unless those return.
+pub(crate) fn purges(tx: &mut Tx<'_>, present: &Present) {
+    let Some(later) = present.later().filter(|_| !present.is_other_cluster) else { return };
+    for (job, index) in &later.purges {
+        if tx.state.job(job).is_none() {
+            tx.state.insert_purge(job.clone(), *index);
+        }
+    }
+}
+
+/// The variables whose lock has a holder, or is in its delay.
+pub(super) fn held_locks(state: &State) -> impl Iterator<Item = &Arc<Variable>> {
+    state.variables().filter(|variable| variable.lock.is_some_and(|lock| !lock.is_free(state.now())))
+}
+
+/// A variable whose lock is held stays as its holder has written it. A lock that was given up does not return.
+pub(crate) fn variables(tx: &mut Tx<'_>, present: &Present) {
+    let Some(later) = present.later() else { return };
+    for saved in tx.state.variables().filter(|saved| saved.lock.is_some()).cloned().collect::<Vec<_>>() {
+        tx.replace_variable(Variable { lock: None, ..Variable::clone(&saved) });
+    }
+    for held in held_locks(later) {
+        tx.put_variable(Variable::clone(held));
+    }
+}
