@@ -3,9 +3,10 @@
 //! An archive is a gzipped tar of `meta.json` (the [`Manifest`]), `state.bin` (the state, encoded as in a Raft
 //! snapshot) and `SHA256SUMS` of both. Unknown files are verified and skipped.
 //!
-//! `rotation` saves archives on a schedule, to a `store`. `preview` compares one with the present state.
+//! `rotation` saves archives on a schedule, to a `store`. `preview` restores one on a copy of the present state.
 
 mod bucket;
+mod consequences;
 mod directory;
 mod preview;
 mod rotation;
@@ -25,7 +26,8 @@ use orch_state::{State, snapshot};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-pub use self::preview::{JobEffect, JobRevision, preview};
+pub use self::consequences::Consequence;
+pub use self::preview::{JobEffect, JobRevision, RestorePreview, preview};
 pub(crate) use self::rotation::Rotation;
 pub(crate) use self::store::open as open_store;
 

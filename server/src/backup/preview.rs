@@ -1,11 +1,23 @@
-//! The effect that restoring a backup would have on jobs and their allocations.
+//! The effects that restoring a backup would have. They are read from a copy of the state on which the real command has run.
 
 use std::collections::BTreeMap;
 
 use orch_model::allocation::ClientStatus;
-use orch_model::job::JobType;
-use orch_model::{Allocation, JobKey};
-use orch_state::State;
+use orch_model::{Allocation, JobKey, Timestamp};
+use orch_state::commands::RestoreState;
+use orch_state::{Command, Entry, Reply, State, apply, snapshot};
+use uuid::Uuid;
+
+use super::BackupError;
+use super::consequences::{self, Consequence};
+
+/// Everything that a restore would do.
+#[derive(Debug)]
+pub struct RestorePreview {
+    /// Each job of either state.
+    pub jobs: BTreeMap<JobKey, JobEffect>,
+    pub consequences: Vec<Consequence>,
+}
 
 /// A job in one of the two states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,25 +47,38 @@ impl JobEffect {
     }
 }
 
-/// The effect on each job of either state.
-pub fn preview(current: &State, backup: &State) -> BTreeMap<JobKey, JobEffect> {
+/// Restores `backup` on a copy of `current` at the time `now`, and compares the result with `current`.
+pub fn preview(current: &State, backup: &State, now: Timestamp) -> Result<RestorePreview, BackupError> {
+    let mut data = Vec::new();
+    snapshot::write(backup, &mut data)?;
+    let command = Command::RestoreState(RestoreState { id: Uuid::new_v4(), part: 0, parts: 1, data: data.into() });
+    let log_index = current.last_index().0.saturating_sub(current.meta().index_base) + 1;
+    let mut restored = current.clone();
+    let applied = apply(&mut restored, log_index, &Entry::new(current.rules(), now, command));
+    if let Reply::Rejected(rejection) = applied.reply {
+        return Err(BackupError::Damaged(rejection.message));
+    }
+    Ok(RestorePreview { jobs: job_effects(current, &restored), consequences: consequences::of(current, &restored) })
+}
+
+fn job_effects(current: &State, restored: &State) -> BTreeMap<JobKey, JobEffect> {
     let mut jobs: BTreeMap<JobKey, JobEffect> = BTreeMap::new();
     let revision = |job: &orch_model::Job| Some(JobRevision { version: job.version, is_stopped: job.stop });
     for row in current.jobs() {
         jobs.entry(row.job.key()).or_default().now = revision(&row.job);
     }
-    for row in backup.jobs() {
+    for row in restored.jobs() {
         jobs.entry(row.job.key()).or_default().restored = revision(&row.job);
     }
     for alloc in current.allocs().filter(|alloc| !alloc.is_terminal()) {
         let effect = jobs.entry(alloc.job_key()).or_default();
-        if backup.alloc(&alloc.id).is_some_and(|saved| !saved.is_terminal()) {
+        if restored.alloc(&alloc.id).is_some_and(|saved| !saved.is_terminal()) {
             effect.keep += 1;
         } else {
             effect.stop += 1;
         }
     }
-    for saved in backup.allocs().filter(|saved| !saved.is_terminal()) {
+    for saved in restored.allocs().filter(|saved| !saved.is_terminal()) {
         if current.alloc(&saved.id).is_none_or(|alloc| alloc.is_terminal() && !has_done_its_work(alloc)) {
             jobs.entry(saved.job_key()).or_default().start += 1;
         }
@@ -63,6 +88,5 @@ pub fn preview(current: &State, backup: &State) -> BTreeMap<JobKey, JobEffect> {
 
 /// Whether the scheduler leaves it at that when its node reports its end again after the restore.
 fn has_done_its_work(alloc: &Allocation) -> bool {
-    let is_batch = matches!(alloc.job.kind(), Some(JobType::Batch | JobType::Sysbatch));
-    alloc.client_status == ClientStatus::Complete && is_batch || alloc.has_finished()
+    alloc.client_status == ClientStatus::Complete && alloc.job.is_batch() || alloc.has_finished()
 }

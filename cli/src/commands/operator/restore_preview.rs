@@ -1,15 +1,16 @@
 //! `orch operator snapshot restore -dry-run`.
 
 use anyhow::Context as _;
-use orch_server::backup::{self, JobEffect, JobRevision};
+use orch_server::backup::{self, Consequence, JobEffect, JobRevision, RestorePreview};
+use orch_server::clock::wall_clock;
 
 use crate::context::Context;
 use crate::output::Table;
 use crate::terminal;
 
-/// Compares a backup with the cluster's state, and prints the difference.
+/// Restores a backup on a copy of the cluster's state, and prints the difference.
 ///
-/// The comparison runs here. As a parameter of the request, older servers would ignore it and restore the backup.
+/// That runs here. As a parameter of the request, older servers would ignore it and restore the backup.
 pub(super) async fn show(context: &Context, archive: &[u8]) -> anyhow::Result<()> {
     let scratch = std::env::temp_dir();
     let (manifest, saved) = backup::load(archive, &scratch)?;
@@ -20,12 +21,19 @@ pub(super) async fn show(context: &Context, archive: &[u8]) -> anyhow::Result<()
         "the backup needs rules version {}, which not all servers support: upgrade them",
         manifest.rules
     );
-    let effects = backup::preview(&current, &saved);
+    let RestorePreview { jobs: effects, consequences } = backup::preview(&current, &saved, wall_clock())?;
     let mut table = Table::new(["Namespace", "Job", "Now", "Restored", "Start", "Stop", "Keep"]);
     for (job, effect) in effects.iter().filter(|(_, effect)| effect.is_change()) {
         let names =
             [job.namespace.to_string(), job.job_id.to_string(), revision(effect.now), revision(effect.restored)];
         table.row(names.into_iter().chain([effect.start, effect.stop, effect.keep].map(|count| count.to_string())));
+    }
+    if !table.is_empty() {
+        terminal::out(format!("{}\n", table.render(context.style)));
+    }
+    let mut table = Table::new(["Kind", "Name", "Effect"]);
+    for Consequence { kind, name, effect } in consequences {
+        table.row([kind.to_owned(), name, effect]);
     }
     if !table.is_empty() {
         terminal::out(format!("{}\n", table.render(context.style)));

@@ -32,7 +32,7 @@ pub(crate) enum SnapshotCommand {
     },
     /// Replace the cluster state with a backup
     Restore {
-        /// Show which allocations would start and stop, and change nothing
+        /// Show the allocations, launches, disks and regions that it would touch, and change nothing
         #[arg(long)]
         dry_run: bool,
         /// Backup file

@@ -1,0 +1,162 @@
+//! The effects of a restore beyond versions of jobs: on launches, disks, other regions and access control.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use orch_model::job::JobStatus;
+use orch_model::region::RegionPhase;
+use orch_model::{Allocation, JobKey};
+use orch_scheduler::LaunchCalendar;
+use orch_state::State;
+
+/// One thing that a restore would touch.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Consequence {
+    /// `launch`, `disk`, `volume`, `region` or a kind of record of access control.
+    pub kind: &'static str,
+    pub name: String,
+    pub effect: String,
+}
+
+/// The consequences of going from `current` to `restored`.
+pub(super) fn of(current: &State, restored: &State) -> Vec<Consequence> {
+    let mut found = Findings { current, restored, all: BTreeSet::new() };
+    found.launches();
+    found.sticky_disks();
+    found.volumes();
+    found.regions();
+    found.access();
+    found.all.into_iter().collect()
+}
+
+struct Findings<'a> {
+    current: &'a State,
+    restored: &'a State,
+    all: BTreeSet<Consequence>,
+}
+
+impl Findings<'_> {
+    fn add(&mut self, kind: &'static str, name: impl ToString, effect: impl Into<String>) {
+        self.all.insert(Consequence { kind, name: name.to_string(), effect: effect.into() });
+    }
+
+    fn launches(&mut self) {
+        let (current, restored) = (self.current, self.restored);
+        for (job, _) in LaunchCalendar::default().due(restored, restored.now()) {
+            self.add("launch", job, "is launched at once, because a launch is due");
+        }
+        for row in restored.jobs().filter(|row| row.job.is_batch() && !row.job.is_template() && !row.job.stop) {
+            let key = row.job.key();
+            let has_ended = current.job_row(&key).is_none_or(|own| own.status == JobStatus::Dead);
+            if row.status != JobStatus::Dead && has_ended {
+                self.add("launch", key, "is unfinished in the backup, and may run again");
+            }
+        }
+    }
+
+    fn sticky_disks(&mut self) {
+        let (current, restored) = (self.current, self.restored);
+        let is_sticky = |alloc: &Allocation| {
+            let disk = alloc.task_group().and_then(|group| group.ephemeral_disk.as_ref());
+            disk.is_some_and(|disk| disk.sticky || disk.migrate)
+        };
+        let stops = |alloc: &Allocation| restored.alloc(&alloc.id).is_none_or(|saved| saved.is_terminal());
+        for alloc in current.allocs().filter(|alloc| !alloc.is_terminal() && is_sticky(alloc) && stops(alloc)) {
+            let node = current.node(&alloc.node_id).map_or("", |node| &node.described.name);
+            let effect =
+                format!("its allocation stops: a successor on node {node:?} takes the data, or else the trash");
+            self.add("disk", format!("{}/{}", alloc.job.namespace, alloc.name()), effect);
+        }
+    }
+
+    fn volumes(&mut self) {
+        let (current, restored) = (self.current, self.restored);
+        for volume in current.host_volumes().filter(|volume| restored.host_volume(&volume.id).is_none()) {
+            let name = format!("{}/{}", volume.namespace, volume.name);
+            self.add("volume", name, "is not in the backup, and is listed again when its node reports it");
+        }
+        for volume in current.csi_volumes().filter(|volume| restored.csi_volume(&volume.key).is_none()) {
+            self.add("volume", &volume.key, "is not in the backup: its disk stays, and has to be registered again");
+        }
+        for volume in restored.csi_volumes().filter(|volume| current.csi_volume(&volume.key).is_none()) {
+            self.add("volume", &volume.key, "is registered again; its disk does not return if it was deleted");
+        }
+        for alloc in restored.allocs().filter(|alloc| !alloc.is_terminal()) {
+            let node = restored.node(&alloc.node_id);
+            let is_listed = |name: &str| node.is_some_and(|node| node.described.host_volumes.contains_key(name));
+            let is_configured = |name: &str| {
+                node.and_then(|node| node.described.host_volumes.get(name)).is_some_and(|listed| listed.id.is_none())
+            };
+            for ask in alloc.host_volumes().filter(|ask| is_listed(&ask.source) && !is_configured(&ask.source)) {
+                if !restored.host_volumes().any(|it| it.name == ask.source && it.namespace == ask.namespace) {
+                    let effect = format!("was deleted, so job {} waits: see `orch volume trash list`", alloc.job.id);
+                    self.add("volume", format!("{}/{}", ask.namespace, ask.source), effect);
+                }
+            }
+        }
+    }
+
+    fn regions(&mut self) {
+        let (current, restored) = (self.current, self.restored);
+        let was_superseded =
+            |job: &JobKey| current.region_rollout(job).is_some_and(|it| *it.own_phase() == RegionPhase::Superseded);
+        for rollout in restored.region_rollouts().filter(|rollout| !was_superseded(&rollout.order.job)) {
+            let others = rollout.order.regions.iter().filter(|region| **region != rollout.region);
+            for region in others.filter(|_| *rollout.own_phase() == RegionPhase::Superseded) {
+                self.add("region", region, format!("keeps its version of job {}", rollout.order.job));
+            }
+        }
+        for region in restored.regions() {
+            let name = &region.description.name;
+            if current.region(name).is_none() {
+                self.add("region", name, "is joined again, and sends the multiregion jobs that the backup lacks");
+            }
+            let effect = if region.replicated.is_some() {
+                "is authoritative, so its policies, roles, namespaces, quotas and pools replace those of the backup"
+            } else {
+                "gets the backup's policies, roles, namespaces, quotas and pools if it replicates this region"
+            };
+            self.add("region", name, effect);
+        }
+    }
+
+    fn access(&mut self) {
+        let (current, restored) = (self.current, self.restored);
+        for change in restored.changed_acl_policies(current) {
+            let is_same = change
+                .old
+                .zip(change.new)
+                .is_some_and(|(old, new)| old.rules == new.rules && old.workloads == new.workloads);
+            if let Some(policy) = change.new.or(change.old).filter(|_| !is_same) {
+                self.add("policy", &policy.name, effect_on_record(change.old, change.new));
+            }
+        }
+        for change in restored.changed_acl_roles(current) {
+            let is_same = change.old.zip(change.new).is_some_and(|(old, new)| old.policies == new.policies);
+            if let Some(role) = change.new.or(change.old).filter(|_| !is_same) {
+                self.add("role", &role.name, effect_on_record(change.old, change.new));
+            }
+        }
+        for method in current.auth_methods().chain(restored.auth_methods()) {
+            let (old, new) = (current.auth_method(&method.name), restored.auth_method(&method.name));
+            if old.map(|old| old.modify_index) != new.map(|new| new.modify_index) {
+                self.add("auth method", &method.name, effect_on_record(old, new));
+            }
+        }
+        let lost = current.acl_tokens().filter(|token| restored.acl_token(&token.accessor).is_none()).count();
+        if lost > 0 {
+            self.add("token", format!("{lost} of this cluster"), "no longer valid: use a token of the backup");
+        }
+    }
+}
+
+const fn effect_on_record<T>(old: Option<&Arc<T>>, new: Option<&Arc<T>>) -> &'static str {
+    match (old, new) {
+        (None, _) => "returns",
+        (Some(_), Some(_)) => "becomes that of the backup",
+        (Some(_), None) => "is removed",
+    }
+}
+
+#[cfg(test)]
+mod tests;

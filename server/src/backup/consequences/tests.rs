@@ -1,0 +1,42 @@
+use orch_model::ids::ClusterId;
+use orch_model::job::PeriodicConfig;
+use orch_model::{EvalId, Job, Timestamp, testing};
+use orch_scheduler::what_if::commit;
+use orch_state::commands::{FormCluster, LaunchJob, RegisterJob};
+use orch_state::{Command, RULES, State};
+use uuid::Uuid;
+
+use crate::backup::preview;
+
+const HOUR: i64 = 3600 * 1_000_000_000;
+
+fn cluster(number: u128) -> State {
+    let mut state = State::default();
+    let cluster_id = ClusterId::from_uuid(Uuid::from_u128(number));
+    commit(&mut state, Command::FormCluster(FormCluster { cluster_id, version: RULES }));
+    state
+}
+
+fn eval_id() -> EvalId {
+    EvalId::from_uuid(Uuid::new_v4())
+}
+
+/// The kind and name of each consequence, an hour and a half after the backup.
+fn named(current: &State, backup: &State) -> Vec<String> {
+    let consequences = preview(current, backup, Timestamp(HOUR * 3 / 2)).unwrap().consequences;
+    consequences.iter().map(|consequence| format!("{} {}", consequence.kind, consequence.name)).collect()
+}
+
+#[test]
+fn a_launch_is_named_only_where_it_would_run() {
+    let periodic = PeriodicConfig { specs: vec!["@hourly".into()], ..PeriodicConfig::default() };
+    let job = Job { r#type: "batch".into(), periodic: Some(periodic), ..testing::job("report", 1) };
+    let key = job.key();
+    let mut backup = cluster(1);
+    commit(&mut backup, Command::RegisterJob(Box::new(RegisterJob::new(job, eval_id()))));
+    let mut current = backup.clone();
+    let launch = LaunchJob { job: key.clone(), at: Timestamp(HOUR), force: false, eval_id: eval_id() };
+    commit(&mut current, Command::LaunchJob(launch));
+    assert_eq!(named(&current, &backup), Vec::<String>::new());
+    assert_eq!(named(&cluster(2), &backup), [format!("launch {key}")]);
+}
