@@ -167,11 +167,8 @@ fn load(archive: &Path) -> ArchiveContents {
 }
 
 fn remove(dir: &Path) {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            warn!(path = %dir.display(), %error, "cannot remove kept logs");
-        }
-        Ok(()) | Err(_) => {}
+    if let Err(error) = orch_host::tree::remove(dir) {
+        warn!(path = %dir.display(), %error, "cannot remove kept logs");
     }
 }
 

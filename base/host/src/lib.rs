@@ -5,6 +5,7 @@
 //! - [`limits`] has resource limits, [`oom`] the out-of-memory score.
 //! - [`signals`] and [`capabilities`] list names, [`users`] resolves users and groups.
 //! - [`mounts`] lists and unmounts file systems, and [`files`] replaces files atomically.
+//! - [`tree`] removes and measures directory trees without leaving them.
 //! - [`udp`] replies from the address that was asked.
 //! - [`memory`] is the allocator of this process, and [`sampler`] finds where it spends CPU time.
 //! - [`logs`] names rotated log files, and [`programs`] makes downloaded programs executable.
@@ -28,6 +29,7 @@ pub mod programs;
 pub mod sampler;
 pub mod signals;
 pub mod sockets;
+pub mod tree;
 pub mod udp;
 pub mod users;
 mod warning;

@@ -48,10 +48,16 @@ pub fn share(directory: &Path) -> io::Result<()> {
     Ok(mount(None::<&str>, directory, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>)?)
 }
 
-/// Removes a directory of the agent with all that is in it, but never what is in a file system that is mounted below it.
+/// Unmounts everything at or below a directory of the agent, and then [removes](crate::tree::remove) it.
 pub fn remove_tree(directory: &Path) -> io::Result<()> {
     unmount_below(directory)?;
-    std::fs::remove_dir_all(directory)
+    crate::tree::remove(directory)
+}
+
+/// The mount points at or below `directory`.
+pub fn below(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let directory = directory.canonicalize()?;
+    Ok(list()?.into_iter().map(|mount| mount.target).filter(|target| target.starts_with(&directory)).collect())
 }
 
 /// Unmounts everything at or below `directory`, the deepest first, and returns the number of mounts.

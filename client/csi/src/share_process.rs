@@ -82,12 +82,8 @@ fn carry_out(order: ShareOrder) -> Result<(), String> {
             }
         }
         ShareOrder::Delete { share, options, scratch } => {
-            match std::fs::remove_dir_all(mount_privately(&share, &options, &scratch)?) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    Err(format!("cannot delete {}: {error}", share.source()))
-                }
-                Ok(()) | Err(_) => Ok(()),
-            }
+            let dir = mount_privately(&share, &options, &scratch)?;
+            orch_host::tree::remove(&dir).map_err(|error| format!("cannot delete {}: {error}", share.source()))
         }
     }
 }

@@ -92,8 +92,7 @@ struct Pin {
 
 fn mount_all(dir: &Path, pins: &[Pin]) -> io::Result<()> {
     if dir.exists() {
-        unmount_below(dir)?;
-        fs::remove_dir_all(dir)?;
+        orch_host::mounts::remove_tree(dir)?;
     }
     fs::create_dir_all(dir)?;
     pins.iter().try_for_each(|pin| symlink(&pin.source, &pin.target))?;

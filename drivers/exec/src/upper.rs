@@ -33,10 +33,7 @@ impl UpperLayer {
     /// Empties or creates the upper layer and copies owner and mode of the lower one, because the task sees those of
     /// the upper layer.
     pub(crate) fn clear(&self) -> io::Result<()> {
-        match std::fs::remove_dir_all(&self.dir) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
+        orch_host::tree::remove(&self.dir)?;
         std::fs::DirBuilder::new().recursive(true).mode(0o755).create(&self.dir)?;
         let facts = self.lower.metadata()?;
         chown(&self.dir, Some(facts.uid()), Some(facts.gid()))?;

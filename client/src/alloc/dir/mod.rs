@@ -180,10 +180,7 @@ fn data_paths(tasks: &[String]) -> impl Iterator<Item = String> {
 }
 
 fn remove_dir(path: &Path) -> Result<(), Error> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(Error::io("remove", path)(error)),
-        Ok(()) | Err(_) => Ok(()),
-    }
+    orch_host::tree::remove(path).map_err(Error::io("remove", path))
 }
 
 /// Creates a directory, or sets the mode of an existing one. Symbolic links are rejected: tasks could put them in its
