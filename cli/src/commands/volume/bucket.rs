@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use bytes::BytesMut;
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::aws::{AmazonS3, AmazonS3Builder};
@@ -34,6 +34,12 @@ impl Object {
         let named =
             rest.split_once('/').filter(|(bucket, key)| !bucket.is_empty() && !key.is_empty() && !key.ends_with('/'));
         let (bucket, key) = named.with_context(|| format!("{url} names no object: write s3://BUCKET/KEY"))?;
+        // The name becomes a part of the URL, where `?`, `#` and `..` have a meaning.
+        let is_plain = bucket.chars().all(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-' | '_'));
+        ensure!(
+            is_plain && !bucket.starts_with('.'),
+            "{bucket:?} is not the name of a bucket: use letters, digits and . - _"
+        );
         let required = |name| aws_env(name).with_context(|| format!("{url} needs the variable AWS_{name}"));
         let options = ClientOptions::new().with_allow_http(true).with_timeout_disabled().with_read_timeout(STALL);
         // With keys of its own, the builder never asks the metadata service of an instance.
@@ -106,5 +112,18 @@ fn cause(error: &object_store::Error) -> String {
     match text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")) {
         Some((code, _)) => format!("the service answered {}", code.escape_debug()),
         None => text.split('<').next().unwrap_or_default().to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_bucket_cannot_change_the_path_of_the_request() {
+        for url in ["s3://b?x=/k", "s3://b#/k", "s3://../k", "s3://a@b/k"] {
+            let error = Object::at(Path::new(url)).err().unwrap();
+            assert!(error.to_string().contains("is not the name of a bucket"), "{url}: {error}");
+        }
     }
 }
