@@ -7,6 +7,7 @@ use orch_volumes::archive;
 use tracing::{info, warn};
 
 use super::error::RequestError;
+use super::files::blocking;
 use super::pause::PausedTasks;
 use super::{Handle, pipes};
 use crate::node::volumes::{HostVolumeError, VolumeWork};
@@ -16,6 +17,8 @@ use crate::watchdog::Watchdog;
 impl Handle {
     pub(super) async fn export(&self, id: HostVolumeId, in_use: InUse) -> Result<ByteStream, RequestError> {
         let StoredVolume { name, path, .. } = self.complete_volume(id)?;
+        let root = path.clone();
+        blocking(move || Ok(archive::check_limits(&root).map_err(HostVolumeError::from)?)).await?;
         let work = if in_use == InUse::Pause { VolumeWork::PausingExport } else { VolumeWork::Export };
         let closed = (in_use != InUse::Live).then(|| self.close_volume(&name, work)).transpose()?;
         let users = self.users_of(&name);

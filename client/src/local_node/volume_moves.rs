@@ -7,7 +7,7 @@ use futures::{StreamExt as _, stream};
 use orch_model::HostVolumeId;
 use orch_node_api::Error;
 use orch_node_api::local::{ByteStream, CopyRound, HostVolumeInfo};
-use orch_volumes::archive::{self, Stamps};
+use orch_volumes::archive::{self, Stamps, Writers};
 
 use super::error::RequestError;
 use super::{Handle, pipes};
@@ -32,8 +32,10 @@ impl Handle {
             // The stop of the users would end an export that has paused them.
             self.context.volumes.gate.opened(&volume.name).await;
         }
+        let writers = if round.is_last { Writers::Stopped } else { Writers::Running };
         Ok(pipes::written_by(move |out| {
-            Ok(archive::send_changes(&volume.path, &Stamps::decode(&known), out).map_err(HostVolumeError::from)?)
+            Ok(archive::send_changes(&volume.path, &Stamps::decode(&known), writers, out)
+                .map_err(HostVolumeError::from)?)
         }))
     }
 

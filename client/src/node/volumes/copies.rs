@@ -141,7 +141,7 @@ impl HostVolumes {
         if self.copies.incoming(id).filter(is_current).is_none() {
             return arrived();
         }
-        let done = archive::apply_changes(&copy.volume.path, &mut manifest, changes)?;
+        let done = archive::apply_changes(&copy.volume.path, &mut manifest, changes, &|_| {})?;
         info!(volume_id = %id, files = done.files, bytes = done.bytes, is_last = round.is_last, "changes of a host volume copied");
         if round.is_last {
             let _turn = self.changing.lock();

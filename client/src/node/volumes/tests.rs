@@ -110,7 +110,7 @@ fn copy(from: &HostVolumes, to: &HostVolumes, move_id: u64, is_last: bool) -> Pa
     let round = orch_node_api::local::CopyRound { move_id: StateIndex(move_id), is_last };
     let known = archive::Stamps::decode(&to.prepare_copy(&request(1, "data"), round.move_id).unwrap());
     let mut changes = Vec::new();
-    archive::send_changes(&from.get(id(1)).unwrap().path, &known, &mut changes).unwrap();
+    archive::send_changes(&from.get(id(1)).unwrap().path, &known, archive::Writers::Stopped, &mut changes).unwrap();
     to.update_copy(id(1), &mut changes.as_slice(), round).unwrap().path.into()
 }
 

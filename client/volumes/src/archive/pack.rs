@@ -1,55 +1,67 @@
-//! Writes the archive of a volume whose tasks may be running. They can swap any path for a link, so no path is resolved twice.
+//! Writes the archive of a volume whose tasks may be running.
 
 use std::collections::HashMap;
-use std::fs::{self, File, Metadata};
+use std::fs::{File, Metadata};
 use std::io::{self, BufReader, Read as _, Seek as _, Write};
-use std::ops::Range;
-use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use orch_failure::ErrorChain;
-use rustix::fs::{Mode, OFlags, SeekFrom};
-use rustix::io::Errno;
+use orch_host::tree::FileId;
 use tar::EntryType;
 
-use super::MAX_PATH_BYTES;
 use super::attributes::Attributes;
+use super::extents;
 use super::manifest::{self, Stamps};
-use super::records::{self, BLOCK, CopyNote, Record};
+use super::records::{self, CopyNote, Record};
+use super::survey::{self, Survey};
+use super::walk::{Found, reopened, walk};
 use crate::error::{Error, cannot};
 
-/// Each level holds a descriptor.
-const MAX_DEPTH: usize = 256;
-/// Further holes of a file are sent as zeros.
-const MAX_EXTENTS: usize = 100_000;
+/// Entries that [`check_limits`] looks at, so that a large volume does not delay its export.
+const CHECKED_ENTRIES: usize = 50_000;
 const BUFFER_BYTES: usize = 256 << 10;
 const COMPRESSION: i32 = 1;
 
 /// A write sets the ctime before its data arrives, and clocks are coarse. A file that changed this recently is compared by
-/// its checksum in the next round.
+/// its digest in the next round.
 const SETTLING: Duration = Duration::from_secs(10);
 
 /// ext4, XFS and Btrfs. After a sync, they update the ctime with the next write to a mapped page.
 const TRACKING_FILE_SYSTEMS: [u32; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
 
+/// Whether tasks may change a volume during or after a round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Writers {
+    Running,
+    Stopped,
+}
+
+/// Fails if one of the first files is beyond the limits of an archive. An export cannot name a cause once it has begun.
+pub fn check_limits(root: &Path) -> Result<(), Error> {
+    let mut entries = 0;
+    let walked = walk(root, &mut |_| {
+        entries += 1;
+        if entries > CHECKED_ENTRIES { Err(Error::Interrupted(String::new())) } else { Ok(()) }
+    });
+    if entries > CHECKED_ENTRIES { Ok(()) } else { walked }
+}
+
 /// Writes all files below `root`. If `is_consistent` fails afterwards, the archive is left without its end.
 pub fn export(root: &Path, out: &mut dyn Write, is_consistent: &dyn Fn() -> Result<(), Error>) -> Result<(), Error> {
-    let mut packer = Packer::new(root, out, None)?;
-    packer.add_root()?;
+    let mut packer = Packer::new(out)?;
+    walk(root, &mut |found| packer.add(found, None))?;
     is_consistent()?;
     packer.finish()
 }
 
-/// Lists all files below `root`, with the content of those that are not among `known`.
-pub fn send_changes(root: &Path, known: &Stamps, out: &mut dyn Write) -> Result<(), Error> {
-    let began = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let settled = i64::try_from(began.saturating_sub(SETTLING).as_secs()).unwrap_or(0);
-    let mut packer = Packer::new(root, out, Some(Round { known, settled }))?;
-    let synced = File::open(root).and_then(|dir| Ok(rustix::fs::syncfs(dir)?)).map_err(cannot("sync", root));
-    match synced.and_then(|()| packer.add_root()) {
+/// Lists the files below `root`, with the content of those that are not among `known`. Only a round with stopped writers
+/// is complete.
+pub fn send_changes(root: &Path, known: &Stamps, writers: Writers, out: &mut dyn Write) -> Result<(), Error> {
+    let mut packer = Packer::new(out)?;
+    match packer.add_round(root, known, writers) {
         Ok(()) => {}
         Err(error) if packer.is_inside_entry => return Err(error),
         Err(error) => {
@@ -60,77 +72,56 @@ pub fn send_changes(root: &Path, known: &Stamps, out: &mut dyn Write) -> Result<
     packer.finish()
 }
 
-#[derive(Clone, Copy)]
 struct Round<'a> {
     known: &'a Stamps,
+    writers: Writers,
+    survey: Survey,
     /// Files with an older ctime, in seconds since 1970, get a new one with any change.
     settled: i64,
 }
 
 struct Packer<'a> {
-    root: &'a Path,
     out: zstd::Encoder<'static, &'a mut dyn Write>,
-    round: Option<Round<'a>>,
     /// The first path of each inode that has several.
-    linked: HashMap<(u64, u64), PathBuf>,
+    linked: HashMap<FileId, PathBuf>,
     is_inside_entry: bool,
 }
 
 impl<'a> Packer<'a> {
-    fn new(root: &'a Path, out: &'a mut dyn Write, round: Option<Round<'a>>) -> Result<Self, Error> {
+    fn new(out: &'a mut dyn Write) -> Result<Self, Error> {
         let mut out = zstd::Encoder::new(out, COMPRESSION).map_err(interrupted)?;
         out.include_checksum(true).map_err(interrupted)?;
-        Ok(Self { root, out, round, linked: HashMap::new(), is_inside_entry: false })
+        Ok(Self { out, linked: HashMap::new(), is_inside_entry: false })
     }
 
     fn finish(mut self) -> Result<(), Error> {
         records::write_end(&mut self.out).and_then(|()| self.out.finish()?.flush()).map_err(interrupted)
     }
 
-    fn add_root(&mut self) -> Result<(), Error> {
-        self.add(&File::open(self.root).map_err(cannot("open", self.root))?, Path::new("."), 0)
+    fn add_round(&mut self, root: &Path, known: &Stamps, writers: Writers) -> Result<(), Error> {
+        let began = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let settled = i64::try_from(began.saturating_sub(SETTLING).as_secs()).unwrap_or(0);
+        File::open(root).and_then(|dir| Ok(rustix::fs::syncfs(dir)?)).map_err(cannot("sync", root))?;
+        let round = Round { known, writers, survey: Survey::take(root, known)?, settled };
+        self.is_inside_entry = true;
+        round.survey.write(&mut self.out).and_then(|()| self.out.flush()).map_err(interrupted)?;
+        self.is_inside_entry = false;
+        walk(root, &mut |found| self.add(found, Some(&round)))
     }
 
-    /// `handle` is the file at `path`, which begins with `.`.
-    fn add(&mut self, handle: &File, path: &Path, depth: usize) -> Result<(), Error> {
-        let shown = self.root.join(path.strip_prefix(".").unwrap_or(path));
-        if depth > MAX_DEPTH || path.as_os_str().len() > MAX_PATH_BYTES {
-            let shown = shown.display();
-            return Err(Error::Invalid(format!(
-                "{shown:.200} has more than {MAX_DEPTH} levels or {MAX_PATH_BYTES} bytes"
-            )));
-        }
-        let facts = handle.metadata().map_err(cannot("read", &shown))?;
-        self.add_entry(handle, path, &facts, &shown)?;
-        if !facts.is_dir() {
-            return Ok(());
-        }
-        let names = fs::read_dir(reopened(handle)).and_then(|all| all.map(|entry| Ok(entry?.file_name())).collect());
-        let mut names: Vec<_> = match names {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            names => names.map_err(cannot("list", &shown))?,
-        };
-        names.sort_unstable();
-        for name in names {
-            match rustix::fs::openat(handle, &name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty()) {
-                Ok(child) => self.add(&child.into(), &path.join(&name), depth + 1)?,
-                Err(Errno::NOENT) => {}
-                Err(error) => return Err(cannot("open", &shown.join(&name))(error)),
-            }
-        }
-        Ok(())
-    }
-
-    fn add_entry(&mut self, handle: &File, path: &Path, facts: &Metadata, shown: &Path) -> Result<(), Error> {
+    fn add(&mut self, found: Found<'_>, round: Option<&Round<'_>>) -> Result<(), Error> {
+        let Found { handle, facts, path, shown } = found;
         let Some(kind) = entry_type(facts) else { return Ok(()) };
         let (mut attributes, none) = (Attributes::of(facts), CopyNote::default());
         let name = path.as_os_str().as_bytes();
-        if !facts.is_dir() && facts.nlink() > 1 {
-            let first = self.linked.entry((facts.dev(), facts.ino())).or_insert_with(|| path.to_owned()).clone();
-            if first != path {
-                let link = first.as_os_str().as_bytes();
-                return self.put(&Record { link, ..record(EntryType::Link, name, &attributes, &none) }, None);
-            }
+        let has_links = !facts.is_dir() && facts.nlink() > 1;
+        if has_links && let Some(first) = self.linked.get(&FileId::of(facts)).cloned() {
+            let link = first.as_os_str().as_bytes();
+            return self.put(&Record { link, ..record(EntryType::Link, name, &attributes, &none) }, None);
+        }
+        let Some(allowance) = round.map_or(Some(u64::MAX), |round| round.allowance(found)) else { return Ok(()) };
+        if has_links {
+            self.linked.insert(FileId::of(facts), path.to_owned());
         }
         if facts.is_symlink() {
             let target = rustix::fs::readlinkat(handle, "", Vec::new()).map_err(cannot("read", shown))?;
@@ -141,13 +132,18 @@ impl<'a> Packer<'a> {
             return self.put(&Record { device: facts.rdev(), ..record(kind, name, &attributes, &none) }, None);
         }
         let file = File::open(reopened(handle)).map_err(cannot("open", shown))?;
-        let note =
-            self.round.map_or(Ok(none), |round| round.note(&file, path, facts)).map_err(cannot("read", shown))?;
+        let mut note = round.map_or(Ok(none), |round| round.note(&file, found)).map_err(cannot("read", shown))?;
         if note.is_unchanged {
             return self.put(&record(kind, name, &attributes, &note), None);
         }
-        let (size, extents) = (facts.len(), &extents(&file, facts.len()));
-        self.put(&Record { size, extents, ..record(kind, name, &attributes, &note) }, Some((&file, shown)))
+        let size = facts.len();
+        let mut extents = extents::of(&file, size);
+        if survey::allocated_bytes(found) > allowance {
+            // The part shows whether the copy has room before the tasks stop. Without a stamp, the next round replaces it.
+            extents = extents::first_bytes(extents, allowance);
+            note = CopyNote::default();
+        }
+        self.put(&Record { size, extents: &extents, ..record(kind, name, &attributes, &note) }, Some((&file, shown)))
     }
 
     fn put(&mut self, record: &Record<'_>, content: Option<(&File, &Path)>) -> Result<(), Error> {
@@ -167,14 +163,19 @@ impl<'a> Packer<'a> {
 }
 
 impl Round<'_> {
-    fn note(self, file: &File, path: &Path, facts: &Metadata) -> io::Result<CopyNote> {
-        let stamp = manifest::stamp(path, facts);
-        let is_unchanged = match self.known.0.get(&stamp) {
-            Some(Some(checksum)) => manifest::checksum(file)? == *checksum,
-            known => known.is_some(),
-        };
+    /// The disk space that the copy of a file may take; `None` if the file waits for the next round.
+    fn allowance(&self, found: Found<'_>) -> Option<u64> {
+        let is_limited = self.writers == Writers::Running && found.facts.is_file();
+        if is_limited { self.survey.bytes_of(found) } else { Some(u64::MAX) }
+    }
+
+    fn note(&self, file: &File, found: Found<'_>) -> io::Result<CopyNote> {
+        let stamp = manifest::stamp(found.path, found.facts);
+        let is_unchanged = self.known.has_content(&stamp, file)?;
         let file_system = u32::try_from(rustix::fs::fstatfs(file)?.f_type).unwrap_or(0);
-        let is_unsure = facts.ctime() >= self.settled || !TRACKING_FILE_SYSTEMS.contains(&file_system);
+        let may_keep_stamp = found.facts.ctime() >= self.settled || !TRACKING_FILE_SYSTEMS.contains(&file_system);
+        // After the last write, a digest would only lengthen the time for which the tasks are stopped.
+        let is_unsure = may_keep_stamp && self.writers == Writers::Running;
         Ok(CopyNote { stamp: Some(stamp), is_unsure, is_unchanged, failure: None })
     }
 }
@@ -195,28 +196,6 @@ fn entry_type(facts: &Metadata) -> Option<EntryType> {
         (kind.is_block_device(), EntryType::Block),
     ];
     kinds.into_iter().find_map(|(is, kind)| is.then_some(kind))
-}
-
-/// The parts of the first `size` bytes that are no holes, in whole blocks of tar.
-fn extents(file: &File, size: u64) -> Vec<Range<u64>> {
-    let (mut found, mut offset) = (Vec::new(), 0);
-    while offset < size {
-        let start = match rustix::fs::seek(file, SeekFrom::Data(offset)) {
-            Ok(start) if start < size => start / BLOCK * BLOCK,
-            Ok(_) | Err(Errno::NXIO) => break,
-            Err(_) => offset,
-        };
-        let hole =
-            rustix::fs::seek(file, SeekFrom::Hole(start)).ok().filter(|end| *end > start && found.len() < MAX_EXTENTS);
-        offset = hole.map_or(size, |end| end.next_multiple_of(BLOCK).min(size));
-        found.push(start..offset);
-    }
-    found
-}
-
-/// A path that leads to the open file, wherever that is by now.
-fn reopened(handle: &File) -> PathBuf {
-    format!("/proc/self/fd/{}", handle.as_raw_fd()).into()
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]

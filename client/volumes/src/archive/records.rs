@@ -128,7 +128,7 @@ fn put_name(out: &mut dyn Write, field: &mut [u8; 100], long: EntryType, name: &
 }
 
 /// Writes an entry that describes the next one, unless `data` is empty.
-fn extension(out: &mut dyn Write, mut header: Header, kind: EntryType, data: &[u8]) -> io::Result<()> {
+pub(super) fn extension(out: &mut dyn Write, mut header: Header, kind: EntryType, data: &[u8]) -> io::Result<()> {
     if data.is_empty() {
         return Ok(());
     }

@@ -47,14 +47,14 @@ fn exported(root: &Path) -> Vec<u8> {
 
 fn changes(from: &Path, copy: &Manifest) -> Vec<u8> {
     let mut archive = Vec::new();
-    send_changes(from, &Stamps::decode(&copy.encode()), &mut archive).unwrap();
+    send_changes(from, &Stamps::decode(&copy.encode()), Writers::Running, &mut archive).unwrap();
     archive
 }
 
 /// Returns the number of bytes that were written.
 fn round(from: &Path, to: &Path, copy: &mut Manifest) -> u64 {
     let archive = changes(from, copy);
-    let done = apply_changes(to, copy, &mut archive.as_slice()).unwrap();
+    let done = apply_changes(to, copy, &mut archive.as_slice(), &|_| {}).unwrap();
     assert_eq!(listing(to), listing(from));
     done.bytes
 }
@@ -102,12 +102,14 @@ fn a_later_round_sends_only_changes_and_follows_each_kind_of_them() {
 
 /// As after a write to a mapped page that was dirty already.
 #[test]
-fn a_recent_file_is_sent_again_if_only_its_checksum_differs() {
+fn a_recent_file_is_sent_again_if_only_its_digest_differs() {
     let (from, to, mut copy) = (tempdir().unwrap(), tempdir().unwrap(), Manifest::default());
-    shell(from.path(), "echo rows > table");
+    // Each text ends with its own CRC-32, so both have the same.
+    fs::write(from.path().join("table"), b"a\x43\xbe\xb7\xe8").unwrap();
     round(from.path(), to.path(), &mut copy);
-    let (_, checksum) = copy.0.get_mut(Path::new("table")).unwrap();
-    *checksum = Some(!checksum.unwrap());
+    fs::write(to.path().join("table"), b"b\xf9\xef\xbe\x71").unwrap();
+    let (_, digest) = copy.0.get_mut(Path::new("table")).unwrap();
+    *digest = Some(manifest::digest(&File::open(to.path().join("table")).unwrap()).unwrap());
     assert_eq!(round(from.path(), to.path(), &mut copy), 5);
 }
 
@@ -122,7 +124,7 @@ fn an_interrupted_round_goes_on_with_the_files_that_are_missing() {
     let (from, to, mut copy) = (tempdir().unwrap(), tempdir().unwrap(), Manifest::default());
     shell(from.path(), "for name in a b c; do head -c 1000000 /dev/urandom > $name; done");
     let archive = changes(from.path(), &copy);
-    let error = apply_changes(to.path(), &mut copy, &mut archive[..2_500_000].chain(Broken)).unwrap_err();
+    let error = apply_changes(to.path(), &mut copy, &mut archive[..2_500_000].chain(Broken), &|_| {}).unwrap_err();
     assert!(matches!(error, Error::Interrupted(_)), "{error}");
     assert_eq!(round(from.path(), to.path(), &mut copy), 1_000_000);
 }
@@ -132,8 +134,82 @@ fn the_copy_hears_why_the_volume_cannot_be_read() {
     let (from, to, mut copy) = (tempdir().unwrap(), tempdir().unwrap(), Manifest::default());
     fs::create_dir_all(from.path().join("d/".repeat(300))).unwrap();
     let archive = changes(from.path(), &copy);
-    let error = apply_changes(to.path(), &mut copy, &mut archive.as_slice()).unwrap_err();
+    let error = apply_changes(to.path(), &mut copy, &mut archive.as_slice(), &|_| {}).unwrap_err();
     assert!(error.to_string().contains("has more than 256 levels"), "{error}");
+    assert!(check_limits(from.path()).unwrap_err().to_string().contains("has more than 256 levels"));
+}
+
+#[test]
+fn a_round_frees_the_room_of_a_renamed_file_before_it_writes() {
+    let (from, to, mut copy) = (tempdir().unwrap(), tempdir().unwrap(), Manifest::default());
+    shell(from.path(), "mkdir z; head -c 1M /dev/urandom > z/table; ln z/table z/link; echo 1 > kept");
+    round(from.path(), to.path(), &mut copy);
+    shell(from.path(), "mv z a");
+    let before_writing = std::cell::RefCell::new(None);
+    let note = |bytes: u64| drop(before_writing.replace(Some((bytes >> 20, shell(to.path(), "find . | sort")))));
+    let archive = changes(from.path(), &copy);
+    apply_changes(to.path(), &mut copy, &mut archive.as_slice(), &note).unwrap();
+    assert_eq!(before_writing.take(), Some((1, ".\n./kept\n".to_owned())));
+    assert_eq!(listing(to.path()), listing(from.path()));
+}
+
+#[test]
+fn what_a_task_adds_during_a_round_waits_for_the_next() {
+    /// Runs the script when the survey has been sent.
+    struct Meddling<'a>(Vec<u8>, Option<(&'a Path, &'a str)>);
+    impl io::Write for Meddling<'_> {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.1.take().map(|(dir, script)| shell(dir, script));
+            self.0.write(bytes)
+        }
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+    let (from, to, mut copy) = (tempdir().unwrap(), tempdir().unwrap(), Manifest::default());
+    shell(from.path(), "mkdir old; head -c 1M /dev/urandom > old/table");
+    round(from.path(), to.path(), &mut copy);
+    shell(from.path(), "echo 1 > log");
+    let script = "mv old renamed; head -c 1M /dev/urandom | tee new >> log";
+    let mut out = Meddling(Vec::new(), Some((from.path(), script)));
+    send_changes(from.path(), &Stamps::decode(&copy.encode()), Writers::Running, &mut out).unwrap();
+    apply_changes(to.path(), &mut copy, &mut out.0.as_slice(), &|_| {}).unwrap();
+    assert!(orch_host::tree::allocated_bytes(to.path()) < 1 << 20);
+    round(from.path(), to.path(), &mut copy);
+}
+
+#[test]
+fn a_copy_on_one_node_keeps_everything() {
+    let (from, to) = (varied_volume(), tempdir().unwrap());
+    copy(from.path(), to.path()).unwrap();
+    assert_eq!(listing(to.path()), listing(from.path()));
+}
+
+/// The headers of an entry without content.
+fn entry(kind: EntryType, path: &str, link: &str, attributes: &attributes::Attributes, is_unsure: bool) -> Vec<u8> {
+    let note = &records::CopyNote { is_unsure, ..Default::default() };
+    let (path, link) = (path.as_bytes(), link.as_bytes());
+    let mut bytes = Vec::new();
+    records::Record { kind, path, attributes, note, link, device: 0, size: 0, extents: &[] }.write(&mut bytes).unwrap();
+    bytes
+}
+
+#[test]
+fn no_record_makes_the_agent_open_the_target_of_a_link() {
+    let root = tempdir().unwrap();
+    let archive = [entry(EntryType::Symlink, "link", "absent", &Default::default(), true), vec![0; 1024]].concat();
+    import(root.path(), &mut archive.as_slice()).unwrap();
+    apply_changes(root.path(), &mut Manifest::default(), &mut archive.as_slice(), &|_| {}).unwrap();
+}
+
+#[test]
+fn an_import_keeps_a_bounded_amount_in_memory() {
+    let xattrs = [(b"user.a".to_vec(), vec![b'x'; 4_000_000])].into();
+    let large = entry(EntryType::Directory, "dir", "", &attributes::Attributes { xattrs, ..Default::default() }, false);
+    let start: Box<dyn Read> = Box::new(io::empty());
+    let mut archive = (0..70).fold(start, |all, _| Box::new(all.chain(large.as_slice())));
+    let error = import(tempdir().unwrap().path(), &mut archive).unwrap_err();
+    assert!(error.to_string().contains("more than 256 MiB"), "{error}");
 }
 
 /// Entries by type, path and target, all with the mode 4755.
@@ -176,6 +252,7 @@ fn a_wrong_archive_is_refused_with_its_cause_and_touches_nothing_outside() {
         (crafted(&[(Symlink, ".", "..")]), "root of the archive is no directory"),
         (crafted(&[(Regular, "a", "")])[..512].to_vec(), "cut short"),
         (Vec::new(), "cut short"),
+        (entry(Directory, &"d/".repeat(257), "", &Default::default(), false), "more than 256 levels"),
         (whole[..whole.len() - 2].to_vec(), "damaged"),
         (vec![b'x'; 2000], "no usable tar archive"),
         ([&endless_name.as_bytes()[..], &vec![b'x'; 5 << 20][..]].concat(), "more than 4 MiB"),

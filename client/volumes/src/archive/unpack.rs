@@ -9,15 +9,22 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{CWD, FileType, Mode};
 use tar::{Archive, Entry, EntryType};
 
-use super::MAX_PATH_BYTES;
 use super::attributes::Attributes;
 use super::input::InputState;
-use super::manifest::{self, Manifest};
+use super::manifest::{self, Digest, Manifest, Stamps};
+use super::pack::{Writers, send_changes};
 use super::records::{self, CopyNote};
-use crate::error::{Error, cannot, unless_missing};
+use super::survey::SurveyResult;
+use super::{MAX_DEPTH, MAX_PATH_BYTES};
+use crate::error::{Error, cannot};
 
-/// Their paths are kept in memory.
 const MAX_ENTRIES: usize = 5_000_000;
+/// Limit on what an import keeps in memory until its end: the paths and attributes of directories.
+const MAX_KEPT_BYTES: usize = 256 << 20;
+/// A move also keeps the paths of files.
+const MAX_KEPT_BYTES_OF_MOVE: usize = 512 << 20;
+/// Memory for a directory or an extended attribute, besides its text.
+const OVERHEAD_BYTES: usize = 200;
 
 /// A file system has it from the start.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -43,17 +50,38 @@ pub fn empty(root: &Path) -> Result<(), Error> {
 
 /// Fills an empty volume from a user's archive, and syncs it. After an error, a part of the files is there.
 pub fn import(root: &Path, archive: &mut dyn Read) -> Result<Unpacked, Error> {
-    Unpacker { root, copy: None, seen: BTreeMap::new(), done: Unpacked::default() }.run(archive)
+    Unpacker::new(root, None, &|_| {}).run(archive)
 }
 
 /// Makes `root` equal to the volume whose changes these are, and syncs it. After an error, `copy` still tells what is complete.
-pub fn apply_changes(root: &Path, copy: &mut Manifest, changes: &mut dyn Read) -> Result<Unpacked, Error> {
-    Unpacker { root, copy: Some(copy), seen: BTreeMap::new(), done: Unpacked::default() }.run(changes)
+///
+/// Before the first file is written, `make_room` gets the bytes that are to come.
+pub fn apply_changes(
+    root: &Path,
+    copy: &mut Manifest,
+    changes: &mut dyn Read,
+    make_room: &dyn Fn(u64),
+) -> Result<Unpacked, Error> {
+    Unpacker::new(root, Some(copy), make_room).run(changes)
+}
+
+/// Makes the directory `to` equal to `from`, which no task uses, as a move does.
+pub fn copy(from: &Path, to: &Path) -> Result<(), Error> {
+    let (mut reader, mut writer) = io::pipe().map_err(cannot("copy", from))?;
+    std::thread::scope(|scope| {
+        // A failure of the sender reaches the receiver, in the archive or as its early end.
+        scope.spawn(move || send_changes(from, &Stamps::default(), Writers::Stopped, &mut writer).is_ok());
+        let applied = apply_changes(to, &mut Manifest::default(), &mut reader, &|_| {});
+        // Ends the sender after a failure here.
+        drop(reader);
+        applied.map(drop)
+    })
 }
 
 enum Seen {
     /// Its attributes are set last: the mode may forbid new files, and each changes the time.
     Directory(Option<Box<Attributes>>),
+    /// Only in a move, which removes all that it has not seen.
     Other,
 }
 
@@ -61,14 +89,21 @@ struct Unpacker<'a> {
     root: &'a Path,
     /// `None` for an import.
     copy: Option<&'a mut Manifest>,
+    make_room: &'a dyn Fn(u64),
     seen: BTreeMap<PathBuf, Seen>,
+    entries: usize,
+    kept_bytes: usize,
     done: Unpacked,
 }
 
-impl Unpacker<'_> {
+impl<'a> Unpacker<'a> {
+    fn new(root: &'a Path, copy: Option<&'a mut Manifest>, make_room: &'a dyn Fn(u64)) -> Self {
+        let seen = BTreeMap::from([(PathBuf::new(), Seen::Directory(None))]);
+        Self { root, copy, make_room, seen, entries: 0, kept_bytes: 0, done: Unpacked::default() }
+    }
+
     fn run(mut self, stream: &mut dyn Read) -> Result<Unpacked, Error> {
         let state = InputState::default();
-        self.seen.insert(PathBuf::new(), Seen::Directory(None));
         self.read(stream, &state).map_err(|error| state.failure().unwrap_or(error))?;
         if self.copy.is_some() {
             self.prune()?;
@@ -88,18 +123,62 @@ impl Unpacker<'_> {
         let mut input = state.open(stream).map_err(malformed)?;
         let mut archive: Archive<&mut dyn Read> = Archive::new(&mut input);
         state.expect_headers();
+        let mut survey: Option<SurveyResult> = None;
         for entry in archive.entries().map_err(malformed)? {
             let mut entry = entry.map_err(malformed)?;
             if !entry.header().entry_type().is_pax_global_extensions() {
+                if let Some(survey) = survey.take() {
+                    self.begin_round(&survey)?;
+                }
                 let (attributes, note) = records::read(&mut entry).map_err(malformed)?;
+                // The records of moves are no business of a user's archive.
+                let note = if self.copy.is_some() { note } else { CopyNote::default() };
                 state.expect_data();
                 self.add(&mut entry, attributes, &note)?;
+            } else if self.copy.is_some() && self.entries == 0 {
+                survey.get_or_insert_default().read(&mut entry).map_err(malformed)?;
             }
             state.expect_headers();
         }
         state.failure().map_or(Ok(()), Err)?;
         // The checksum of the compression is at the very end.
         io::copy(&mut input, &mut io::sink()).map(drop).map_err(malformed)
+    }
+
+    /// Frees the room of all files that the round does not keep. Agents of 0.3.0 send no survey.
+    fn begin_round(&mut self, survey: &SurveyResult) -> Result<(), Error> {
+        if let Some(copy) = &mut self.copy {
+            copy.0.retain(|_, (stamp, _)| survey.kept.contains(stamp));
+            remove_unlisted(self.root, Path::new(""), copy)?;
+        }
+        (self.make_room)(survey.missing_bytes);
+        Ok(())
+    }
+
+    /// Counts an entry that is in the volume now, and keeps what the end of the archive needs of it.
+    fn remember(&mut self, path: PathBuf, seen: Seen) -> Result<(), Error> {
+        self.entries += 1;
+        if self.entries > MAX_ENTRIES {
+            return Err(Error::Invalid(format!("the volume has more than {MAX_ENTRIES} files")));
+        }
+        self.kept_bytes += match &seen {
+            Seen::Other if self.copy.is_none() => return Ok(()),
+            Seen::Other => path.capacity(),
+            Seen::Directory(attributes) => {
+                let xattrs = attributes.iter().flat_map(|attributes| &attributes.xattrs);
+                let xattr_bytes: usize = xattrs.map(|(name, value)| name.len() + value.len() + OVERHEAD_BYTES).sum();
+                path.capacity() + OVERHEAD_BYTES + xattr_bytes
+            }
+        };
+        let limit = if self.copy.is_some() { MAX_KEPT_BYTES_OF_MOVE } else { MAX_KEPT_BYTES };
+        if self.kept_bytes > limit {
+            let mib = limit >> 20;
+            return Err(Error::Invalid(format!(
+                "the volume's paths and attributes of directories take more than {mib} MiB"
+            )));
+        }
+        self.seen.insert(path, seen);
+        Ok(())
     }
 
     fn add(
@@ -114,9 +193,6 @@ impl Unpacker<'_> {
         let path = inside(&entry.path().map_err(malformed)?)?;
         let (full, kind) = (self.root.join(&path), entry.header().entry_type());
         let is_dir = kind.is_dir() || entry.path_bytes().ends_with(b"/");
-        if self.seen.len() >= MAX_ENTRIES {
-            return Err(Error::Invalid(format!("the volume has more than {MAX_ENTRIES} files")));
-        }
         if self.copy.is_none() && attributes.drop_privileges(is_dir) {
             self.warn("set-ID bits and privileged attributes were dropped", &path);
         }
@@ -133,23 +209,22 @@ impl Unpacker<'_> {
             }
             _ => self.clear(&path)?,
         }
-        let checksum = self.create(entry, &path, note)?;
+        let digest = self.create(entry, &path, note)?;
         attributes.apply(&full).map_err(cannot("set the attributes of", &full))?;
         if let Some((copy, stamp)) = self.copy.as_mut().zip(note.stamp) {
-            copy.0.insert(path.clone(), (stamp, checksum));
+            copy.0.insert(path.clone(), (stamp, digest));
         }
-        self.seen.insert(path, Seen::Other);
         self.done.files += 1;
-        Ok(())
+        self.remember(path, Seen::Other)
     }
 
-    /// Returns the checksum of a file that needs one.
+    /// Returns the digest of a file that needs one.
     fn create(
         &mut self,
         entry: &mut Entry<'_, &mut dyn Read>,
         path: &Path,
         note: &CopyNote,
-    ) -> Result<Option<u32>, Error> {
+    ) -> Result<Option<Digest>, Error> {
         let (full, header) = (self.root.join(path), entry.header());
         let special = |kind| {
             let [major, minor] =
@@ -178,8 +253,8 @@ impl Unpacker<'_> {
             other => return Err(Error::Invalid(format!("{path:?} in the archive has the unknown type {other:?}"))),
         };
         created.map_err(cannot("write", &full))?;
-        let checksum = note.is_unsure.then(|| manifest::checksum(&File::open(&full)?));
-        checksum.transpose().map_err(cannot("read", &full))
+        let needs_digest = note.is_unsure && fs::symlink_metadata(&full).is_ok_and(|facts| facts.is_file());
+        needs_digest.then(|| manifest::digest(&File::open(&full)?)).transpose().map_err(cannot("read", &full))
     }
 
     fn add_directory(&mut self, path: PathBuf, attributes: Attributes) -> Result<(), Error> {
@@ -195,8 +270,7 @@ impl Unpacker<'_> {
             // An earlier round may have made it read-only.
             fs::set_permissions(&full, Permissions::from_mode(0o700)).map_err(cannot("set the mode of", &full))?;
         }
-        self.seen.insert(path, Seen::Directory(Some(attributes.into())));
-        Ok(())
+        self.remember(path, Seen::Directory(Some(attributes.into())))
     }
 
     /// Creates the directories above `path` that the archive has not listed, and makes sure that none is a link.
@@ -215,7 +289,7 @@ impl Unpacker<'_> {
                 }
                 Err(_) => fs::create_dir(&full).map_err(cannot("create", &full))?,
             }
-            self.seen.insert(dir.to_owned(), Seen::Directory(None));
+            self.remember(dir.to_owned(), Seen::Directory(None))?;
         }
         Ok(())
     }
@@ -226,24 +300,26 @@ impl Unpacker<'_> {
             return Ok(());
         }
         self.clear(&path)?;
-        let first = first.filter(|first| matches!(self.seen.get(first), Some(Seen::Other))).ok_or_else(|| {
+        // A known directory has no link on its path.
+        let is_earlier_file = |first: &PathBuf| {
+            first.parent().is_some_and(|dir| matches!(self.seen.get(dir), Some(Seen::Directory(_))))
+                && fs::symlink_metadata(self.root.join(first)).is_ok_and(|facts| !facts.is_dir())
+        };
+        let first = first.filter(is_earlier_file).ok_or_else(|| {
             Error::Invalid(format!(
                 "the hard link {path:?} leads to {target:?}, which is no earlier file of the archive"
             ))
         })?;
         fs::hard_link(self.root.join(first), &full).map_err(cannot("create", &full))?;
-        self.seen.insert(path, Seen::Other);
-        Ok(())
+        self.remember(path, Seen::Other)
     }
 
     fn keep(&mut self, path: PathBuf, note: &CopyNote) -> Result<(), Error> {
         let known =
             self.copy.as_mut().and_then(|copy| copy.0.get_mut(&path)).filter(|(stamp, _)| Some(*stamp) == note.stamp);
-        let (_, checksum) =
-            known.ok_or_else(|| Error::Invalid(format!("the archive lacks the content of {path:?}")))?;
-        *checksum = checksum.filter(|_| note.is_unsure);
-        self.seen.insert(path, Seen::Other);
-        Ok(())
+        let (_, digest) = known.ok_or_else(|| Error::Invalid(format!("the archive lacks the content of {path:?}")))?;
+        *digest = digest.filter(|_| note.is_unsure);
+        self.remember(path, Seen::Other)
     }
 
     /// Removes what is at `path`, and forgets all below it.
@@ -278,7 +354,28 @@ fn inside(path: &Path) -> Result<PathBuf, Error> {
         Component::Normal(name) => Ok(name),
         _ => Err(Error::Invalid(format!("{path:?} in the archive leads out of the volume"))),
     });
-    parts.collect()
+    let inside: PathBuf = parts.collect::<Result<_, _>>()?;
+    if inside.components().count() > MAX_DEPTH {
+        return Err(Error::Invalid(format!("a path in the archive has more than {MAX_DEPTH} levels")));
+    }
+    Ok(inside)
+}
+
+/// Removes all below `dir` that is not in the manifest, and the directories that this leaves empty.
+fn remove_unlisted(root: &Path, dir: &Path, copy: &Manifest) -> Result<(), Error> {
+    let full = root.join(dir);
+    // An earlier round may have made it read-only.
+    fs::set_permissions(&full, Permissions::from_mode(0o700)).map_err(cannot("set the mode of", &full))?;
+    for child in children(&full)? {
+        let path = dir.join(child.file_name().unwrap_or_default());
+        if fs::symlink_metadata(&child).is_ok_and(|facts| facts.is_dir()) {
+            remove_unlisted(root, &path, copy)?;
+            let _stays_unless_empty = fs::remove_dir(&child);
+        } else if !copy.0.contains_key(&path) {
+            remove(&child)?;
+        }
+    }
+    Ok(())
 }
 
 fn leads_out(link: &Path, target: &Path) -> bool {
@@ -308,9 +405,11 @@ fn children(dir: &Path) -> Result<Vec<PathBuf>, Error> {
 }
 
 fn remove(path: &Path) -> Result<(), Error> {
-    let is_dir = fs::symlink_metadata(path).is_ok_and(|facts| facts.is_dir());
-    unless_missing(if is_dir { fs::remove_dir_all(path) } else { fs::remove_file(path) })
-        .map_err(cannot("remove", path))
+    // The usual case, and this test is the cheaper one.
+    if fs::symlink_metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+        return Ok(());
+    }
+    orch_host::tree::remove(path).map_err(cannot("remove", path))
 }
 
 /// The library wraps an error of the disk in texts that repeat the path.
