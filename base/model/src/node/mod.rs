@@ -1,6 +1,6 @@
 //! Nodes: the description that the client sends, and the status that the servers keep.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -69,6 +69,9 @@ pub struct Node {
     /// Index from which on it has taken new allocations without a break.
     #[serde(default, skip_serializing_if = "StateIndex::is_zero")]
     pub eligible_since: StateIndex,
+    /// Host volumes that it still lists, and that were deleted while it could not be told.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub deleted_volumes: BTreeSet<HostVolumeId>,
     pub create_index: StateIndex,
     pub modify_index: StateIndex,
 }
@@ -96,6 +99,7 @@ impl Node {
             last_missed_heartbeat: StateIndex::default(),
             last_alloc_update: StateIndex::default(),
             eligible_since: StateIndex::default(),
+            deleted_volumes: BTreeSet::new(),
             create_index: StateIndex::default(),
             modify_index: StateIndex::default(),
         }
@@ -200,6 +204,11 @@ impl NodeDescription {
     /// Like [`Self::csi_node_plugin`], for the controller.
     pub fn csi_controller(&self, id: &str) -> Option<&PluginReport> {
         self.csi_plugins.iter().filter(|it| it.id == id && it.role.controls()).max_by_key(|it| it.healthy)
+    }
+
+    /// The IDs of the dynamic host volumes that it offers.
+    pub fn dynamic_volumes(&self) -> impl Iterator<Item = HostVolumeId> {
+        self.host_volumes.values().filter_map(|volume| volume.id)
     }
 
     /// Whether the driver is detected and healthy.

@@ -1,8 +1,10 @@
 //! Creating, updating and deleting dynamic host volumes, and deleting claims on them.
 
+use std::sync::Arc;
+
 use orch_model::ids::VolumeClaimId;
 use orch_model::volume::{Mobility, VolumeState};
-use orch_model::{HostVolume, HostVolumeId};
+use orch_model::{HostVolume, HostVolumeId, Node};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
@@ -107,6 +109,9 @@ pub enum DeleteStep {
     Finish,
     /// Keep the volume, because its node could not delete it.
     Abort,
+    /// Like `Finish`, if a node has not confirmed the deletion. The nodes that list the volume are marked, so that it is
+    /// deleted there later instead of being listed again. Needs rules 10.
+    Abandon,
 }
 
 impl DeleteHostVolume {
@@ -130,10 +135,21 @@ impl DeleteHostVolume {
                 let state = VolumeState::Unavailable;
                 tx.put_volume(HostVolume { deleting: true, state, ..(*volume).clone() });
             }
-            DeleteStep::Finish if !volume.deleting && volume.state != VolumeState::Pending => {
+            DeleteStep::Finish | DeleteStep::Abandon if !volume.deleting && volume.state != VolumeState::Pending => {
                 return Reply::conflict(format!("volume {} is not being deleted", self.id));
             }
             DeleteStep::Finish => tx.remove_volume(&self.id),
+            DeleteStep::Abandon => {
+                tx.remove_volume(&self.id);
+                for id in volume.mobility.leftovers.iter().chain([&volume.node_id]) {
+                    let lists = |node: &&Arc<Node>| node.described.dynamic_volumes().any(|listed| listed == self.id);
+                    let Some(mut node) = tx.state.node(id).filter(lists).map(|node| Node::clone(node)) else {
+                        continue;
+                    };
+                    node.deleted_volumes.insert(self.id);
+                    tx.put_node(node);
+                }
+            }
             DeleteStep::Abort => tx.cancel_volume_deletion(&volume),
         }
         Reply::Done

@@ -27,6 +27,8 @@ pub enum MoveVolumes {
     Cleared { volume: HostVolumeId, node: NodeId, seen: StateIndex },
     /// The volume is on this node instead of its own, because it has moved after a restored backup was made.
     Found { volume: HostVolumeId, node: NodeId },
+    /// List a volume again that its node has and the state lacks, as after a restore. Needs rules 10.
+    Adopt { volume: Box<HostVolume> },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -50,6 +52,7 @@ impl MoveVolumes {
         match self {
             Self::Begin { volumes, target, is_of_drain } => return begin(tx, volumes, *target, *is_of_drain),
             Self::Advance { id, step } => return advance(tx, *id, step),
+            Self::Adopt { volume } => return adopt(tx, volume),
             Self::Refuse { volumes, message } => {
                 let failure = MoveFailure { target: None, message: message.clone(), time: tx.now };
                 for id in volumes {
@@ -71,6 +74,35 @@ impl MoveVolumes {
             }
         }
         Reply::Done
+    }
+}
+
+/// The volume exists, so the quota of its namespace does not keep it out.
+fn adopt(tx: &mut Tx<'_>, volume: &HostVolume) -> Reply {
+    if let Some(why) = tx.state.adoption_obstacle(volume) {
+        return Reply::conflict(why);
+    }
+    let mobility = Mobility { migrate: volume.mobility.migrate, ..Mobility::default() };
+    tx.rehome_volume(HostVolume { deleting: false, mobility, ..volume.clone() }, volume.node_id);
+    Reply::Done
+}
+
+impl State {
+    /// Why a volume that its node reports cannot be listed again.
+    pub fn adoption_obstacle(&self, volume: &HostVolume) -> Option<String> {
+        let HostVolume { id, name, namespace, node_id, .. } = volume;
+        let is_reported = self.node(node_id).is_some_and(|node| {
+            let listed = node.described.host_volumes.get(name);
+            listed.is_some_and(|listed| listed.id == Some(*id)) && !node.deleted_volumes.contains(id)
+        });
+        if !is_reported || self.host_volume(id).is_some() {
+            Some(format!("volume {id} is listed already, or was deleted"))
+        } else if self.namespace(namespace).is_none() {
+            Some(format!("its namespace does not exist: create it with `orch namespace apply {namespace}`"))
+        } else {
+            let namesake = self.host_volumes_of_node(node_id).find(|other| other.name == *name)?;
+            Some(format!("the servers have another volume {name} for that node: delete {}", namesake.id))
+        }
     }
 }
 

@@ -249,3 +249,45 @@ fn a_move_fails_if_its_target_has_got_a_volume_of_that_name() {
     assert_eq!((stored.node_id, stored.mobility.moving), (node_id(1), None));
     assert!(stored.mobility.failure.as_ref().unwrap().message.contains("has another volume named data"));
 }
+
+/// Lets node 1 register with this volume, or with none.
+fn report(log: &mut Log, volume: Option<&HostVolume>) {
+    let mut description = testing::node(1).description();
+    let listed = |it: &HostVolume| (it.name.clone(), NodeVolume { id: Some(it.id), ..NodeVolume::default() });
+    description.host_volumes.extend(volume.map(listed));
+    log.apply(register_node(1, description));
+}
+
+fn adopt(log: &mut Log, volume: &HostVolume) -> Option<RejectionKind> {
+    kind(&log.apply(Command::MoveVolumes(MoveVolumes::Adopt { volume: volume.clone().into() })).reply)
+}
+
+#[test]
+fn a_volume_that_only_its_node_knows_is_listed_again_once() {
+    let mut log = Log::with_nodes(1);
+    let data = volume(1, "data", 1, AccessMode::SingleNodeWriter);
+    assert_eq!(adopt(&mut log, &data), Some(RejectionKind::Conflict), "the node does not list it");
+    report(&mut log, Some(&data));
+    assert_eq!(
+        adopt(&mut log, &HostVolume { namespace: "gone".into(), ..data.clone() }),
+        Some(RejectionKind::Conflict)
+    );
+    assert_eq!(adopt(&mut log, &data), None);
+    assert_eq!(adopt(&mut log, &data), Some(RejectionKind::Conflict));
+    log.register(using("db", "data", AccessMode::SingleNodeWriter, false), 1);
+    assert_eq!(misfits(&log.place("db", 1, &[(11, 1)])), []);
+}
+
+#[test]
+fn a_volume_that_was_deleted_without_its_node_is_not_listed_again() {
+    let mut log = Log::with_nodes(1);
+    let data = volume(1, "data", 1, AccessMode::SingleNodeWriter);
+    make(&mut log, &data);
+    report(&mut log, Some(&data));
+    step(&mut log, data.id, DeleteStep::Begin { force: true });
+    assert_eq!(step(&mut log, data.id, DeleteStep::Abandon), Reply::Done);
+    report(&mut log, Some(&data));
+    assert_eq!(adopt(&mut log, &data), Some(RejectionKind::Conflict));
+    report(&mut log, None);
+    assert!(log.state.node(&node_id(1)).unwrap().deleted_volumes.is_empty());
+}
