@@ -63,6 +63,7 @@ pub mod stats;
 pub mod usage;
 pub mod variable;
 pub mod volume;
+pub mod volume_trash;
 pub mod why;
 
 pub mod client;

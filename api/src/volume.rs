@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use orch_go_json::GoJson;
 use orch_model::job::Constraint;
-use orch_model::volume::VolumeClaim;
+use orch_model::volume::{VolumeCapability, VolumeClaim};
 
 use crate::allocation::AllocListStub;
+use crate::volume_trash::TrashEntry;
 use crate::why::Reason;
 
 /// A host volume.
@@ -197,6 +198,20 @@ pub struct HostVolumeWriteResponse {
 pub struct HostVolumeDeleteResponse {
     /// Index of the write.
     pub index: u64,
+    /// What has become of its data. Absent if its node has not answered, or if an agent predates the trash.
+    #[json(omit_empty)]
+    pub data: Option<DeletedVolumeData>,
+}
+
+/// What a node has done with the data of a deleted volume. With no field set, the data is erased.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct DeletedVolumeData {
+    /// Its entry in the node's trash.
+    #[json(omit_empty)]
+    pub trashed: Option<TrashEntry>,
+    /// The directory, if it stays in place, as that of a registered volume does.
+    #[json(omit_empty)]
+    pub kept_path: String,
 }
 
 /// What an export does about the tasks that use the volume.
@@ -254,6 +269,22 @@ pub struct HostVolumeRequest {
     pub capacity_max_bytes: u64,
     /// Parameters for the plugin.
     pub parameters: BTreeMap<String, String>,
+    /// Supported access and attachment modes. The client keeps these and the following fields for servers that forget them.
+    pub capabilities: Vec<HostVolumeCapability>,
+    /// Constraints on its node.
+    pub constraints: Vec<Constraint>,
+    /// Whether a drain of its node moves it to another.
+    pub migrate: bool,
+}
+
+/// A volume as its client knows it.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct HostVolumeReport {
+    /// Its definition, with its directory and size.
+    pub volume: HostVolume,
+    /// ID of the move that has brought it to the client; 0 if it was created there.
+    #[json(rename = "MoveID")]
+    pub move_id: u64,
 }
 
 /// The volume that a client created or registered.
@@ -290,10 +321,6 @@ impl HostVolume {
             create_time,
             modify_time,
         } = volume;
-        let capability = |of: &orch_model::volume::VolumeCapability| HostVolumeCapability {
-            attachment_mode: of.attachment.as_str().into(),
-            access_mode: of.access.as_str().into(),
-        };
         Self {
             namespace: namespace.to_string(),
             id: id.to_string(),
@@ -305,7 +332,7 @@ impl HostVolume {
             requested_capacity_min_bytes: *capacity_min,
             requested_capacity_max_bytes: *capacity_max,
             capacity_bytes: *capacity,
-            requested_capabilities: capabilities.iter().map(capability).collect(),
+            requested_capabilities: capabilities.iter().map(HostVolumeCapability::new).collect(),
             parameters: parameters.clone(),
             host_path: host_path.clone(),
             state: state.as_str().into(),
@@ -326,6 +353,13 @@ impl HostVolume {
     }
 }
 
+impl HostVolumeCapability {
+    /// Converts a capability.
+    pub fn new(capability: &VolumeCapability) -> Self {
+        Self { attachment_mode: capability.attachment.as_str().into(), access_mode: capability.access.as_str().into() }
+    }
+}
+
 impl HostVolumeRequest {
     /// The request for a volume as it is stored.
     pub fn new(volume: &orch_model::HostVolume) -> Self {
@@ -338,6 +372,9 @@ impl HostVolumeRequest {
             capacity_min_bytes: volume.capacity_min,
             capacity_max_bytes: volume.capacity_max,
             parameters: volume.parameters.clone(),
+            capabilities: volume.capabilities.iter().map(HostVolumeCapability::new).collect(),
+            constraints: volume.constraints.clone(),
+            migrate: volume.mobility.migrate,
         }
     }
 }

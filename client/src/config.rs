@@ -113,6 +113,8 @@ pub struct Config {
     pub host_volumes: BTreeMap<String, HostVolume>,
     /// Parent directory of dynamic host volumes. The agent removes no volume outside of it.
     pub host_volumes_dir: PathBuf,
+    /// How long the trash keeps deleted volumes and sticky disks; zero for no trash.
+    pub trash_retention: Duration,
     /// Directory of the programs that are plugins for host volumes.
     pub host_volume_plugin_dir: PathBuf,
     /// Artifact downloads.
@@ -410,6 +412,7 @@ impl Config {
             host_volumes: BTreeMap::new(),
             host_volume_plugin_dir: host_volumes_dir.with_file_name("host_volume_plugins"),
             host_volumes_dir,
+            trash_retention: Duration::from_hours(24),
             artifacts,
             download_window: None,
             offline_secrets_key_file: None,

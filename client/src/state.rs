@@ -105,7 +105,7 @@ pub(crate) struct StoredHealth {
 }
 
 /// A dynamic host volume.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct StoredVolume {
     pub(crate) name: String,
@@ -121,6 +121,8 @@ pub(crate) struct StoredVolume {
     pub(crate) is_partial: bool,
     /// ID of the move that has brought it here; 0 if it was created here.
     pub(crate) move_id: StateIndex,
+    /// The servers' last request, for a report or a restore from the trash. Older agents stored none.
+    pub(crate) definition: Option<orch_api::volume::HostVolumeRequest>,
 }
 
 /// The connection of an allocation's own network.

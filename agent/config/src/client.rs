@@ -52,6 +52,7 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
     config.host_volumes = host_volumes(merged);
     config.host_volumes_dir = directory(merged, "client.host_volumes_dir", "host_volumes");
     config.host_volume_plugin_dir = directory(merged, "client.host_volume_plugin_dir", "host_volume_plugins");
+    config.trash_retention = merged.duration("client.trash_retention").unwrap_or(config.trash_retention);
     network(merged, addresses, host, &mut config);
     config.bridge =
         BridgeConfig { further_addresses: further_addresses(merged, &config.host_networks), ..bridge(merged) };

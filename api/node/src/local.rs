@@ -13,7 +13,10 @@ use orch_api::allocation::AllocHoldRequest;
 use orch_api::job_logs::NodeLogQuery;
 use orch_api::service::CheckResult;
 use orch_api::usage::NodeUsageReport;
-pub use orch_api::volume::{HostVolumeImportResponse, HostVolumeInfo, HostVolumeRequest, InUse};
+pub use orch_api::volume::{
+    DeletedVolumeData, HostVolumeImportResponse, HostVolumeInfo, HostVolumeReport, HostVolumeRequest, InUse,
+};
+pub use orch_api::volume_trash::{NodeTrashQuery, TrashListing};
 use orch_api::{AllocResourceUsage, FileInfo, HostStats, NodeMetadata, PartHealth, StreamFrame};
 use orch_model::allocation::{ScheduleOverride, SchedulePause};
 use orch_model::csi::calls::{CsiFailure, CsiReply, CsiRequest};
@@ -150,11 +153,39 @@ pub trait LocalNode: Send + Sync + 'static {
         Err(no_host_volumes(&request.name))
     }
 
-    /// Deletes a dynamic host volume with its data. The directory of a registered volume is kept.
+    /// Deletes a dynamic host volume. The directory of a registered volume is kept. Unknown volumes count as deleted.
     ///
-    /// Unknown volumes count as deleted.
-    async fn delete_host_volume(&self, id: HostVolumeId) -> Result<(), Error> {
+    /// The trash keeps `definition` for a restore. Errors: `Conflict` if the directory is in use, has a mount in it, or
+    /// serves another volume.
+    async fn delete_host_volume(
+        &self,
+        id: HostVolumeId,
+        _definition: Option<HostVolumeRequest>,
+        _disposal: Disposal,
+    ) -> Result<DeletedVolumeData, Error> {
         Err(no_host_volumes(&id.to_string()))
+    }
+
+    /// Describes a dynamic host volume to servers that have forgotten it. `Conflict` if this node does not have it.
+    async fn report_host_volume(&self, id: HostVolumeId) -> Result<HostVolumeReport, Error> {
+        Err(no_host_volumes(&id.to_string()))
+    }
+
+    /// Lists entries of the node's trash.
+    async fn list_trash(&self, query: NodeTrashQuery) -> Result<TrashListing, Error> {
+        Err(no_host_volumes(&query.volume))
+    }
+
+    /// Erases entries of the node's trash, and returns them.
+    async fn empty_trash(&self, query: NodeTrashQuery) -> Result<TrashListing, Error> {
+        Err(no_host_volumes(&query.volume))
+    }
+
+    /// Makes the entry of the trash with the request's ID a volume. Idempotent.
+    ///
+    /// Errors: `Conflict` if there is no such entry, or if the node has another volume of that name.
+    async fn restore_host_volume(&self, request: HostVolumeRequest) -> Result<HostVolumeInfo, Error> {
+        Err(no_host_volumes(&request.name))
     }
 
     /// Archives the files of a dynamic host volume. If that fails later, the stream ends with an error.
@@ -195,7 +226,7 @@ pub trait LocalNode: Send + Sync + 'static {
         Err(no_host_volumes(&id.to_string()))
     }
 
-    /// Gives up a volume that is on another node in the state with the index `seen`. A complete copy is kept for a day.
+    /// Gives up a volume that is on another node in the state with the index `seen`. A complete copy goes into the trash.
     async fn drop_volume_copy(&self, id: HostVolumeId, _seen: StateIndex) -> Result<(), Error> {
         Err(no_host_volumes(&id.to_string()))
     }
@@ -243,6 +274,15 @@ pub trait LocalNode: Send + Sync + 'static {
 fn no_host_volumes(which: &str) -> Error {
     let message = format!("volume {which:?}: this agent does not support dynamic host volumes");
     Error::new(Kind::NotImplemented, message)
+}
+
+/// Where the data of a deleted volume goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Disposal {
+    /// Into the trash, if its plugin has one.
+    Trash,
+    /// It is erased, with the copies that moves have left.
+    Erase,
 }
 
 /// One pass over the files of a volume that moves.

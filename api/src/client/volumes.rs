@@ -7,6 +7,7 @@ use crate::volume::{
     HostVolume, HostVolumeDeleteResponse, HostVolumeMoveRequest, HostVolumeMoveResponse, HostVolumeStub,
     HostVolumeWriteRequest, HostVolumeWriteResponse, TaskGroupHostVolumeClaim,
 };
+use crate::volume_trash::{TrashListing, TrashRestoreRequest};
 
 impl Client {
     /// The host volumes; filter by `node_id`, `node_pool` and `plugin_id` in `params`.
@@ -36,11 +37,32 @@ impl Client {
         self.write(Method::PUT, "/v1/volume/host/register", &[], Some(&request)).await
     }
 
-    /// Deletes a host volume.
+    /// Deletes a host volume. The data of a built-in plugin goes into the trash of its node.
     pub async fn delete_host_volume(&self, id: &str, force: bool) -> Result<HostVolumeDeleteResponse, Error> {
         let params = [("force", "true")];
         let params = if force { &params[..] } else { &[] };
         self.write(Method::DELETE, &path(["volume", "host", id]), params, NO_BODY).await
+    }
+
+    /// Like [`Self::delete_host_volume`], but erases the data at once, with the copies that moves have left.
+    pub async fn erase_host_volume(&self, id: &str, force: bool) -> Result<HostVolumeDeleteResponse, Error> {
+        let params = [("now", "true"), ("force", if force { "true" } else { "false" })];
+        self.write(Method::DELETE, &path(["volume", "host", id]), &params, NO_BODY).await
+    }
+
+    /// The trash of all nodes; filter by `volume`, a name or the beginning of an ID, and by `node_id` in `params`.
+    pub async fn volume_trash(&self, params: &[(&str, &str)]) -> Result<TrashListing, Error> {
+        Ok(self.get_with("/v1/volumes/trash", &QueryOptions::default(), params).await?.0)
+    }
+
+    /// Makes an entry of the trash a host volume on its node.
+    pub async fn restore_from_trash(&self, request: &TrashRestoreRequest) -> Result<HostVolumeWriteResponse, Error> {
+        self.write(Method::PUT, "/v1/volumes/trash/restore", &[], Some(request)).await
+    }
+
+    /// Erases the namespace's entries of the trash, and returns them; filter by a complete `id` and by `node_id` in `params`.
+    pub async fn empty_volume_trash(&self, params: &[(&str, &str)]) -> Result<TrashListing, Error> {
+        self.write(Method::DELETE, "/v1/volumes/trash", params, NO_BODY).await
     }
 
     /// Begins to move a host volume to the node with this ID, or to any if it is empty. [`Self::host_volume`] shows the progress.

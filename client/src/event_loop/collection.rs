@@ -8,7 +8,7 @@ use std::time::Duration;
 use nix::sys::statvfs::statvfs;
 use orch_model::allocation::{AllocUpdate, ClientStatus, StopReason};
 use orch_model::job::JobType;
-use orch_model::{AllocId, Timestamp};
+use orch_model::{AllocId, Allocation, Timestamp};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
@@ -194,7 +194,6 @@ impl EventLoop {
 
 /// Whether the allocation's data is kept for a replacement that may still come.
 fn keeps_data(entry: &AllocEntry) -> bool {
-    let disk = entry.alloc.task_group().and_then(|group| group.ephemeral_disk.as_ref());
     let may_be_replaced = match entry.alloc.stop_reason {
         Some(StopReason::NotNeeded | StopReason::Reconnected) => false,
         Some(
@@ -208,7 +207,12 @@ fn keeps_data(entry: &AllocEntry) -> bool {
         ) => true,
         None => entry.status() != ClientStatus::Complete || job_type(&entry.alloc) == JobType::Service,
     };
-    may_be_replaced && disk.is_some_and(|disk| disk.sticky || disk.migrate)
+    may_be_replaced && has_sticky_disk(&entry.alloc)
+}
+
+pub(super) fn has_sticky_disk(alloc: &Allocation) -> bool {
+    let disk = alloc.task_group().and_then(|group| group.ephemeral_disk.as_ref());
+    disk.is_some_and(|disk| disk.sticky || disk.migrate)
 }
 
 pub(super) fn ended_at(entry: &AllocEntry) -> Timestamp {

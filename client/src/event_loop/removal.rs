@@ -1,18 +1,21 @@
 //! Removal of allocations and their directories.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use orch_failure::ErrorChain;
-use orch_model::AllocId;
+use orch_model::{AllocId, Allocation};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
 use super::EventLoop;
-use super::collection::ended_at;
+use super::collection::{ended_at, has_sticky_disk};
 use crate::alloc::dir::AllocDir;
 use crate::alloc::runner::KillReason;
+use crate::error::Error;
 use crate::metrics;
+use crate::node::volumes::HostVolumes;
 
 impl EventLoop {
     /// Removes an allocation that the servers no longer have, after stopping it.
@@ -43,7 +46,8 @@ impl EventLoop {
         self.remove_dir(id);
     }
 
-    /// Removes the directory of an allocation, after archiving the end of its logs if the allocation is known.
+    /// Removes the directory of an allocation, after archiving the end of its logs if the allocation is known. A sticky
+    /// disk goes into the trash.
     pub(super) fn remove_dir(&mut self, id: AllocId) {
         let dir = AllocDir::new(&self.context.config.alloc_dir, id);
         let limit = Arc::clone(&self.collection.parallel_removals);
@@ -53,6 +57,7 @@ impl EventLoop {
             let ended = Some(ended_at(entry)).filter(|ended| !ended.is_none()).unwrap_or(now);
             context.log_archive.announce((&*entry.alloc).into(), ended, dir.logs())
         });
+        let alloc = self.allocs.get(&id).map(|entry| Arc::clone(&entry.alloc));
         self.cleanups.spawn(async move {
             context.networks.remove(&context.drivers, id).await;
             // An error is impossible: the semaphore is never closed.
@@ -62,6 +67,7 @@ impl EventLoop {
                 if let Some(logs) = logs {
                     context.log_archive.keep(&logs, now);
                 }
+                trash_sticky_disk(&context.volumes, &dir, id, alloc.as_deref())?;
                 dir.remove()
             };
             match spawn_blocking(remove).await {
@@ -99,5 +105,26 @@ impl EventLoop {
         }
         self.context.state.delete_tasks(id, tasks);
         self.publish(id);
+    }
+}
+
+/// Moves the data that no successor has taken from this directory into the trash. An unknown allocation may have had a
+/// sticky disk, too. Blocks.
+fn trash_sticky_disk(
+    volumes: &HostVolumes,
+    dir: &AllocDir,
+    id: AllocId,
+    alloc: Option<&Allocation>,
+) -> Result<(), Error> {
+    if !volumes.has_trash() || !alloc.is_none_or(has_sticky_disk) || !dir.reduce_to_data()? {
+        return Ok(());
+    }
+    match volumes.trash_sticky_disk(id, alloc, dir.root()) {
+        // The trash would give way on this disk at once.
+        Err(error) if error.kind() == ErrorKind::StorageFull => {
+            warn!(alloc_id = %id, "disk is full: erasing a sticky disk instead of moving it into the trash");
+            Ok(())
+        }
+        moved => moved.map_err(Error::io("move into the trash", dir.root())),
     }
 }

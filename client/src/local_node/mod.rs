@@ -24,8 +24,9 @@ use orch_model::sizing::JobHistory;
 use orch_model::{AllocId, Allocation, HostVolumeId, JobKey, NodeId, StateIndex};
 use orch_node_api::job_logs::{LineFilter, LogLineStream};
 use orch_node_api::local::{
-    ByteStream, Connection, CopyRound, ExecRequest, ExecSession, FrameStream, HostVolumeImportResponse, HostVolumeInfo,
-    HostVolumeRequest, InUse, LogRequest, PortRequest, Position, RestartTarget,
+    ByteStream, Connection, CopyRound, DeletedVolumeData, Disposal, ExecRequest, ExecSession, FrameStream,
+    HostVolumeImportResponse, HostVolumeInfo, HostVolumeReport, HostVolumeRequest, InUse, LogRequest, NodeTrashQuery,
+    PortRequest, Position, RestartTarget, TrashListing,
 };
 use orch_node_api::{Error, LocalNode, Request, Response};
 
@@ -261,8 +262,30 @@ impl LocalNode for Handle {
         Ok(self.create_volume(request).await?)
     }
 
-    async fn delete_host_volume(&self, id: HostVolumeId) -> Result<(), Error> {
-        Ok(self.change_volumes(move |volumes| volumes.delete(id)).await?)
+    async fn delete_host_volume(
+        &self,
+        id: HostVolumeId,
+        definition: Option<HostVolumeRequest>,
+        disposal: Disposal,
+    ) -> Result<DeletedVolumeData, Error> {
+        Ok(self.delete_volume(id, definition, disposal).await?)
+    }
+
+    async fn report_host_volume(&self, id: HostVolumeId) -> Result<HostVolumeReport, Error> {
+        let volumes = Arc::clone(&self.context.volumes);
+        Ok(blocking(move || Ok(volumes.report(id)?)).await?)
+    }
+
+    async fn list_trash(&self, query: NodeTrashQuery) -> Result<TrashListing, Error> {
+        Ok(self.context.volumes.list_trash(&query))
+    }
+
+    async fn empty_trash(&self, query: NodeTrashQuery) -> Result<TrashListing, Error> {
+        Ok(self.change_volumes(move |volumes| Ok(volumes.empty_trash(&query))).await?)
+    }
+
+    async fn restore_host_volume(&self, request: HostVolumeRequest) -> Result<HostVolumeInfo, Error> {
+        Ok(self.change_volumes(move |volumes| volumes.restore_from_trash(&request)).await?)
     }
 
     async fn export_host_volume(&self, id: HostVolumeId, in_use: InUse) -> Result<ByteStream, Error> {
@@ -295,7 +318,7 @@ impl LocalNode for Handle {
     }
 
     async fn drop_volume_copy(&self, id: HostVolumeId, seen: StateIndex) -> Result<(), Error> {
-        Ok(self.change_volumes(move |volumes| volumes.drop_copy(id, seen)).await?)
+        Ok(self.drop_copy(id, seen).await?)
     }
 
     async fn call_csi(&self, request: CsiRequest) -> Result<CsiReply, CsiFailure> {

@@ -10,6 +10,7 @@ use orch_node_api::local::{ByteStream, CopyRound, HostVolumeInfo};
 use orch_volumes::archive::{self, Stamps, Writers};
 
 use super::error::RequestError;
+use super::files::blocking;
 use super::{Handle, pipes};
 use crate::node::volumes::HostVolumeError;
 
@@ -26,12 +27,16 @@ impl Handle {
                 format!("volume {} is a registered directory, which cannot move: export and import it", volume.name);
             return Err(HostVolumeError::Conflict(message).into());
         }
+        self.context.volumes.note_departure(id);
         if round.is_last {
             self.wait_unused(&volume.name).await?;
         } else {
             // The stop of the users would end an export that has paused them.
             self.context.volumes.gate.opened(&volume.name).await;
         }
+        // Another name or a mount would stay behind, with files that differ from then on.
+        let (volumes, checked) = (Arc::clone(&self.context.volumes), volume.clone());
+        blocking(move || Ok(volumes.require_sole_owner(id, &checked)?)).await?;
         let writers = if round.is_last { Writers::Stopped } else { Writers::Running };
         Ok(pipes::written_by(move |out| {
             Ok(archive::send_changes(&volume.path, &Stamps::decode(&known), writers, out)
@@ -40,7 +45,7 @@ impl Handle {
     }
 
     /// The servers take a lost allocation for ended, and hear of the end of others a moment before their runners have gone.
-    async fn wait_unused(&self, name: &str) -> Result<(), RequestError> {
+    pub(super) async fn wait_unused(&self, name: &str) -> Result<(), RequestError> {
         let mut changes = self.registry.subscribe();
         let ended = async { while !self.users_of(name).is_empty() && changes.changed().await.is_ok() {} };
         let _checked_below = tokio::time::timeout(self.context.config.max_kill_timeout, ended).await.is_ok();

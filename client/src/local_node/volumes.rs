@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use orch_node_api::local::{HostVolumeInfo, HostVolumeRequest};
+use orch_model::{HostVolumeId, StateIndex};
+use orch_node_api::local::{DeletedVolumeData, Disposal, HostVolumeInfo, HostVolumeRequest};
 use orch_volumes::plugins::Use;
 
 use super::Handle;
@@ -19,6 +20,38 @@ impl Handle {
         self.change_volumes(move |volumes| {
             let _closed = closed;
             volumes.create(&request, usage)
+        })
+        .await
+    }
+
+    pub(super) async fn delete_volume(
+        &self,
+        id: HostVolumeId,
+        definition: Option<HostVolumeRequest>,
+        disposal: Disposal,
+    ) -> Result<DeletedVolumeData, RequestError> {
+        if let Some(name) = self.context.volumes.name_of(id) {
+            self.wait_unused(&name).await?;
+        }
+        self.give_up_volume(id, move |volumes| volumes.delete(id, definition, disposal)).await
+    }
+
+    pub(super) async fn drop_copy(&self, id: HostVolumeId, seen: StateIndex) -> Result<(), RequestError> {
+        self.give_up_volume(id, move |volumes| volumes.drop_copy(id, seen)).await
+    }
+
+    /// Runs `change` while no task uses the volume or can start on it, whatever the servers know.
+    async fn give_up_volume<T: Send + 'static>(
+        &self,
+        id: HostVolumeId,
+        change: impl FnOnce(&HostVolumes) -> Result<T, HostVolumeError> + Send + 'static,
+    ) -> Result<T, RequestError> {
+        let name = self.context.volumes.name_of(id);
+        let closed = name.as_ref().map(|name| self.close_volume(name, VolumeWork::Deletion)).transpose()?;
+        name.map(|name| self.require_unused(&name, "it has not stopped")).transpose()?;
+        self.change_volumes(move |volumes| {
+            let _closed = closed;
+            change(volumes)
         })
         .await
     }

@@ -13,7 +13,7 @@ use orch_model::job::{NetworkResource, Port, TaskArtifact, VolumeMount, VolumeRe
 use orch_model::{HostVolumeId, MebiBytes};
 use orch_node_api::Kind;
 use orch_node_api::LocalNode;
-use orch_node_api::local::{ExecRequest, HostVolumeRequest, PortRequest, RestartTarget};
+use orch_node_api::local::{Disposal, ExecRequest, HostVolumeRequest, PortRequest, RestartTarget};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use uuid::Uuid;
@@ -142,6 +142,7 @@ async fn static_and_dynamic_host_volumes_are_mounted() {
     let certs = machine.dir.path().join("certs");
     std::fs::create_dir(&certs).unwrap();
     config.host_volumes.insert("certs".into(), HostVolume { path: certs.clone(), read_only: true });
+    config.max_kill_timeout = std::time::Duration::from_millis(200);
     let node = machine.start_with(config).await;
     let made = node.handle.create_host_volume(volume_request(7, "data[3]")).await.unwrap();
     server.wait("the volume", |state| state.description.host_volumes.contains_key("data[3]")).await;
@@ -179,8 +180,12 @@ async fn static_and_dynamic_host_volumes_are_mounted() {
         (certs.as_path(), "/etc/certs", true, Propagation::Private),
     ];
     assert_eq!(seen, expected);
-    node.handle.delete_host_volume(id).await.unwrap();
-    server.wait("no volume", |state| !state.description.host_volumes.contains_key("data[3]")).await;
+    let refusal = node.handle.delete_host_volume(id, None, Disposal::Erase).await.unwrap_err();
+    assert!(refusal.to_string().contains("is in use by allocation"), "{refusal}");
+    node.handle.create_host_volume(volume_request(8, "unused")).await.unwrap();
+    server.wait("the volume", |state| state.description.host_volumes.contains_key("unused")).await;
+    node.handle.delete_host_volume(HostVolumeId::from_uuid(Uuid::from_u128(8)), None, Disposal::Trash).await.unwrap();
+    server.wait("no volume", |state| !state.description.host_volumes.contains_key("unused")).await;
     node.stop().await;
 }
 

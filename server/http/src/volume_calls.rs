@@ -6,10 +6,13 @@ use orch_model::{HostVolume, HostVolumeId, NodeId, StateIndex};
 use crate::control::Forwarding;
 use crate::error::{Error, Kind};
 use crate::hop::FORWARDED;
-use crate::local::{CopyRound, HostVolumeInfo, HostVolumeRequest};
+use crate::local::{CopyRound, HostVolumeInfo, HostVolumeReport, HostVolumeRequest};
+use crate::routes::volume_definition;
 use crate::{Body, body};
 
 const MAX_ANSWER_BYTES: usize = 64 << 10;
+/// Size limit of an answer with the definition of a volume, which earlier versions did not limit.
+pub const MAX_REPORT_BYTES: usize = 16 << 20;
 
 /// A volume on one node.
 #[derive(Clone, Copy)]
@@ -46,14 +49,29 @@ impl VolumeOnNode<'_> {
         self.ask(Method::DELETE, "copy", &format!("seen={seen}"), Body::empty()).await.map(drop)
     }
 
+    /// The volume as the node knows it, and the ID of the move that has brought it there.
+    pub async fn report(self) -> Result<(HostVolume, StateIndex), Error> {
+        let answer = body::read(self.ask(Method::GET, "report", "", Body::empty()).await?, MAX_REPORT_BYTES).await?;
+        let HostVolumeReport { volume, move_id } =
+            serde_json::from_slice(&answer).map_err(|error| Error::internal(error.to_string()))?;
+        let volume = HostVolume { id: self.volume, node_id: self.node, ..volume_definition::reported(volume)? };
+        Ok((volume, StateIndex(move_id)))
+    }
+
+    /// Has the node delete a volume that the state no longer has.
+    pub async fn delete(self) -> Result<(), Error> {
+        self.ask(Method::DELETE, "", "", Body::empty()).await.map(drop)
+    }
+
     /// Sends a request for `what` of the volume, and returns the body of a successful response.
     ///
     /// An error is `Unavailable` if another attempt may succeed.
     pub(crate) async fn ask(self, method: Method, what: &str, query: &str, body: Body) -> Result<Body, Error> {
         let Self { nodes, node, volume } = self;
+        let slash = if what.is_empty() { "" } else { "/" };
         let request = http::Request::builder()
             .method(method)
-            .uri(format!("/v1/client/host-volume/{volume}/{what}?node_id={node}&{query}"))
+            .uri(format!("/v1/client/host-volume/{volume}{slash}{what}?node_id={node}&{query}"))
             .header(header::HOST, "node")
             .header(FORWARDED, HeaderValue::from_static("1"))
             .body(body)

@@ -1,14 +1,17 @@
 //! Creates and deletes dynamic host volumes: on their nodes, and in the state.
 
+use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::{HeaderValue, Method};
-use orch_api::volume::{HostVolumeInfo, HostVolumeRequest};
+use orch_api::volume::{HostVolumeDeleteResponse, HostVolumeInfo, HostVolumeRequest};
 use orch_http::control::{
     DeleteHostVolume, Forwarding as _, HostVolumeWritten, PutHostVolume, StateAccess as _, VolumeManagement,
 };
+use orch_http::local::Disposal;
+use orch_http::volume_calls::{MAX_REPORT_BYTES, VolumeOnNode};
 use orch_http::{Body, Error, FORWARDED, Kind};
 use orch_model::node::NodeStatus;
 use orch_model::seed::Seed;
@@ -16,7 +19,7 @@ use orch_model::volume::VolumeState;
 use orch_model::{HostVolume, MebiBytes, Node, NodeId, StateIndex};
 use orch_scheduler::{VolumeRequirements, volume_node};
 use orch_state::commands::DeleteStep;
-use orch_state::{Command, State, commands};
+use orch_state::{Command, RULES_WITH_VOLUME_RECOVERY, State, commands};
 
 use super::forwarding::response_error;
 use super::{HttpResult, ServerControlPlane, random_seed, to_http_error};
@@ -24,9 +27,6 @@ use crate::consensus::Consensus;
 
 /// Time for a node to create or delete a volume: more than it gives a plugin. Requests can be repeated after a timeout.
 const NODE_TIMEOUT: Duration = Duration::from_secs(70);
-
-/// Size limit of responses from nodes.
-const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 #[async_trait]
 impl VolumeManagement for ServerControlPlane {
@@ -36,13 +36,15 @@ impl VolumeManagement for ServerControlPlane {
     async fn put_host_volume(&self, request: PutHostVolume) -> HttpResult<HostVolumeWritten> {
         self.node.read_barrier().await.map_err(to_http_error)?;
         let state = self.node.store().snapshot();
+        let route = if request.is_from_trash { "/restore" } else { "" };
+        let wanted_path = request.volume.host_path.clone();
         let volume = resolve(&state, request)?;
         let is_new = state.host_volume(&volume.id).is_none();
         drop(state);
         if is_new {
             self.store_volume(volume.clone()).await?;
         }
-        let info = match self.create_on_node(&volume).await {
+        let info = match self.create_on_node(&volume, route).await {
             Ok(info) => info,
             Err(error) => {
                 if is_new && !matches!(error.kind(), Kind::Unavailable) {
@@ -52,14 +54,21 @@ impl VolumeManagement for ServerControlPlane {
                 return Err(error);
             }
         };
+        if !wanted_path.is_empty() && Path::new(&wanted_path) != Path::new(&info.path) {
+            let message = format!(
+                "volume {} keeps its directory {}: a plugin has created it, or the agent of its node is too old to change it",
+                volume.name, info.path
+            );
+            return Err(Error::new(Kind::Conflict, message));
+        }
         let capacity = if info.capacity_bytes > 0 { info.capacity_bytes } else { volume.capacity };
         let created = HostVolume { host_path: info.path, capacity, state: VolumeState::Ready, ..volume };
         let index = match self.store_volume(created.clone()).await {
             Ok(index) => index,
             Err(error) => {
                 if is_new && error.kind() == Kind::Conflict {
-                    // It was deleted meanwhile. If deleting it on the node fails, only an unused directory remains.
-                    drop(self.request_node(created.node_id, Method::DELETE, &created, Body::empty()).await);
+                    // It was deleted meanwhile. If deleting it on the node fails, the node reports it again.
+                    drop(self.delete_on_node(created.node_id, &created, Disposal::Trash).await);
                 }
                 return Err(error);
             }
@@ -72,26 +81,28 @@ impl VolumeManagement for ServerControlPlane {
     }
 
     /// Stops new claims of the volume, deletes it on its node, then deletes it from the state.
-    async fn delete_host_volume(&self, request: DeleteHostVolume) -> HttpResult<StateIndex> {
-        let DeleteHostVolume { id, namespace, force } = request;
+    async fn delete_host_volume(&self, request: DeleteHostVolume) -> HttpResult<HostVolumeDeleteResponse> {
+        let DeleteHostVolume { id, namespace, force, disposal } = request;
         self.node.read_barrier().await.map_err(to_http_error)?;
         let known = self.node.store().snapshot().host_volume(&id).cloned();
         let known = known.filter(|volume| namespace.as_str() == "*" || volume.namespace == namespace);
         let volume = known.ok_or_else(|| Error::not_found("host volume not found"))?;
-        self.delete_step(&volume, DeleteStep::Begin { force }).await?;
-        let deleted = self.request_node(volume.node_id, Method::DELETE, &volume, Body::empty()).await;
-        if deleted.is_ok() {
-            self.delete_old_copies(&volume).await;
-        }
-        if let Err(error) = deleted.map(drop)
-            && !force
-        {
-            self.delete_step(&volume, DeleteStep::Abort).await?;
-            let message =
-                format!("the volume's node cannot delete it ({error}): use force to delete it only from the servers");
-            return Err(Error::new(error.kind(), message));
-        }
-        self.delete_step(&volume, DeleteStep::Finish).await
+        let begun = self.delete_step(&volume, DeleteStep::Begin { force }).await?;
+        let (data, is_confirmed) = match self.delete_on_node(volume.node_id, &volume, disposal).await {
+            // An agent without a trash answers with nothing.
+            Ok(answer) => (serde_json::from_slice(&answer).ok(), self.give_up_copies(&volume, begun, disposal).await),
+            Err(_) if force => (None, false),
+            Err(error) => {
+                self.delete_step(&volume, DeleteStep::Abort).await?;
+                let message = format!(
+                    "the volume's node cannot delete it ({error}): with force, the servers forget it now, and the node deletes it when it can"
+                );
+                return Err(Error::new(error.kind(), message));
+            }
+        };
+        let can_abandon = self.node.store().snapshot().rules() >= RULES_WITH_VOLUME_RECOVERY;
+        let step = if !is_confirmed && can_abandon { DeleteStep::Abandon } else { DeleteStep::Finish };
+        Ok(HostVolumeDeleteResponse { index: self.delete_step(&volume, step).await?.0, data })
     }
 }
 
@@ -101,18 +112,28 @@ impl ServerControlPlane {
         self.propose(command).await.map(|committed| committed.index)
     }
 
-    /// A node that does not answer removes its copy when the time for that has come.
-    async fn delete_old_copies(&self, volume: &HostVolume) {
-        let keeps = |node: &Node| {
-            volume.mobility.leftovers.contains(&node.id)
-                || node.described.volume_notices.iter().any(|notice| notice.volume == volume.id)
-        };
+    /// Has the nodes that a deleted volume has left put their copies into the trash, or erase them. Returns whether all that
+    /// may still offer a copy have answered.
+    async fn give_up_copies(&self, volume: &HostVolume, seen: StateIndex, disposal: Disposal) -> bool {
         let state = self.node.store().snapshot();
-        let others = state.nodes().filter(|node| node.id != volume.node_id && node.status == NodeStatus::Ready);
-        let keepers: Vec<_> = others.filter(|node| keeps(node)).map(|node| node.id).collect();
-        drop(state);
-        let requests = keepers.into_iter().map(|node| self.request_node(node, Method::DELETE, volume, Body::empty()));
-        futures::future::join_all(requests).await;
+        let is_ready = |id: &NodeId| state.node(id).is_some_and(|node| node.status == NodeStatus::Ready);
+        let mut is_confirmed = true;
+        for &node in &volume.mobility.leftovers {
+            let dropped = VolumeOnNode { nodes: self, node, volume: volume.id }.drop_copy(seen);
+            is_confirmed &= is_ready(&node) && matches!(tokio::time::timeout(NODE_TIMEOUT, dropped).await, Ok(Ok(())));
+        }
+        if disposal == Disposal::Erase {
+            let keeps = |node: &Node| {
+                volume.mobility.leftovers.contains(&node.id)
+                    || node.described.volume_notices.iter().any(|notice| notice.volume == volume.id)
+            };
+            let others = state.nodes().filter(|node| node.id != volume.node_id && is_ready(&node.id));
+            let keepers: Vec<_> = others.filter(|node| keeps(node)).map(|node| node.id).collect();
+            // The copy of a node that does not answer expires.
+            futures::future::join_all(keepers.into_iter().map(|node| self.delete_on_node(node, volume, disposal)))
+                .await;
+        }
+        is_confirmed
     }
 
     async fn delete_step(&self, volume: &HostVolume, step: DeleteStep) -> HttpResult<StateIndex> {
@@ -120,26 +141,31 @@ impl ServerControlPlane {
         self.propose(Command::DeleteHostVolume(command)).await.map(|committed| committed.index)
     }
 
-    async fn create_on_node(&self, volume: &HostVolume) -> HttpResult<HostVolumeInfo> {
-        let request = HostVolumeRequest::new(volume);
-        let internal = |error: serde_json::Error| Error::internal(error.to_string());
-        let body = serde_json::to_vec(&request).map_err(internal)?;
-        let response = self.request_node(volume.node_id, Method::PUT, volume, Body::from(body)).await?;
-        serde_json::from_slice(&response).map_err(internal)
+    async fn create_on_node(&self, volume: &HostVolume, route: &str) -> HttpResult<HostVolumeInfo> {
+        let target = format!("{route}?node_id={}", volume.node_id);
+        let response = self.request_node(volume.node_id, Method::PUT, volume, &target).await?;
+        serde_json::from_slice(&response).map_err(|error| Error::internal(error.to_string()))
     }
 
-    /// Sends a request about a volume to its node, and returns the response body.
-    async fn request_node(&self, node: NodeId, method: Method, volume: &HostVolume, body: Body) -> HttpResult<Bytes> {
+    async fn delete_on_node(&self, node: NodeId, volume: &HostVolume, disposal: Disposal) -> HttpResult<Bytes> {
+        let now = if disposal == Disposal::Erase { "&now=true" } else { "" };
+        self.request_node(node, Method::DELETE, volume, &format!("?node_id={node}{now}")).await
+    }
+
+    /// Sends the definition of a volume to a node, and returns the response body. `target` follows the volume's path.
+    async fn request_node(&self, node: NodeId, method: Method, volume: &HostVolume, target: &str) -> HttpResult<Bytes> {
+        let definition = serde_json::to_vec(&HostVolumeRequest::new(volume));
+        let body = Body::from(definition.map_err(|error| Error::internal(error.to_string()))?);
         let request = http::Request::builder()
             .method(method)
-            .uri(format!("/v1/client/host-volume/{}?node_id={node}", volume.id))
+            .uri(format!("/v1/client/host-volume/{}{target}", volume.id))
             .header(http::header::HOST, "node")
             .header(FORWARDED, HeaderValue::from_static("1"))
             .body(body)
             .map_err(|error| Error::internal(error.to_string()))?;
         let response = async {
             let (head, body) = self.node_http(node, request).await?.into_parts();
-            let bytes = axum::body::to_bytes(body, MAX_RESPONSE_BYTES)
+            let bytes = axum::body::to_bytes(body, MAX_REPORT_BYTES)
                 .await
                 .map_err(|error| Error::new(Kind::Unavailable, format!("the node closed the connection: {error}")))?;
             if head.status.is_success() { Ok(bytes) } else { Err(response_error(head.status, &bytes)) }
@@ -153,7 +179,7 @@ impl ServerControlPlane {
 /// The volume that a request describes. For a new one, a node is chosen; for an existing one, fixed properties are
 /// kept.
 fn resolve(state: &State, request: PutHostVolume) -> HttpResult<HostVolume> {
-    let PutHostVolume { volume, node, exists } = request;
+    let PutHostVolume { volume, node, exists, is_from_trash } = request;
     if let Some(old) = state.host_volume(&volume.id) {
         if old.mobility.moving.is_some() {
             return Err(Error::new(Kind::Conflict, format!("volume {} is moving: update it afterwards", old.name)));
@@ -179,6 +205,10 @@ fn resolve(state: &State, request: PutHostVolume) -> HttpResult<HostVolume> {
     }
     if let Some(id) = node.filter(|id| state.node(id).is_none()) {
         return Err(Error::not_found(format!("node {id} not found")));
+    }
+    if is_from_trash {
+        // Its data is on that node, also if the node takes no new work.
+        return Ok(volume);
     }
     let mut requirements = VolumeRequirements::of(&volume, node);
     if !volume.host_path.is_empty() {

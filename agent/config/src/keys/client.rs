@@ -43,6 +43,12 @@ pub(super) const SECTIONS: &[Section] = &[
                 Kind::Text,
                 "Directory of programs that create host volumes; default `host_volume_plugins` in `data_dir`",
             ),
+            supported(
+                "trash_retention",
+                Kind::Duration,
+                "Time for which the [trash](volumes.md#the-trash) keeps deleted volumes and sticky disks; default `24h`, \
+                 and `0s` keeps none",
+            ),
             ignored("common_plugin_dir", Kind::Text, "plugins for secrets are not supported yet"),
             supported(
                 "servers",

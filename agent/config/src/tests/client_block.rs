@@ -42,6 +42,12 @@ fn the_retention_of_logs_is_configurable() {
 }
 
 #[test]
+fn the_retention_of_the_trash_is_configurable() {
+    assert_eq!(client("").unwrap().trash_retention, Duration::from_secs(24 * 3600));
+    assert_eq!(client("trash_retention = \"2h\"").unwrap().trash_retention, Duration::from_secs(7200));
+}
+
+#[test]
 fn garbage_collection_of_allocations_is_configurable() {
     let default = client("").unwrap().gc;
     assert_eq!((default.max_allocs, default.parallel_destroys, default.interval), (50, 2, Duration::from_secs(60)));

@@ -1,8 +1,9 @@
-//! Copies of volumes that are not in force on this node: those that arrive in a move, and those that have left.
+//! The copies that moves of volumes make on this node.
 //!
-//! Each is listed in a file with the time of its removal, before its directory exists or its record is deleted.
+//! One that arrives is listed in a file before its directory exists, so that it is removed after a crash. One that has left
+//! goes into the trash.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,8 +11,8 @@ use std::sync::Arc;
 use orch_api::volume::{HostVolumeInfo, HostVolumeRequest};
 use orch_failure::ErrorChain;
 use orch_host::files::{self, Durability, Mode};
-use orch_model::{HostVolumeId, Nanos, StateIndex, Timestamp};
-use orch_node_api::local::CopyRound;
+use orch_model::{HostVolumeId, StateIndex, Timestamp};
+use orch_node_api::local::{CopyRound, Disposal};
 use orch_volumes::archive::{self, Manifest};
 use orch_volumes::plugins::{LOOP, MKDIR, Use, VolumeOrder};
 use parking_lot::Mutex;
@@ -19,16 +20,14 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use super::trash::Origin;
 use super::{HostVolumeError, HostVolumes, order_for, order_of, volume_info};
-use crate::clock::wall_clock;
 use crate::state::StoredVolume;
-
-/// How long a node keeps a volume that has left.
-const KEPT: Nanos = Nanos::from_secs(24 * 3600);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct SpareCopy {
     order: VolumeOrder,
+    /// Set only by agents of 0.3.0, which listed the volumes that had left here.
     remove_at: Timestamp,
 }
 
@@ -55,29 +54,50 @@ pub(super) struct Copies {
     file: PathBuf,
     spare: Mutex<Vec<SpareCopy>>,
     incoming: Mutex<BTreeMap<HostVolumeId, Arc<IncomingCopy>>>,
+    /// Volumes of which a round was sent since the agent began to leave; `None` before that.
+    outgoing: Mutex<Option<BTreeSet<HostVolumeId>>>,
 }
 
 impl Copies {
     /// If the file is damaged, the copies only take space.
     pub(super) fn open(file: PathBuf) -> Self {
         let spare = std::fs::read(&file).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default();
-        Self { file, spare: Mutex::new(spare), incoming: Mutex::default() }
+        Self { file, spare: Mutex::new(spare), incoming: Mutex::default(), outgoing: Mutex::default() }
     }
 
-    /// Replaces the entry of a copy; without a time, removes it.
-    fn list(&self, order: &VolumeOrder, remove_at: Option<Timestamp>) -> Result<(), HostVolumeError> {
+    pub(super) fn list_partial(&self, order: &VolumeOrder) -> Result<(), HostVolumeError> {
+        self.replace(order, Some(SpareCopy { order: order.clone(), remove_at: Timestamp::NONE }))
+    }
+
+    fn replace(&self, order: &VolumeOrder, entry: Option<SpareCopy>) -> Result<(), HostVolumeError> {
         let mut spare = self.spare.lock();
         spare.retain(|copy| copy.order.dir_name != order.dir_name);
-        // One old copy of a volume is enough.
-        let older = spare.iter_mut().filter(|copy| copy.order.id == order.id && remove_at > Some(Timestamp::NONE));
-        older.for_each(|copy| copy.remove_at = Timestamp::NONE);
-        spare.extend(remove_at.map(|remove_at| SpareCopy { order: order.clone(), remove_at }));
+        spare.extend(entry);
         let write = || files::replace(&self.file, &serde_json::to_vec(&*spare)?, Mode::OwnerOnly, Durability::Synced);
         write().map_err(|error| HostVolumeError::NotRecorded(error.to_string()))
     }
 
     fn incoming(&self, id: HostVolumeId) -> Option<Arc<IncomingCopy>> {
         self.incoming.lock().get(&id).cloned()
+    }
+}
+
+impl HostVolumes {
+    /// Begins to note the volumes that move away.
+    pub(crate) fn expect_departures(&self) {
+        *self.copies.outgoing.lock() = Some(BTreeSet::new());
+    }
+
+    pub(crate) fn note_departure(&self, id: HostVolumeId) {
+        if let Some(outgoing) = &mut *self.copies.outgoing.lock() {
+            outgoing.insert(id);
+        }
+    }
+
+    /// Whether a drain takes the volume along. The records of older agents do not say so, but a round of its move does.
+    pub(crate) fn leaves_in_drain(&self, id: HostVolumeId) -> bool {
+        let migrates = self.dynamic.lock().get(&id).and_then(|it| it.definition.as_ref()).is_some_and(|it| it.migrate);
+        migrates || self.copies.outgoing.lock().as_ref().is_some_and(|outgoing| outgoing.contains(&id))
     }
 }
 
@@ -112,8 +132,8 @@ impl HostVolumes {
         }
         // With a name of its own, it is not confused with an older copy, even if nodes share their directory of volumes.
         let order = order_for(request, format!("{id}.{move_id}"));
-        self.copies.list(&order, Some(Timestamp::NONE))?;
-        let volume = StoredVolume { move_id, ..self.made(order, Use::Idle)? };
+        self.copies.list_partial(&order)?;
+        let volume = StoredVolume { move_id, definition: Some(request.clone()), ..self.made(order, Use::Idle, 0)? };
         let copy = IncomingCopy { volume, manifest: Mutex::default(), interrupt: Mutex::default() };
         self.copies.incoming.lock().insert(id, copy.into());
         Ok(Vec::new())
@@ -141,14 +161,16 @@ impl HostVolumes {
         if self.copies.incoming(id).filter(is_current).is_none() {
             return arrived();
         }
-        let done = archive::apply_changes(&copy.volume.path, &mut manifest, changes, &|_| {})?;
+        // A volume with a size has got its room already.
+        let make_room = |bytes| self.make_room(if copy.volume.bytes == 0 { bytes } else { 0 });
+        let done = archive::apply_changes(&copy.volume.path, &mut manifest, changes, &make_room)?;
         info!(volume_id = %id, files = done.files, bytes = done.bytes, is_last = round.is_last, "changes of a host volume copied");
         if round.is_last {
             let _turn = self.changing.lock();
             self.check_name(id, &copy.volume.name)?;
             self.record(id, &copy.volume)?;
             self.copies.incoming.lock().remove(&id);
-            order_of(id, &copy.volume).map(|order| self.copies.list(&order, None)).transpose()?;
+            order_of(id, &copy.volume).map(|order| self.copies.replace(&order, None)).transpose()?;
         }
         Ok(volume_info(&copy.volume))
     }
@@ -160,9 +182,9 @@ impl HostVolumes {
         let Some(volume) = self.dynamic.lock().get(&id).filter(|volume| volume.move_id <= seen).cloned() else {
             return Ok(());
         };
-        order_of(id, &volume).map(|order| self.copies.list(&order, Some(wall_clock().plus(KEPT)))).transpose()?;
+        self.dispose(id, &volume, Origin::Moved(id), Disposal::Trash)?;
         self.forget(id);
-        info!(volume_id = %id, volume = volume.name, path = %volume.path.display(), "host volume has left: its files are kept for a day");
+        info!(volume_id = %id, volume = volume.name, path = %volume.path.display(), "host volume has left");
         Ok(())
     }
 
@@ -171,41 +193,40 @@ impl HostVolumes {
         let _round = copy.take_over();
         let _turn = self.changing.lock();
         self.copies.incoming.lock().retain(|_, other| !Arc::ptr_eq(other, &copy));
-        order_of(id, &copy.volume).map_or(Ok(()), |order| self.remove_copy(&order))
+        order_of(id, &copy.volume)
+            .map_or(Ok(()), |order| self.remove_copy(&SpareCopy { order, remove_at: Timestamp::NONE }))
     }
 
-    pub(super) fn remove_expired_copies(&self, now: Timestamp) {
-        self.remove_copies(&|copy| copy.remove_at <= now);
-    }
-
-    pub(super) fn remove_copies_of(&self, id: HostVolumeId) {
-        self.remove_copies(&|copy| copy.order.id.parse() == Ok(id));
-    }
-
-    /// The copies that volumes have left: whose each is, where it lies, and until when.
-    pub(super) fn old_copies(&self) -> Vec<(HostVolumeId, PathBuf, Timestamp)> {
-        let spare = self.copies.spare.lock();
-        let kept = spare.iter().filter(|copy| !copy.remove_at.is_none());
-        kept.filter_map(|it| Some((it.order.id.parse().ok()?, self.plugins.home(&it.order), it.remove_at))).collect()
-    }
-
-    fn remove_copies(&self, which: &dyn Fn(&SpareCopy) -> bool) {
-        let chosen: Vec<_> = self.copies.spare.lock().iter().filter(|copy| which(copy)).cloned().collect();
-        for SpareCopy { order, .. } in chosen {
-            let _turn = self.changing.lock();
-            let is_filled = self.copies.incoming.lock().values().any(|copy| copy.volume.order.as_ref() == Some(&order));
-            if !is_filled && let Err(error) = self.remove_copy(&order) {
-                warn!(volume_id = order.id, error = %ErrorChain(&error), "cannot remove an old copy of a host volume");
+    /// Removes the listed copies that no move is filling.
+    pub(super) fn remove_spare_copies(&self) {
+        let _turn = self.changing.lock();
+        let spare = self.copies.spare.lock().clone();
+        for copy in spare {
+            let order = Some(&copy.order);
+            let is_filled = self.copies.incoming.lock().values().any(|it| it.volume.order.as_ref() == order);
+            if !is_filled && let Err(error) = self.remove_copy(&copy) {
+                warn!(volume_id = copy.order.id, error = %ErrorChain(&error), "cannot remove a copy of a host volume");
             }
         }
     }
 
-    /// Removes the files unless they are in force, as after a crash between the two writes of an arrival or a departure.
-    fn remove_copy(&self, order: &VolumeOrder) -> Result<(), HostVolumeError> {
-        let home = self.plugins.home(order);
-        if !self.dynamic.lock().values().any(|volume| volume.path.starts_with(&home)) {
-            self.plugins.delete(order, &home)?;
+    /// Removes the files unless they are in force, as after a crash between the two writes of an arrival.
+    fn remove_copy(&self, SpareCopy { order, remove_at }: &SpareCopy) -> Result<(), HostVolumeError> {
+        let path = self.plugins.path(order);
+        if !self.dynamic.lock().values().any(|volume| volume.made && volume.path == path) {
+            let id = order.id.parse().map_err(|_| HostVolumeError::InvalidId(order.id.clone()))?;
+            let (name, namespace) = (order.name.clone(), order.namespace.clone());
+            let copy = StoredVolume {
+                name,
+                namespace,
+                path,
+                made: true,
+                order: Some(order.clone()),
+                ..StoredVolume::default()
+            };
+            let disposal = if remove_at.is_none() { Disposal::Erase } else { Disposal::Trash };
+            self.dispose(id, &copy, Origin::Moved(id), disposal)?;
         }
-        self.copies.list(order, None)
+        self.copies.replace(order, None)
     }
 }

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VolumeWork {
     Update,
+    Deletion,
     Import,
     Export,
     /// An export that freezes the volume's users.
@@ -19,6 +20,7 @@ impl fmt::Display for VolumeWork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Update => "an update",
+            Self::Deletion => "a deletion",
             Self::Import => "an import",
             Self::Export | Self::PausingExport => "an export",
         })

@@ -1,20 +1,24 @@
 //! Host volumes: static ones from the configuration, and dynamic ones created through the API.
 
 mod copies;
+mod deletion;
 mod gate;
 mod holders;
 mod notices;
+mod recovery;
 #[cfg(test)]
 mod tests;
+mod trash;
 pub(crate) mod upkeep;
 
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use orch_api::volume::{HostVolumeInfo, HostVolumeRequest};
+use orch_host::tree::FileId;
 use orch_model::node::{NodeDescription, NodeVolume};
 use orch_model::{HostVolumeId, MebiBytes, NodeId};
 use orch_volumes::archive::{self, Unpacked};
@@ -26,6 +30,7 @@ use tracing::{info, warn};
 use self::copies::Copies;
 pub(crate) use self::gate::{ClosedVolume, Gate, VolumeWork};
 use self::holders::Holders;
+use self::trash::{DiskSpace, Trash};
 use crate::config::{Config, HostVolume};
 use crate::state::{LocalState, StoredVolume};
 
@@ -68,6 +73,7 @@ pub(crate) struct HostVolumes {
     pub(crate) gate: Gate,
     holders: Holders,
     copies: Copies,
+    trash: Trash,
     /// Held for the whole of a change, including its plugin. Readers do not wait for it.
     changing: Mutex<()>,
     dynamic: Mutex<BTreeMap<HostVolumeId, StoredVolume>>,
@@ -78,6 +84,10 @@ pub(crate) struct HostVolumes {
     reserved_disk: MebiBytes,
     /// Bytes of `loop` volumes that the node's free disk does not include.
     discounted_bytes: u64,
+    /// Space that the trash took from the node's free disk at the start. It gives way, so it counts as free.
+    reclaimable_disk: MebiBytes,
+    /// The free disk of the first description, with `reclaimable_disk`.
+    free_disk: OnceLock<MebiBytes>,
 }
 
 impl HostVolumes {
@@ -89,7 +99,12 @@ impl HostVolumes {
         stored: BTreeMap<HostVolumeId, StoredVolume>,
     ) -> Self {
         let needs_plugin = |volume: &StoredVolume| volume.order.as_ref().is_some_and(|order| order.plugin != MKDIR);
+        let trash = Trash::open(config);
+        let reclaimable_bytes = if config.disk_free.is_some() { 0 } else { trash.bytes_beside(&config.alloc_dir) };
         Self {
+            trash,
+            free_disk: OnceLock::new(),
+            reclaimable_disk: MebiBytes(reclaimable_bytes >> 20),
             configured: config.host_volumes.clone(),
             plugins: Plugins {
                 volumes_dir: config.host_volumes_dir.clone(),
@@ -119,6 +134,11 @@ impl HostVolumes {
         }
         let found = self.usable().into_values().find(|volume| volume.name == name && volume.namespace == namespace)?;
         Some(MountableVolume { path: found.path, read_only: false, is_partial: found.is_partial })
+    }
+
+    /// The name of a dynamic volume, also of one that is not usable.
+    pub(crate) fn name_of(&self, id: HostVolumeId) -> Option<String> {
+        self.dynamic.lock().get(&id).map(|volume| volume.name.clone())
     }
 
     /// A dynamic volume whose files are there.
@@ -185,6 +205,7 @@ impl HostVolumes {
         let versions = Plugins::built_in().into_iter().chain(programs);
         node.attributes.retain(|key, _| !key.starts_with(PLUGIN_ATTRIBUTES));
         node.attributes.extend(versions.map(|(name, version)| (format!("{PLUGIN_ATTRIBUTES}{name}.version"), version)));
+        node.resources.disk = *self.free_disk.get_or_init(|| node.resources.disk.saturating_add(self.reclaimable_disk));
         let allocated = allocated_bytes(&self.dynamic.lock()).saturating_sub(self.discounted_bytes);
         node.reserved.disk = self.reserved_disk.saturating_add(MebiBytes(allocated >> 20));
     }
@@ -208,43 +229,66 @@ impl HostVolumes {
         let _turn = self.changing.lock();
         let known = self.dynamic.lock().get(&id).cloned();
         let volume = match known {
-            Some(known) if known.path.is_dir() && order_of(id, &known).is_none_or(|order| order.plugin == MKDIR) => {
-                known
-            }
-            Some(known) if let Some(order) = order_of(id, &known).filter(|order| order.plugin != MKDIR) => {
-                if order.plugin == LOOP {
-                    // If its file is lost, an update must not begin an empty one.
-                    self.plugins.restore(&order, &known.path)?;
+            Some(known) if !known.made && !request.host_path.is_empty() => {
+                let volume = self.registered(request)?;
+                if usage == Use::Mounted && known.path.is_dir() && FileId::at(&known.path) != FileId::at(&volume.path) {
+                    let message =
+                        format!("volume {} is in use: stop its users before its host_path changes", known.name);
+                    return Err(HostVolumeError::Conflict(message));
                 }
-                let StoredVolume { path, bytes, order, .. } = self.made(order_for(request, order.dir_name), usage)?;
-                StoredVolume { path, bytes, order, ..known }
+                StoredVolume { path: volume.path, ..known }
+            }
+            Some(known)
+                if let Some(before) = order_of(id, &known).filter(|it| it.plugin != MKDIR || known.path.is_dir()) =>
+            {
+                let order = order_for(request, before.dir_name.clone());
+                let volume = self.updated(known, order.clone(), usage)?;
+                Plugins::update_permissions(&before, &order, &volume.path)?;
+                volume
             }
             Some(_) | None => {
                 self.check_name(id, &request.name)?;
                 if request.host_path.is_empty() {
-                    self.made(order_for(request, id.to_string()), usage)?
+                    self.made(order_for(request, id.to_string()), usage, 0)?
                 } else {
-                    registered(request)?
+                    self.registered(request)?
                 }
             }
         };
+        let volume = StoredVolume { definition: Some(request.clone()), ..volume };
         self.record(id, &volume)?;
         info!(volume_id = %id, volume = request.name, path = %volume.path.display(), made = volume.made, "host volume created");
         Ok(volume_info(&volume))
     }
 
-    /// Deletes a volume, with its old copy, and with its directory if the agent created it. Unknown volumes count as
-    /// deleted. Blocks.
-    pub(crate) fn delete(&self, id: HostVolumeId) -> Result<(), HostVolumeError> {
-        self.remove_copies_of(id);
-        let _turn = self.changing.lock();
-        let Some(volume) = self.dynamic.lock().get(&id).cloned() else { return Ok(()) };
-        if let Some(order) = order_of(id, &volume) {
-            self.plugins.delete(&order, &volume.path)?;
+    /// Has the plugin of an existing volume carry out another order.
+    fn updated(&self, known: StoredVolume, order: VolumeOrder, usage: Use) -> Result<StoredVolume, HostVolumeError> {
+        if order.plugin == MKDIR {
+            return Ok(StoredVolume { order: Some(order), ..known });
         }
-        info!(volume_id = %id, volume = volume.name, path = %volume.path.display(), "host volume deleted");
-        self.forget(id);
-        Ok(())
+        if order.plugin == LOOP {
+            // If its file is lost, an update must not begin an empty one.
+            self.plugins.restore(&order, &known.path)?;
+        }
+        let StoredVolume { path, bytes, order, .. } = self.made(order, usage, known.bytes)?;
+        Ok(StoredVolume { path, bytes, order, ..known })
+    }
+
+    fn registered(&self, request: &HostVolumeRequest) -> Result<StoredVolume, HostVolumeError> {
+        let path = PathBuf::from(&request.host_path);
+        if !path.is_absolute() || !path.is_dir() {
+            return Err(HostVolumeError::NotADirectory(request.host_path.clone()));
+        }
+        if self.trash.contains(&path) {
+            let message = format!("{} is in the trash: use `orch volume trash restore`", path.display());
+            return Err(HostVolumeError::Conflict(message));
+        }
+        let (name, namespace) = (request.name.clone(), request.namespace.clone());
+        Ok(StoredVolume { name, namespace, path, ..StoredVolume::default() })
+    }
+
+    fn make_room(&self, bytes: u64) {
+        self.trash.make_room(bytes, &DiskSpace::of);
     }
 
     fn check_name(&self, id: HostVolumeId, name: &str) -> Result<(), HostVolumeError> {
@@ -253,7 +297,12 @@ impl HostVolumes {
         if is_taken { Err(HostVolumeError::NameTaken(name.to_owned())) } else { Ok(()) }
     }
 
-    fn made(&self, order: VolumeOrder, usage: Use) -> Result<StoredVolume, HostVolumeError> {
+    /// `present_bytes` is the size that the volume has already.
+    fn made(&self, order: VolumeOrder, usage: Use, present_bytes: u64) -> Result<StoredVolume, HostVolumeError> {
+        if order.plugin == LOOP && order.min_bytes > present_bytes {
+            // The plugin rounds the size up, and the file system needs blocks for the file's map.
+            self.make_room((order.min_bytes - present_bytes).saturating_add(2 << 20));
+        }
         let Created { path, bytes } = self.plugins.create(&order, usage)?;
         let (name, namespace) = (order.name.clone(), order.namespace.clone());
         Ok(StoredVolume { name, namespace, path, made: true, bytes, order: Some(order), ..StoredVolume::default() })
@@ -290,19 +339,6 @@ fn order_for(request: &HostVolumeRequest, dir_name: String) -> VolumeOrder {
 fn order_of(id: HostVolumeId, volume: &StoredVolume) -> Option<VolumeOrder> {
     let of_older_agent = || VolumeOrder { plugin: MKDIR.into(), dir_name: id.to_string(), ..VolumeOrder::default() };
     volume.made.then(|| volume.order.clone().unwrap_or_else(of_older_agent))
-}
-
-fn registered(request: &HostVolumeRequest) -> Result<StoredVolume, HostVolumeError> {
-    let path = PathBuf::from(&request.host_path);
-    if !path.is_absolute() || !path.is_dir() {
-        return Err(HostVolumeError::NotADirectory(request.host_path.clone()));
-    }
-    Ok(StoredVolume {
-        name: request.name.clone(),
-        namespace: request.namespace.clone(),
-        path,
-        ..StoredVolume::default()
-    })
 }
 
 fn volume_info(volume: &StoredVolume) -> HostVolumeInfo {

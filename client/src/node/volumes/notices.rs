@@ -10,8 +10,9 @@ impl HostVolumes {
     pub(super) fn notices(&self) -> Vec<VolumeNotice> {
         let volumes = self.dynamic.lock().clone();
         let present = volumes.iter().filter_map(|(id, it)| Some((*id, self.condition(*id, it)?, Timestamp::NONE)));
-        let old = self.old_copies().into_iter();
-        let old = old.map(|(id, path, until)| (id, format!("an old copy is kept in {}", path.display()), until));
+        let old = self.old_copies().into_iter().map(|(id, entry)| {
+            (id, format!("an old copy is kept in the trash, as {}", entry.id.short()), self.trash.expiry(&entry))
+        });
         present.chain(old).map(|(volume, text, kept_until)| VolumeNotice { volume, text, kept_until }).collect()
     }
 

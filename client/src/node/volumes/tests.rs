@@ -1,7 +1,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use orch_model::{Nanos, StateIndex};
+use orch_api::volume::{DeletedVolumeData, HostVolumeCapability};
+use orch_api::volume_trash::{NodeTrashQuery, TrashEntry};
+use orch_model::{AllocId, Nanos, StateIndex};
+use orch_node_api::local::Disposal;
 use uuid::Uuid;
 
 use super::*;
@@ -60,9 +63,10 @@ fn a_created_volume_survives_a_restart_and_is_deleted_with_its_data() {
     assert!(description.host_volumes["certs"].read_only);
     assert_eq!(volumes.find("data", "default").map(|found| found.path), Some(path.clone()));
     assert_eq!(volumes.find("data", "other"), None);
-    volumes.delete(id(1)).unwrap();
-    volumes.delete(id(1)).unwrap();
-    assert!(!path.exists());
+    for _ in 0..2 {
+        assert_eq!(volumes.delete(id(1), None, Disposal::Erase).unwrap(), DeletedVolumeData::default());
+    }
+    assert!(!path.exists() && trash(&volumes, "default").is_empty());
     drop(volumes);
     assert!(node.volumes().find("data", "default").is_none());
 }
@@ -77,7 +81,7 @@ fn deleting_a_registered_volume_keeps_its_directory() {
     assert!(matches!(missing, HostVolumeError::NotADirectory(_)), "{missing}");
     fs::create_dir(&path).unwrap();
     volumes.create(&registered, Use::Idle).unwrap();
-    volumes.delete(id(2)).unwrap();
+    assert_eq!(volumes.delete(id(2), None, Disposal::Erase).unwrap().kept_path, registered.host_path);
     assert!(path.is_dir());
 }
 
@@ -130,8 +134,10 @@ fn a_volume_that_has_left_is_removed_a_day_later_and_one_that_has_returned_never
 
     let (first, now) = (nodes[0].volumes(), crate::clock::wall_clock());
     for (hours, is_kept) in [(23, true), (25, false)] {
-        first.remove_expired_copies(now.plus(Nanos::from_secs(hours * 3600)));
-        assert_eq!(old.join("rows").exists(), is_kept, "after {hours} hours");
+        first.trash.tidy(now.plus(Nanos::from_secs(hours * 3600)), &|_| None);
+        let kept =
+            first.old_copies().iter().any(|(volume, copy)| *volume == id(1) && copy.data().join("rows").exists());
+        assert_eq!(kept, is_kept, "after {hours} hours");
     }
     assert_eq!(first.get(id(1)).unwrap().path, returned);
     assert_eq!(fs::read_to_string(returned.join("rows")).unwrap(), "1");
@@ -148,4 +154,157 @@ fn a_partial_copy_is_kept_while_it_is_filled_and_removed_after_a_restart() {
     drop(second);
     nodes[1].volumes().keep_up(upkeep::Round::Later);
     assert!(!partial.exists());
+}
+
+fn trash(volumes: &HostVolumes, namespace: &str) -> Vec<TrashEntry> {
+    volumes.list_trash(&NodeTrashQuery { namespaces: vec![namespace.into()], volume: String::new() }).entries
+}
+
+fn at(path: &std::path::Path, number: u128, name: &str) -> HostVolumeRequest {
+    HostVolumeRequest { host_path: path.display().to_string(), ..request(number, name) }
+}
+
+#[test]
+fn a_deleted_volume_returns_from_the_trash_with_its_definition_after_a_restart() {
+    let node = Node::new();
+    let volumes = node.volumes();
+    let path = PathBuf::from(volumes.create(&request(1, "data"), Use::Idle).unwrap().path);
+    fs::write(path.join("rows"), "1").unwrap();
+    let capabilities = vec![HostVolumeCapability::new(&Default::default())];
+    let definition = HostVolumeRequest { capabilities, migrate: true, ..request(1, "data") };
+    let entry = volumes.delete(id(1), Some(definition.clone()), Disposal::Trash).unwrap().trashed.unwrap();
+    assert!(!path.exists() && entry.volume.migrate);
+    drop(volumes);
+
+    let volumes = node.volumes();
+    assert_eq!((trash(&volumes, "default"), trash(&volumes, "other")), (vec![entry], vec![]));
+    volumes.create(&request(2, "data"), Use::Idle).unwrap();
+    assert!(matches!(volumes.restore_from_trash(&definition), Err(HostVolumeError::NameTaken(_))));
+    let renamed = HostVolumeRequest { name: "old".into(), ..definition };
+    for _ in 0..2 {
+        assert_eq!(PathBuf::from(volumes.restore_from_trash(&renamed).unwrap().path), path);
+    }
+    assert!(path.join("rows").exists() && trash(&volumes, "default").is_empty());
+    drop(volumes);
+    let reported = node.volumes().report(id(1)).unwrap().volume;
+    assert_eq!((reported.name.as_str(), reported.requested_capabilities), ("old", renamed.capabilities));
+}
+
+#[test]
+fn the_scheduler_counts_the_trash_as_free_disk_after_a_restart() {
+    let node = Node::new();
+    fs::create_dir(&node.config.alloc_dir).unwrap();
+    let volumes = node.volumes();
+    let path = PathBuf::from(volumes.create(&request(1, "data"), Use::Idle).unwrap().path);
+    fs::write(path.join("rows"), vec![1; 3 << 20]).unwrap();
+    volumes.delete(id(1), None, Disposal::Trash).unwrap();
+    drop(volumes);
+    let volumes = node.volumes();
+    let mut description = NodeDescription::default();
+    for _ in 0..2 {
+        volumes.describe(&mut description);
+        assert_eq!(description.resources.disk, MebiBytes(3));
+    }
+}
+
+#[test]
+fn a_retention_of_zero_keeps_no_trash() {
+    let mut node = Node::new();
+    node.config.trash_retention = std::time::Duration::ZERO;
+    let volumes = node.volumes();
+    volumes.create(&request(1, "data"), Use::Idle).unwrap();
+    assert_eq!(volumes.delete(id(1), None, Disposal::Trash).unwrap(), DeletedVolumeData::default());
+    assert_eq!(fs::read_dir(&node.config.host_volumes_dir).unwrap().count(), 0);
+}
+
+#[test]
+fn a_directory_stays_while_another_name_stands_for_a_part_of_it() {
+    let node = Node::new();
+    let volumes = node.volumes();
+    let inner = PathBuf::from(volumes.create(&request(1, "data"), Use::Idle).unwrap().path).join("inner");
+    let link = node.dir.path().join("link");
+    fs::create_dir(&inner).unwrap();
+    std::os::unix::fs::symlink(&inner, &link).unwrap();
+    volumes.create(&at(&link, 2, "alias"), Use::Idle).unwrap();
+    let deleted = volumes.delete(id(1), None, Disposal::Erase).map(drop);
+    for refused in [deleted, volumes.drop_copy(id(1), StateIndex(1))] {
+        assert!(refused.unwrap_err().to_string().contains("also belong to volume alias"));
+    }
+    volumes.delete(id(2), None, Disposal::Erase).unwrap();
+    assert!(inner.exists());
+    volumes.delete(id(1), None, Disposal::Erase).unwrap();
+}
+
+#[test]
+fn a_registered_volume_takes_another_directory_only_while_it_is_unused() {
+    let node = Node::new();
+    let volumes = node.volumes();
+    let [old, new] = ["old", "new"].map(|name| node.dir.path().join(name));
+    [&old, &new].iter().for_each(|dir| fs::create_dir(dir).unwrap());
+    volumes.create(&at(&old, 1, "data"), Use::Idle).unwrap();
+    volumes.create(&at(&old, 1, "data"), Use::Mounted).unwrap();
+    assert!(volumes.create(&at(&new, 1, "data"), Use::Mounted).unwrap_err().to_string().contains("is in use"));
+    volumes.create(&at(&new, 1, "data"), Use::Idle).unwrap();
+    assert_eq!(volumes.find("data", "default").unwrap().path, new);
+}
+
+#[test]
+fn a_copy_that_an_older_agent_has_kept_goes_into_the_trash() {
+    let node = Node::new();
+    let order = order_for(&request(1, "data"), "left".into());
+    fs::create_dir_all(node.config.host_volumes_dir.join("left")).unwrap();
+    let list = serde_json::json!([{ "order": order, "remove_at": 1 }]);
+    fs::write(node.config.state_dir.join("volume-copies.json"), list.to_string()).unwrap();
+    let volumes = node.volumes();
+    volumes.remove_spare_copies();
+    assert_eq!(trash(&volumes, "default")[0].origin, TrashEntry::MOVED);
+}
+
+mod needs_root {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use nix::mount::{MsFlags, mount, umount};
+
+    use super::*;
+
+    #[test]
+    fn an_update_applies_the_parameters_that_it_changes() {
+        let node = Node::new();
+        let volumes = node.volumes();
+        let mut request = request(1, "data");
+        let path = volumes.create(&request, Use::Idle).unwrap().path;
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).unwrap();
+        request.parameters.insert("uid".into(), "7".into());
+        volumes.create(&request, Use::Idle).unwrap();
+        let facts = fs::metadata(&path).unwrap();
+        assert_eq!((facts.uid(), facts.mode() & 0o777), (7, 0o777));
+    }
+
+    #[test]
+    fn a_volume_with_a_mount_in_it_is_not_deleted() {
+        let node = Node::new();
+        let volumes = node.volumes();
+        let share = PathBuf::from(volumes.create(&request(1, "data"), Use::Idle).unwrap().path).join("share");
+        fs::create_dir(&share).unwrap();
+        mount(Some("tmpfs"), &share, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
+        let refused = volumes.delete(id(1), None, Disposal::Trash);
+        umount(&share).unwrap();
+        assert!(refused.unwrap_err().to_string().contains("unmount it first"));
+    }
+
+    #[test]
+    fn a_sticky_disk_on_another_file_system_is_restored_as_a_volume() {
+        let node = Node::new();
+        let allocs = &node.config.alloc_dir;
+        fs::create_dir(allocs).unwrap();
+        mount(Some("tmpfs"), allocs, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
+        fs::create_dir(allocs.join("ended")).unwrap();
+        fs::write(allocs.join("ended/rows"), "1").unwrap();
+        let volumes = node.volumes();
+        let trashed = volumes.trash_sticky_disk(AllocId::from_uuid(Uuid::from_u128(1)), None, &allocs.join("ended"));
+        let restored = volumes.restore_from_trash(&request(1, "data"));
+        umount(allocs).unwrap();
+        trashed.unwrap();
+        assert!(PathBuf::from(restored.unwrap().path).join("rows").exists() && trash(&volumes, "").is_empty());
+    }
 }

@@ -1,5 +1,5 @@
 //! What a node does for its volumes at its start and from time to time: it finds plugins, has them restore volumes,
-//! and removes old copies.
+//! and tidies copies and the trash.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use orch_volumes::plugins::Created;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
+use super::trash::DiskSpace;
 use super::{HostVolumes, order_of};
 use crate::state::StoredVolume;
 
@@ -48,7 +49,8 @@ impl HostVolumes {
         let notices = self.notices();
         // Not at the start, which the removal of many files would delay.
         if round == Round::Later {
-            self.remove_expired_copies(crate::clock::wall_clock());
+            self.remove_spare_copies();
+            self.trash.tidy(crate::clock::wall_clock(), &DiskSpace::of);
         }
         self.find_programs() | self.restore(round) | (self.notices() != notices)
     }

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use super::{Created, VolumeOrder};
-use crate::error::{Error, cannot, unless_missing};
+use crate::error::{Error, cannot};
 
 const DEFAULT_MODE: u32 = 0o700;
 
@@ -37,6 +37,19 @@ impl DirPermissions {
         })
     }
 
+    /// Gives `path` the values that differ from `before`. The others may have been changed by hand, and stay.
+    pub(super) fn apply_changes(self, before: Self, path: &Path) -> Result<(), Error> {
+        let uid = self.uid.filter(|_| self.uid != before.uid);
+        let gid = self.gid.filter(|_| self.gid != before.gid);
+        if uid.is_some() || gid.is_some() {
+            std::os::unix::fs::chown(path, uid, gid).map_err(cannot("change the owner of", path))?;
+        }
+        if self.mode != before.mode {
+            fs::set_permissions(path, Permissions::from_mode(self.mode)).map_err(cannot("set the mode of", path))?;
+        }
+        Ok(())
+    }
+
     fn apply(self, path: &Path) -> Result<(), Error> {
         std::os::unix::fs::chown(path, self.uid, self.gid).map_err(cannot("change the owner of", path))?;
         fs::set_permissions(path, Permissions::from_mode(self.mode)).map_err(cannot("set the mode of", path))
@@ -53,5 +66,5 @@ pub(super) fn create(path: &Path, permissions: DirPermissions) -> Result<Created
 }
 
 pub(super) fn delete(path: &Path) -> Result<(), Error> {
-    unless_missing(fs::remove_dir_all(path)).map_err(cannot("remove", path))
+    orch_host::tree::remove(path).map_err(cannot("remove", path))
 }

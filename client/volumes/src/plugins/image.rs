@@ -20,7 +20,7 @@ const MIN_BYTES: u64 = 8 << 20;
 /// Sizes are rounded up to a multiple of this.
 const GRAIN: u64 = 1 << 20;
 /// The directory that tasks get. PostgreSQL refuses one with `lost+found`, and this one is absent while nothing is mounted.
-const DATA: &str = "data";
+pub(super) const DATA: &str = "data";
 const TOOL_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) fn is_possible() -> bool {
@@ -71,8 +71,17 @@ impl Image {
         Ok(Created { path, bytes: self.size_of_file_system()? })
     }
 
+    pub(super) fn file(&self) -> &Path {
+        &self.file
+    }
+
+    /// Unmounts the file system, and leaves only its file.
+    pub(super) fn close(&self) -> Result<(), Error> {
+        unless_missing(orch_host::mounts::remove_tree(&self.home)).map_err(cannot("remove", &self.home))
+    }
+
     pub(super) fn delete(&self) -> Result<(), Error> {
-        unless_missing(orch_host::mounts::remove_tree(&self.home)).map_err(cannot("remove", &self.home))?;
+        self.close()?;
         for file in [&self.file, &self.draft()] {
             unless_missing(fs::remove_file(file)).map_err(cannot("remove", file))?;
         }

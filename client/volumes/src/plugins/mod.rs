@@ -36,6 +36,13 @@ pub struct VolumeOrder {
     pub parameters: BTreeMap<String, String>,
 }
 
+impl VolumeOrder {
+    /// Whether it is for `mkdir` or `loop`.
+    pub fn is_built_in(&self) -> bool {
+        matches!(self.plugin.as_str(), MKDIR | LOOP)
+    }
+}
+
 /// A volume that a plugin has created.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Created {
@@ -90,12 +97,43 @@ impl Plugins {
     /// Deletes a volume with its data. May be repeated.
     pub fn delete(&self, order: &VolumeOrder, path: &Path) -> Result<(), Error> {
         match order.plugin.as_str() {
-            // A damaged record must not make the agent remove another directory.
-            MKDIR | LOOP if order.dir_name.is_empty() || !path.starts_with(self.home(order)) => Ok(()),
+            MKDIR | LOOP if !self.is_at_home(order, path) => Ok(()),
             MKDIR => directory::delete(&self.home(order)),
             LOOP => Image::at(self.home(order)).delete(),
             _ => self.delete_by_program(order, path),
         }
+    }
+
+    /// Gives the directory of a built-in plugin the owner and mode that `order` changes.
+    pub fn update_permissions(before: &VolumeOrder, order: &VolumeOrder, path: &Path) -> Result<(), Error> {
+        if !order.is_built_in() || order.parameters == before.parameters {
+            return Ok(());
+        }
+        // Older agents stored the parameters of an update without a check.
+        let before = DirPermissions::parse(before).or_else(|_| DirPermissions::parse(&VolumeOrder::default()))?;
+        DirPermissions::parse(order)?.apply_changes(before, path)
+    }
+
+    /// Unmounts the volume of a built-in plugin, so that its [storage](Self::storage) can be renamed.
+    /// [`Self::restore`] undoes that.
+    pub fn close(&self, order: &VolumeOrder) -> Result<(), Error> {
+        if order.plugin == LOOP { Image::at(self.home(order)).close() } else { Ok(()) }
+    }
+
+    /// The directory that tasks get of a built-in plugin's volume.
+    pub fn path(&self, order: &VolumeOrder) -> PathBuf {
+        if order.plugin == LOOP { self.home(order).join(image::DATA) } else { self.home(order) }
+    }
+
+    /// The directory or file with all data of a built-in plugin's volume.
+    pub fn storage(&self, order: &VolumeOrder) -> PathBuf {
+        if order.plugin == LOOP { Image::at(self.home(order)).file().to_owned() } else { self.home(order) }
+    }
+
+    /// Whether the volume at `path` is where its built-in plugin keeps it. A damaged record, or a changed directory of
+    /// volumes, must not make the agent remove another directory.
+    pub fn is_at_home(&self, order: &VolumeOrder, path: &Path) -> bool {
+        !order.dir_name.is_empty() && path.starts_with(self.home(order))
     }
 
     /// Where a built-in plugin keeps a volume.

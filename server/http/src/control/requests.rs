@@ -7,6 +7,8 @@ use orch_model::evaluation::{DesiredUpdates, Explanation};
 use orch_model::ids::Secret;
 use orch_model::{Allocation, Evaluation, HostVolume, HostVolumeId, Job, Namespace, NodeId, StateIndex};
 
+use crate::local::Disposal;
+
 /// A dynamic host volume to create, register or update.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PutHostVolume {
@@ -16,6 +18,8 @@ pub struct PutHostVolume {
     pub node: Option<NodeId>,
     /// Whether the request updates an existing volume.
     pub exists: bool,
+    /// Whether the node takes the data from the entry of its trash that has the volume's ID.
+    pub is_from_trash: bool,
 }
 
 /// The result of writing a dynamic host volume.
@@ -33,6 +37,7 @@ pub struct DeleteHostVolume {
     pub namespace: Namespace,
     /// Delete it even if it is claimed or its node does not respond.
     pub force: bool,
+    pub disposal: Disposal,
 }
 
 /// Result of joining servers.

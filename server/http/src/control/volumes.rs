@@ -1,7 +1,7 @@
 //! Creating and deleting dynamic host volumes.
 
 use async_trait::async_trait;
-use orch_model::StateIndex;
+use orch_api::volume::HostVolumeDeleteResponse;
 
 use super::{DeleteHostVolume, HostVolumeWritten, PutHostVolume};
 use crate::error::Error;
@@ -15,9 +15,9 @@ pub trait VolumeManagement {
     /// `Conflict` if the node has another volume of that name; `Unavailable` if the node does not respond.
     async fn put_host_volume(&self, request: PutHostVolume) -> Result<HostVolumeWritten, Error>;
 
-    /// Deletes a dynamic host volume from its node and from the state. Returns the index of the write.
+    /// Deletes a dynamic host volume from its node and from the state.
     ///
     /// Errors: `NotFound`; `Conflict` while allocations use or claim it; `Unavailable` if the node does not respond,
     /// unless the deletion is forced.
-    async fn delete_host_volume(&self, request: DeleteHostVolume) -> Result<StateIndex, Error>;
+    async fn delete_host_volume(&self, request: DeleteHostVolume) -> Result<HostVolumeDeleteResponse, Error>;
 }

@@ -34,6 +34,8 @@ pub(super) fn condition(state: &State, volume: &HostVolume) -> Option<Reason> {
         reason(format!("its node {:?} is {}", node.described.name, node.status), status_command(node))
     } else if let Some(text) = reported(node, volume) {
         reason(text.to_owned(), String::new())
+    } else if node.described.host_volumes.get(&volume.name).and_then(|it| it.id).is_some_and(|id| id != volume.id) {
+        reason("its node has another volume of this name, which is listed once this one is deleted".into(), delete())
     } else if volume.state == VolumeState::Unavailable {
         reason(format!("its node {:?} does not list it", node.described.name), status_command(node))
     } else {

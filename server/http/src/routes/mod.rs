@@ -61,7 +61,9 @@ mod variable_use;
 mod variables;
 mod versions;
 mod volume_archives;
+pub(crate) mod volume_definition;
 mod volume_moves;
+mod volume_trash;
 mod volumes;
 mod why;
 mod workload;
@@ -116,7 +118,16 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Workload identities", vec![identities::routes()]),
         section("Services", vec![services::routes()]),
         section("Events", vec![events::routes()]),
-        section("Volumes", vec![volumes::routes(), volume_archives::routes(), volume_moves::routes(), csi::routes()]),
+        section(
+            "Volumes",
+            vec![
+                volumes::routes(),
+                volume_archives::routes(),
+                volume_moves::routes(),
+                volume_trash::routes(),
+                csi::routes(),
+            ],
+        ),
         section(
             "Agents and servers",
             vec![
@@ -187,6 +198,7 @@ pub(crate) static SERVERS: LazyLock<Vec<Route>> = LazyLock::new(|| {
         volumes::routes_between_agents(),
         volume_archives::routes_between_agents(),
         volume_moves::routes_between_agents(),
+        volume_trash::routes_between_agents(),
         csi::routes_between_agents(),
         fleet::routes_between_agents(),
         identity_claim::routes_between_agents(),

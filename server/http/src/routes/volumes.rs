@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use orch_api::allocation::AllocListStub;
 use orch_api::volume::{
-    HostVolumeCapability, HostVolumeDeleteResponse, HostVolumeInfo, HostVolumeRequest, HostVolumeWriteRequest,
-    HostVolumeWriteResponse, TaskGroupHostVolumeClaim,
+    DeletedVolumeData, HostVolumeDeleteResponse, HostVolumeInfo, HostVolumeReport, HostVolumeRequest,
+    HostVolumeWriteRequest, HostVolumeWriteResponse, TaskGroupHostVolumeClaim,
 };
 use orch_api::{AllocListParts, HostVolume as HostVolumeShape, HostVolumeStub};
-use orch_model::admission::validate_host_volume;
 use orch_model::ids::VolumeClaimId;
-use orch_model::volume::{Mobility, VolumeCapability, VolumeClaim, VolumeState};
-use orch_model::{HostVolume, HostVolumeId, Namespace, NodeId, StateIndex, Timestamp};
+use orch_model::volume::VolumeClaim;
+use orch_model::{HostVolume, HostVolumeId, Namespace, StateIndex};
 use orch_state::{Command, commands};
 
 use super::allocations::node_name;
 use super::forward::{self, Routed};
+use super::volume_definition::{self, VolumeOrigin};
 use crate::Response;
 use crate::access::denied;
 use crate::call::Call;
@@ -24,18 +24,12 @@ use crate::error::Error;
 use crate::ids;
 use crate::lenient::field_names;
 use crate::list::{Key, Page, Rows, page, sorted, to_value};
+use crate::local::Disposal;
 use crate::params::Read;
 use crate::query;
 use crate::route::{Access, Capability, Object, Param, Route, flag, text};
 
-/// How a volume comes into being.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum VolumeOrigin {
-    /// The node creates its directory.
-    Created,
-    /// Its directory exists already.
-    Registered,
-}
+const NOW: Param = flag("now", "Erase the data at once, with the copies that moves have left");
 
 fn missing() -> Error {
     Error::not_found("host volume not found")
@@ -73,9 +67,14 @@ pub(crate) fn routes() -> Vec<Route> {
         .answers::<HostVolumeWriteResponse>(),
         Route::get("/v1/volume/host/{volume_id}", READ_ONE, "Read a host volume", read_volume)
             .reads::<HostVolumeShape>(),
-        Route::delete("/v1/volume/host/{volume_id}", DELETE, "Delete a host volume and its data", delete)
-            .params(&[flag("force", "Delete it even if it is claimed or its node does not respond")])
-            .answers::<HostVolumeDeleteResponse>(),
+        Route::delete(
+            "/v1/volume/host/{volume_id}",
+            DELETE,
+            "Delete a host volume, and move its data to the trash",
+            delete,
+        )
+        .params(&[flag("force", "Delete it even if it is claimed or its node does not respond"), NOW])
+        .answers::<HostVolumeDeleteResponse>(),
         Route::get("/v1/volumes/claims", READ, "List the claims of groups on sticky volumes", claims)
             .lists::<TaskGroupHostVolumeClaim>()
             .params(&[
@@ -97,7 +96,18 @@ pub(crate) fn routes_between_agents() -> Vec<Route> {
             .params(&NODE)
             .takes::<HostVolumeRequest>()
             .answers::<HostVolumeInfo>(),
-        Route::delete(PATH, Access::Agents, "Delete the directory of a volume", delete_on_node).params(&NODE),
+        Route::get(
+            "/v1/client/host-volume/{volume_id}/report",
+            Access::Agents,
+            "Describe a volume as its node knows it",
+            report_on_node,
+        )
+        .params(&NODE)
+        .answers::<HostVolumeReport>(),
+        Route::delete(PATH, Access::Agents, "Delete the directory of a volume", delete_on_node)
+            .params(&[NODE[0], NOW])
+            .takes::<HostVolumeRequest>()
+            .answers::<DeletedVolumeData>(),
     ]
 }
 
@@ -175,9 +185,13 @@ async fn read_volume(call: Call, id: String) -> Result<Response, Error> {
 async fn delete(call: Call, id: String) -> Result<Response, Error> {
     let id: HostVolumeId = id.parse().map_err(|_| missing())?;
     let force = call.params.flag("force")?.unwrap_or(false);
-    let request = DeleteHostVolume { id, namespace: call.params.namespace(), force };
-    let index = call.agent.control()?.delete_host_volume(request).await?;
-    call.written(&HostVolumeDeleteResponse { index: index.0 }, index)
+    let request = DeleteHostVolume { id, namespace: call.params.namespace(), force, disposal: disposal(&call)? };
+    let deleted = call.agent.control()?.delete_host_volume(request).await?;
+    call.written(&deleted, StateIndex(deleted.index))
+}
+
+fn disposal(call: &Call) -> Result<Disposal, Error> {
+    Ok(if call.params.flag("now")?.unwrap_or(false) { Disposal::Erase } else { Disposal::Trash })
 }
 
 /// The volume with this ID in the namespace of the request, as it is now.
@@ -194,7 +208,7 @@ fn is_in(wanted: &Namespace, namespace: &Namespace) -> bool {
     wanted.as_str() == "*" || wanted == namespace
 }
 
-fn full(view: &View, volume: &HostVolume) -> HostVolumeShape {
+pub(super) fn full(view: &View, volume: &HostVolume) -> HostVolumeShape {
     let parts = AllocListParts { resources: false, task_states: false };
     let stub = |alloc: &Arc<orch_model::Allocation>| AllocListStub::of(alloc, &node_name(view, alloc.node_id), parts);
     let notices = crate::reasons::volume_notices(view, volume);
@@ -222,60 +236,13 @@ async fn put(mut call: Call, origin: VolumeOrigin) -> Result<Response, Error> {
     call.written(&HostVolumeWriteResponse { volume, warnings, index: written.index.0 }, written.index)
 }
 
-/// Validates a request for a volume. Fields that the state or the node sets are ignored.
-fn checked(call: &Call, requested: HostVolumeShape, origin: VolumeOrigin) -> Result<PutHostVolume, Error> {
-    let is_registered = origin == VolumeOrigin::Registered;
-    let node: Option<NodeId> = match requested.node_id.as_str() {
-        "" if is_registered => return Err(Error::invalid("a volume that is registered needs a NodeID")),
-        "" => None,
-        id => Some(id.parse().map_err(|error| Error::invalid(format!("NodeID: {error}")))?),
-    };
-    let id: Option<HostVolumeId> = match requested.id.as_str() {
-        "" => None,
-        id => Some(id.parse().map_err(|error| Error::invalid(format!("ID: {error}")))?),
-    };
-    let plugin_id =
-        if requested.plugin_id.is_empty() && !is_registered { HostVolume::MKDIR.into() } else { requested.plugin_id };
-    let namespace =
-        if requested.namespace.is_empty() { call.params.namespace() } else { Namespace::from(requested.namespace) };
-    call.permit(&namespace)?;
-    let capabilities = requested.requested_capabilities.iter().map(capability).collect::<Result<_, _>>()?;
-    let volume = HostVolume {
-        id: id.unwrap_or_else(|| HostVolumeId::from_uuid(uuid::Uuid::new_v4())),
-        name: requested.name,
-        namespace,
-        plugin_id,
-        node_pool: requested.node_pool,
-        node_id: node.unwrap_or_default(),
-        constraints: requested.constraints,
-        capabilities,
-        capacity_min: requested.requested_capacity_min_bytes,
-        capacity_max: requested.requested_capacity_max_bytes,
-        capacity: if is_registered { requested.capacity_bytes } else { 0 },
-        parameters: requested.parameters,
-        host_path: requested.host_path,
-        state: VolumeState::Pending,
-        deleting: false,
-        mobility: Mobility { migrate: requested.migrate, ..Mobility::default() },
-        create_index: StateIndex::default(),
-        modify_index: StateIndex::default(),
-        create_time: Timestamp::NONE,
-        modify_time: Timestamp::NONE,
-    };
-    let errors = validate_host_volume(&volume, is_registered);
-    if errors.is_empty() {
-        return Ok(PutHostVolume { volume, node, exists: id.is_some() });
+fn checked(call: &Call, mut requested: HostVolumeShape, origin: VolumeOrigin) -> Result<PutHostVolume, Error> {
+    if requested.namespace.is_empty() {
+        requested.namespace = call.params.namespace().to_string();
     }
-    let messages: Vec<_> = errors.iter().map(ToString::to_string).collect();
-    Err(Error::invalid(format!("volume validation failed: {}", messages.join("; "))))
-}
-
-fn capability(requested: &HostVolumeCapability) -> Result<VolumeCapability, Error> {
-    let HostVolumeCapability { attachment_mode, access_mode } = requested;
-    Ok(VolumeCapability {
-        access: access_mode.parse().map_err(|error| Error::invalid(format!("AccessMode: {error}")))?,
-        attachment: attachment_mode.parse().map_err(|error| Error::invalid(format!("AttachmentMode: {error}")))?,
-    })
+    call.permit(&Namespace::from(requested.namespace.as_str()))?;
+    volume_definition::check_size(&requested)?;
+    volume_definition::validate(requested, origin)
 }
 
 fn warnings(volume: &HostVolume, origin: VolumeOrigin) -> String {
@@ -330,9 +297,22 @@ async fn create_on_node(call: Call) -> Result<Response, Error> {
 
 async fn delete_on_node(call: Call, id: String) -> Result<Response, Error> {
     match on_node(call).await? {
+        Routed::Local(local, mut call) => {
+            let id = ids::parse(&id, "host volume not found")?;
+            let definition: Option<HostVolumeRequest> = call.json_if_any().await?;
+            let disposal = disposal(&call)?;
+            let data = local.delete_host_volume(id, definition, disposal).await?;
+            call.answer(&data)
+        }
+        Routed::Forwarded(response) => Ok(response),
+    }
+}
+
+async fn report_on_node(call: Call, id: String) -> Result<Response, Error> {
+    match on_node(call).await? {
         Routed::Local(local, call) => {
-            local.delete_host_volume(ids::parse(&id, "host volume not found")?).await?;
-            Ok(call.done())
+            let report = local.report_host_volume(ids::parse(&id, "host volume not found")?).await?;
+            call.answer(&report)
         }
         Routed::Forwarded(response) => Ok(response),
     }

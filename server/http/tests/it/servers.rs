@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use orch_api::operator::{AutopilotHealth, HeldNode};
+use orch_api::volume::HostVolumeDeleteResponse;
 use orch_api::{AgentMember, BrakeStatus, PartHealth, RaftConfiguration, RaftServer, TransferLeadership};
 use orch_http::control::{
     AclBootstrapFiles, Backup, Backups, ClusterSecurity, DeleteHostVolume, DryRun, Forwarding, HostVolumeWritten,
@@ -344,18 +345,19 @@ impl JobPlanning for Servers {
 #[async_trait]
 impl VolumeManagement for Servers {
     async fn put_host_volume(&self, request: PutHostVolume) -> Result<HostVolumeWritten, Error> {
-        let PutHostVolume { mut volume, node, exists: _ } = request;
+        let PutHostVolume { mut volume, node, exists: _, is_from_trash: _ } = request;
         volume.node_id = node.unwrap_or(testing::node(1).build().id);
         volume.host_path = format!("/volumes/{}", volume.id);
         let id = volume.id;
         let index = self.make_volume(volume).map_err(|rejection| rejected(&rejection))?.index;
         Ok(HostVolumeWritten { volume: self.state().host_volume(&id).unwrap().clone(), index })
     }
-    async fn delete_host_volume(&self, request: DeleteHostVolume) -> Result<StateIndex, Error> {
-        let DeleteHostVolume { id, namespace: _, force } = request;
+    async fn delete_host_volume(&self, request: DeleteHostVolume) -> Result<HostVolumeDeleteResponse, Error> {
+        let DeleteHostVolume { id, namespace: _, force, disposal: _ } = request;
         let step = |step| self.apply(Command::DeleteHostVolume(DeleteCommand { id, step }));
         let removed = step(DeleteStep::Begin { force }).and_then(|_| step(DeleteStep::Finish));
-        removed.map(|committed| committed.index).map_err(|rejection| rejected(&rejection))
+        let index = removed.map_err(|rejection| rejected(&rejection))?.index.0;
+        Ok(HostVolumeDeleteResponse { index, data: None })
     }
 }
 

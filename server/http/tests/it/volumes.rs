@@ -59,6 +59,8 @@ async fn an_invalid_volume_is_refused_with_the_reason() {
         assert_eq!(answer.status, 400, "{body}: {}", answer.body);
         assert!(answer.body.contains(told), "{body}: {}", answer.body);
     }
+    let large = json!({ "Volume": { "Name": "x", "Parameters": { "a": "x".repeat(64 << 10) } } }).to_string();
+    assert!(put(&router, "/v1/volume/host/create", &large).await.body.contains("at most 64 KiB"));
     let csi = put(&router, "/v1/volume/csi/x/create", "{}").await;
     assert_eq!((csi.status.as_u16(), csi.body.contains("missing volume definition")), (400, true));
 }
