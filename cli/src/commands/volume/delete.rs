@@ -1,16 +1,20 @@
 //! `orch volume delete` and `orch volume deregister`.
 
 use anyhow::ensure;
+use orch_api::HostVolumeStub;
+use orch_api::volume::DeletedVolumeData;
+use orch_model::HostVolume;
 
 use super::lookup::{self, FoundVolume};
 use super::{Secrets, VolumeKind};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
+use crate::output::{shell_word, short_id, time_nanos};
 use crate::terminal;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct VolumeDeleteArgs {
-    /// ID of a CSI volume; ID or name of a host volume, or a unique prefix of it
+    /// ID of a CSI volume; exact name of a host volume, or its ID, or at least 4 characters of that
     volume: String,
     /// Volume type [default: either]
     #[arg(long = "type", value_name = "type")]
@@ -18,6 +22,9 @@ pub(crate) struct VolumeDeleteArgs {
     /// Delete a host volume even if jobs have claims on it or its node does not respond
     #[arg(long)]
     force: bool,
+    /// Erase the data at once, instead of moving it into the trash
+    #[arg(long)]
+    now: bool,
     #[command(flatten)]
     secrets: Secrets,
 }
@@ -32,20 +39,60 @@ pub(crate) struct VolumeDeregisterArgs {
 }
 
 pub(super) async fn run(context: &Context, args: VolumeDeleteArgs) -> CommandResult {
-    let id = match lookup::find(context, args.kind, &args.volume).await? {
+    match lookup::exact(context, args.kind, &args.volume).await? {
         FoundVolume::Host(found) => {
-            context.in_namespace(&found.namespace).client.delete_host_volume(&found.id, args.force).await?;
-            found.id
+            let client = context.in_namespace(&found.namespace).client;
+            let deleted = if args.now {
+                client.erase_host_volume(&found.id, args.force).await?
+            } else {
+                client.delete_host_volume(&found.id, args.force).await?
+            };
+            let HostVolumeStub { id, name, namespace, node_id, .. } = &found;
+            let node = short_id(node_id);
+            terminal::line(format!(
+                "Successfully deleted volume {id:?}: {name} of namespace {namespace}, on node {node}"
+            ));
+            terminal::line(fate_of_data(&found, deleted.data, &args));
         }
         FoundVolume::Csi(found) => {
-            lookup::require_exact(context, &found, &args.volume)?;
             ensure!(!args.force, "-force is for host volumes; `orch volume deregister -force` forgets a CSI volume");
             context.client.delete_csi_volume(&found.id, &args.secrets.into_map()).await?;
-            found.id
+            terminal::line(format!("Successfully deleted volume {:?}", found.id));
+            terminal::line("CSI volumes have no trash: its plugin has deleted the data");
         }
-    };
-    terminal::line(format!("Successfully deleted volume {id:?}"));
+    }
     Ok(SUCCESS)
+}
+
+fn fate_of_data(volume: &HostVolumeStub, data: Option<DeletedVolumeData>, args: &VolumeDeleteArgs) -> String {
+    let is_built_in = matches!(volume.plugin_id.as_str(), HostVolume::MKDIR | HostVolume::LOOP);
+    match data {
+        Some(DeletedVolumeData { trashed: Some(entry), .. }) => {
+            let flag = format!("-namespace {} ", shell_word(&volume.namespace));
+            format!(
+                "Its data is in the trash until {}, unless the node runs out of room. To undo this: orch volume trash restore {}{}",
+                time_nanos(entry.expire_time),
+                if volume.namespace == "default" { "" } else { &flag },
+                short_id(&entry.volume.id)
+            )
+        }
+        Some(data) if !data.kept_path.is_empty() => {
+            format!("Its directory {:?} stays. To undo this: orch volume register FILE", data.kept_path)
+        }
+        None if volume.plugin_id.is_empty() => "Its directory stays. To undo this: orch volume register FILE".into(),
+        _ if !is_built_in => {
+            format!("Volumes of the plugin {:?} have no trash: the plugin deletes the data", volume.plugin_id)
+        }
+        Some(_) if args.now => "Its data is erased".into(),
+        Some(_) => "Nothing went into the trash: the node keeps none, or had no data of the volume".into(),
+        None if args.force => {
+            "Its node has not confirmed this, and deletes the data when it can; see `orch volume trash list` then"
+                .into()
+        }
+        None => {
+            "Its data is not in the trash, unless `orch volume trash list` shows it: an agent is too old to tell".into()
+        }
+    }
 }
 
 pub(super) async fn deregister(context: &Context, args: VolumeDeregisterArgs) -> CommandResult {

@@ -49,14 +49,18 @@ pub(super) async fn find(context: &Context, kind: Option<VolumeKind>, given: &st
         host.retain(is_named);
         csi.retain(|volume| volume.id == given);
     }
+    only(host, csi)?.ok_or_else(|| anyhow::anyhow!("No volume with the prefix or ID {given:?}"))
+}
+
+/// Fails if there are several.
+fn only(mut host: Vec<HostVolumeStub>, mut csi: Vec<CsiVolumeStub>) -> anyhow::Result<Option<FoundVolume>> {
     if host.len() + csi.len() > 1 {
         let tables = [status::table(host, Verbose { on: true }), csi_status::table(csi)];
         let tables: Vec<_> =
             tables.iter().filter(|it| !it.is_empty()).map(|table| table.render(Style::Plain)).collect();
         bail!("Prefix matched multiple volumes\n\n{}", tables.join("\n").trim_end());
     }
-    let found = host.pop().map(FoundVolume::Host).or_else(|| csi.pop().map(FoundVolume::Csi));
-    found.ok_or_else(|| anyhow::anyhow!("No volume with the prefix or ID {given:?}"))
+    Ok(host.pop().map(FoundVolume::Host).or_else(|| csi.pop().map(FoundVolume::Csi)))
 }
 
 /// Like [`find`] for a host volume, with a context in its namespace.
@@ -71,12 +75,29 @@ pub(super) async fn host(context: &Context, given: &str) -> anyhow::Result<(Cont
     }
 }
 
-/// Fails unless `given` names the volume in full and in the user's namespace. A slip must not hit `data-prod` for `data`.
-pub(super) fn require_exact(context: &Context, volume: &CsiVolumeStub, given: &str) -> anyhow::Result<()> {
-    let CsiVolumeStub { id, namespace, .. } = volume;
-    let own = Some(context.client.config().namespace.as_str()).filter(|it| !it.is_empty()).unwrap_or("default");
-    if id != given || namespace != own {
-        bail!("No volume with the ID {given:?} in namespace {own:?}; there is {id:?} in {namespace:?}");
+/// The volume that `given` names beyond doubt. A slip must not hit `data-archive` for `data`, or another namespace.
+pub(super) async fn exact(context: &Context, kind: Option<VolumeKind>, given: &str) -> anyhow::Result<FoundVolume> {
+    let own = Some(context.client.config().namespace.as_str()).filter(|it| !it.is_empty());
+    let namespace = own.is_none().then(|| "*".to_owned());
+    let own = own.unwrap_or("default");
+    let options = QueryOptions { prefix: given.to_owned(), namespace, ..QueryOptions::default() };
+    let (mut host, mut csi) = list(context, kind, &options, &[]).await?;
+    let names = host.iter().map(|it| (&it.name, &it.namespace)).chain(csi.iter().map(|it| (&it.id, &it.namespace)));
+    let similar = names.map(|(name, namespace)| format!("; there is {name:?} in {namespace:?}")).next();
+    let is_named = |volume: &HostVolumeStub| volume.name == given && (volume.namespace == own || own == "*");
+    csi.retain(|volume| volume.id == given && volume.namespace == own);
+    if host.iter().any(is_named) || !csi.is_empty() {
+        host.retain(is_named);
+    } else {
+        host.retain(|volume| is_id_prefix(given, &volume.id));
     }
-    Ok(())
+    let found = only(host, csi)?;
+    found.ok_or_else(|| {
+        anyhow::anyhow!("No volume with the name or ID {given:?} in namespace {own:?}{}", similar.unwrap_or_default())
+    })
+}
+
+/// Whether `given` is enough of `id` for a command that erases data. A name such as `db` begins one ID in 256.
+pub(super) fn is_id_prefix(given: &str, id: &str) -> bool {
+    given.len() >= 4 && id.starts_with(given)
 }

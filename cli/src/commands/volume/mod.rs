@@ -13,6 +13,7 @@ mod relocate;
 mod snapshot;
 mod spec;
 mod status;
+mod trash;
 mod write;
 
 use clap::{Subcommand, ValueEnum};
@@ -30,7 +31,7 @@ pub(crate) enum VolumeCommand {
     Register(write::VolumeWriteArgs),
     /// List volumes, or show one
     Status(status::VolumeStatusArgs),
-    /// Delete an unused volume with all its data
+    /// Delete an unused volume; the data of `mkdir` and `loop` volumes goes into the trash
     Delete(delete::VolumeDeleteArgs),
     /// Forget an unused CSI volume, and keep its data
     Deregister(delete::VolumeDeregisterArgs),
@@ -48,6 +49,11 @@ pub(crate) enum VolumeCommand {
     Claim {
         #[command(subcommand)]
         command: claim::VolumeClaimCommand,
+    },
+    /// List, restore or erase the deleted volumes and sticky disks that nodes keep
+    Trash {
+        #[command(subcommand)]
+        command: trash::VolumeTrashCommand,
     },
     /// Manage snapshots of CSI volumes
     Snapshot {
@@ -69,6 +75,7 @@ pub(crate) async fn run(context: &Context, command: VolumeCommand) -> CommandRes
         VolumeCommand::Move(args) => relocate::run(context, args).await,
         VolumeCommand::Init(args) => init::run(&args),
         VolumeCommand::Claim { command } => claim::run(context, command).await,
+        VolumeCommand::Trash { command } => trash::run(context, command).await,
         VolumeCommand::Snapshot { command } => snapshot::run(context, command).await,
     }
 }

@@ -69,7 +69,7 @@ fn read_volume(context: &Context, args: &VolumeWriteArgs) -> anyhow::Result<(Con
     Ok((context, spec))
 }
 
-fn print_result(response: HostVolumeWriteResponse, action: &str) -> CommandResult {
+pub(super) fn print_result(response: HostVolumeWriteResponse, action: &str) -> CommandResult {
     if !response.warnings.is_empty() {
         terminal::err(format!("Warning: {}", response.warnings));
     }
