@@ -26,8 +26,10 @@ impl Handle {
         self.leaving.store(true, Ordering::Relaxed);
     }
 
-    /// Waits until the allocations have moved to other nodes, or the deadline has passed.
+    /// Waits until the allocations and the volumes have moved to other nodes, or the deadline has passed.
     async fn drain(&self, drain: ShutdownDrain) {
+        let volumes = &self.context.volumes;
+        volumes.expect_departures();
         let begun = timeout(DRAIN_START_TIMEOUT, self.exchange(|reply| LoopRequest::Drain { drain, reply })).await;
         if !matches!(begun, Ok(Some(()))) {
             warn!("no server drains this node: stopping the agent while its tasks run");
@@ -35,8 +37,15 @@ impl Handle {
         }
         info!("draining this node before the agent stops");
         let limit = self.context.config.drain_timeout().unwrap_or(Duration::MAX);
-        if timeout(limit, self.exchange(|reply| LoopRequest::AwaitEmpty { drain, reply })).await.is_err() {
-            warn!("the node was not drained in time: stopping the agent while tasks run");
+        let drained = async {
+            self.exchange(|reply| LoopRequest::AwaitEmpty { drain, reply }).await;
+            // The last round of a move begins only when the volume's users have ended.
+            let mut description = self.channels.description.subscribe();
+            let has_left = description.wait_for(|node| !node.dynamic_volumes().any(|id| volumes.leaves_in_drain(id)));
+            let _sender_is_in_self = has_left.await.is_ok();
+        };
+        if timeout(limit, drained).await.is_err() {
+            warn!("the node was not drained in time: stopping the agent while tasks run or volumes move");
         }
     }
 }
