@@ -541,6 +541,17 @@ fn only_crates_that_call_linux_contain_unsafe_code() {
     assert!(wrong.is_empty(), "unsafe code is not allowed in {wrong:?}");
 }
 
+/// `remove_dir_all` enters mounts. These places remove only files of the agent, where no task can mount.
+#[test]
+fn trees_of_users_are_removed_by_one_function() {
+    let own = ["client/artifact/", "client/src/node/copies.rs", "drivers/upgrade/", "drivers/wasm/src/run_dir.rs"];
+    let is_checked = |path: &str| !path.contains("tests") && !own.iter().any(|place| path.starts_with(place));
+    let calls = |text: &str| text.split("#[cfg(test)]\nmod tests {").take(1).any(|it| it.contains("remove_dir_all("));
+    let wrong: Vec<_> =
+        sources().into_iter().filter(|(path, it)| is_checked(path) && calls(it)).map(|it| it.0).collect();
+    assert!(wrong.is_empty(), "use orch_host::tree::remove in {wrong:?}");
+}
+
 #[test]
 fn every_unsafe_block_has_a_safety_comment() {
     let mut wrong = Vec::new();
