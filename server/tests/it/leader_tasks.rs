@@ -11,6 +11,7 @@ async fn only_the_leader_shows_the_last_run_of_each_task() {
         stats.into_keys().filter(|group| group.starts_with("leader_task.")).collect()
     };
     let expected = [
+        "adopt_forgotten_volumes",
         "advance_jobs",
         "advance_region_rollouts",
         "collect_garbage",

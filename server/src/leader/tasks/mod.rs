@@ -7,6 +7,7 @@ mod dead_servers;
 mod dependencies;
 mod digest;
 mod drains;
+mod forgotten_volumes;
 mod garbage;
 mod inspection;
 mod launches;
@@ -56,6 +57,7 @@ pub(super) fn all(nodes: Arc<dyn Forwarding>) -> Vec<Box<dyn Task>> {
         Box::new(region_rollouts::AdvanceRegionRollouts::default()),
         Box::new(restored_mounts::ConfirmRestoredMounts(Arc::clone(&nodes))),
         Box::new(volume_copies::TidyVolumeCopies::new(Arc::clone(&nodes))),
+        Box::new(forgotten_volumes::AdoptForgottenVolumes::new(Arc::clone(&nodes))),
         Box::new(sizes::RecommendSizes::new(nodes)),
         Box::new(garbage::CollectGarbage),
         Box::new(proposal_ids::ExpireProposalIds),
