@@ -4,6 +4,7 @@ mod archives;
 mod moves;
 mod plugins;
 mod postgres;
+mod trash;
 
 use std::path::PathBuf;
 

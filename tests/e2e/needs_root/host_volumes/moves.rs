@@ -25,7 +25,7 @@ fn assert_writers(site: &Site, expected: &[&Alloc]) {
 #[test]
 fn volumes_move_together_with_their_user_and_back() {
     let site = Site::start(2);
-    let old = site.create("data", "");
+    site.create("data", "");
     fs::write(site.create("wal", "plugin_id = \"loop\"\ncapacity_min = \"8MiB\"").join("segment"), "1").unwrap();
     site.cluster.run_job(&user(WRITE, "volume \"wal\" {\ntype = \"host\"\nsource = \"wal\"\n}"));
     let [one, two] = &site.cluster.clients[..] else { panic!("two clients") };
@@ -33,28 +33,30 @@ fn volumes_move_together_with_their_user_and_back() {
     site.cli().assert_refused(&["volume", "move", "data", "c1"], "it is there already");
     assert!(site.cli().ok(["volume", "move", "data"]).ends_with("Moved data and wal to node c2\n"));
     let second = site.writer_on(two);
-    let kept = fs::read_to_string(old.join("log")).unwrap();
-    assert!(fs::read_to_string(site.path("data").join("log")).unwrap().starts_with(&kept));
     wait_for("the first node has given the volumes up", SOON, || {
         let node = site.cluster.api().get(&format!("/v1/node/{}", first.node_id))?;
         ensure!(node["HostVolumes"].as_object().is_none_or(serde_json::Map::is_empty));
         Ok(())
     });
-    site.cli().wait_shown(&["volume", "status", "data"], &[&format!("an old copy is kept in {}", old.display())]);
+    site.cli().wait_shown(&["volume", "status", "data"], &["an old copy is kept in the trash"]);
     site.cli().ok(["volume", "move", "wal", "c1"]);
     assert_writers(&site, &[&first, &second, &site.writer_on(one)]);
     assert_eq!(fs::read_to_string(site.path("wal").join("segment")).unwrap(), "1");
 }
 
 #[test]
-fn a_deleted_volume_takes_its_old_copy_along() {
+fn an_old_copy_is_restored_only_under_another_name_and_is_erased_with_its_volume() {
     let site = Site::start(2);
-    let old = site.create("data", "");
+    fs::write(site.create("data", "").join("rows"), "1").unwrap();
     site.cli().ok(["volume", "move", "data"]);
     site.cli().wait_shown(&["volume", "status", "data"], &["on node \"c1\", an old copy"]);
-    assert!(old.exists());
-    site.cli().ok(["volume", "delete", "data"]);
-    assert!(!old.exists());
+    site.cli().assert_refused(&["volume", "trash", "restore", "data"], "choose another name");
+    site.cli().ok(["volume", "trash", "restore", "-name=before", "data"]);
+    assert!(site.path("before").join("rows").exists());
+    site.cli().ok(["volume", "move", "before"]);
+    site.cli().wait_shown(&["volume", "status", "before"], &["an old copy"]);
+    site.cli().ok(["volume", "delete", "-now", "before"]);
+    assert_eq!(site.cli().ok(["volume", "trash", "list"]), "The trash is empty\n");
 }
 
 #[test]
@@ -201,4 +203,22 @@ fn a_single_writer_waits_for_one_that_a_restored_backup_does_not_know() {
     crate::wait_no_processes(std::slice::from_ref(&first));
     let second = site.writer_on(&site.cluster.clients[0]);
     assert_writers(&site, &[&first, &second]);
+}
+
+#[test]
+fn a_client_that_leaves_stays_until_its_volume_has_moved() {
+    let mut site = Site::start(0);
+    let mut leaving = site.cluster.next_client("drain_on_shutdown { deadline = \"60s\" }\n");
+    leaving.configure("leave_on_terminate = true\n");
+    leaving.start();
+    site.cluster.clients.push(leaving);
+    let mut other = site.cluster.next_client("");
+    other.start();
+    site.cluster.clients.push(other);
+    site.cluster.api().wait_nodes(2, SOON);
+    site.create("data", "migrate = true");
+    site.cluster.run_job(&user(WRITE, ""));
+    let first = site.writer_on(&site.cluster.clients[0]);
+    assert!(site.cluster.clients[0].terminate().success());
+    assert_writers(&site, &[&first, &site.writer_on(&site.cluster.clients[1])]);
 }

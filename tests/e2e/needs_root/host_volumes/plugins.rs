@@ -70,6 +70,6 @@ fn a_program_creates_restores_and_deletes_a_volume() {
     site.cluster.run_job(&user(WRITE, ""));
     site.writer_on(&site.cluster.clients[0]);
     site.stop_user();
-    site.cli().ok(["volume", "delete", "data"]);
+    assert!(site.cli().ok(["volume", "delete", "data"]).contains("have no trash"));
     assert!(!path.exists());
 }
