@@ -28,6 +28,7 @@ mod cores;
 mod kinds;
 mod names;
 mod regions;
+mod reschedule;
 mod version;
 mod windows;
 

@@ -7,7 +7,7 @@ use orch_model::allocation::ClientStatus;
 use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::{Allocation, Nanos, Timestamp};
-use orch_scheduler::reconcile::{policy_of, reschedule_due};
+use orch_scheduler::reconcile::reschedule_due;
 
 use super::cause::{Problem, ProblemKind, problem_of};
 use super::group::Group;
@@ -98,7 +98,7 @@ impl Group<'_> {
         let followup = followup.filter(|eval| eval.trigger != Trigger::MaxDisconnectTimeout);
         let planned = followup.filter(|eval| eval.status == EvalStatus::Pending).map(|eval| eval.wait_until);
         // In a deployment, no evaluation waits: its watcher asks for the replacement when it is due.
-        let by_policy = || reschedule_due(policy_of(self.job, self.spec)?, failed);
+        let by_policy = || reschedule_due(self.job.reschedule_policy_of(self.spec)?, failed);
         planned.or_else(by_policy).ok_or("its reschedule policy allows no further attempt")
     }
 

@@ -11,7 +11,7 @@ use orch_model::{Allocation, Job, JobKey};
 use orch_state::{JobRow, State};
 
 use crate::every_node::runs_on_every_node;
-use crate::reconcile::{policy_of, reschedule_due};
+use crate::reconcile::reschedule_due;
 
 /// The state of the newest version of a group. The first four are ordered by progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -188,7 +188,8 @@ impl Instances {
             self.existing.insert(id);
         }
         let has_no_attempt = || {
-            !alloc.transition.reschedule && policy_of(job, group).is_none_or(|it| reschedule_due(it, alloc).is_none())
+            !alloc.transition.reschedule
+                && job.reschedule_policy_of(group).is_none_or(|it| reschedule_due(it, alloc).is_none())
         };
         let counts = if job.is_batch() { is_current } else { row.progress.counts_version(group, alloc.job.version) };
         match alloc.client_status {

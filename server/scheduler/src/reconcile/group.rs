@@ -105,7 +105,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
     }
 
     fn policy(&self) -> Option<&'s ReschedulePolicy> {
-        reschedule::policy_of(self.job, self.group)
+        self.job.reschedule_policy_of(self.group)
     }
 
     pub(super) fn decide(mut self, mut members: Vec<GroupAlloc<'a>>, stops: &mut Vec<Stop>) -> ReconciledGroup<'a> {

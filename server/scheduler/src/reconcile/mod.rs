@@ -33,7 +33,7 @@ mod versions;
 mod tests;
 
 pub use per_node::{Fitness, GroupNodes, NodeTurn};
-pub use reschedule::{RESCHEDULE_WINDOW, due as reschedule_due, policy_of};
+pub use reschedule::{RESCHEDULE_WINDOW, due as reschedule_due};
 
 pub(crate) use rollout::is_serving;
 

@@ -1,11 +1,11 @@
 //! When failed allocations are rescheduled, and the history that their replacements inherit.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, RescheduleEvent};
-use orch_model::job::{DelayFunction, JobType, ReschedulePolicy, TaskGroup};
+use orch_model::job::ReschedulePolicy;
 use orch_model::time::{Nanos, Timestamp};
-use orch_model::{Allocation, Job, NodeId};
+use orch_model::{Allocation, NodeId};
 
 /// Failed allocations that become due within this time of each other share one evaluation.
 pub const RESCHEDULE_WINDOW: Nanos = Nanos::from_secs(5);
@@ -13,41 +13,13 @@ pub const RESCHEDULE_WINDOW: Nanos = Nanos::from_secs(5);
 /// An allocation that is due within this time is rescheduled now.
 const DUE_TOLERANCE: Nanos = Nanos::from_secs(1);
 
-/// Failures in the history under an unlimited policy: enough for every delay function.
-const HISTORY_LENGTH: usize = 5;
-
-/// The reschedule policy of a group; `None` never replaces failed allocations.
-///
-/// Groups of `system` jobs must not set one: they use the default policy of services.
-pub fn policy_of<'a>(job: &Job, group: &'a TaskGroup) -> Option<&'a ReschedulePolicy> {
-    static OF_SYSTEM_JOBS: LazyLock<ReschedulePolicy> = LazyLock::new(|| ReschedulePolicy {
-        delay: Some(Nanos::from_secs(30)),
-        delay_function: DelayFunction::Exponential.as_str().to_owned(),
-        max_delay: Some(Nanos::from_secs(3600)),
-        unlimited: Some(true),
-        ..ReschedulePolicy::default()
-    });
-    match job.kind() {
-        // Each replacement would download a binary that has failed, and restart the agent with it.
-        Some(JobType::System) if group.tasks.iter().any(|task| task.driver == "agent_upgrade") => None,
-        Some(JobType::System) => Some(&OF_SYSTEM_JOBS),
-        Some(JobType::Service | JobType::Batch | JobType::Sysbatch) | None => group.reschedule_policy.as_ref(),
-    }
-}
-
 /// When a failed allocation is to be replaced; `None` if its policy does not allow another attempt.
 ///
 /// The delay counts from the failure. Policies with `unlimited` always allow another; others allow `attempts` within
 /// `interval`, counted back from the failure.
 pub fn due(policy: &ReschedulePolicy, failed: &Allocation) -> Option<Timestamp> {
     let at = failed_at(failed);
-    let has_attempts = if policy.unlimited() {
-        true
-    } else {
-        let attempts = select_attempts(policy, &failed.reschedules, at).len();
-        i64::try_from(attempts).unwrap_or(i64::MAX) < policy.attempts()
-    };
-    has_attempts.then(|| at.plus(next_delay(policy, &failed.reschedules, at)))
+    policy.delay_after(&failed.reschedules, at).map(|delay| at.plus(delay))
 }
 
 /// Whether an allocation that is due at `due` is rescheduled now.
@@ -58,11 +30,7 @@ pub(super) fn is_now(due: Timestamp, now: Timestamp) -> bool {
 /// The reschedule history for the replacement of `failed`, with this failure added.
 pub(super) fn history(policy: &ReschedulePolicy, failed: &Allocation, now: Timestamp) -> Arc<[RescheduleEvent]> {
     let at = failed_at(failed);
-    let earlier = select_attempts(policy, &failed.reschedules, at);
-    let earlier = if policy.unlimited() { last(earlier, HISTORY_LENGTH - 1) } else { earlier };
-    let delay = next_delay(policy, &failed.reschedules, at);
-    let event = RescheduleEvent { at: now, alloc: failed.id, node: failed.node_id, delay };
-    earlier.iter().copied().chain([event]).collect()
+    policy.history_after(failed, at, now)
 }
 
 /// The nodes on which an allocation and its predecessors failed, latest first; none if it did not fail.
@@ -71,7 +39,7 @@ pub(super) fn failed_on(failed: &Allocation) -> Vec<NodeId> {
     if failed.client_status != ClientStatus::Failed {
         return nodes;
     }
-    let earlier = last(&failed.reschedules, HISTORY_LENGTH).iter().rev().map(|event| event.node);
+    let earlier = failed.reschedules.iter().rev().take(ReschedulePolicy::HISTORY_LENGTH).map(|event| event.node);
     for node in [failed.node_id].into_iter().chain(earlier) {
         if !nodes.contains(&node) {
             nodes.push(node);
@@ -85,52 +53,6 @@ fn failed_at(alloc: &Allocation) -> Timestamp {
     let last = alloc.tasks.iter().map(|task| task.finished_at).max().unwrap_or_default();
     // The client's clock may be wrong, so its time is limited to the range that the servers saw.
     if last.is_none() { alloc.modify_time } else { last.max(alloc.create_time).min(alloc.modify_time) }
-}
-
-/// The earlier failures that count as attempts for a failure at `at`.
-fn select_attempts<'e>(
-    policy: &ReschedulePolicy,
-    events: &'e [RescheduleEvent],
-    at: Timestamp,
-) -> &'e [RescheduleEvent] {
-    let is_old = |event: &RescheduleEvent| at.since(event.at) >= policy.interval();
-    if policy.unlimited() || policy.interval() <= Nanos::ZERO {
-        return events;
-    }
-    events.get(events.partition_point(is_old)..).unwrap_or_default()
-}
-
-fn last(events: &[RescheduleEvent], most: usize) -> &[RescheduleEvent] {
-    events.get(events.len().saturating_sub(most)..).unwrap_or(events)
-}
-
-/// The delay after the failure at `at`, given those before it.
-///
-/// A delay that has reached its limit starts over once an allocation ran for longer than the limit.
-fn next_delay(policy: &ReschedulePolicy, events: &[RescheduleEvent], at: Timestamp) -> Nanos {
-    let Some(latest) = events.last() else { return policy.delay() };
-    let limit = (policy.max_delay() > Nanos::ZERO).then(|| policy.max_delay());
-    let before = events.iter().rev().nth(1).map(|event| event.delay);
-    let delay = match (policy.function().unwrap_or(DelayFunction::Constant), before) {
-        (DelayFunction::Constant, _) => return policy.delay(),
-        (DelayFunction::Fibonacci, None) => policy.delay(),
-        // The series has just started over.
-        (DelayFunction::Fibonacci, Some(before)) if Some(before) == limit && latest.delay == policy.delay() => {
-            policy.delay()
-        }
-        (DelayFunction::Fibonacci, Some(before)) => Nanos(latest.delay.0.saturating_add(before.0)),
-        (DelayFunction::Exponential, _) => Nanos(latest.delay.0.saturating_mul(2)),
-    };
-    match limit {
-        Some(limit) if delay > limit => {
-            if at.since(latest.at) > limit {
-                policy.delay()
-            } else {
-                limit
-            }
-        }
-        Some(_) | None => delay,
-    }
 }
 
 #[cfg(test)]
