@@ -17,6 +17,7 @@ mod event;
 mod explain;
 mod service;
 mod status;
+mod succession;
 mod task_state;
 
 pub use event::{EventKind, TaskEvent, Termination};
@@ -471,7 +472,7 @@ pub struct RescheduleEvent {
 pub struct Transition {
     /// Stop it and run a replacement elsewhere.
     pub migrate: bool,
-    /// Replace it if it failed.
+    /// Replace it if it failed. With a user's stop: replace it only as its `reschedule` block allows.
     pub reschedule: bool,
     /// Skip its shutdown delay when it stops.
     pub no_shutdown_delay: bool,

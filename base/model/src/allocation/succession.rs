@@ -1,0 +1,50 @@
+//! The allocations that follow each other as one instance of a group, and the data that they pass on.
+
+use super::{Allocation, EventKind, TaskState};
+use crate::job::TaskGroup;
+
+impl TaskState {
+    /// Whether the task has been set up or started. Its allocation takes over its predecessor's disk before that.
+    pub fn has_begun(&self) -> bool {
+        !self.started_at.is_none()
+            || self.restarts > 0
+            || self.events.iter().any(|event| event.kind == EventKind::BuildingTaskDir)
+    }
+}
+
+impl TaskGroup {
+    /// Whether a replacement takes over the ephemeral disk of its predecessor. `migrate` implies `sticky`.
+    pub fn has_sticky_disk(&self) -> bool {
+        self.ephemeral_disk.as_ref().is_some_and(|disk| disk.sticky || disk.migrate)
+    }
+
+    /// Whether a replacement on another node copies the ephemeral disk of its predecessor.
+    pub fn has_migrating_disk(&self) -> bool {
+        self.ephemeral_disk.as_ref().is_some_and(|disk| disk.migrate)
+    }
+}
+
+impl Allocation {
+    /// Whether both have the same namespace and [name](Self::name). The job may have been purged between them.
+    pub fn is_same_instance(&self, other: &Self) -> bool {
+        self.index == other.index
+            && self.job.id == other.job.id
+            && self.job.namespace == other.job.namespace
+            && self.group_name() == other.group_name()
+    }
+
+    /// Whether a task [has begun](TaskState::has_begun), as last reported.
+    pub fn has_begun(&self) -> bool {
+        self.tasks.iter().any(TaskState::has_begun)
+    }
+
+    /// See [`TaskGroup::has_sticky_disk`].
+    pub fn has_sticky_disk(&self) -> bool {
+        self.task_group().is_some_and(TaskGroup::has_sticky_disk)
+    }
+
+    /// See [`TaskGroup::has_migrating_disk`].
+    pub fn has_migrating_disk(&self) -> bool {
+        self.task_group().is_some_and(TaskGroup::has_migrating_disk)
+    }
+}
