@@ -1,15 +1,25 @@
 //! The data that an allocation leaves to its successor on another node, as a tar archive.
+//!
+//! Hard links and extended attributes are PAX records of our own, which older agents skip. So each name of a file has
+//! the file's content.
 
+use std::collections::HashMap;
+use std::ffi::OsString;
 use std::fs;
 use std::io::{self, BufWriter, ErrorKind, Read, Write};
-use std::path::{Component, Path};
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Component, Path, PathBuf};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
-use tar::{Archive, Builder, EntryType};
+use rustix::fs::XattrFlags;
+use rustix::io::Errno;
+use tar::{Archive, Builder, Entry, EntryType};
 use tokio::io::DuplexStream;
 use tokio_util::io::{ReaderStream, SyncIoBridge};
 use tokio_util::task::TaskTracker;
+use tracing::warn;
 
 use super::{AllocDir, data_paths, remove_dir};
 use crate::error::Error;
@@ -18,6 +28,17 @@ use crate::error::Error;
 const CHUNK: usize = 64 * 1024;
 /// Directory in which an archive is unpacked before it replaces existing data.
 const INCOMING: &str = ".incoming";
+/// Key of the record with an earlier path of the same file. Paths, names and values are hexadecimal.
+const LINK_KEY: &str = "ORCH.link";
+/// Beginning of the key of an extended attribute.
+const XATTR_KEY: &str = "ORCH.xattr.";
+/// The extended attributes that are copied. The others give privileges, or belong to the node.
+const COPIED_XATTRS: [&[u8]; 2] = [b"user.", b"system.posix_acl_"];
+/// The kernel's limit on a list of names of extended attributes, and on a value.
+const MAX_XATTR_BYTES: usize = 64 << 10;
+
+/// The first path of each file that has several, by device and inode.
+type FirstPaths = HashMap<(u64, u64), PathBuf>;
 
 /// Streams the archive, written by a blocking task of `tracker`. A failure ends the stream with an error.
 ///
@@ -58,7 +79,8 @@ pub(crate) fn unpack(dir: &AllocDir, tasks: &[String], archive: impl Read) -> Re
 fn write_archive(dir: &AllocDir, tasks: &[String], writer: DuplexStream) -> io::Result<()> {
     let mut archive = Builder::new(BufWriter::with_capacity(CHUNK, SyncIoBridge::new(writer)));
     archive.follow_symlinks(false);
-    let added = data_paths(tasks).try_for_each(|path| add(&mut archive, dir.root(), Path::new(&path)));
+    let mut linked = FirstPaths::new();
+    let added = data_paths(tasks).try_for_each(|path| add(&mut archive, &mut linked, dir.root(), Path::new(&path)));
     if added.is_err() {
         // Dropping the builder writes the end of the archive, and the reader would take it for complete.
         archive.get_mut().get_mut().shutdown()?;
@@ -67,7 +89,7 @@ fn write_archive(dir: &AllocDir, tasks: &[String], writer: DuplexStream) -> io::
     archive.into_inner()?.flush()
 }
 
-fn add(archive: &mut Builder<impl Write>, root: &Path, path: &Path) -> io::Result<()> {
+fn add(archive: &mut Builder<impl Write>, linked: &mut FirstPaths, root: &Path, path: &Path) -> io::Result<()> {
     let full = root.join(path);
     let metadata = match fs::symlink_metadata(&full) {
         Ok(metadata) => metadata,
@@ -79,13 +101,75 @@ fn add(archive: &mut Builder<impl Write>, root: &Path, path: &Path) -> io::Resul
     if !(kind.is_dir() || kind.is_file() || kind.is_symlink()) {
         return Ok(());
     }
+    let mut records = if kind.is_symlink() { Vec::new() } else { xattr_records(&full)? };
+    if kind.is_file() && metadata.nlink() > 1 {
+        let first = linked.entry((metadata.dev(), metadata.ino())).or_insert_with(|| path.to_owned());
+        records.extend((*first != path).then(|| (LINK_KEY.to_owned(), hex::encode(first.as_os_str().as_bytes()))));
+    }
+    archive.append_pax_extensions(records.iter().map(|(key, value)| (key.as_str(), value.as_bytes())))?;
     archive.append_path_with_name(&full, path)?;
     if kind.is_dir() {
         for entry in fs::read_dir(&full)? {
-            add(archive, root, &path.join(entry?.file_name()))?;
+            add(archive, linked, root, &path.join(entry?.file_name()))?;
         }
     }
     Ok(())
+}
+
+fn xattr_records(path: &Path) -> io::Result<Vec<(String, String)>> {
+    // Most files have none, and the kernel allocates what it is offered.
+    match rustix::fs::llistxattr(path, [0; 1].as_mut_slice()) {
+        Ok(_) | Err(Errno::NOTSUP) => return Ok(Vec::new()),
+        Err(Errno::RANGE) => {}
+        Err(error) => return Err(error.into()),
+    }
+    let mut names = vec![0; MAX_XATTR_BYTES];
+    let length = rustix::fs::llistxattr(path, names.as_mut_slice())?;
+    names.truncate(length);
+    let record = |name: &[u8]| -> io::Result<(String, String)> {
+        let mut value = vec![0; MAX_XATTR_BYTES];
+        let length = rustix::fs::lgetxattr(path, name, value.as_mut_slice())?;
+        value.truncate(length);
+        Ok((format!("{XATTR_KEY}{}", hex::encode(name)), hex::encode(value)))
+    };
+    names.split(|byte| *byte == 0).filter(|name| is_copied(name)).map(record).collect()
+}
+
+fn is_copied(xattr: &[u8]) -> bool {
+    COPIED_XATTRS.iter().any(|prefix| xattr.starts_with(prefix))
+}
+
+/// Unpacks an entry with its PAX records. `unpack_in` creates missing parents, and follows no link out of `incoming`.
+fn unpack_entry(entry: &mut Entry<'_, impl Read>, incoming: &Path) -> io::Result<()> {
+    entry.unpack_in(incoming)?;
+    let path = incoming.join(entry.path()?);
+    let decode = |text: &[u8]| hex::decode(text).map_err(|error| io::Error::new(ErrorKind::InvalidData, error));
+    for record in entry.pax_extensions()?.into_iter().flatten() {
+        let record = record?;
+        if record.key_bytes() == LINK_KEY.as_bytes() {
+            link(incoming, Path::new(&OsString::from_vec(decode(record.value_bytes())?)), &path)?;
+        } else if let Some(name) = record.key_bytes().strip_prefix(XATTR_KEY.as_bytes()) {
+            let name = decode(name)?;
+            let value = decode(record.value_bytes())?;
+            // The files matter more, and this node's file system may have no such attributes.
+            if is_copied(&name)
+                && let Err(error) = rustix::fs::lsetxattr(&path, name.as_slice(), &value, XattrFlags::empty())
+            {
+                warn!(path = %path.display(), %error, "cannot copy an extended attribute");
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the file at `path` by a hard link to `first`, which is relative to `incoming`.
+fn link(incoming: &Path, first: &Path, path: &Path) -> io::Result<()> {
+    let first = incoming.join(first).canonicalize()?;
+    if !first.starts_with(incoming.canonicalize()?) {
+        return Err(io::Error::new(ErrorKind::InvalidData, "a hard link leads out of the archive"));
+    }
+    fs::remove_file(path)?;
+    fs::hard_link(first, path)
 }
 
 fn extract(archive: impl Read, incoming: &Path, tasks: &[String]) -> io::Result<()> {
@@ -106,16 +190,15 @@ fn extract(archive: impl Read, incoming: &Path, tasks: &[String]) -> io::Result<
         }
         match entry.header().entry_type() {
             EntryType::Directory => directories.push(entry),
-            // `unpack_in` creates missing parents, and follows no symbolic link out of `incoming`.
             EntryType::Regular | EntryType::Symlink | EntryType::GNUSparse | EntryType::Continuous => {
-                entry.unpack_in(incoming)?;
+                unpack_entry(&mut entry, incoming)?;
             }
             // `pack` writes no other types.
             _ => {}
         }
     }
     for mut directory in directories.into_iter().rev() {
-        directory.unpack_in(incoming)?;
+        unpack_entry(&mut directory, incoming)?;
     }
     Ok(())
 }
@@ -140,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_snapshot_has_data_with_modes_and_links_and_nothing_else() {
+    async fn a_snapshot_has_data_with_modes_links_and_attributes_and_nothing_else() {
         let parent = tempfile::tempdir().unwrap();
         let (from, to) = (dir(parent.path(), 1), dir(parent.path(), 2));
         let root = from.root();
@@ -149,6 +232,10 @@ mod tests {
         fs::write(root.join("app/local/sealed/key"), "1").unwrap();
         fs::set_permissions(root.join("app/local/sealed"), fs::Permissions::from_mode(0o500)).unwrap();
         symlink("/nowhere", root.join("app/local/link")).unwrap();
+        fs::hard_link(root.join("alloc/data/rows"), root.join("app/local/same")).unwrap();
+        for path in ["alloc/data/rows", "app/local"] {
+            rustix::fs::setxattr(root.join(path), "user.sum", b"a\n\0", XattrFlags::empty()).unwrap();
+        }
         fs::write(root.join("app/tmp/scrap"), "1").unwrap();
         fs::write(root.join("app/secrets/key"), "1").unwrap();
         fs::write(to.root().join("app/local/old"), "1").unwrap();
@@ -162,6 +249,13 @@ mod tests {
         assert_eq!(fs::metadata(got("app/local/sealed")).unwrap().permissions().mode() & 0o777, 0o500);
         assert_eq!(fs::read_link(got("app/local/link")).unwrap(), Path::new("/nowhere"));
         assert_eq!(fs::metadata(got("app/local")).unwrap().permissions().mode() & 0o777, 0o777);
+        let [first, second] = ["alloc/data/rows", "app/local/same"].map(|path| got(path).metadata().unwrap().ino());
+        assert_eq!(first, second);
+        for path in ["alloc/data/rows", "app/local"] {
+            let mut value = [0; 3];
+            rustix::fs::getxattr(got(path), "user.sum", value.as_mut_slice()).unwrap();
+            assert_eq!(&value, b"a\n\0", "{path}");
+        }
         for absent in ["app/local/old", "app/tmp/scrap", "app/secrets/key", INCOMING] {
             assert!(!got(absent).exists(), "{absent}");
         }
@@ -211,7 +305,12 @@ mod tests {
         fs::write(to.root().join("alloc/data/kept"), "1").unwrap();
         let out = parent.path().display().to_string();
         let complete = archive("alloc/data/new", None);
+        fs::write(parent.path().join("victim"), "1").unwrap();
+        let mut linking = Builder::new(Vec::new());
+        linking.append_pax_extensions([(LINK_KEY, hex::encode("../../victim").as_bytes())]).unwrap();
+        let linking = [linking.get_ref().clone(), complete.clone()].concat();
         for bad in [
+            linking,
             archive("alloc/data/../../../escaped", None),
             archive("/escaped", None),
             archive("app/secrets/key", None),
