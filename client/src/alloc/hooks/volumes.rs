@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use orch_driver::{Propagation, TaskMount};
-use orch_model::AllocId;
 use orch_model::allocation::EventKind;
 use orch_model::job::{TaskGroup, VolumeMount};
+use tracing::warn;
 
 use super::interpolate::Variables;
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
-use crate::node::volumes::MountableVolume;
+use crate::node::volumes::{MountableVolume, Rival};
 
 /// Resolves the volume mounts of a task.
 pub(super) struct VolumesHook;
@@ -32,11 +32,7 @@ impl TaskHook for VolumesHook {
                 task.name, task.driver
             )));
         }
-        let announce = |volume: &str, holder: AllocId| {
-            let text = format!("Waiting for volume {volume}: allocation {} has not ended yet", holder.short());
-            setup.reporter.event(EventKind::TaskSetup(text.into()));
-        };
-        setup.context.volumes.hold(&setup.alloc, &announce).await;
+        setup.context.volumes.hold(&setup.alloc, &|rival| announce(setup, rival)).await;
         let group = setup.group()?;
         for mount in &task.volume_mounts {
             let resolved = resolve(setup, group, mount, &prepared.variables).await?;
@@ -44,6 +40,17 @@ impl TaskHook for VolumesHook {
         }
         Ok(())
     }
+}
+
+fn announce(setup: &TaskSetup, rival: &Rival) {
+    let Rival { volume, alloc, is_tolerated } = rival;
+    let text = if *is_tolerated {
+        warn!(alloc_id = %setup.alloc.id, volume, other = %alloc, "two jobs write to a single-writer volume");
+        format!("Warning: volume {volume} is for a single writer, but allocation {} writes to it, too", alloc.short())
+    } else {
+        format!("Waiting for volume {volume}: allocation {} has not ended yet", alloc.short())
+    };
+    setup.reporter.event(EventKind::TaskSetup(text.into()));
 }
 
 async fn resolve(

@@ -1,11 +1,12 @@
 //! Keeps two allocations of this node from writing to a volume that allows one writer.
 //!
-//! The servers do so for the allocations that they know. After a purge or a restore they no longer know one that is
-//! still stopping.
+//! The servers do so for the allocations that they know, and by the names of volumes. After a purge or a restore they no
+//! longer know one that is still stopping, and one directory can have several names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use orch_host::tree::FileId;
 use orch_model::{AllocId, Allocation};
 use tokio::sync::watch;
 
@@ -13,24 +14,54 @@ use super::HostVolumes;
 
 /// The allocations that have mounted a volume for a task, and have not ended.
 #[derive(Debug, Default)]
-pub(super) struct Holders(watch::Sender<BTreeMap<AllocId, Arc<Allocation>>>);
+pub(super) struct Holders(watch::Sender<BTreeMap<AllocId, Holder>>);
+
+#[derive(Debug, Clone)]
+struct Holder {
+    alloc: Arc<Allocation>,
+    written: Vec<WrittenVolume>,
+}
+
+/// A host volume to which an allocation may write.
+#[derive(Debug, Clone)]
+struct WrittenVolume {
+    name: String,
+    /// `None` while its directory is missing.
+    directory: Option<FileId>,
+    is_single_writer: bool,
+    is_configured: bool,
+}
+
+/// Another allocation that writes to a volume which allows one writer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Rival {
+    pub(crate) volume: String,
+    pub(crate) alloc: AllocId,
+    /// Whether the two run together all the same. Two jobs on a configured volume always have.
+    pub(crate) is_tolerated: bool,
+}
 
 impl HostVolumes {
-    /// Takes all host and CSI volumes of an allocation at once. `on_wait` gets a volume with the holder that it waits for.
-    pub(crate) async fn hold(&self, alloc: &Arc<Allocation>, on_wait: &(dyn Fn(&str, AllocId) + Sync)) {
-        let (mut changes, mut announced) = (self.holders.0.subscribe(), None);
+    /// Takes all host and CSI volumes of an allocation at once. `announce` gets each rival that it waits for or tolerates.
+    pub(crate) async fn hold(&self, alloc: &Arc<Allocation>, announce: &(dyn Fn(&Rival) + Sync)) {
+        let mut changes = self.holders.0.subscribe();
+        let mut announced = None;
         loop {
+            let holder = self.holder(alloc);
             let mut rival = None;
             self.holders.0.send_if_modified(|holders| {
                 if !holders.contains_key(&alloc.id) {
-                    rival = holders.values().find_map(|other| Some((self.contested(alloc, other)?, other.id)));
-                    holders.extend(rival.is_none().then(|| (alloc.id, Arc::clone(alloc))));
+                    rival = holders.values().flat_map(|other| holder.rivals(other)).min_by_key(|it| it.is_tolerated);
+                    holders.extend(rival.as_ref().is_none_or(|it| it.is_tolerated).then_some((alloc.id, holder)));
                 }
                 false
             });
-            let Some((volume, holder)) = rival else { return };
-            if announced.replace(holder) != Some(holder) {
-                on_wait(&volume, holder);
+            let Some(rival) = rival else { return };
+            if announced.replace(rival.alloc) != Some(rival.alloc) {
+                announce(&rival);
+            }
+            if rival.is_tolerated {
+                return;
             }
             let _sender_is_in_self = changes.changed().await;
         }
@@ -39,7 +70,8 @@ impl HostVolumes {
     /// For an allocation whose tasks an earlier agent has started.
     pub(crate) fn hold_again(&self, alloc: &Arc<Allocation>) {
         if alloc.task_group().is_some_and(|group| !group.volumes.is_empty()) {
-            self.holders.0.send_modify(|holders| drop(holders.insert(alloc.id, Arc::clone(alloc))));
+            let holder = self.holder(alloc);
+            self.holders.0.send_modify(|holders| drop(holders.insert(alloc.id, holder)));
         }
     }
 
@@ -47,17 +79,125 @@ impl HostVolumes {
         self.holders.0.send_if_modified(|holders| holders.remove(&alloc).is_some());
     }
 
-    /// A volume that the two cannot use together. Configured volumes have no access mode.
-    fn contested(&self, one: &Allocation, other: &Allocation) -> Option<String> {
-        let mut written = one.host_volumes().filter(|ask| !ask.read_only && !self.configured.contains_key(&ask.source));
-        let host = written.find(|ask| {
-            let mut same = other.host_volumes().filter(|it| it.source == ask.source && !it.read_only);
-            same.any(|it| it.is_single_writer() || ask.is_single_writer())
+    fn holder(&self, alloc: &Arc<Allocation>) -> Holder {
+        let written = alloc.host_volumes().filter(|ask| !ask.read_only).map(|ask| {
+            let configured = self.configured.get(&ask.source).map(|volume| volume.path.clone());
+            let is_configured = configured.is_some();
+            // Also one that its plugin has yet to restore: the tasks of an earlier agent may be using it.
+            let dynamic = || self.dynamic.lock().values().find(|it| it.name == ask.source).map(|it| it.path.clone());
+            WrittenVolume {
+                directory: configured.or_else(dynamic).and_then(|path| FileId::at(&path)),
+                is_single_writer: ask.is_single_writer(),
+                is_configured,
+                name: ask.source,
+            }
         });
-        let csi = || {
-            one.csi_volumes()
-                .find(|ask| other.csi_volumes().any(|it| it.key == ask.key && it.usage.excludes(ask.usage)))
+        Holder { alloc: Arc::clone(alloc), written: written.collect() }
+    }
+}
+
+impl Holder {
+    /// The volumes that the two should not use together.
+    fn rivals(&self, other: &Self) -> Vec<Rival> {
+        let rival = |volume, is_tolerated| Rival { volume, alloc: other.alloc.id, is_tolerated };
+        let is_other_job = self.alloc.job_key() != other.alloc.job_key();
+        let pairs = self.written.iter().flat_map(|own| other.written.iter().map(move |theirs| [own, theirs]));
+        let host = pairs.filter(|[own, theirs]| own.is_same(theirs)).filter_map(|pair| {
+            let mut exclusive = pair.into_iter().filter(|it| it.is_single_writer).peekable();
+            exclusive.peek()?;
+            Some(rival(pair[0].name.clone(), is_other_job && exclusive.all(|it| it.is_configured)))
+        });
+        let csi = self
+            .alloc
+            .csi_volumes()
+            .filter(|ask| other.alloc.csi_volumes().any(|it| it.key == ask.key && it.usage.excludes(ask.usage)));
+        host.chain(csi.map(|ask| rival(ask.key.id, false))).collect()
+    }
+}
+
+impl WrittenVolume {
+    fn is_same(&self, other: &Self) -> bool {
+        self.name == other.name || self.directory.is_some() && self.directory == other.directory
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use futures::FutureExt as _;
+    use orch_api::volume::HostVolumeRequest;
+    use orch_model::NodeId;
+    use orch_model::job::VolumeRequest;
+    use orch_volumes::plugins::Use;
+    use parking_lot::Mutex;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::config::{Config, HostVolume};
+    use crate::state::LocalState;
+
+    const SINGLE: &str = "single-node-single-writer";
+    const SHARED: &str = "single-node-writer";
+
+    /// One directory under the names `fixed`, `alias` (configured, through a link) and `dynamic`, and `other` beside it.
+    fn volumes(root: &std::path::Path) -> HostVolumes {
+        let mut config = Config::new(root.join("state"), root.join("alloc"));
+        for dir in ["state", "fixed", "other"] {
+            fs::create_dir(root.join(dir)).unwrap();
+        }
+        std::os::unix::fs::symlink("fixed", root.join("alias")).unwrap();
+        for name in ["fixed", "alias", "other"] {
+            config.host_volumes.insert(name.to_owned(), HostVolume { path: root.join(name), read_only: false });
+        }
+        let (state, stored) = LocalState::open(&config).unwrap();
+        let volumes = HostVolumes::new(&config, NodeId::default(), state, stored.volumes);
+        let request = HostVolumeRequest {
+            id: Uuid::from_u128(1).to_string(),
+            name: "dynamic".to_owned(),
+            host_path: root.join("fixed").display().to_string(),
+            ..HostVolumeRequest::default()
         };
-        host.map(|ask| ask.source).or_else(|| csi().map(|ask| ask.key.id))
+        volumes.create(&request, Use::Idle).unwrap();
+        volumes
+    }
+
+    fn writer(number: u128, (job, source, mode): (&str, &str, &str)) -> Arc<Allocation> {
+        let mut job = orch_model::testing::job(job, 2);
+        let request = VolumeRequest {
+            r#type: "host".into(),
+            source: source.into(),
+            access_mode: mode.into(),
+            ..VolumeRequest::default()
+        };
+        job.task_groups[0].volumes.insert("data".into(), request);
+        Arc::new(orch_model::testing::alloc(number, &Arc::new(job)))
+    }
+
+    #[test]
+    fn a_second_writer_waits_under_any_name_unless_two_jobs_share_a_configured_volume() {
+        let root = tempfile::tempdir().unwrap();
+        let volumes = volumes(root.path());
+        for (first, second, starts, is_announced) in [
+            (("a", "dynamic", SINGLE), ("b", "dynamic", SHARED), false, true),
+            (("a", "dynamic", SINGLE), ("b", "alias", SHARED), false, true),
+            (("a", "fixed", SHARED), ("b", "dynamic", SINGLE), false, true),
+            (("a", "fixed", SINGLE), ("a", "alias", SINGLE), false, true),
+            (("a", "fixed", SINGLE), ("b", "alias", SINGLE), true, true),
+            (("a", "fixed", SHARED), ("a", "dynamic", SHARED), true, false),
+            (("a", "fixed", SINGLE), ("a", "other", SINGLE), true, false),
+        ] {
+            let case = format!("{first:?}, then {second:?}");
+            let [first, second] = [writer(1, first), writer(2, second)];
+            volumes.hold_again(&first);
+            let rivals = Mutex::new(Vec::new());
+            let announce = |rival: &Rival| rivals.lock().push(rival.alloc);
+            let mut hold = Box::pin(volumes.hold(&second, &announce));
+            assert_eq!(hold.as_mut().now_or_never().is_some(), starts, "{case}");
+            assert_eq!(*rivals.lock() == [first.id], is_announced, "{case}");
+            volumes.release(first.id);
+            assert!(starts || hold.now_or_never().is_some(), "{case}");
+            volumes.release(second.id);
+        }
     }
 }
