@@ -70,6 +70,9 @@ pub(crate) struct StoredAlloc<J = Arc<Job>> {
     pub(crate) collected: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stand_in: Option<StandIn>,
+    /// Whether the servers have forgotten it, and the node keeps its sticky disk for a successor.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) removed: bool,
 }
 
 /// The role of an outdated allocation that runs on in place of its successor.
@@ -226,6 +229,7 @@ impl LocalState {
                         alloc: stored.alloc.clone().with_job(key),
                         collected: stored.collected,
                         stand_in: stored.stand_in,
+                        removed: stored.removed,
                     },
                 );
             }
@@ -458,9 +462,9 @@ fn read_record(
         RecordKey::NodeMetadata => stored.node_metadata = document::decode(value).map_err(undecodable)?,
         RecordKey::Alloc(id) => {
             let alloc = match document::decode::<StoredAlloc<String>>(value) {
-                Ok(StoredAlloc { alloc, collected, stand_in }) => {
+                Ok(StoredAlloc { alloc, collected, stand_in, removed }) => {
                     let job = jobs.load(id, &alloc.job, journal)?;
-                    StoredAlloc { alloc: alloc.with_job(job), collected, stand_in }
+                    StoredAlloc { alloc: alloc.with_job(job), collected, stand_in, removed }
                 }
                 Err(_) => document::decode(value).map_err(undecodable)?,
             };

@@ -73,6 +73,27 @@ fn a_client_that_lost_its_servers_stops_what_must_not_run_offline() {
 }
 
 #[test]
+fn a_task_that_must_not_run_offline_has_ended_before_its_replacement_although_its_agent_hangs() {
+    let cluster = Cluster::builder().servers(1).clients(2).start();
+    let disconnect = "    disconnect {\n      stop_on_client_after = \"1s\"\n    }\n";
+    cluster.run_job(&jobs::shell("single", 1, "exec sleep 100000", disconnect));
+    let api = cluster.api();
+    let old = api.wait_running("single", 1, SOON).remove(0);
+    let client = cluster.clients.iter().find(|client| client.node_id(&api) == old.node_id).unwrap();
+    wait_for("the watchdog has its order", SOON, || {
+        ensure!(client.data_dir().join(format!("client/watchdog/{}.json", old.id)).exists());
+        Ok(())
+    });
+    client.signal(Signal::SIGSTOP);
+    wait_for("the replacement runs", 2 * SOON, || {
+        let allocs = api.allocs("single")?;
+        ensure!(allocs.iter().any(|alloc| alloc.id != old.id && alloc.runs()), "{}", list(&allocs));
+        Ok(())
+    });
+    assert!(processes::of_alloc(&old.id).is_empty());
+}
+
+#[test]
 fn a_client_that_leaves_moves_its_allocations_elsewhere_first() {
     let mut cluster = Cluster::builder().servers(1).start();
     let mut leaving = cluster.next_client("  drain_on_shutdown {\n    deadline = \"20s\"\n  }\n");
@@ -81,9 +102,14 @@ fn a_client_that_leaves_moves_its_allocations_elsewhere_first() {
     cluster.clients.push(leaving);
     let api = cluster.api();
     api.wait_nodes(1, SOON);
-    let migrate = "    migrate {\n      min_healthy_time = \"1s\"\n    }\n";
+    let migrate =
+        "    migrate {\n      min_healthy_time = \"1s\"\n    }\n    ephemeral_disk {\n      migrate = true\n    }\n";
     cluster.run_job(&jobs::shell("moving", 1, "exec sleep 100000", migrate));
     let before = api.wait_running("moving", 1, SOON);
+    let rows = |client: usize, alloc: &str, cluster: &Cluster| {
+        cluster.clients[client].data_dir().join(format!("alloc/{alloc}/alloc/data/rows"))
+    };
+    std::fs::write(rows(0, &before[0].id, &cluster), "rows").unwrap();
     let mut other = cluster.next_client("");
     other.start();
     cluster.clients.push(other);
@@ -93,7 +119,7 @@ fn a_client_that_leaves_moves_its_allocations_elsewhere_first() {
     assert!(status.success(), "the agent exited with {status}");
     assert!(processes::of_alloc(&before[0].id).is_empty(), "the agent left a task behind");
     let after = api.wait_running("moving", 1, SOON);
-    assert_ne!(after[0].node_id, before[0].node_id);
+    assert_eq!(std::fs::read_to_string(rows(1, &after[0].id, &cluster)).unwrap(), "rows");
     let node = api.get(&format!("/v1/node/{}", before[0].node_id)).unwrap();
     assert_eq!((&node["Status"], &node["SchedulingEligibility"]), (&"down".into(), &"ineligible".into()));
 }

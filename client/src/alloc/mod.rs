@@ -10,6 +10,7 @@ pub(crate) mod checks;
 pub(crate) mod dir;
 pub(crate) mod disk_watch;
 pub(crate) mod hooks;
+pub(crate) mod lineage;
 pub(crate) mod load;
 mod pacing;
 pub(crate) mod ports;

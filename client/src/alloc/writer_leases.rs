@@ -1,14 +1,14 @@
-//! Has the watchdog kill the users of CSI volumes before the servers take them for stopped by `stop_on_client_after`.
+//! Has the watchdog kill tasks before the servers take them for stopped by `stop_on_client_after`.
 //!
-//! The agent stops them in time itself. This covers an agent that is stopped, killed or frozen while its tasks write on.
+//! The agent stops them in time itself. This covers an agent that is stopped, killed or frozen while its tasks run on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use orch_driver::TaskId;
-use orch_model::job::TaskGroup;
-use orch_model::{AllocId, Timestamp};
+use orch_model::job::{LifecycleKind, TaskGroup};
+use orch_model::{AllocId, Allocation, Timestamp};
 use tracing::warn;
 
 use super::registry::{AllocView, Registry};
@@ -27,8 +27,13 @@ type Lease = (Timestamp, Duration, Vec<TaskId>);
 pub(crate) async fn renew(watchdog: Watchdog, registry: Registry, contact: Arc<ServerContact>) {
     let (mut changes, mut leases) = (registry.subscribe(), BTreeMap::<AllocId, Lease>::new());
     loop {
-        let users = registry.select(|view| view.runner.is_some() && view.alloc.csi_volumes().next().is_some());
         let former = std::mem::take(&mut leases);
+        let is_limited = |view: &AllocView| view.alloc.task_group().and_then(TaskGroup::offline_limit).is_some();
+        let users = registry.select(|view| view.runner.is_some() && is_limited(view));
+        // An update in place may have removed the limit.
+        for id in former.keys().filter(|id| registry.get(**id).is_some_and(|view| !is_limited(&view))) {
+            watchdog.cancel(&id.to_string());
+        }
         for view in &users {
             let lease = renew_one(&watchdog, view, &contact, former.get(&view.alloc.id)).await;
             leases.extend(lease.map(|lease| (view.alloc.id, lease)));
@@ -48,13 +53,12 @@ async fn renew_one(
     former: Option<&Lease>,
 ) -> Option<Lease> {
     let name = view.alloc.id.to_string();
-    let limit = view.alloc.task_group().and_then(TaskGroup::stopped_after_loss);
-    let Some(limit) = limit.map(|limit| limit.to_std().saturating_sub(MARGIN)) else {
-        // An update in place may have removed the limit.
-        watchdog.cancel(&name);
-        return None;
-    };
-    let tasks = view.running_tasks().await.ok()?;
+    let limit = view.alloc.task_group()?.stopped_after_loss()?.to_std().saturating_sub(MARGIN);
+    let mut tasks = view.running_tasks().await.ok()?;
+    // The servers do not wait for `poststop` tasks, so those may finish, unless their volume is given to another node.
+    if view.alloc.csi_volumes().next().is_none() {
+        tasks.retain(|running| !is_poststop(&view.alloc, &running.id.task));
+    }
     let lease = (contact.last(), limit, tasks.iter().map(|task| task.id.clone()).collect());
     if former == Some(&lease) {
         return Some(lease);
@@ -69,7 +73,12 @@ async fn renew_one(
     if !groups.is_empty()
         && let Err(error) = watchdog.arm(&name, left, Action::Kill, groups)
     {
-        warn!(alloc_id = name, %error, "cannot renew the lease of a volume's user: the watchdog may kill it, or miss it");
+        warn!(alloc_id = name, %error, "cannot renew the lease of an allocation: the watchdog may kill it, or miss it");
     }
     Some(lease)
+}
+
+fn is_poststop(alloc: &Allocation, name: &str) -> bool {
+    let mut tasks = alloc.task_group().into_iter().flat_map(|group| &group.tasks);
+    tasks.any(|task| task.name == name && task.lifecycle_kind() == Some(LifecycleKind::Poststop))
 }

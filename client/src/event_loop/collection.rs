@@ -8,7 +8,7 @@ use std::time::Duration;
 use nix::sys::statvfs::statvfs;
 use orch_model::allocation::{AllocUpdate, ClientStatus, StopReason};
 use orch_model::job::JobType;
-use orch_model::{AllocId, Allocation, Timestamp};
+use orch_model::{AllocId, Timestamp};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
@@ -166,7 +166,7 @@ impl EventLoop {
         let fallbacks: BTreeSet<AllocId> =
             on_trial.filter_map(|entry| Some(self.last_healthy(&entry.alloc)?.id)).collect();
         let ended = self.allocs.iter().filter(|(id, entry)| {
-            let is_needed = fallbacks.contains(id) || self.stand_ins.contains_key(id);
+            let is_needed = fallbacks.contains(id) || self.stand_ins.contains_key(id) || self.has_heir(entry);
             let has_ended = entry.runner.is_none() && entry.status().is_terminal() && !is_needed;
             has_ended && !entry.collected && !entry.removed && !self.outbox.contains(**id)
         });
@@ -195,9 +195,10 @@ impl EventLoop {
 /// Whether the allocation's data is kept for a replacement that may still come.
 fn keeps_data(entry: &AllocEntry) -> bool {
     let may_be_replaced = match entry.alloc.stop_reason {
-        Some(StopReason::NotNeeded | StopReason::Reconnected) => false,
+        Some(StopReason::Reconnected) => false,
         Some(
             StopReason::Updated
+            | StopReason::NotNeeded
             | StopReason::Migrating
             | StopReason::Preempted
             | StopReason::Lost
@@ -207,17 +208,11 @@ fn keeps_data(entry: &AllocEntry) -> bool {
         ) => true,
         None => entry.status() != ClientStatus::Complete || job_type(&entry.alloc) == JobType::Service,
     };
-    may_be_replaced && has_sticky_disk(&entry.alloc)
-}
-
-pub(super) fn has_sticky_disk(alloc: &Allocation) -> bool {
-    let disk = alloc.task_group().and_then(|group| group.ephemeral_disk.as_ref());
-    disk.is_some_and(|disk| disk.sticky || disk.migrate)
+    may_be_replaced && entry.alloc.has_sticky_disk()
 }
 
 pub(super) fn ended_at(entry: &AllocEntry) -> Timestamp {
-    let tasks = entry.update.as_ref().map_or(&entry.alloc.tasks, |update| &update.tasks);
-    tasks.iter().map(|task| task.finished_at).max().unwrap_or_default()
+    entry.tasks().iter().map(|task| task.finished_at).max().unwrap_or_default()
 }
 
 fn measure(dir: &Path) -> nix::Result<DiskFill> {

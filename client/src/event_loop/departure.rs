@@ -1,5 +1,8 @@
 //! Leaving the cluster: a drain of this node, and the stop of what must not run without the agent.
 
+use std::collections::BTreeSet;
+
+use orch_model::AllocId;
 use orch_model::job::JobType;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -18,11 +21,15 @@ pub(super) struct Departure {
     drain: Option<(ShutdownDrain, oneshot::Sender<()>)>,
     /// Waits until the node is empty, perhaps except for `system` and `sysbatch` jobs.
     empty: Option<(ShutdownDrain, oneshot::Sender<()>)>,
+    /// Allocations whose successors on other nodes have yet to copy their ephemeral disks.
+    awaited_disks: BTreeSet<AllocId>,
 }
 
 impl EventLoop {
     /// Asks the servers for a drain, in this session or the next one, and replies once it has begun.
     pub(super) fn drain(&mut self, drain: ShutdownDrain, reply: oneshot::Sender<()>) {
+        let migrates = |entry: &&AllocEntry| entry.runner.is_some() && entry.alloc.has_migrating_disk();
+        self.departure.awaited_disks = self.allocs.values().filter(migrates).map(|entry| entry.alloc.id).collect();
         self.departure.drain = Some((drain, reply));
         self.request_drain();
     }
@@ -45,7 +52,11 @@ impl EventLoop {
         self.departure.empty = Some((drain, reply));
     }
 
-    /// Replies to the pending request once the allocations have ended and the servers know it.
+    pub(super) fn disk_sent(&mut self, id: AllocId) {
+        self.departure.awaited_disks.remove(&id);
+    }
+
+    /// Replies to the pending request once the allocations have ended, the servers know it, and their disks are copied.
     pub(super) fn reply_if_empty(&mut self) {
         let Some((drain, reply)) = self.departure.empty.take() else { return };
         let stays = |entry: &AllocEntry| match job_type(&entry.alloc) {
@@ -55,7 +66,11 @@ impl EventLoop {
         let has_ended = |entry: &AllocEntry| {
             entry.runner.is_none() && entry.status().is_terminal() && !self.outbox.contains(entry.alloc.id)
         };
-        if self.allocs.values().all(|entry| entry.removed || stays(entry) || has_ended(entry)) {
+        let is_awaited = |entry: &AllocEntry| {
+            let has_moved = entry.alloc.next.is_some_and(|next| !self.allocs.contains_key(&next));
+            has_moved && self.departure.awaited_disks.contains(&entry.alloc.id)
+        };
+        if self.allocs.values().all(|entry| entry.removed || stays(entry) || has_ended(entry) && !is_awaited(entry)) {
             let _requester_gone = reply.send(());
         } else {
             self.departure.empty = Some((drain, reply));

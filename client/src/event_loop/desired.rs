@@ -60,6 +60,11 @@ impl DesiredAllocs {
         self.missing.as_ref().is_some_and(|missing| missing.contains(&id))
     }
 
+    /// Has the next inventory request an allocation, although the servers may not have changed it.
+    pub(super) fn outdate(&mut self, id: AllocId) {
+        self.known.insert(id, StateIndex::default());
+    }
+
     /// Starts a new session.
     pub(super) fn opened(&mut self) {
         self.missing = None;

@@ -88,7 +88,9 @@ impl EventLoop {
     pub(super) fn settle_stand_ins(&mut self) -> bool {
         let mut awaits_link = false;
         for (id, StandIn { successor, is_fallback }) in self.stand_ins.clone() {
-            let Some(entry) = self.allocs.get(&id).filter(|_| !self.hold.allocs.contains(&id)) else { continue };
+            // The record that is under way may say that it goes on.
+            let is_settled = !self.hold.allocs.contains(&id) && !self.desired.is_outdated(id);
+            let Some(entry) = self.allocs.get(&id).filter(|_| is_settled) else { continue };
             let must_stop =
                 matches!(entry.alloc.stop_reason, Some(StopReason::NodeTainted | StopReason::StoppedByUser));
             let next = self.allocs.get(&successor).filter(|next| !next.removed && !next.alloc.desired.is_stop());
@@ -186,9 +188,7 @@ fn may_miss_revert(failed: &Allocation) -> bool {
 /// A sticky disk has moved to the new version, which may have changed its data.
 fn may_fall_back(failed: &Allocation) -> bool {
     let may_run_again = |group: &orch_model::job::TaskGroup| {
-        group.offline_limit().is_none()
-            && !group.ends_on_success()
-            && !group.ephemeral_disk.as_ref().is_some_and(|disk| disk.sticky || disk.migrate)
+        group.offline_limit().is_none() && !group.ends_on_success() && !group.has_sticky_disk()
     };
     !failed.desired.is_stop() && failed.task_group().is_some_and(may_run_again)
 }

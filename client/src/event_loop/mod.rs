@@ -24,7 +24,9 @@ mod outbox;
 mod removal;
 mod reporting;
 mod restore;
+mod retries;
 mod runners;
+mod succession;
 mod traces;
 
 use self::collection::Collection;
@@ -34,7 +36,9 @@ use self::offline::OfflineLimits;
 use self::outbox::Outbox;
 use self::reporting::GaugeTimer;
 use self::restore::{EarlierTasks, RebootHold};
+use self::retries::Retries;
 use self::runners::Runners;
+use self::succession::KeptDisks;
 use crate::alloc::registry::{AllocView, Registry};
 use crate::alloc::runner::{KillReason, RunnerHandle};
 use crate::config::ShutdownDrain;
@@ -51,6 +55,8 @@ pub(crate) enum LoopRequest {
     Drain { drain: ShutdownDrain, reply: oneshot::Sender<()> },
     /// Replies once all allocations that this drain moves have ended and the servers know it.
     AwaitEmpty { drain: ShutdownDrain, reply: oneshot::Sender<()> },
+    /// A successor on another node has read the ephemeral disk of this allocation to its end.
+    DiskSent(AllocId),
     /// Removes the directory of a terminal allocation, or those of all.
     Collect { alloc: Option<AllocId>, reply: oneshot::Sender<CollectOutcome> },
     /// Replaces the learned servers, until one of them announces its own list.
@@ -131,6 +137,8 @@ pub(crate) struct EventLoop {
     stand_ins: BTreeMap<AllocId, StandIn>,
     /// Allocations that this node has gone back to. It does so again if the servers' next attempt fails, too.
     fallbacks: BTreeSet<AllocId>,
+    kept_disks: KeptDisks,
+    retries: Retries,
     earlier_tasks: EarlierTasks,
     /// Whether the machine was rebooted since the agent last ran.
     rebooted: bool,
@@ -162,6 +170,7 @@ impl EventLoop {
             desired: DesiredAllocs::new(known, meta.seen_index),
             collection: Collection::new(&context.config.gc),
             offline: OfflineLimits::new(Arc::clone(&channels.contact), channels.offline_limit.clone()),
+            retries: Retries::new(context.clock.now()),
             context,
             channels,
             registry,
@@ -172,6 +181,7 @@ impl EventLoop {
             waiting: BTreeSet::new(),
             stand_ins: BTreeMap::new(),
             fallbacks: BTreeSet::new(),
+            kept_disks: KeptDisks::default(),
             earlier_tasks: EarlierTasks::new(tasks),
             rebooted,
             hold: RebootHold::default(),
@@ -182,13 +192,19 @@ impl EventLoop {
             stop_reply: None,
             departure: Departure::default(),
         };
-        for (id, StoredAlloc { alloc, collected, stand_in }) in allocs {
+        for (id, StoredAlloc { alloc, collected, stand_in, removed }) in allocs {
+            if removed {
+                agent.kept_disks.keep(id);
+            }
             let health = agent.context.state.health(id).filter(|health| Some(health.deployment) == alloc.deployment_id);
             let health = health.and_then(|health| health.healthy);
             agent.fallbacks.extend(stand_in.filter(|stand_in| stand_in.is_fallback).map(|_| id));
             agent.stand_ins.extend(stand_in.map(|stand_in| (id, stand_in)));
             let job = agent.desired.shared_job(&alloc.job);
-            agent.allocs.insert(id, AllocEntry { health, ..AllocEntry::new(Arc::new(alloc.with_job(job)), collected) });
+            agent.allocs.insert(
+                id,
+                AllocEntry { health, removed, ..AllocEntry::new(Arc::new(alloc.with_job(job)), collected) },
+            );
             agent.publish(id);
         }
         agent
@@ -208,6 +224,8 @@ impl EventLoop {
             let next_batch = self.send_updates();
             self.reply_if_stopped();
             self.reply_if_empty();
+            let next_retry = self.next_retry();
+            let next_expiry = self.kept_disks.next_expiry();
             tokio::select! {
                 () = shutdown.cancelled() => break,
                 Some(event) = self.channels.events.recv() => self.handle_event(event),
@@ -216,7 +234,9 @@ impl EventLoop {
                 Some(ended) = self.runners.tasks.join_next() => self.runner_ended(ended),
                 Some(cleaned) = self.cleanups.join_next() => self.cleanup_ended(cleaned),
                 step = self.collection.next_step() => self.collect_step(step),
-                () = tokio::time::sleep_until(next_batch.unwrap_or_else(Instant::now)), if next_batch.is_some() => {}
+                () = reached(next_batch) => {}
+                () = reached(next_retry) => self.retry_failed(),
+                () = reached(next_expiry) => self.expire_kept_disks(),
                 () = self.gauges.due() => self.set_gauges(),
                 () = self.hold.expired() => self.release_services(),
                 () = self.offline.due() => self.check_contact(),
@@ -265,7 +285,7 @@ impl EventLoop {
                 self.report_again(&unknown);
                 let diff = self.desired.inventory(index, &items);
                 for id in diff.removed {
-                    self.remove_alloc(id);
+                    self.remove_forgotten(id);
                 }
                 if !diff.needed.is_empty() {
                     self.send(ClientMessage::Need(diff.needed));
@@ -301,6 +321,7 @@ impl EventLoop {
         stopped.into_iter().for_each(|id| self.stop_unless_standing_in(id));
         new.into_iter().for_each(|alloc| self.apply_alloc(alloc));
         for id in changes.removed {
+            self.cancel_retry(id);
             self.remove_alloc(id);
         }
         self.save_meta();
@@ -322,6 +343,12 @@ impl EventLoop {
     fn apply_alloc(&mut self, alloc: Arc<Allocation>) {
         let id = alloc.id;
         let stop = alloc.is_terminal();
+        self.kept_disks.release(id);
+        if !stop {
+            // After a revert or a restore, the servers want a stand-in again.
+            self.stand_ins.remove(&id);
+            self.fallbacks.remove(&id);
+        }
         match self.allocs.get_mut(&id) {
             Some(entry) => {
                 if entry.alloc.deployment_id != alloc.deployment_id {
@@ -385,6 +412,7 @@ impl EventLoop {
             }
             LoopRequest::Drain { drain, reply } => self.drain(drain, reply),
             LoopRequest::AwaitEmpty { drain, reply } => self.await_empty(drain, reply),
+            LoopRequest::DiskSent(id) => self.disk_sent(id),
             LoopRequest::Collect { alloc, reply } => {
                 let _requester_gone = reply.send(self.collect(alloc));
             }
@@ -433,6 +461,7 @@ impl EventLoop {
                 alloc,
                 collected: entry.collected,
                 stand_in: self.stand_ins.get(&id).copied(),
+                removed: entry.removed,
             });
         }
     }
@@ -444,17 +473,24 @@ impl EventLoop {
         self.outbox.set_starting(id, self.allocs.get(&id).is_some_and(AllocEntry::is_starting));
         match self.allocs.get(&id).filter(|entry| !entry.removed) {
             Some(entry) => {
-                let tasks = entry.update.as_ref().map_or(&entry.alloc.tasks, |update| &update.tasks);
                 let view = AllocView {
                     alloc: Arc::clone(&entry.alloc),
                     runner: entry.runner.clone(),
                     status: entry.status(),
-                    tasks: Arc::clone(tasks),
+                    tasks: Arc::clone(entry.tasks()),
                     collected: entry.collected,
                 };
                 self.registry.set(id, view);
             }
             None => self.registry.remove(id),
         }
+    }
+}
+
+/// Waits until a deadline; for ever without one.
+async fn reached(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
     }
 }

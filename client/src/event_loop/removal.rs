@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
 use super::EventLoop;
-use super::collection::{ended_at, has_sticky_disk};
+use super::collection::ended_at;
 use crate::alloc::dir::AllocDir;
 use crate::alloc::runner::KillReason;
 use crate::error::Error;
@@ -29,7 +29,7 @@ impl EventLoop {
         entry.removed = true;
         match &entry.runner {
             Some(runner) => drop(runner.stop(KillReason::Requested)),
-            None => self.clean_up(id),
+            None => self.clean_up_removed(id),
         }
         self.publish(id);
     }
@@ -116,7 +116,7 @@ fn trash_sticky_disk(
     id: AllocId,
     alloc: Option<&Allocation>,
 ) -> Result<(), Error> {
-    if !volumes.has_trash() || !alloc.is_none_or(has_sticky_disk) || !dir.reduce_to_data()? {
+    if !volumes.has_trash() || !alloc.is_none_or(Allocation::has_sticky_disk) || !dir.reduce_to_data()? {
         return Ok(());
     }
     match volumes.trash_sticky_disk(id, alloc, dir.root()) {

@@ -83,6 +83,13 @@ impl EarlierTasks {
         stored.is_some_and(|((id, _), _)| *id == alloc) || self.listed.keys().any(|task| task.alloc_id == alloc)
     }
 
+    /// Whether all tasks of the allocation had ended. The node's copy of its record does not tell.
+    fn has_ended(&self, alloc: &Allocation) -> bool {
+        let mut tasks = alloc.task_group().into_iter().flat_map(|group| &group.tasks);
+        let is_dead = |stored: &StoredTask| stored.state.state == TaskRunState::Dead;
+        tasks.all(|task| self.stored.get(&(alloc.id, task.name.clone())).is_some_and(is_dead))
+    }
+
     /// Takes the records of an allocation's tasks, in the order of its group.
     pub(super) fn take(&mut self, alloc: &Allocation) -> Vec<Option<StoredTask>> {
         let tasks = alloc.task_group().map_or(&[][..], |group| &group.tasks);
@@ -166,13 +173,13 @@ impl EventLoop {
     }
 
     /// The time after a reboot at which an allocation starts without a server; `None` if it waits for one.
-    fn offline_delay(&self, id: AllocId) -> Option<Duration> {
+    pub(super) fn offline_delay(&self, id: AllocId) -> Option<Duration> {
         // On other hardware this may be a copy, beside which the original runs.
         if !self.meta.hardware.is_empty() && self.meta.hardware != self.context.instance.hardware {
             return None;
         }
         let alloc = &self.allocs.get(&id)?.alloc;
-        if alloc.is_terminal() && !self.stand_ins.contains_key(&id) {
+        if alloc.desired.is_stop() && !self.stand_ins.contains_key(&id) || self.earlier_tasks.has_ended(alloc) {
             // Its runner only records its end.
             return Some(SHORT_HOLD);
         }

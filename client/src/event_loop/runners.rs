@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use orch_model::allocation::{AllocPort, AllocUpdate};
+use orch_model::allocation::AllocUpdate;
 use orch_model::{AllocId, Allocation};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
@@ -11,7 +11,7 @@ use tracing::error;
 
 use super::{AllocEntry, EventLoop};
 use crate::alloc::hooks::has_downloads;
-use crate::alloc::runner::{AllocRunner, InitialTasks, KillReason, PreviousAlloc};
+use crate::alloc::runner::{AllocRunner, InitialTasks, KillReason};
 
 /// Capacity of the queue of status updates. Runners wait while it is full.
 const UPDATES: usize = 64;
@@ -115,7 +115,9 @@ impl EventLoop {
             self.update_reserved_cores(id);
             self.publish(id);
             if removed {
-                self.clean_up(id);
+                self.clean_up_removed(id);
+            } else {
+                self.plan_retry(id);
             }
         }
         self.waiting.remove(&id);
@@ -131,53 +133,4 @@ impl EventLoop {
         let running = self.allocs.values().filter(|entry| entry.runner.is_some());
         self.context.cores.set_reserved(running.flat_map(|entry| entry.alloc.cores.iter().copied()).collect());
     }
-
-    /// Whether an allocation must wait, because one that it replaces, has preempted or shares a port with is still stopping.
-    fn waits_for_previous(&self, alloc: &Allocation) -> bool {
-        let mut previous = alloc.predecessors().filter_map(|previous| self.allocs.get(&previous));
-        let is_stopping = |previous: &AllocEntry| previous.alloc.desired.is_stop() || previous.alloc.handed_over;
-        // Servers count the ports of lost and purged allocations as free. After a reconnect, the replacement can arrive before
-        // the stop of the lost one.
-        let holds_port = |other: &AllocEntry| {
-            let may_end = other.removed || other.alloc.is_terminal() || self.desired.is_outdated(other.alloc.id);
-            other.runner.is_some() && may_end && share_port(alloc, &other.alloc)
-        };
-        !alloc.is_terminal()
-            && (previous.any(|previous| previous.runner.is_some() && is_stopping(previous))
-                || self.stand_in_for(alloc.id).is_some()
-                || !alloc.ports.is_empty() && self.allocs.values().any(holds_port))
-    }
-
-    /// Starts the allocations that waited for `previous`, unless they still have to.
-    pub(super) fn start_replacements(&mut self, previous: AllocId) {
-        let ended = self.allocs.get(&previous).map(|entry| &entry.alloc);
-        let successor = self.stand_ins.get(&previous).map(|stand_in| stand_in.successor);
-        let follows = |alloc: &Allocation| {
-            successor == Some(alloc.id)
-                || alloc.predecessors().any(|id| id == previous)
-                || ended.is_some_and(|ended| share_port(alloc, ended))
-        };
-        let replaces = |id: &&AllocId| self.allocs.get(id).is_some_and(|entry| follows(&entry.alloc));
-        for id in self.waiting.iter().filter(replaces).copied().collect::<Vec<_>>() {
-            self.start(id);
-        }
-    }
-
-    /// The allocation whose data `alloc` takes over, if its group's ephemeral disk is sticky or migrates.
-    fn previous_data(&self, alloc: &Allocation) -> Option<PreviousAlloc> {
-        let disk = alloc.task_group()?.ephemeral_disk.as_ref().filter(|disk| disk.sticky || disk.migrate)?;
-        let previous = alloc.previous.filter(|_| !alloc.is_terminal())?;
-        match self.allocs.get(&previous) {
-            Some(entry) if entry.runner.is_none() && !entry.collected => Some(PreviousAlloc::Local(previous)),
-            // Its data is in use, or was garbage collected.
-            Some(_) => None,
-            None => disk.migrate.then_some(PreviousAlloc::Remote(previous)),
-        }
-    }
-}
-
-fn share_port(alloc: &Allocation, other: &Allocation) -> bool {
-    let is_held =
-        |port: &AllocPort| other.ports.iter().any(|held| (held.address, held.value) == (port.address, port.value));
-    alloc.ports.iter().any(|port| !port.ignore_collision && is_held(port))
 }

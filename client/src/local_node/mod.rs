@@ -9,7 +9,6 @@ use crate::alloc::registry::AllocView;
 use crate::alloc::runner::HoldRequest;
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::TryStreamExt;
 use orch_api::allocation::AllocHoldRequest;
 use orch_api::job_logs::NodeLogQuery;
 use orch_api::service::CheckResult;
@@ -31,6 +30,7 @@ use orch_node_api::local::{
 use orch_node_api::{Error, LocalNode, Request, Response};
 
 mod dir_watch;
+mod disks;
 mod error;
 mod exec;
 mod files;
@@ -51,7 +51,6 @@ pub(crate) use self::handle::HandleChannels;
 
 use self::error::RequestError;
 use self::files::{AllocFiles, blocking};
-use crate::alloc::dir::snapshot;
 use crate::alloc::runner::{AllocCommand, TaskRequestError};
 use crate::event_loop::{CollectOutcome, LoopRequest};
 use crate::node::identity;
@@ -120,20 +119,6 @@ impl Handle {
             Some(index) => Ok(view.tasks.get(index).map(|state| state.paused).unwrap_or_default()),
             None => Err(TaskRequestError::UnknownTask(task).into()),
         }
-    }
-
-    /// Archives the data of a terminal allocation, for its successor on another node.
-    fn pack_data(&self, alloc: AllocId) -> Result<ByteStream, RequestError> {
-        let (view, dir) = self.view_with_dir(alloc)?;
-        // Its tasks may still write.
-        if view.runner.is_some() {
-            return Err(RequestError::AllocNotEnded);
-        }
-        let group = view.alloc.task_group();
-        let tasks = group.map_or_else(Vec::new, |group| group.tasks.iter().map(|task| task.name.clone()).collect());
-        let archive = snapshot::pack(dir, tasks, &self.context.streams);
-        let failed = |source| RequestError::File { path: "cannot read the allocation's data".to_owned(), source };
-        Ok(Box::pin(archive.map_err(move |error| failed(error).into())))
     }
 
     async fn collect(&self, alloc: AllocId) -> Result<(), RequestError> {
@@ -246,7 +231,7 @@ impl LocalNode for Handle {
     }
 
     async fn snapshot(&self, alloc: AllocId) -> Result<ByteStream, Error> {
-        Ok(self.pack_data(alloc)?)
+        Ok(self.pack_data(alloc).await?)
     }
 
     async fn gc_alloc(&self, alloc: AllocId) -> Result<(), Error> {

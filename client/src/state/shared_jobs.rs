@@ -116,7 +116,12 @@ mod tests {
         let job_records =
             |state: &LocalState| state.journal.keys().iter().filter(|key| key.starts_with(b"job/")).count();
         let put = |state: &LocalState, number, job: &Arc<Job>| {
-            state.put_alloc(&StoredAlloc { alloc: testing::alloc(number, job), collected: false, stand_in: None });
+            state.put_alloc(&StoredAlloc {
+                alloc: testing::alloc(number, job),
+                collected: false,
+                stand_in: None,
+                removed: false,
+            });
         };
         let (first, single) = (Arc::new(testing::job("web", 3)), Arc::new(testing::job("once", 1)));
         let same_version = Arc::new(Job { priority: 70, ..(*first).clone() });

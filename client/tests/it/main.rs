@@ -11,6 +11,8 @@ mod lifecycle;
 mod migration;
 mod recovery;
 mod requests;
+mod retries;
+mod succession;
 mod tasks;
 mod templates;
 mod tokens;

@@ -217,7 +217,7 @@ struct Meta {
     boot_id: String,
 }
 
-fn pretend_reboot(machine: &Machine) {
+pub(crate) fn pretend_reboot(machine: &Machine) {
     let disk = Arc::new(RealDisk::open(machine.state_dir()).unwrap());
     let (journal, _) = Journal::open(disk, JournalOptions::new("state")).unwrap();
     let meta: Meta = document::decode(&journal.get(b"meta").unwrap().unwrap()).unwrap();

@@ -124,6 +124,11 @@ impl AllocDir {
         [(self.task(task).secrets, secrets_mib), (vault, VAULT_MIB)].map(remount).contains(&true)
     }
 
+    /// Whether there is a file that the next allocation would take over.
+    pub(crate) fn has_data(&self, tasks: &[String]) -> bool {
+        data_paths(tasks).any(|path| fs::read_dir(self.root.join(path)).is_ok_and(|mut files| files.next().is_some()))
+    }
+
     /// Moves the data of a previous allocation here. Idempotent.
     pub(crate) fn take_data(&self, previous: &Self, tasks: &[String]) -> Result<(), Error> {
         self.create_shared(false)?;

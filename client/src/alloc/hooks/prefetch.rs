@@ -79,7 +79,7 @@ async fn attempt(setup: &TaskSetup) -> Result<(), PrepareError> {
     for hook in [&EnvironmentHook as &dyn TaskHook, &UserHook, &DirectoriesHook] {
         hook.prestart(setup, &mut prepared).await?;
     }
-    let takes_over_data = setup.group()?.ephemeral_disk.as_ref().is_some_and(|disk| disk.sticky || disk.migrate);
+    let takes_over_data = setup.group()?.has_sticky_disk();
     artifacts::fetch(setup, &prepared, takes_over_data.then_some(&setup.prefetched)).await?;
     // An image that a template names is only known at the start.
     let is_known = !(task.templates.iter().any(|template| template.envvars) && has_variables(task.config.get("image")));

@@ -5,7 +5,8 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt, TryStreamExt, stream};
+use bytes::Bytes;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use orch_failure::ErrorChain;
 use orch_model::AllocId;
 use orch_model::allocation::EventKind;
@@ -36,10 +37,14 @@ pub(crate) enum PreviousAlloc {
     Local(AllocId),
     /// It ran on another node.
     Remote(AllocId),
+    /// Its data is in use, was garbage collected, or stays on another node.
+    Unavailable(AllocId),
+    /// It was removed with its job, which may have been another of the same name.
+    Trashed,
 }
 
 /// Why the data could not be downloaded.
-enum DownloadError {
+pub(crate) enum DownloadError {
     /// The previous allocation is still running.
     NotEnded,
     /// A retry may succeed.
@@ -62,12 +67,14 @@ impl AllocRunner {
             dir: self.dir.clone(),
             tasks: self.machine.tasks().iter().map(|member| member.name.clone()).collect(),
         };
+        let is_download = matches!(previous, PreviousAlloc::Remote(_));
         let outcome = {
             let mut desired = self.desired.clone();
             tokio::select! {
                 () = detach.cancelled() => return false,
                 outcome = migration.run(previous) => Some(outcome),
-                Ok(_) = desired.wait_for(|desired| desired.stop.is_some()) => None,
+                // A move on this node goes on in its thread, and the next allocation must find the data in one place.
+                Ok(_) = desired.wait_for(|desired| desired.stop.is_some()), if is_download => None,
             }
         };
         let message = match outcome {
@@ -76,10 +83,7 @@ impl AllocRunner {
                 warn!(alloc_id = %self.alloc.id, error, "allocation starts without the data of the previous one");
                 error
             }
-            None => {
-                self.apply_desired();
-                return true;
-            }
+            None => return true,
         };
         let now = self.context.clock.now();
         for index in 0..self.queues.len() {
@@ -103,6 +107,10 @@ impl Migration {
         match previous {
             PreviousAlloc::Local(id) => {
                 let source = AllocDir::new(&self.context.config.alloc_dir, id);
+                // It may have passed its data on to an allocation that a restore has removed.
+                if !source.shared().join("data").exists() && !self.dir.has_data(&self.tasks) {
+                    return Err(unavailable(id));
+                }
                 let (dir, tasks) = (self.dir.clone(), self.tasks.clone());
                 let moved = spawn_blocking(move || dir.take_data(&source, &tasks)).await;
                 moved
@@ -110,6 +118,10 @@ impl Migration {
                     .and_then(|moved| moved.map_err(|error| ErrorChain(&error).to_string()))
                     .map_err(|error| format!("Data of allocation {} could not be taken over: {error}", id.short()))?;
                 Ok(format!("Took over the data of allocation {}", id.short()))
+            }
+            PreviousAlloc::Unavailable(id) => Err(unavailable(id)),
+            PreviousAlloc::Trashed => {
+                Err("Starting with an empty disk: `orch volume trash list` shows that of an earlier run".to_owned())
             }
             PreviousAlloc::Remote(id) => {
                 let began = Instant::now();
@@ -143,33 +155,12 @@ impl Migration {
     }
 
     async fn download(&self, id: AllocId) -> Result<(), DownloadError> {
-        let channel = self.context.connected.borrow().clone();
-        let no_session = || DownloadError::Temporary("this client has no connection to a server".to_owned());
-        let request = http::Request::get(format!("/v1/client/allocation/{id}/snapshot"))
-            .header("host", "orch")
-            // With ACLs, servers give a node the data of allocations that it replaces.
-            .header("x-orch-node", self.context.node_id.to_string())
-            .header("x-nomad-token", self.context.description.borrow().secret_id.reveal())
-            .body(Body::empty())
-            .map_err(|error| DownloadError::Permanent(error.to_string()))?;
-        let response = tunnel(channel.ok_or_else(no_session)?, request, &self.context.streams)
-            .await
-            .map_err(|error| DownloadError::Temporary(error.to_string()))?;
-        let (status, mut body) = (response.status(), response.into_body().into_data_stream());
-        if !status.is_success() {
-            let message = body.try_next().await.ok().flatten().unwrap_or_default();
-            let error = format!("{status}: {}", String::from_utf8_lossy(&message).trim());
-            return Err(match status.as_u16() {
-                409 => DownloadError::NotEnded,
-                408 | 429 | 500.. => DownloadError::Temporary(error),
-                _ => DownloadError::Permanent(error),
-            });
-        }
+        let body = request_snapshot(&self.context, id).await?;
         // The body is read by a blocking thread, which outlives this future if it is cancelled. Ending the body ends
         // the thread.
         let cancelled = CancellationToken::new();
         let _cancel_on_drop = cancelled.clone().drop_guard();
-        let body = body.map_err(io::Error::other).take_until(Box::pin(cancelled.cancelled_owned()));
+        let body = body.take_until(Box::pin(cancelled.cancelled_owned()));
         // Only a truncated archive is read this far.
         let body = body.chain(stream::iter([Err(ErrorKind::UnexpectedEof.into())]));
         let (dir, tasks) = (self.dir.clone(), self.tasks.clone());
@@ -180,4 +171,38 @@ impl Migration {
             Err(error) => Err(DownloadError::Temporary(error.to_string())),
         }
     }
+}
+
+fn unavailable(id: AllocId) -> String {
+    format!("Starting with an empty disk: the data of allocation {} is on another node, in use, or gone", id.short())
+}
+
+/// Asks for the data of an allocation of another node, which the servers give only to the node of its successor.
+pub(crate) async fn request_snapshot(
+    context: &Context,
+    id: AllocId,
+) -> Result<impl Stream<Item = io::Result<Bytes>> + Send + Unpin + use<>, DownloadError> {
+    let channel = context.connected.borrow().clone();
+    let no_session = || DownloadError::Temporary("this client has no connection to a server".to_owned());
+    let request = http::Request::get(format!("/v1/client/allocation/{id}/snapshot"))
+        .header("host", "orch")
+        // With ACLs, servers give a node the data of allocations that it replaces.
+        .header("x-orch-node", context.node_id.to_string())
+        .header("x-nomad-token", context.description.borrow().secret_id.reveal())
+        .body(Body::empty())
+        .map_err(|error| DownloadError::Permanent(error.to_string()))?;
+    let response = tunnel(channel.ok_or_else(no_session)?, request, &context.streams)
+        .await
+        .map_err(|error| DownloadError::Temporary(error.to_string()))?;
+    let (status, mut body) = (response.status(), response.into_body().into_data_stream());
+    if !status.is_success() {
+        let message = body.try_next().await.ok().flatten().unwrap_or_default();
+        let error = format!("{status}: {}", String::from_utf8_lossy(&message).trim());
+        return Err(match status.as_u16() {
+            409 => DownloadError::NotEnded,
+            408 | 429 | 500.. => DownloadError::Temporary(error),
+            _ => DownloadError::Permanent(error),
+        });
+    }
+    Ok(body.map_err(io::Error::other))
 }

@@ -31,7 +31,7 @@ mod tests;
 pub(crate) use self::handle::{AllocCommand, ExecTarget, HoldRequest, RunnerHandle, RunningTask, TaskRequestError};
 pub(crate) use self::machine::health::ChecksState;
 pub(crate) use self::machine::{KillReason, TaskInput};
-pub(crate) use self::migration::PreviousAlloc;
+pub(crate) use self::migration::{DownloadError, PreviousAlloc, request_snapshot};
 pub(crate) use self::steps::destroy;
 
 use self::handle::{DesiredAlloc, StartGate};
@@ -220,6 +220,8 @@ impl AllocRunner {
         if !self.migrate_data(&detach).await {
             return;
         }
+        // A stop may have come meanwhile.
+        self.apply_desired();
         if self.is_new {
             self.port_conflict = ports::conflict(&self.alloc, &self.context.foreign_ports).map(Into::into);
         }

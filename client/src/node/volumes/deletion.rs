@@ -136,6 +136,18 @@ impl HostVolumes {
         self.trash.put(HostVolumeId::from_uuid(id.as_uuid()), dir, volume, Origin::StickyDisk).map(drop)
     }
 
+    /// Whether the trash has a sticky disk with the name that this allocation's would get.
+    pub(crate) fn has_trashed_disk(&self, alloc: &Allocation) -> bool {
+        let name = sticky_disk_name(alloc);
+        let is_match = |entry: &Trashed| {
+            let volume = &entry.record.volume;
+            entry.record.origin == Origin::StickyDisk
+                && volume.name == name
+                && volume.namespace == alloc.job.namespace.as_str()
+        };
+        !self.trash.select(is_match).is_empty()
+    }
+
     /// The copies that moves have left, with the ID of their volume.
     pub(super) fn old_copies(&self) -> Vec<(HostVolumeId, Trashed)> {
         let with_volume = |entry: Trashed| match entry.record.origin {

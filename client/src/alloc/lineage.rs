@@ -1,0 +1,52 @@
+//! Finds the allocation that has the sticky disk of an instance.
+//!
+//! That is the nearest predecessor that has begun. One that was replaced while it waited has passed nothing on.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use orch_model::allocation::TaskState;
+use orch_model::{AllocId, Allocation};
+
+use super::dir::AllocDir;
+
+/// An allocation of this node, with the latest states of its tasks.
+pub(crate) type Ancestor = (Arc<Allocation>, Arc<[TaskState]>);
+
+/// Where the data is.
+#[derive(Debug, Clone)]
+pub(crate) enum DiskHolder {
+    Local(Arc<Allocation>),
+    /// This node does not have the allocation.
+    Unknown(AllocId),
+    /// None of them has begun.
+    Nobody,
+}
+
+/// The holder among `first` and its predecessors. `find` returns the allocations of this node. Reads directories.
+pub(crate) fn disk_holder(
+    first: Option<AllocId>,
+    alloc_dir: &Path,
+    find: &dyn Fn(AllocId) -> Option<Ancestor>,
+) -> DiskHolder {
+    let mut visited = Vec::new();
+    let mut next = first;
+    while let Some(id) = next.filter(|id| !visited.contains(id)) {
+        let Some((alloc, tasks)) = find(id) else { return DiskHolder::Unknown(id) };
+        if holds_disk(&alloc, &tasks, alloc_dir) {
+            return DiskHolder::Local(alloc);
+        }
+        visited.push(id);
+        next = alloc.previous;
+    }
+    DiskHolder::Nobody
+}
+
+/// Whether an allocation has begun, or was stopped between taking the disk over and its first task.
+pub(crate) fn holds_disk(alloc: &Allocation, tasks: &[TaskState], alloc_dir: &Path) -> bool {
+    tasks.iter().any(TaskState::has_begun) || AllocDir::new(alloc_dir, alloc.id).has_data(&task_names(alloc))
+}
+
+pub(crate) fn task_names(alloc: &Allocation) -> Vec<String> {
+    alloc.task_group().into_iter().flat_map(|group| &group.tasks).map(|task| task.name.clone()).collect()
+}

@@ -1,0 +1,66 @@
+//! The sticky disks of allocations that have ended, for their successors on other nodes.
+
+use std::io;
+
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt, stream};
+use orch_model::AllocId;
+use orch_node_api::local::ByteStream;
+
+use super::Handle;
+use super::error::RequestError;
+use crate::alloc::dir::snapshot;
+use crate::alloc::lineage::{DiskHolder, disk_holder, task_names};
+use crate::alloc::runner::{DownloadError, request_snapshot};
+use crate::event_loop::LoopRequest;
+
+type Archive = BoxStream<'static, io::Result<Bytes>>;
+
+impl Handle {
+    /// Archives the data that a terminal allocation leaves. If it never began, that is the data of its predecessor.
+    pub(super) async fn pack_data(&self, alloc: AllocId) -> Result<ByteStream, RequestError> {
+        let view = self.view(alloc)?;
+        if view.runner.is_some() {
+            return Err(RequestError::AllocNotEnded);
+        }
+        let find = |id| self.registry.get(id).map(|view| (view.alloc, view.tasks));
+        let holder = disk_holder(Some(alloc), &self.context.config.alloc_dir, &find);
+        let archive = match holder {
+            DiskHolder::Local(holder) => self.pack_own(holder.id)?,
+            DiskHolder::Unknown(id) if view.alloc.has_migrating_disk() => self.relay(id).await?,
+            DiskHolder::Unknown(_) | DiskHolder::Nobody => self.pack_own(alloc)?,
+        };
+        let requests = self.channels.requests.clone();
+        let sent = async move {
+            let _agent_stops = requests.send(LoopRequest::DiskSent(alloc)).await;
+            None
+        };
+        let archive = archive.chain(stream::once(sent).filter_map(std::future::ready));
+        Ok(Box::pin(archive.map_err(|source| unreadable(source).into())))
+    }
+
+    fn pack_own(&self, alloc: AllocId) -> Result<Archive, RequestError> {
+        let (view, dir) = self.view_with_dir(alloc)?;
+        // Its tasks may still write.
+        if view.runner.is_some() {
+            return Err(RequestError::AllocNotEnded);
+        }
+        Ok(snapshot::pack(dir, task_names(&view.alloc), &self.context.streams).boxed())
+    }
+
+    /// Passes on the data of a third node, which only this one may ask for.
+    async fn relay(&self, alloc: AllocId) -> Result<Archive, RequestError> {
+        match request_snapshot(&self.context, alloc).await {
+            Ok(archive) => Ok(archive.boxed()),
+            Err(DownloadError::NotEnded) => Err(RequestError::AllocNotEnded),
+            Err(DownloadError::Temporary(error) | DownloadError::Permanent(error)) => {
+                Err(unreadable(io::Error::other(error)))
+            }
+        }
+    }
+}
+
+fn unreadable(source: io::Error) -> RequestError {
+    RequestError::File { path: "cannot read the allocation's data".to_owned(), source }
+}
