@@ -242,6 +242,9 @@ pub(crate) fn numbered_job(number: u64, seed: &mut Seed) -> Job {
         let port = Port { label: "http".into(), value: 8080, host_network: "default".into(), ..Port::default() };
         group.networks.push(NetworkResource { reserved_ports: vec![port], ..NetworkResource::default() });
     }
+    if number == 3 {
+        group.ephemeral_disk.get_or_insert_default().migrate = true;
+    }
     if number == 2 {
         let mut second = job.task_groups[0].clone();
         second.name = "side".into();

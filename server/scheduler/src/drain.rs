@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use orch_model::allocation::ClientStatus;
 use orch_model::job::{JobType, MigrateStrategy, TaskGroup};
+use orch_model::node::NodeStatus;
 use orch_model::volume::VolumeState;
 use orch_model::{AllocId, Allocation, HostVolume, JobKey, Nanos, Node, NodeId, Timestamp};
 use orch_state::State;
@@ -74,7 +75,8 @@ impl DrainStep {
         let left: Vec<_> = running.filter(|alloc| !stays(alloc)).collect();
         let is_due = |volume: &Arc<HostVolume>| leaves_in_drain(volume) && volume.state == VolumeState::Ready;
         let has_time = drain.force_at.is_none_or(|at| now < at);
-        if left.is_empty() && !(has_time && state.host_volumes_of_node(&node.id).any(is_due)) {
+        let has_data = || state.host_volumes_of_node(&node.id).any(is_due) || has_disks_to_copy(state, &node.id);
+        if left.is_empty() && !(has_time && has_data()) {
             self.complete.push((node.id, drain.started_at));
             return;
         }
@@ -99,6 +101,13 @@ impl DrainStep {
             }
         }
     }
+}
+
+/// Whether a replacement on another node has yet to copy an ephemeral disk from this one.
+fn has_disks_to_copy(state: &State, node: &NodeId) -> bool {
+    let is_connected = state.node(node).is_some_and(|node| node.status == NodeStatus::Ready);
+    let mut heirs = state.allocs_of_node(node).filter_map(|alloc| state.heir_of_disk(alloc));
+    is_connected && heirs.any(|heir| heir.has_migrating_disk() && heir.node_id != *node)
 }
 
 fn leaves_in_drain(volume: &HostVolume) -> bool {

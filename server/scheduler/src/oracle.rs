@@ -176,7 +176,8 @@ impl<'a> Cluster<'a> {
         let is_updated = |old: &Allocation| {
             query.plan.stops.iter().any(|stop| stop.alloc_id == old.id && stop.reason == StopReason::Updated)
         };
-        let staying = query.previous.filter(|old| query.rules.is_sticky || old.keeps_node() && is_updated(old));
+        let has_data = |old: &Allocation| query.rules.is_sticky || self.state.has_data_on_node(old);
+        let staying = query.previous.filter(|old| has_data(old) || old.keeps_node() && is_updated(old));
         let sticks = |id: &NodeId| staying.is_some_and(|old| old.node_id == *id);
         let stuck = scored.iter().find(|(.., node)| sticks(node));
         let (total, _, node) = stuck.or_else(|| scored.iter().max())?;

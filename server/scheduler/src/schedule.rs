@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use orch_model::allocation::StopReason;
 use orch_model::deployment::{Deployment, GroupRollout};
+use orch_model::diff::{UpdateKind, update_kind};
 use orch_model::evaluation::{EvalOutcome, EvalStatus, Evaluation, NearMiss, Trigger, WaitsFor};
 use orch_model::ids::{JobVersionKey, PlanId, StateIndex};
 use orch_model::job::AskError;
@@ -22,7 +23,8 @@ use crate::memo::Feasibility;
 use crate::overlay::Overlay;
 use crate::place::{GroupPlacements, GroupVersions, Placer};
 use crate::reconcile::{
-    GroupDecisions, GroupNodes, PlacementRequest, RESCHEDULE_WINDOW, ReconcileInput, Reconciled, is_serving, reconcile,
+    GroupDecisions, GroupNodes, PlacedVersion, PlacementRequest, RESCHEDULE_WINDOW, ReconcileInput, Reconciled,
+    is_serving, reconcile,
 };
 use crate::request::{Decision, Request};
 
@@ -201,6 +203,7 @@ impl<'a> DecisionBuilder<'a> {
         for (group, decisions) in (0_u16..).zip(groups.iter_mut()) {
             let feasibility = memo.feasibility(self.state, job, group)?;
             self.resolve_in_place(group, &placer, &feasibility, decisions);
+            self.resume_stand_ins((job, group), &placer, &feasibility, decisions);
             placer.occupy(group, &decisions.occupants);
             versions.push(GroupVersions::new(self.state, memo, (job, group, feasibility), &decisions.placements)?);
         }
@@ -285,6 +288,31 @@ impl<'a> DecisionBuilder<'a> {
                 decisions.updates.ignore += 1;
             }
         }
+    }
+
+    /// Updates old allocations in place that still run for their successors, if the job has returned to their tasks.
+    fn resume_stand_ins(
+        &mut self,
+        (job, group): (&Job, u16),
+        placer: &Placer<'_>,
+        feasibility: &Feasibility,
+        decisions: &mut GroupDecisions<'a>,
+    ) {
+        let state = self.state;
+        let is_reusable = |old: &&Arc<Allocation>| {
+            update_kind(&old.job, job, old.group_name()) != UpdateKind::Destructive
+                && placer.still_accepts(&feasibility.rules, &feasibility.verdicts, old)
+        };
+        decisions.placements.retain(|request| {
+            let is_update =
+                request.stop_previous == Some(StopReason::Updated) && matches!(request.version, PlacedVersion::Current);
+            let successor = request.previous.filter(|_| is_update);
+            let Some(old) = successor.and_then(|it| state.resumable_for(it)).filter(is_reusable) else { return true };
+            decisions.updates.destructive = decisions.updates.destructive.saturating_sub(1);
+            decisions.updates.in_place += 1;
+            self.plan.in_place.push(InPlaceUpdate { alloc_id: old.id, group, deployment: None });
+            false
+        });
     }
 
     /// Adds the placed and updated allocations to the active deployment, or to a new one.

@@ -43,12 +43,30 @@ impl<'a> Demand<'a> {
             ports: &placement.ports,
             cores: &placement.cores,
             devices: &placement.devices,
+            ..Self::taking_over(volumes, taken_over)
+        }
+    }
+
+    /// The resources of an allocation that has handed them over, and needs `volumes`.
+    pub(crate) fn of_alloc(alloc: &'a Allocation, volumes: &'a [VolumeAsk], taken_over: &'a TakenOver) -> Self {
+        Self {
+            usage: alloc.usage,
+            ports: &alloc.ports,
+            cores: &alloc.cores,
+            devices: &alloc.devices,
+            ..Self::taking_over(volumes, taken_over)
+        }
+    }
+
+    fn taking_over(volumes: &'a [VolumeAsk], taken_over: &'a TakenOver) -> Self {
+        Self {
             handed_over: taken_over.usage,
             handed_over_ports: &taken_over.ports,
             handed_over_cores: &taken_over.cores,
             handed_over_devices: &taken_over.devices,
             volumes,
             handed_over_volumes: &taken_over.volumes,
+            ..Self::default()
         }
     }
 }

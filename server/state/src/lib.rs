@@ -38,6 +38,7 @@ mod proposal;
 mod records;
 mod region_steps;
 mod restore;
+mod succession;
 mod table_list;
 mod tables;
 mod tx;

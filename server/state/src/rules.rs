@@ -150,8 +150,11 @@ pub const RULES_WITH_LOCAL_OVERRIDES: u16 = 10;
 /// Host volumes that return from the trash or from a node's report, and that are known by their directory.
 pub const RULES_WITH_VOLUME_RECOVERY: u16 = 10;
 
-/// A job's claims on host volumes outlast its allocations and garbage collection.
+/// A job's claims on host volumes outlast the garbage collection of the job.
 pub const RULES_WITH_LASTING_CLAIMS: u16 = 10;
+
+/// A revert updates an allocation in place that still runs for its successor, and a stop can obey `reschedule`.
+pub const RULES_WITH_SUCCESSION: u16 = 10;
 
 /// External volumes and snapshots belong to a namespace, and a plugin's job says whether a detach is a fence.
 pub const RULES_WITH_CSI_OWNERS: u16 = 10;

@@ -84,6 +84,23 @@ fn the_old_version_runs_on_if_the_download_has_another_checksum() {
 }
 
 #[test]
+fn a_revert_leaves_the_old_version_alone_if_it_has_never_stopped() {
+    let outpost = Outpost::start("").unwrap();
+    let (api, (url, _)) = (outpost.cluster.api(), outpost.serve(&content()).unwrap());
+    outpost.cluster.run_job(&system_job(0, UPDATE, ""));
+    wait_deployment(&api, "app", 0, "successful");
+    let old = api.wait_running("app", 1, SOON).remove(0).id;
+    let before = pids(&old);
+    outpost.link.set_speed(SLOW);
+    outpost.cluster.run_job(&system_job(1, UPDATE, &artifact(&url)));
+    wait_event(&api, "app", "Downloading Artifacts");
+
+    outpost.cluster.cli().ok(["job", "revert", "-detach", "app", "0"]);
+    wait_deployment(&api, "app", 2, "successful");
+    assert_eq!((api.allocs("app").unwrap().len(), pids(&old)), (2, before));
+}
+
+#[test]
 fn the_rate_holds_a_download_back() {
     let outpost = Outpost::start("downloads {\n rate = \"2KB\"\n}").unwrap();
     let (url, _) = outpost.serve(&content()).unwrap();

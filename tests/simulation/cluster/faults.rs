@@ -166,7 +166,7 @@ impl Cluster {
             }
             UserAction::StopAlloc => {
                 let ids: Vec<_> = self.state.allocs().map(|alloc| alloc.id).collect();
-                let stop = |alloc_id| StopAlloc { alloc_id, no_shutdown_delay: false, eval_id };
+                let stop = |alloc_id| StopAlloc { alloc_id, no_shutdown_delay: false, reschedule: false, eval_id };
                 self.random_item(&ids).map(|id| Command::StopAlloc(stop(id)))
             }
             UserAction::EvaluateNode => {

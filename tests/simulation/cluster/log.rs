@@ -130,6 +130,7 @@ impl Cluster {
         assert!(id.is_none_or(|id| self.applied_ids.insert(id)), "proposal {id:?} was applied twice");
         self.coverage.record(&before, &self.state, &applied.reply);
         invariants::launches::check(&before, &self.state, &entry.command);
+        invariants::sticky_disks::check(&before, &self.state);
         self.succeeded_steps.check(&before, &self.state);
         self.coverage.record_command(&entry.command, &applied.reply);
         let changed = applied.changes.allocs_to_send.iter().map(|(node, _)| *node);

@@ -13,6 +13,7 @@ mod registrations;
 pub(crate) mod rolling_limits;
 mod scaling_bounds;
 mod steps;
+pub(crate) mod sticky_disks;
 mod stopped_allocs_end;
 mod terminal_allocs;
 mod unique_names;

@@ -23,7 +23,12 @@ pub(crate) struct AllocStopArgs {
 pub(crate) async fn run(context: &Context, args: AllocStopArgs) -> CommandResult {
     let found = resolve::allocation(context, &args.allocation).await?;
     let context = context.in_namespace(&found.namespace);
-    let response = context.client.stop_allocation(&found.id, args.no_shutdown_delay).await?;
+    // Batch work may be meant to run at most once.
+    let response = if found.job_type == "batch" && !found.client_status.is_terminal() {
+        context.client.reschedule_allocation(&found.id, args.no_shutdown_delay).await?
+    } else {
+        context.client.stop_allocation(&found.id, args.no_shutdown_delay).await?
+    };
     if args.detach {
         terminal::line(args.verbose.id(&response.eval_id));
         return Ok(SUCCESS);

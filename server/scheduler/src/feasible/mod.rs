@@ -110,7 +110,7 @@ impl GroupRules {
             properties: Vec::new(),
             affinities: Vec::new(),
             spreads: SpreadRule::compile(job.spreads.iter().chain(&group.spreads), group.count.max(1) as f64),
-            is_sticky: group.ephemeral_disk.as_ref().is_some_and(|disk| disk.sticky),
+            is_sticky: group.has_sticky_disk(),
             has_memory_max: group
                 .tasks
                 .iter()

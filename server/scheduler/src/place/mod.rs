@@ -179,7 +179,8 @@ impl<'a> Placer<'a> {
         if requests.iter().any(|request| request.node.is_some()) {
             return self.place_pinned(&mut context, feasibility, requests, result);
         }
-        let prunes = pruning::applies(&context, self.algorithm, &requests);
+        let has_home = |request| self.home_of(context.rules, request).is_some();
+        let prunes = pruning::applies(&context, self.algorithm, &requests) && !requests.iter().any(has_home);
         // Each instance with its own host volume needs a scan. Only the scan for the group's metrics counts all nodes.
         let only = volumes.holders.filter(|_| result.placed.is_some() || result.failed.is_some());
         let (candidates, stats) = self.scan(&context, feasibility, prunes, only);
@@ -274,12 +275,7 @@ impl<'a> Placer<'a> {
             context.remove_alloc(node_ref, ranking);
         }
         context.spreads.refresh();
-        // Only on its own node can the old version run during the downloads, or again after a failure.
-        let is_update = request.stop_previous == Some(StopReason::Updated);
-        let mut sticky = request
-            .previous
-            .filter(|old| context.rules.is_sticky || is_update && old.keeps_node())
-            .and_then(|old| self.candidate_on(ranking, &old.node_id));
+        let mut sticky = self.home_of(context.rules, request).and_then(|node| self.candidate_on(ranking, &node));
         loop {
             let preferred = sticky.take().and_then(|number| self.choose_adjusted(context, ranking, &adjusted, number));
             let choice = preferred.or_else(|| self.choose(context, ranking, &adjusted));
@@ -301,6 +297,15 @@ impl<'a> Placer<'a> {
             self.commit(context, request, ranking, (number, adjustment, scores), ports);
             return PlaceOutcome::Placed;
         }
+    }
+
+    /// The node of the predecessor, if the new allocation goes there whenever it fits.
+    fn home_of(&self, rules: &GroupRules, request: &PlacementRequest<'a>) -> Option<NodeId> {
+        // Only on its own node can the old version run during the downloads, or again after a failure.
+        let is_update = request.stop_previous == Some(StopReason::Updated);
+        let stays =
+            |old: &Allocation| rules.is_sticky || is_update && old.keeps_node() || self.state.has_data_on_node(old);
+        request.previous.filter(|old| stays(old)).map(|old| old.node_id)
     }
 
     /// Index of the candidate on a node.
@@ -342,7 +347,7 @@ impl<'a> Placer<'a> {
                 adjustment.handed_over_devices = &previous.devices;
                 adjustment.predecessor = Some(previous);
             }
-            if hands_over || leaves || rules.is_sticky {
+            if hands_over || leaves || self.home_of(rules, request).is_some() {
                 adjusted.push((number, adjustment));
             }
         }

@@ -23,7 +23,6 @@ pub(super) fn applies(context: &GroupContext<'_>, algorithm: Algorithm, requests
         && context.rules.affinities.is_empty()
         && context.rules.ask.cores == 0
         && context.rules.devices.is_empty()
-        && !context.rules.is_sticky
         && !requests.iter().any(hands_over)
 }
 

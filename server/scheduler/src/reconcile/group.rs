@@ -104,7 +104,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         self.input.progress.gate(&self.group.name)
     }
 
-    fn policy(&self) -> Option<&'s ReschedulePolicy> {
+    pub(super) fn policy(&self) -> Option<&'s ReschedulePolicy> {
         self.job.reschedule_policy_of(self.group)
     }
 
@@ -228,7 +228,9 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         match slot.filter(|slot| slot.replaces.is_some()) {
             Some(slot) => Some(self.successor(slot)),
             None => {
-                Some(PlacementRequest { version: self.version_of_fresh(instance)?, ..self.strategy.fresh(instance) })
+                let version = self.version_of_fresh(instance)?;
+                let previous = slot.and_then(|slot| slot.left_data);
+                Some(PlacementRequest { version, previous, ..self.strategy.fresh(instance) })
             }
         }
     }
@@ -238,11 +240,17 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         let fresh = self.strategy.fresh(slot.instance);
         let Some(previous) = slot.replaces else { return fresh };
         let penalised = reschedule::failed_on(previous);
+        // A replacement beside a disconnected allocation uses up an attempt.
+        let is_disconnected = slot.duplicates.iter().any(|duplicate| duplicate.id == previous.id);
+        let reschedules = match self.policy().filter(|_| is_disconnected) {
+            Some(policy) => policy.history_after(previous, self.input.now, self.input.now),
+            None => self.reschedule_history(previous),
+        };
         PlacementRequest {
             version: self.version_after(previous),
             previous: Some(previous),
             penalised,
-            reschedules: self.reschedule_history(previous),
+            reschedules,
             ..fresh
         }
     }

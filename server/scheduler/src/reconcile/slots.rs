@@ -24,6 +24,8 @@ pub(super) struct Slot<'a> {
     pub(super) duplicates: SmallVec<[&'a Arc<Allocation>; 1]>,
     /// The predecessor of a new allocation.
     pub(super) replaces: Option<&'a Arc<Allocation>>,
+    /// An allocation that was stopped without a successor. A new one follows it for its data, but in nothing else.
+    pub(super) left_data: Option<&'a Arc<Allocation>>,
     /// Whether `replaces` was lost or disconnected just now, so that this instance is filled before others.
     pub(super) was_just_lost: bool,
 }
@@ -72,7 +74,14 @@ impl<'a> SlotHolder<'a> {
 
 impl<'a> Slot<'a> {
     fn vacant(instance: u32) -> Self {
-        Self { instance, holder: None, duplicates: SmallVec::new(), replaces: None, was_just_lost: false }
+        Self {
+            instance,
+            holder: None,
+            duplicates: SmallVec::new(),
+            replaces: None,
+            left_data: None,
+            was_just_lost: false,
+        }
     }
 
     /// Vacates the slot, and returns the allocations that held it.
@@ -120,6 +129,9 @@ enum AllocCondition {
 
 impl<'a> GroupReconciler<'_, 'a> {
     fn condition(&self, alloc: &Allocation) -> AllocCondition {
+        if self.is_batch && self.is_interrupted_for_good(alloc) {
+            return AllocCondition::Finished;
+        }
         if alloc.desired.is_stop() || (self.is_batch && self.ended_in_older_version(alloc)) {
             return AllocCondition::Ended;
         }
@@ -174,7 +186,7 @@ impl<'a> GroupReconciler<'_, 'a> {
         {
             Some(disconnect) => {
                 let until = since.plus(disconnect.lost_after);
-                let replaced = disconnect.replace.unwrap_or(true);
+                let replaced = disconnect.replace.unwrap_or(true) && self.has_attempts_left(alloc, since);
                 if until > self.input.now {
                     AllocCondition::Disconnected { replaced, until: Some(until) }
                 } else {
@@ -184,6 +196,33 @@ impl<'a> GroupReconciler<'_, 'a> {
             None if given_up => AllocCondition::Lost,
             None => AllocCondition::Disconnected { replaced: false, until: None },
         }
+    }
+
+    /// Whether the group's `reschedule` block allows another attempt after one that has ended `at`.
+    fn has_attempts_left(&self, alloc: &Allocation, at: Timestamp) -> bool {
+        self.policy().is_none_or(|policy| policy.delay_after(&alloc.reschedules, at).is_some())
+    }
+
+    /// Whether batch work was interrupted by a drain or by `alloc stop`, and its group allows no second attempt.
+    fn is_interrupted_for_good(&self, alloc: &Allocation) -> bool {
+        let is_interrupted = match alloc.stop_reason {
+            Some(StopReason::Migrating) => alloc.transition.migrate,
+            Some(StopReason::StoppedByUser) => alloc.transition.reschedule,
+            Some(
+                StopReason::NotNeeded
+                | StopReason::Updated
+                | StopReason::Lost
+                | StopReason::Rescheduled
+                | StopReason::NodeTainted
+                | StopReason::Reconnected
+                | StopReason::Preempted,
+            )
+            | None => false,
+        };
+        is_interrupted
+            && alloc.next.is_none()
+            && alloc.job.version == self.job.version
+            && self.policy().is_some_and(|policy| !policy.is_enabled())
     }
 
     /// Whether a new allocation of the same instance counts as the successor of one that has ended.
@@ -205,6 +244,13 @@ impl<'a> GroupReconciler<'_, 'a> {
             }
         }
     }
+}
+
+/// Whether an allocation that has ended has data on its node that no successor has followed.
+fn may_have_left_data(alloc: &Allocation) -> bool {
+    alloc.next.is_none()
+        && alloc.stop_reason != Some(StopReason::Reconnected)
+        && (alloc.has_sticky_disk() || alloc.host_volumes().any(|ask| !ask.read_only))
 }
 
 /// Finds the holder of each instance, and stops lost and surplus allocations. Slots are sorted by instance.
@@ -244,6 +290,7 @@ struct SlotCandidates<'a> {
     finished: Option<&'a Arc<Allocation>>,
     lost: Option<&'a Arc<Allocation>>,
     ended: Option<&'a Arc<Allocation>>,
+    left_data: Option<&'a Arc<Allocation>>,
 }
 
 impl<'a> SlotCandidates<'a> {
@@ -257,6 +304,7 @@ impl<'a> SlotCandidates<'a> {
         let alloc = member.alloc;
         match group.condition(alloc) {
             AllocCondition::Ended if group.allows_successor(alloc) => self.ended = Some(alloc),
+            AllocCondition::Ended if !group.is_batch && may_have_left_data(alloc) => self.left_data = Some(alloc),
             AllocCondition::Ended => {}
             AllocCondition::Finished => self.finished = Some(alloc),
             AllocCondition::Failed => self.failed.push(member),
@@ -303,6 +351,7 @@ impl<'a> SlotCandidates<'a> {
             slot.was_just_lost = true;
         } else {
             slot.replaces = self.ended;
+            slot.left_data = self.left_data;
         }
         for loser in self.live.iter().chain(&self.failed) {
             // A promoted canary ends the allocation beside it. All others had been replaced while they were away.

@@ -116,6 +116,8 @@ impl Script {
                 world.deregister(&key(id), *rest == ["purge"]);
             }
             ("stop", [name]) => world.stop_alloc(&named(world, name)),
+            ("stop-by-policy", [name]) => world.stop_alloc_by_policy(&named(world, name)),
+            ("staging", [name]) => world.report_staging(&named(world, name)),
             ("complete", names) => report(world, names, ClientStatus::Complete),
             ("fail", names) => report(world, names, ClientStatus::Failed),
             ("alive", names) => report(world, names, ClientStatus::Running),
@@ -269,6 +271,11 @@ fn set(mut job: Job, setting: &str) -> Job {
         }
         "csi" => drop(group.volumes.insert("csi".into(), crate::csi::request(value))),
         "csi-plugin" => task.csi_plugin_config = Some(TaskCsiPluginConfig { id: value.into(), ..Default::default() }),
+        "disk" => {
+            let disk = group.ephemeral_disk.get_or_insert_default();
+            disk.sticky = value == "sticky";
+            disk.migrate = value == "migrate";
+        }
         "no-volumes" => group.volumes.clear(),
         "device" => {
             let (name, count) = value.split_once(':').unwrap();

@@ -176,8 +176,26 @@ impl World {
     }
 
     pub(crate) fn stop_alloc(&mut self, alloc: &Allocation) {
-        let eval_id = self.eval_id();
-        self.apply(Command::StopAlloc(StopAlloc { alloc_id: alloc.id, no_shutdown_delay: false, eval_id }));
+        let stop = self.stop_of(alloc);
+        self.apply(Command::StopAlloc(stop));
+    }
+
+    pub(crate) fn stop_alloc_by_policy(&mut self, alloc: &Allocation) {
+        let stop = self.stop_of(alloc);
+        self.apply(Command::StopAlloc(StopAlloc { reschedule: true, ..stop }));
+    }
+
+    fn stop_of(&mut self, alloc: &Allocation) -> StopAlloc {
+        StopAlloc { alloc_id: alloc.id, no_shutdown_delay: false, reschedule: false, eval_id: self.eval_id() }
+    }
+
+    /// Reports that an allocation downloads its files, while its predecessor runs on.
+    pub(crate) fn report_staging(&mut self, alloc: &Allocation) {
+        let tasks = Arc::from([TaskState { staging: true, ..TaskState::default() }]);
+        let update =
+            AllocUpdate { id: alloc.id, client_status: ClientStatus::Pending, tasks, health: None, services: None };
+        let seed = self.seed();
+        self.apply(Command::UpdateAllocs(UpdateAllocs { updates: vec![(alloc.node_id, update)], seed }));
     }
 
     pub(crate) fn report(&mut self, alloc: &Allocation, status: ClientStatus) {

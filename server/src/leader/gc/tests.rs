@@ -111,20 +111,22 @@ fn objects_age_while_nothing_is_written() {
     assert_eq!([3599, 3600].map(evals_after), [0, 40]);
 }
 
-/// Node 1 is down, and so the only allocation of a job of type `kind` is lost.
-fn world_with_lost_alloc(kind: &str) -> World {
+/// Commits a plan for the job `db`.
+fn commit(world: &mut World, placements: Vec<Placement>, stops: Vec<Stop>) {
+    let row = world.state.job_row(&JobKey::new(&"default".into(), &"db".into())).unwrap();
+    let eval_id = EvalId::from_uuid(Uuid::from_u128(1000));
+    let plan = Plan::new(PlanId::from_uuid(Uuid::new_v4()), eval_id, row.job.version_key(), row.placed_index);
+    world.apply(Command::ApplyPlans(ApplyPlans { plans: vec![Plan { placements, stops, ..plan }] }));
+}
+
+/// The only allocation of `job` runs on node 1. Also returns its placement.
+fn world_with_running_alloc(job: orch_model::Job) -> (World, Placement) {
     let mut world = World::default();
-    let job = orch_model::Job { r#type: kind.into(), ..orch_model::testing::job("db", 1) };
-    let (key, like) = (job.key(), orch_model::testing::alloc(1, &std::sync::Arc::default()));
+    let like = orch_model::testing::alloc(1, &std::sync::Arc::default());
     let (alloc_id, node_id, eval_id) = (like.id, like.node_id, EvalId::from_uuid(Uuid::from_u128(1000)));
     let description = std::sync::Arc::new(orch_model::testing::node(1).description());
     world.apply(Command::RegisterNode(RegisterNode { node_id, description, server: orch_model::RaftId(1), seed: 1 }));
     world.apply(Command::RegisterJob(Box::new(RegisterJob::new(job, eval_id))));
-    let commit = |world: &mut World, placements, stops| {
-        let row = world.state.job_row(&key).unwrap();
-        let plan = Plan::new(PlanId::from_uuid(Uuid::new_v4()), eval_id, row.job.version_key(), row.placed_index);
-        world.apply(Command::ApplyPlans(ApplyPlans { plans: vec![Plan { placements, stops, ..plan }] }));
-    };
     let placement = Placement {
         alloc_id,
         group: 0,
@@ -143,11 +145,52 @@ fn world_with_lost_alloc(kind: &str) -> World {
         oversubscribed: false,
         scores: like.scores,
     };
-    commit(&mut world, vec![placement], Vec::new());
+    commit(&mut world, vec![placement.clone()], Vec::new());
     let tasks = [TaskState { started_at: Timestamp(1), ..TaskState::default() }].into();
     let update =
         AllocUpdate { id: alloc_id, client_status: ClientStatus::Running, tasks, health: None, services: None };
     world.apply(Command::UpdateAllocs(UpdateAllocs { updates: vec![(node_id, update)], seed: 2 }));
+    (world, placement)
+}
+
+#[test]
+fn an_ended_allocation_is_kept_while_a_successor_may_need_its_sticky_disk() {
+    let mut job = orch_model::testing::job("db", 1);
+    job.task_groups[0].ephemeral_disk.get_or_insert_default().sticky = true;
+    let (mut world, first) = world_with_running_alloc(job);
+    let report = |world: &mut World, id, client_status| {
+        let tasks = [TaskState { started_at: Timestamp(1), ..TaskState::default() }].into();
+        let update = AllocUpdate { id, client_status, tasks, health: None, services: None };
+        world.apply(Command::UpdateAllocs(UpdateAllocs { updates: vec![(first.node_id, update)], seed: 3 }));
+    };
+    let stop = |alloc_id| vec![Stop { alloc_id, reason: StopReason::NotNeeded, client_status: None }];
+    let config = GcConfig { evals: Duration::ZERO, ..GcConfig::default() };
+    let collected = |world: &World, all| collect(&world.state, &config, all).allocs;
+    commit(&mut world, Vec::new(), stop(first.alloc_id));
+    report(&mut world, first.alloc_id, ClientStatus::Complete);
+    assert_eq!(collected(&world, true), [], "the group may be scaled up again");
+
+    let second = AllocId::from_uuid(Uuid::from_u128(2));
+    commit(
+        &mut world,
+        vec![Placement { alloc_id: second, previous: Some(first.alloc_id), ..first.clone() }],
+        Vec::new(),
+    );
+    assert_eq!(collected(&world, true), [], "its successor has not begun");
+    report(&mut world, second, ClientStatus::Running);
+    assert_eq!(collected(&world, true), [first.alloc_id]);
+
+    world.stop("db");
+    commit(&mut world, Vec::new(), stop(second));
+    report(&mut world, second, ClientStatus::Complete);
+    assert_eq!(collected(&world, false), [first.alloc_id], "the job may be run again");
+    assert_eq!(collected(&world, true), [first.alloc_id, second]);
+}
+
+/// Node 1 is down, and so the only allocation of a job of type `kind` is lost.
+fn world_with_lost_alloc(kind: &str) -> World {
+    let job = orch_model::Job { r#type: kind.into(), ..orch_model::testing::job("db", 1) };
+    let (mut world, Placement { alloc_id, node_id, .. }) = world_with_running_alloc(job);
     let down =
         NodeTransition { node_id, epoch: 1, status: NodeStatus::Down, description: "silent".into(), left: false };
     world.apply(Command::NodeTransitions(NodeTransitions { transitions: vec![down], seed: 3 }));

@@ -204,16 +204,13 @@ fn alloc_of_job(tx: &Tx<'_>, plan: &Plan, id: &AllocId) -> Option<Arc<Allocation
 fn update_in_place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>) {
     for update in &plan.in_place {
         let Some(old) = alloc_of_job(tx, plan, &update.alloc_id) else { continue };
-        if old.is_terminal() {
-            continue;
-        }
-        let mut alloc = (*old).clone();
-        alloc.job = Arc::clone(job);
-        alloc.group = update.group;
-        if !alloc.host_volumes().eq(old.host_volumes()) || !alloc.csi_volumes().eq(old.csi_volumes()) {
+        let updated = Allocation { job: Arc::clone(job), group: update.group, ..(*old).clone() };
+        if !updated.host_volumes().eq(old.host_volumes()) || !updated.csi_volumes().eq(old.csi_volumes()) {
             // Free volumes are only checked for placements, so a change of volumes must replace the allocation.
             continue;
         }
+        let wanted = if old.is_terminal() { tx.resume(&updated) } else { Some(updated) };
+        let Some(mut alloc) = wanted else { continue };
         if tx.knows_disconnect() {
             alloc.placed_by = Some(alloc.placing_eval());
         }

@@ -41,7 +41,7 @@ impl Reap {
         for key in &self.jobs {
             if tx.state.may_collect(Garbage::Job(key)) {
                 let evals: Vec<_> = tx.state.evals_of_job(key).map(|eval| eval.id).collect();
-                tx.remove_job(key);
+                tx.collect_job(key);
                 evals.iter().for_each(|id| tx.remove_eval(id));
             }
         }

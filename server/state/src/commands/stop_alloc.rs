@@ -15,6 +15,9 @@ pub struct StopAlloc {
     pub alloc_id: AllocId,
     /// Skip its shutdown delay.
     pub no_shutdown_delay: bool,
+    /// Replace batch work only if its `reschedule` block allows attempts. Since rules 10.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reschedule: bool,
     /// ID of the new evaluation.
     pub eval_id: EvalId,
 }
@@ -32,6 +35,7 @@ impl StopAlloc {
             alloc.desired = DesiredStatus::Stop;
             alloc.stop_reason = Some(StopReason::StoppedByUser);
             alloc.transition.no_shutdown_delay = self.no_shutdown_delay;
+            alloc.transition.reschedule |= self.reschedule;
             tx.put_alloc_and_notify(alloc);
             tx.invalidate_plans(&old.job_key());
         }

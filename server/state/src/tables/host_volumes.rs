@@ -265,7 +265,7 @@ fn state_by_node(node: Option<&Node>, volume: &HostVolume) -> VolumeState {
     }
 }
 
-/// Volume names are unique on a node, claims refer to existing volumes and jobs, and single writers have no other
+/// Volume names are unique on a node, claims refer to existing volumes, and single writers have no other
 /// writers.
 ///
 /// Allocations that are older than the last change to the volume or its node are left out: they were placed under other
@@ -303,8 +303,8 @@ pub(crate) fn check_volumes(state: &State, breaches: &mut Vec<String>) {
         }
     }
     for claim in state.volume_claims() {
-        if state.host_volume(&claim.volume_id).is_none() || state.job(&claim.job).is_none() {
-            breaches.push(format!("the volume or the job of claim {} is missing", claim.id));
+        if state.host_volume(&claim.volume_id).is_none() {
+            breaches.push(format!("the volume of claim {} is missing", claim.id));
         }
     }
 }

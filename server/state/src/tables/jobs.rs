@@ -11,10 +11,12 @@ use orch_model::plan::PlanResult;
 use orch_model::progress::JobProgress;
 use orch_model::scaling::ScalingEvents;
 use orch_model::seed::Seed;
+use orch_model::volume::VolumeClaim;
 use orch_model::{Allocation, Evaluation, Job, JobKey, JobVersionKey, Node, StateIndex, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{SnapshotLoader, progress};
+use crate::RULES_WITH_LASTING_CLAIMS;
 use crate::digest::{Digest, DigestTag};
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
 use crate::route_index::RouteIndex;
@@ -223,8 +225,19 @@ impl Tx<'_> {
         });
     }
 
-    /// Removes a job with its versions. Its allocations and evaluations stay until they are garbage collected.
+    /// Removes a job with its versions and claims. Its allocations and evaluations stay until they are garbage collected.
     pub(crate) fn remove_job(&mut self, key: &JobKey) {
+        self.remove_job_with(key, |claim| claim.job == *key);
+    }
+
+    /// Removes a dead job. Its claims stay for its next run, unless it was launched or dispatched and has none.
+    pub(crate) fn collect_job(&mut self, key: &JobKey) {
+        let may_return = self.state.job(key).is_some_and(|job| job.parent_id.is_empty());
+        let keeps_claims = may_return && self.rules >= RULES_WITH_LASTING_CLAIMS;
+        self.remove_job_with(key, |claim| !keeps_claims && claim.job == *key);
+    }
+
+    fn remove_job_with(&mut self, key: &JobKey, claims: impl Fn(&VolumeClaim) -> bool) {
         self.cancel_deployments(key, true);
         if self.state.jobs.remove(key).is_none() {
             return;
@@ -237,7 +250,7 @@ impl Tx<'_> {
         self.review_recommendations(key);
         progress::index(self.state, key);
         self.state.routes.remove(key);
-        self.remove_claims(|claim| claim.job == *key);
+        self.remove_claims(claims);
         let versions: Vec<_> = self.versions_of(key).collect();
         for version in versions {
             self.remove_version(&version);

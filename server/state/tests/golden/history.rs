@@ -505,6 +505,7 @@ fn first_commands() -> Vec<Command> {
         Command::StopAlloc(StopAlloc {
             alloc_id: AllocId::from_uuid(uuid(3)),
             no_shutdown_delay: true,
+            reschedule: false,
             eval_id: EvalId::from_uuid(uuid(4)),
         }),
         Command::PutEvals(PutEvals { evals: vec![blocked(51)] }),

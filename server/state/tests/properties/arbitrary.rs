@@ -490,7 +490,7 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
         2 => (prop::collection::vec(update(), 0..4), any::<u64>())
             .prop_map(|(updates, seed)| Command::UpdateAllocs(UpdateAllocs { updates, seed })),
         1 => (alloc_id(), eval_id(), any::<bool>()).prop_map(|(alloc_id, eval_id, no_shutdown_delay)| {
-            Command::StopAlloc(StopAlloc { alloc_id, no_shutdown_delay, eval_id })
+            Command::StopAlloc(StopAlloc { alloc_id, no_shutdown_delay, reschedule: false, eval_id })
         }),
         2 => prop::collection::vec(eval(), 0..4).prop_map(|evals| Command::PutEvals(PutEvals { evals })),
         1 => reap,

@@ -172,8 +172,9 @@ impl World {
             }
             Step::StopAlloc { at } => {
                 let eval_id = self.eval_id();
-                self.alloc_at(*at)
-                    .map(|(alloc_id, _)| Command::StopAlloc(StopAlloc { alloc_id, no_shutdown_delay: false, eval_id }))
+                self.alloc_at(*at).map(|(alloc_id, _)| {
+                    Command::StopAlloc(StopAlloc { alloc_id, no_shutdown_delay: false, reschedule: false, eval_id })
+                })
             }
             Step::Report { at, status, health } => {
                 let seed = self.seed();

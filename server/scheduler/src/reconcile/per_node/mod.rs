@@ -162,6 +162,7 @@ impl Strategy for PerNode<'_> {
                 let had_current = previous.is_some_and(|previous| previous.job.version == group.job.version);
                 decisions.placements.extend(match proven.filter(|_| !had_current) {
                     Some(like) => {
+                        let previous = previous.or(slot.and_then(|slot| slot.left_data));
                         Some(PlacementRequest { version: PlacedVersion::Like(like), previous, ..self.fresh(instance) })
                     }
                     None => group.fill(instance, slot),

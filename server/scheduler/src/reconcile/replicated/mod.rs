@@ -75,7 +75,8 @@ impl Strategy for Replicated {
             taken.push(slot.instance);
             decisions.placements.extend(group.fill(slot.instance, Some(slot)));
         }
-        let mut known = slots.iter().filter(|slot| slot.holder.is_some() || slot.replaces.is_some()).peekable();
+        let is_known = |slot: &&Slot<'a>| slot.holder.is_some() || slot.replaces.or(slot.left_data).is_some();
+        let mut known = slots.iter().filter(is_known).peekable();
         let count = u32::try_from(self.count).unwrap_or(u32::MAX);
         for instance in 0..count {
             if decisions.placements.len() >= missing {

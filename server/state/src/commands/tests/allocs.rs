@@ -34,7 +34,12 @@ fn the_evaluation_after_an_end_depends_on_the_type_of_job_and_the_reason() {
     let mut log = placed(testing::job("web", 2));
     let evals = log.report(1, ClientStatus::Complete);
     assert_eq!(log.eval(evals[0]).trigger, Trigger::AllocStop, "a service should not end by itself");
-    log.apply(Command::StopAlloc(StopAlloc { alloc_id: alloc_id(2), no_shutdown_delay: false, eval_id: eval_id(5) }));
+    log.apply(Command::StopAlloc(StopAlloc {
+        alloc_id: alloc_id(2),
+        no_shutdown_delay: false,
+        reschedule: false,
+        eval_id: eval_id(5),
+    }));
     assert_eq!(log.report(2, ClientStatus::Complete), [], "it was stopped on purpose");
     let mut log = placed(batch());
     assert_eq!(log.report(1, ClientStatus::Complete), [], "a batch job needs no replacement");
@@ -101,7 +106,12 @@ fn reports_about_allocations_of_another_node_are_ignored() {
 fn stopping_an_allocation_notifies_its_node_once() {
     let mut log = placed(testing::job("web", 2));
     let stop = |alloc, eval| {
-        Command::StopAlloc(StopAlloc { alloc_id: alloc_id(alloc), no_shutdown_delay: true, eval_id: eval_id(eval) })
+        Command::StopAlloc(StopAlloc {
+            alloc_id: alloc_id(alloc),
+            no_shutdown_delay: true,
+            reschedule: false,
+            eval_id: eval_id(eval),
+        })
     };
     assert_eq!(rejected(&log.apply(stop(9, 5))), Some(RejectionKind::NotFound));
     let stopped = log.apply(stop(1, 6));

@@ -82,7 +82,12 @@ fn a_deployment_counts_healthy_allocations_until_they_are_stopped() {
     assert!(log.alloc(1).is_healthy());
     let again = log.reports(1, ClientStatus::Running, true);
     assert!(again.changes.deployments.is_empty(), "nothing has changed");
-    log.apply(Command::StopAlloc(StopAlloc { alloc_id: alloc_id(1), no_shutdown_delay: false, eval_id: eval_id(7) }));
+    log.apply(Command::StopAlloc(StopAlloc {
+        alloc_id: alloc_id(1),
+        no_shutdown_delay: false,
+        reschedule: false,
+        eval_id: eval_id(7),
+    }));
     assert_eq!(counts(&log), (3, 0, 1));
 }
 

@@ -37,7 +37,12 @@ fn digests_differ_after_writing_a_record_that_differs() {
     let alloc = Arc::new(alloc);
     wrong.state.allocs.insert(alloc_id(1), Arc::clone(&alloc));
     wrong.state.allocs_by_job.get_mut(&key).unwrap().insert(alloc_id(1), alloc);
-    let stop = Command::StopAlloc(StopAlloc { alloc_id: alloc_id(1), no_shutdown_delay: false, eval_id: eval_id(5) });
+    let stop = Command::StopAlloc(StopAlloc {
+        alloc_id: alloc_id(1),
+        no_shutdown_delay: false,
+        reschedule: false,
+        eval_id: eval_id(5),
+    });
     for log in [&mut right, &mut wrong] {
         log.apply(stop.clone());
     }

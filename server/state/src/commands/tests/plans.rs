@@ -137,7 +137,12 @@ fn plans_become_stale_by_stopping_an_allocation_but_not_by_reports_of_clients() 
     log.report(1, ClientStatus::Running);
     log.silence(1, 1, NodeStatus::Disconnected);
     assert_eq!(log.row("web").placed_index, before);
-    log.apply(Command::StopAlloc(StopAlloc { alloc_id: alloc_id(1), no_shutdown_delay: false, eval_id: eval_id(2) }));
+    log.apply(Command::StopAlloc(StopAlloc {
+        alloc_id: alloc_id(1),
+        no_shutdown_delay: false,
+        reschedule: false,
+        eval_id: eval_id(2),
+    }));
     assert!(log.row("web").placed_index > before);
 }
 

@@ -182,6 +182,27 @@ fn an_instance_keeps_its_claimed_volume_until_the_claim_or_the_job_is_deleted() 
     assert_eq!(claim(&log), None);
 }
 
+#[test]
+fn a_claim_outlasts_the_collection_of_its_job_unless_that_was_dispatched() {
+    for (parent_id, refused) in [("", vec![Misfit::Volume]), ("parent", Vec::new())] {
+        let mut log = Log::with_nodes(2);
+        for node in [1, 2] {
+            make(&mut log, &volume(u128::from(node), "data", node, AccessMode::SingleNodeWriter));
+        }
+        let job = Job { parent_id: parent_id.into(), ..using("db", "data", AccessMode::SingleNodeWriter, true) };
+        log.register(job.clone(), 1);
+        log.place("db", 1, &[(11, 1)]);
+        log.report(11, ClientStatus::Complete);
+        let done = |eval: &Arc<Evaluation>| Evaluation { status: EvalStatus::Complete, ..(**eval).clone() };
+        let evals = log.state.evals().map(done).collect();
+        log.apply(Command::PutEvals(PutEvals { evals }));
+        log.apply(Command::Reap(Reap { jobs: vec![job.key()], ..Reap::default() }));
+        assert!(log.state.job(&job.key()).is_none());
+        log.register(job, 2);
+        assert_eq!(misfits(&log.place("db", 2, &[(12, 2)])), refused, "{parent_id:?}");
+    }
+}
+
 /// Allocation 11 on node 1 with a sticky volume, which has begun to move to node 2.
 fn moving() -> (Log, HostVolumeId, StateIndex) {
     let mut log = Log::with_nodes(2);

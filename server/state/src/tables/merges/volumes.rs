@@ -50,9 +50,8 @@ pub(crate) fn host_volumes(tx: &mut Tx<'_>, present: &Present) {
         tx.put_volume(HostVolume::clone(volume));
     }
     for claim in later.volume_claims() {
-        if tx.state.job(&claim.job).is_some() {
-            tx.state.volume_claims.insert(claim_key(claim), Arc::clone(claim));
-        }
+        // Also if the backup lacks the job: it finds its volume when it is run again.
+        tx.state.volume_claims.insert(claim_key(claim), Arc::clone(claim));
     }
 }
 

@@ -1,0 +1,93 @@
+//! What an allocation leaves on its node for its successor, and old allocations that go on after a revert.
+
+use std::sync::Arc;
+
+use orch_model::Allocation;
+use orch_model::allocation::{ClientStatus, DesiredStatus, EventKind, StopReason, TaskState};
+use orch_model::quota::QuotaUsage;
+
+use crate::fits::{Demand, TakenOver, fits};
+use crate::rules::RULES_WITH_SUCCESSION;
+use crate::state::State;
+use crate::tx::Tx;
+
+/// Successors that are followed. A longer row of allocations that never began has left its data behind.
+const MAX_SUCCESSORS: usize = 100;
+
+impl State {
+    /// Whether an allocation has written data to its node that its replacement should find: on a sticky disk, or on a
+    /// volume other than a directory that every node may have, such as that of a socket.
+    pub fn has_data_on_node(&self, alloc: &Allocation) -> bool {
+        let is_dynamic = |name: &str| self.volumes_of_alloc(alloc).any(|volume| volume.name == name);
+        let mut written = alloc.host_volumes().filter(|ask| !ask.read_only);
+        alloc.has_sticky_disk() || written.any(|ask| ask.sticky || ask.is_single_writer() || is_dynamic(&ask.source))
+    }
+
+    /// The successor that has yet to take over the sticky disk of an allocation. Those between them never began.
+    pub fn heir_of_disk(&self, alloc: &Allocation) -> Option<&Arc<Allocation>> {
+        let next = |alloc: &Allocation| self.alloc(&alloc.next?).filter(|next| next.has_sticky_disk());
+        let successors = std::iter::successors(next(alloc), |alloc| next(alloc)).take(MAX_SUCCESSORS);
+        successors.take_while(|next| !next.has_begun()).find(|next| !next.is_terminal())
+    }
+
+    /// The allocation that an update has stopped for `successor`, if it still runs and could go on in its place.
+    pub fn resumable_for(&self, successor: &Allocation) -> Option<&Arc<Allocation>> {
+        let is_replaceable = successor.is_staging() || successor.client_status == ClientStatus::Failed;
+        if self.rules() < RULES_WITH_SUCCESSION || !is_replaceable || successor.previous.is_none() {
+            return None;
+        }
+        let stand_in = self.allocs_of_node(&successor.node_id).find(|old| {
+            old.may_stand_in()
+                && old.is_same_instance(successor)
+                && old.job.create_index == successor.job.create_index
+                && old.create_index < successor.create_index
+        })?;
+        let is_running = stand_in.client_status == ClientStatus::Running && !stand_in.tasks.iter().any(is_being_killed);
+        (is_running && self.has_room_again(stand_in, successor)).then_some(stand_in)
+    }
+
+    /// Others may have taken what a stand-in has, beyond the needs of its successor.
+    fn has_room_again(&self, stand_in: &Allocation, successor: &Allocation) -> bool {
+        let holders = [stand_in, successor].into_iter().filter(|alloc| alloc.holds_resources());
+        let taken_over = TakenOver::of(holders);
+        let volumes: Vec<_> = stand_in.host_volumes().collect();
+        let demand = Demand::of_alloc(stand_in, &volumes, &taken_over);
+        let asked = || stand_in.task_group().map(QuotaUsage::of).unwrap_or_default();
+        self.usage().row(&stand_in.node_id).is_some_and(|row| fits(row, &demand).is_ok())
+            && self.quota_excess(&stand_in.job.namespace, asked).is_empty()
+            // Its claims on them have passed to the successor.
+            && stand_in.csi_volumes().next().is_none()
+    }
+}
+
+fn is_being_killed(task: &TaskState) -> bool {
+    let is_kill =
+        |kind: &EventKind| matches!(kind, EventKind::Killing { .. } | EventKind::WaitingForShutdownDelay { .. });
+    task.events.last().is_some_and(|event| is_kill(&event.kind))
+}
+
+impl Tx<'_> {
+    /// Stops the successor of a stand-in, and returns the stand-in as wanted again; `None` if it cannot go on.
+    ///
+    /// If its node has just stopped it, it ends as a service that completes, and is replaced.
+    pub(crate) fn resume(&mut self, stand_in: &Allocation) -> Option<Allocation> {
+        let is_successor = |other: &&Arc<Allocation>| {
+            !other.desired.is_stop() && self.state.resumable_for(other).is_some_and(|old| old.id == stand_in.id)
+        };
+        let successor = Arc::clone(self.state.allocs_of_node(&stand_in.node_id).find(is_successor)?);
+        self.put_alloc_and_notify(Allocation {
+            desired: DesiredStatus::Stop,
+            stop_reason: Some(StopReason::NotNeeded),
+            handed_over: true,
+            next: Some(stand_in.id),
+            ..(*successor).clone()
+        });
+        Some(Allocation {
+            desired: DesiredStatus::Run,
+            stop_reason: None,
+            handed_over: false,
+            next: None,
+            ..stand_in.clone()
+        })
+    }
+}
