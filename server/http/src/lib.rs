@@ -67,6 +67,7 @@ mod ui;
 mod unread_body;
 mod upgrade;
 mod usage_survey;
+mod volume_warnings;
 mod write;
 
 pub use agent::{AclSettings, Admission, Agent, AgentInfo, ParseJob, RenderMetrics, SearchSettings};

@@ -171,6 +171,7 @@ fn jobs_and_groups_are_accepted_or_refused_as_specified() {
 
 #[test]
 fn policies_are_accepted_or_refused_as_specified() {
+    let sticky = ("g/EphemeralDisk", json!({"Sticky": true}));
     let update = |value| with("service", &[("g/Update", value)]);
     let restart = |value| with("service", &[("g/RestartPolicy", value)]);
     let reschedule = |value| with("service", &[("g/ReschedulePolicy", value)]);
@@ -182,6 +183,8 @@ fn policies_are_accepted_or_refused_as_specified() {
         ("deadlines equal", update(json!({"HealthyDeadline": "10m"})), Refused("update.healthy_deadline")),
         ("no progress deadline", update(json!({"HealthyDeadline": "1h", "ProgressDeadline": 0})), Accepted),
         ("auto_promote without canary", update(json!({"AutoPromote": true})), Refused("update.auto_promote")),
+        ("canary, sticky", with("service", &[("g/Update", json!({"Canary": 1})), sticky]), Warned("empty disk")),
+        ("replace alone", with("service", &[("g/Disconnect", json!({"Replace": false}))]), Warned("lost_after")),
         ("max_parallel 0", update(json!({"MaxParallel": 0})), Accepted),
         (
             "parallel over count",

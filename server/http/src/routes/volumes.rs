@@ -230,8 +230,12 @@ async fn put(mut call: Call, origin: VolumeOrigin) -> Result<Response, Error> {
     {
         call.permit(&stored.namespace)?;
     }
+    let is_new = !request.exists;
     let written = control.put_host_volume(request).await?;
     let view = control.view(Consistency::Stale).await?;
+    let namesake = crate::volume_warnings::of_new_volume(&view, &written.volume).filter(|_| is_new);
+    let warnings =
+        [warnings].into_iter().filter(|text| !text.is_empty()).chain(namesake).collect::<Vec<_>>().join("; ");
     let volume = Some(full(&view, &written.volume));
     call.written(&HostVolumeWriteResponse { volume, warnings, index: written.index.0 }, written.index)
 }

@@ -39,6 +39,7 @@ mod usage;
 mod variable_use;
 mod variables;
 mod versions;
+mod volume_warnings;
 mod volumes;
 mod warnings;
 mod why;

@@ -95,6 +95,14 @@ fn disk(checks: &mut Checks<'_>, group: &TaskGroup) {
     let Some(disk) = &group.ephemeral_disk else { return };
     checks.block("ephemeral_disk", "", |checks| {
         checks.refuse_if(disk.size_mb < 10, "size", "must be at least 10 MB");
+        // A canary of a system job takes the place of its predecessor, and so gets its disk.
+        let has_canaries = group.update.as_ref().is_some_and(|update| update.canary() > 0);
+        if has_canaries && group.has_sticky_disk() && checks.kind == Some(JobType::Service) {
+            checks.warn(
+                "a canary runs beside the allocation that has the data, so it starts with an empty disk, and keeps \
+                 that after its promotion: remove `canary` to keep the data",
+            );
+        }
     });
 }
 

@@ -279,6 +279,13 @@ fn compared_values(policy: &ReschedulePolicy, function: DelayFunction) -> impl I
 
 fn disconnect(checks: &mut Checks<'_>, disconnect: &DisconnectStrategy) {
     checks.refuse_if(disconnect.lost_after.0 < 0, "lost_after", "must not be negative");
+    // No other node runs the instance of a system job.
+    let is_replicated = matches!(checks.kind, Some(JobType::Service | JobType::Batch));
+    if is_replicated && disconnect.replace == Some(false) && disconnect.lost_after == Nanos::ZERO {
+        let message =
+            "`false` holds only until `lost_after`, which is not set: the allocation of a silent node is replaced";
+        checks.warn_of("replace", message);
+    }
     if let Some(after) = disconnect.stop_on_client_after {
         checks.refuse_if(after.0 < 0, "stop_on_client_after", "must not be negative");
         checks.refuse_if(disconnect.lost_after.0 > 0, "stop_on_client_after", "cannot be combined with lost_after");

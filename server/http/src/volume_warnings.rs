@@ -1,0 +1,83 @@
+//! Warnings of host volumes on which a job could find other data than its own, or a second writer.
+
+use std::collections::BTreeSet;
+
+use orch_model::job::{JobType, TaskGroup};
+use orch_model::volume::VolumeAsk;
+use orch_model::{Allocation, HostVolume, Job, Node};
+use orch_state::State;
+
+/// The warnings for `job`. Jobs of other namespaces are not named.
+pub(crate) fn of_job(state: &State, job: &Job) -> Vec<String> {
+    let mut warnings = BTreeSet::new();
+    for group in &job.task_groups {
+        for ask in group.host_volumes(&job.namespace, 0).filter(|ask| !ask.read_only) {
+            let found = [namesakes(state, job, &ask), second_writer(state, job, group, &ask)];
+            let place = |text| format!("group {:?} > volume {:?}: {text}", group.name, ask.source);
+            warnings.extend(found.into_iter().flatten().map(place));
+        }
+    }
+    warnings.into_iter().collect()
+}
+
+/// The warning for a new volume whose name its namespace has on another node, too.
+pub(crate) fn of_new_volume(state: &State, volume: &HostVolume) -> Option<String> {
+    let is_namesake =
+        |other: &HostVolume| other.name == volume.name && other.namespace == volume.namespace && other.id != volume.id;
+    let other = state.host_volumes().find(|other| is_namesake(other))?;
+    Some(format!(
+        "volume {} on another node has the name {:?}, too: a job without `sticky = true` in its `volume` block may \
+         start on either. To change a volume, set its `id`",
+        other.id, volume.name
+    ))
+}
+
+fn nodes_with<'a>(state: &'a State, name: &str) -> impl Iterator<Item = &'a Node> + use<'a> {
+    let usage = state.usage();
+    usage.rows_with_volume(name).iter().filter_map(move |row| usage.at(*row)?.node.as_deref())
+}
+
+fn namesakes(state: &State, job: &Job, ask: &VolumeAsk) -> Option<String> {
+    if ask.sticky || matches!(job.kind(), Some(JobType::System | JobType::Sysbatch)) {
+        return None;
+    }
+    let volumes = nodes_with(state, &ask.source).flat_map(|node| state.host_volumes_of_node(&node.id));
+    let count = volumes.filter(|volume| volume.name == ask.source && volume.namespace == ask.namespace).count();
+    (count > 1).then(|| {
+        format!(
+            "{count} nodes have a volume of this name, each with data of its own, and an instance that cannot stay on \
+             its node starts on another: set `sticky = true` to bind it to the first"
+        )
+    })
+}
+
+/// The servers count the writers only of dynamic volumes.
+fn second_writer(state: &State, job: &Job, group: &TaskGroup, ask: &VolumeAsk) -> Option<String> {
+    let is_configured = |node: &&Node| node.described.host_volumes.get(&ask.source).is_some_and(|it| it.id.is_none());
+    let mut nodes = nodes_with(state, &ask.source).filter(is_configured).peekable();
+    nodes.peek()?;
+    let is_rival = |alloc: &Allocation| {
+        let mut written = alloc.host_volumes().filter(|other| other.source == ask.source && !other.read_only);
+        !alloc.is_terminal() && written.any(|other| ask.is_single_writer() || other.is_single_writer())
+    };
+    let key = job.key();
+    let mut allocs = nodes.flat_map(|node| state.allocs_of_node(&node.id));
+    if let Some(rival) = allocs.find(|alloc| is_rival(alloc) && alloc.job_key() != key) {
+        let name = if rival.job.namespace == job.namespace {
+            format!("job {:?}", rival.job.id.as_str())
+        } else {
+            "another job".into()
+        };
+        return Some(format!(
+            "{name} writes to it, too. On a volume of the agent's configuration, `single-node-single-writer` does not \
+             keep two jobs apart: use `orch volume register` instead"
+        ));
+    }
+    let has_canaries = group.update.as_ref().is_some_and(|update| update.canary() > 0);
+    let is_shared = group.host_volumes(&job.namespace, 1).any(|other| other.source == ask.source);
+    let has_several = job.kind() == Some(JobType::Service) && has_canaries || group.count > 1 && is_shared;
+    (ask.is_single_writer() && has_several).then(|| {
+        "with `single-node-single-writer`, a second allocation on the same node waits until the first has ended"
+            .to_owned()
+    })
+}
