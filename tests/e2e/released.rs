@@ -1,5 +1,6 @@
 //! Upgrades: opens data directories and backups of released commits, which `tests/released/make` created.
 
+pub(crate) mod federated;
 mod interface;
 pub(crate) mod secured;
 
@@ -10,8 +11,8 @@ use std::process::Command;
 
 use anyhow::ensure;
 use orch_tests::api::text;
-use orch_tests::{Agent, Cluster, Role, address, wait_for};
-use serde_json::Value;
+use orch_tests::{Agent, Api, Cluster, Role, address, wait_for};
+use serde_json::{Value, json};
 
 use super::SOON;
 
@@ -19,9 +20,11 @@ use super::SOON;
 const FIRST: Release = Release("4e09591");
 /// The first release with access control, certificates and variables.
 pub(crate) const SECURED: Release = Release("4437104d");
+/// Version 0.3.0, with regions, CSI volumes and edge nodes.
+pub(crate) const FEDERATED: Release = Release("a712e19a");
 
 /// Keeps the server from acting on the age of the data, and on the absence of its client.
-const SERVER: &str = r#"
+pub(crate) const SERVER: &str = r#"
   heartbeat_grace             = "1h"
   job_gc_threshold            = "876000h"
   eval_gc_threshold           = "876000h"
@@ -33,11 +36,11 @@ const SERVER: &str = r#"
 "#;
 
 /// Keeps ended allocations on a disk that is nearly full.
-const CLIENT: &str = r#"
+pub(crate) const CLIENT: &str = r#"
   gc_disk_usage_threshold  = 100
   gc_inode_usage_threshold = 100
   options = {
-    "driver.allowlist" = "raw_exec"
+    "driver.allowlist" = "raw_exec,exec"
   }
 "#;
 
@@ -49,7 +52,42 @@ impl Release {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(self.0).join(name)
     }
 
-    fn unpack(&self, part: &str, directory: &Path) {
+    fn facts(&self) -> Value {
+        serde_json::from_slice(&fs::read(self.file("known.json")).unwrap()).unwrap()
+    }
+
+    /// A secret or an ID of the cluster.
+    pub(crate) fn known(&self, name: &str) -> &'static str {
+        self.facts()[name].as_str().unwrap().to_owned().leak()
+    }
+
+    /// The sorted IDs of the allocations that ran.
+    pub(crate) fn known_allocs(&self) -> Vec<String> {
+        self.facts()["running"].as_array().unwrap().iter().map(text).collect()
+    }
+
+    /// The API with the management token.
+    pub(crate) fn manager(&self, server: &Agent) -> Api {
+        server.api().with_token(self.known("management"))
+    }
+
+    /// Starts an empty server and restores the backup into it. The server lacks the key-encryption key.
+    pub(crate) fn restore_backup(&self, server: &mut Agent) {
+        server.start();
+        wait_for("the new cluster has a root key", SOON, || {
+            let keys = server.api().get("/v1/operator/keyring/keys")?;
+            ensure!(keys[0]["State"] == "active", "{keys}");
+            Ok(())
+        });
+        server.cli().ok(["operator", "snapshot", "restore", self.file("backup.snap").to_str().unwrap()]);
+    }
+
+    pub(crate) fn recover_keys(&self, server: &Agent) {
+        let request = json!({ "RecoveryKey": self.known("recovery_key") });
+        self.manager(server).put("/v1/orch/keyring/recover", &request).unwrap();
+    }
+
+    pub(crate) fn unpack(&self, part: &str, directory: &Path) {
         fs::create_dir_all(directory).unwrap();
         let archive = self.file(&format!("{part}.tar.gz"));
         let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(directory).status().unwrap();
@@ -78,7 +116,7 @@ impl Release {
 }
 
 /// The sorted values of the field `key` in a list of objects.
-fn sorted(list: &Value, key: &str) -> Vec<String> {
+pub(crate) fn sorted(list: &Value, key: &str) -> Vec<String> {
     let mut values: Vec<_> = list.as_array().unwrap().iter().map(|item| text(&item[key])).collect();
     values.sort();
     values

@@ -3,6 +3,8 @@
 #[expect(dead_code, reason = "its `main`")]
 #[path = "../../api/examples/count.rs"]
 mod count;
+#[path = "../released/a712e19a/program.rs"]
+mod federated_release;
 #[path = "../released/4e09591/program.rs"]
 mod first_release;
 #[expect(dead_code, reason = "its `main`")]
@@ -82,4 +84,5 @@ async fn programs_for_the_releases_still_compile_and_run() {
     let dev = cluster.dev();
     soon(first_release::run(&address_of(&dev))).await.unwrap();
     soon(secured_release::run(&address_of(&dev))).await.unwrap();
+    soon(federated_release::run(&address_of(&dev))).await.unwrap();
 }

@@ -7,5 +7,6 @@ mod host_volumes;
 mod networks;
 mod outages;
 mod released;
+mod released_fleet;
 mod rows;
 mod site;

@@ -9,9 +9,7 @@ use orch_tests::{Agent, Api, Cluster, processes, wait_for};
 
 use super::site::{CURL, wait_for_output};
 use crate::SOON;
-use crate::released::secured::{
-    allocs_with_status, check_scheduling, known, known_allocs, manager, promote_web, recover_keys, restore_backup,
-};
+use crate::released::secured::{allocs_with_status, check_scheduling, promote_web};
 use crate::released::{Release, SECURED};
 
 /// The addresses that the agents had. Each test has a network of its own.
@@ -20,7 +18,7 @@ const CLIENT: Ipv4Addr = Ipv4Addr::new(127, 77, 1, 2);
 
 /// Adds the running `server` and the old client to `cluster`. The client is not started.
 fn add_agents(cluster: &mut Cluster, server: Agent) -> Api {
-    let api = manager(&server);
+    let api = SECURED.manager(&server);
     cluster.clients.push(SECURED.client(cluster, CLIENT, &server, "network_interface = \"lan\""));
     cluster.servers.push(server);
     api
@@ -30,17 +28,17 @@ fn add_agents(cluster: &mut Cluster, server: Agent) -> Api {
 fn wait_returned(cluster: &Cluster, api: &Api) {
     // The server's state says that they run all along, so only the processes tell.
     wait_for("all allocations have a process", SOON, || {
-        let mut missing = known_allocs();
+        let mut missing = SECURED.known_allocs();
         missing.retain(|id| processes::of_alloc(id).is_empty());
         ensure!(missing.is_empty(), "{missing:?}");
         Ok(())
     });
     // The request goes through the server to the client, whose certificate had expired.
     for (child, expected) in [("launched", "dumped\n"), ("dispatched", "a.png\npixels\n")] {
-        let alloc = api.allocs(known(child)).unwrap().remove(0);
+        let alloc = api.allocs(SECURED.known(child)).unwrap().remove(0);
         wait_for_output(expected, || api.stdout(&alloc.id, "main"));
     }
-    wait_for_output(&known_allocs().join(" "), || Ok(allocs_with_status(api, "running").join(" ")));
+    wait_for_output(&SECURED.known_allocs().join(" "), || Ok(allocs_with_status(api, "running").join(" ")));
     let log = cluster.clients[0].log();
     assert!(!log.contains("unreadable record") && !log.contains("local state is damaged"), "{log}");
 }
@@ -65,7 +63,7 @@ fn a_rebooted_client_runs_its_allocations_and_completes_the_deployment() {
     promote_web(&api);
     wait_for_output("\"successful\"", || Ok(api.get("/v1/job/web/deployment")?["Status"].to_string()));
     let web = api.wait_running("web", 2, SOON);
-    assert!(web.iter().any(|alloc| alloc.id == known("canary")), "{web:?}");
+    assert!(web.iter().any(|alloc| alloc.id == SECURED.known("canary")), "{web:?}");
     for alloc in web {
         wait_for_output("version 1", || Ok(api.stdout(&alloc.id, "main")?.lines().last().unwrap_or_default().into()));
     }
@@ -75,8 +73,8 @@ fn a_rebooted_client_runs_its_allocations_and_completes_the_deployment() {
 fn a_client_returns_to_a_new_server_with_the_backup() {
     let (_lan, mut cluster) = (Lan::enter().unwrap(), Cluster::empty());
     let mut server = Release::empty_server(&cluster, SERVER);
-    restore_backup(&mut server);
-    recover_keys(&server);
+    SECURED.restore_backup(&mut server);
+    SECURED.recover_keys(&server);
     let api = add_agents(&mut cluster, server);
     cluster.clients[0].start();
     wait_returned(&cluster, &api);

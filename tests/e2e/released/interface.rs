@@ -1,18 +1,28 @@
 //! Routes, commands, flags, configuration keys and metrics of a release, which `tests/released/list` wrote down, still exist.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use orch_tests::{Cli, Cluster, address};
 
-use super::{Release, SECURED};
+use super::{FEDERATED, Release, SECURED};
+
+/// The releases that have lists.
+const RELEASES: [Release; 2] = [SECURED, FEDERATED];
 
 /// A name that no flag and no key has.
 const UNKNOWN: &str = "never_released";
 
-fn lines(list: &str) -> Vec<String> {
-    let lines: Vec<_> = fs::read_to_string(SECURED.file(list)).unwrap().lines().map(str::to_owned).collect();
+fn lines_of(release: &Release, list: &str) -> Vec<String> {
+    let lines: Vec<_> = fs::read_to_string(release.file(list)).unwrap().lines().map(str::to_owned).collect();
     assert!(lines.len() > 100, "{list} is incomplete");
     lines
+}
+
+/// The lines of all releases, each once.
+fn lines(list: &str) -> Vec<String> {
+    let all: BTreeSet<_> = RELEASES.iter().flat_map(|release| lines_of(release, list)).collect();
+    all.into_iter().collect()
 }
 
 /// The command line with an address at which no agent listens.
@@ -50,7 +60,8 @@ fn every_released_route_exists_with_its_parameters() {
 fn every_released_command_accepts_its_flags() {
     let cli = unconnected_cli();
     let lines = lines("commands.txt");
-    let general = lines[0].strip_prefix("orch").unwrap();
+    let general: String =
+        lines.iter().filter_map(|line| line.strip_prefix("orch -")).map(|flags| format!(" -{flags}")).collect();
     let mut failures = Vec::new();
     for line in &lines {
         // The parser reports the first word that it does not know. If that is the last one, it knows all others, and

@@ -1,7 +1,6 @@
 //! The server and the backup of the secured cluster in `tests/released/4437104d`. `needs_root` has its client.
 
 use std::fs;
-use std::sync::LazyLock;
 
 use anyhow::ensure;
 use orch_tests::api::text;
@@ -10,39 +9,6 @@ use serde_json::{Value, json};
 
 use super::{Release, SECURED, sorted};
 use crate::SOON;
-
-static KNOWN: LazyLock<Value> =
-    LazyLock::new(|| serde_json::from_slice(&fs::read(SECURED.file("known.json")).unwrap()).unwrap());
-
-/// A secret or an ID of the cluster.
-pub(crate) fn known(name: &str) -> &'static str {
-    KNOWN[name].as_str().unwrap()
-}
-
-/// The sorted IDs of the allocations that ran.
-pub(crate) fn known_allocs() -> Vec<String> {
-    KNOWN["running"].as_array().unwrap().iter().map(text).collect()
-}
-
-/// The API with the management token.
-pub(crate) fn manager(server: &Agent) -> Api {
-    server.api().with_token(known("management"))
-}
-
-/// Starts an empty server and restores the backup into it. The server lacks the key-encryption key.
-pub(crate) fn restore_backup(server: &mut Agent) {
-    server.start();
-    wait_for("the new cluster has a root key", SOON, || {
-        let keys = server.api().get("/v1/operator/keyring/keys")?;
-        ensure!(keys[0]["State"] == "active", "{keys}");
-        Ok(())
-    });
-    server.cli().ok(["operator", "snapshot", "restore", SECURED.file("backup.snap").to_str().unwrap()]);
-}
-
-pub(crate) fn recover_keys(server: &Agent) {
-    manager(server).put("/v1/orch/keyring/recover", &json!({ "RecoveryKey": known("recovery_key") })).unwrap();
-}
 
 pub(crate) fn promote_web(api: &Api) {
     let id = text(&api.get("/v1/job/web/deployment").unwrap()["ID"]);
@@ -54,11 +20,11 @@ fn the_data_directory_of_a_secured_server_keeps_its_contents() {
     let cluster = Cluster::empty();
     let mut server = SECURED.server(&cluster, address::claim());
     server.start();
-    let api = manager(&server);
+    let api = SECURED.manager(&server);
     check_variables(&api);
     check_access(&server);
-    assert_eq!(sorted(&api.get("/v1/nodes").unwrap(), "ID"), [known("node")]);
-    assert_eq!(allocs_with_status(&api, "running"), known_allocs());
+    assert_eq!(sorted(&api.get("/v1/nodes").unwrap(), "ID"), [SECURED.known("node")]);
+    assert_eq!(allocs_with_status(&api, "running"), SECURED.known_allocs());
     check_services(&api);
     check_scheduling(&api);
 }
@@ -67,13 +33,13 @@ fn the_data_directory_of_a_secured_server_keeps_its_contents() {
 fn a_backup_opens_on_an_empty_server_with_its_recovery_key() {
     let cluster = Cluster::empty();
     let mut server = Release::empty_server(&cluster, address::claim());
-    restore_backup(&mut server);
+    SECURED.restore_backup(&mut server);
     check_variables_are_sealed(&server);
-    recover_keys(&server);
-    check_variables(&manager(&server));
+    SECURED.recover_keys(&server);
+    check_variables(&SECURED.manager(&server));
     check_access(&server);
     // Until their client returns.
-    assert_eq!(allocs_with_status(&manager(&server), "unknown"), known_allocs());
+    assert_eq!(allocs_with_status(&SECURED.manager(&server), "unknown"), SECURED.known_allocs());
 }
 
 #[test]
@@ -82,16 +48,16 @@ fn a_backup_opens_on_an_empty_server_with_the_files_of_its_keystore() {
     let lost = cluster.dir().join("lost");
     SECURED.unpack("server", &lost);
     let mut server = Release::empty_server(&cluster, address::claim());
-    restore_backup(&mut server);
+    SECURED.restore_backup(&mut server);
     check_variables_are_sealed(&server);
     for file in fs::read_dir(lost.join("server/keystore")).unwrap().map(Result::unwrap) {
         fs::copy(file.path(), server.data_dir().join("server/keystore").join(file.file_name())).unwrap();
     }
-    check_variables(&manager(&server));
+    check_variables(&SECURED.manager(&server));
 }
 
 fn check_variables_are_sealed(server: &Agent) {
-    let api = manager(server);
+    let api = SECURED.manager(server);
     assert_eq!(sorted(&api.get("/v1/vars?namespace=*").unwrap(), "Path"), ["db/main", "nomad/jobs/shop"]);
     assert!(api.get("/v1/var/nomad/jobs/shop").is_err());
 }
@@ -110,22 +76,23 @@ fn check_variables(api: &Api) {
         assert_eq!(variable["Items"], json!({ "password": password }));
     }
     let keys = api.get("/v1/operator/keyring/keys").unwrap();
-    let state = |name| keys.as_array().unwrap().iter().find(|key| key["KeyID"] == known(name)).map(|key| &key["State"]);
+    let state =
+        |name| keys.as_array().unwrap().iter().find(|key| key["KeyID"] == SECURED.known(name)).map(|key| &key["State"]);
     assert_eq!([state("first_key"), state("second_key")], [Some(&json!("inactive")), Some(&json!("active"))]);
 }
 
 fn check_access(server: &Agent) {
-    let api = manager(server);
+    let api = SECURED.manager(server);
     let policy = api.get("/v1/acl/policy/reader").unwrap();
     assert_eq!(policy["Description"], "reads apps");
     assert!(text(&policy["Rules"]).contains("path \"db/*\""), "{policy}");
 
     let status = |token, method, path| server.api().with_token(token).send(method, path, &Value::Null).unwrap().status;
     assert_eq!(status("", "GET", "/v1/job/worker?namespace=apps"), 403);
-    assert_eq!(status(known("expired"), "GET", "/v1/job/worker?namespace=apps"), 403);
+    assert_eq!(status(SECURED.known("expired"), "GET", "/v1/job/worker?namespace=apps"), 403);
     // One has the policy itself, the other by a role.
     for name in ["reader", "auditor"] {
-        let token = known(name);
+        let token = SECURED.known(name);
         assert_eq!(server.api().with_token(token).get("/v1/acl/token/self").unwrap()["Name"], name);
         assert_eq!(status(token, "GET", "/v1/job/worker?namespace=apps"), 200, "{name}");
         assert_eq!(status(token, "GET", "/v1/var/db/main?namespace=apps"), 200, "{name}");
@@ -134,8 +101,9 @@ fn check_access(server: &Agent) {
         assert_eq!(status(token, "GET", "/v1/job/web"), 403, "{name}");
     }
     // Secrets of tokens are stored encrypted, beside their hashes.
-    let accessor = text(&server.api().with_token(known("reader")).get("/v1/acl/token/self").unwrap()["AccessorID"]);
-    assert_eq!(api.get(&format!("/v1/acl/token/{accessor}")).unwrap()["SecretID"], known("reader"));
+    let accessor =
+        text(&server.api().with_token(SECURED.known("reader")).get("/v1/acl/token/self").unwrap()["AccessorID"]);
+    assert_eq!(api.get(&format!("/v1/acl/token/{accessor}")).unwrap()["SecretID"], SECURED.known("reader"));
 }
 
 /// The sorted IDs of the allocations that are supposed to run and have this client status, in all namespaces.
@@ -173,7 +141,7 @@ fn check_quota(api: &Api) {
 }
 
 fn check_children(api: &Api) {
-    for (parent, child) in [("nightly", known("launched")), ("convert", known("dispatched"))] {
+    for (parent, child) in [("nightly", SECURED.known("launched")), ("convert", SECURED.known("dispatched"))] {
         let job = api.get(&format!("/v1/job/{child}")).unwrap();
         assert_eq!(json!([job["ParentID"], job["Status"]]), json!([parent, "dead"]));
         assert_eq!(api.allocs(child).unwrap()[0].client, "complete");
@@ -183,19 +151,19 @@ fn check_children(api: &Api) {
     api.put("/v1/job/nightly/periodic/force", &Value::Null).unwrap();
     assert_eq!(sorted(&api.get("/v1/jobs?prefix=nightly/").unwrap(), "ParentID"), ["nightly", "nightly"]);
 
-    let dispatched = api.get(&format!("/v1/job/{}", known("dispatched"))).unwrap();
+    let dispatched = api.get(&format!("/v1/job/{}", SECURED.known("dispatched"))).unwrap();
     let request = json!({ "Meta": { "name": "a.png" }, "Payload": "cGl4ZWxzCg==" });
     assert_eq!(json!({ "Meta": dispatched["Meta"], "Payload": dispatched["Payload"] }), request);
     let dispatch = |token| api.put(&format!("/v1/job/convert/dispatch?idempotency_token={token}"), &request).unwrap();
-    assert_eq!(dispatch("once")["DispatchedJobID"], known("dispatched"));
-    assert_ne!(dispatch("again")["DispatchedJobID"], known("dispatched"));
+    assert_eq!(dispatch("once")["DispatchedJobID"], SECURED.known("dispatched"));
+    assert_ne!(dispatch("again")["DispatchedJobID"], SECURED.known("dispatched"));
 }
 
 fn check_canary(api: &Api) {
     let deployment = api.get("/v1/job/web/deployment").unwrap();
     let group = &deployment["TaskGroups"]["main"];
     let found = json!([deployment["Status"], group["Promoted"], group["PlacedCanaries"], group["HealthyAllocs"]]);
-    assert_eq!(found, json!(["running", false, [known("canary")], 1]), "{deployment}");
+    assert_eq!(found, json!(["running", false, [SECURED.known("canary")], 1]), "{deployment}");
     promote_web(api);
     wait_for("the promotion places the second allocation of the new version", SOON, || {
         let deployment = api.get("/v1/job/web/deployment")?;
