@@ -27,7 +27,7 @@ const INSTALLED_VARIABLE: &str = "ORCH_UPGRADE_INSTALLED";
 /// Set during a trial, to the formats that the binary before it reads.
 const TRIAL_VARIABLE: &str = "ORCH_UPGRADE_TRIAL";
 
-/// A confirmed binary is withdrawn when so many starts in a row have ended early. systemd gives up after five.
+/// A confirmed binary is withdrawn when so many starts in a row have ended early.
 const MAX_EARLY_ENDS: u32 = 3;
 /// An end after this time is not early.
 const SETTLE_TIME: Duration = Duration::from_secs(600);

@@ -26,6 +26,7 @@ mod log_monitors;
 mod logging;
 mod memory;
 mod metrics;
+mod network_wait;
 mod openness;
 mod parts;
 mod ports;

@@ -16,7 +16,7 @@ use crate::parts::{self, AgentParts};
 use crate::process::{Process, Restart};
 use crate::signals::{Signal, Signals};
 use crate::systemd::notify;
-use crate::{Edition, banner, drivers, host, memory, watchdog};
+use crate::{Edition, banner, drivers, host, memory, network_wait, watchdog};
 use orch_host::limits::OriginalLimits;
 
 /// File descriptors that the agent asks for: it needs some for each connection and each task.
@@ -40,16 +40,15 @@ pub enum Outcome {
 ///
 /// If an agent would refuse it.
 pub fn validate(sources: &Sources, edition: Edition) -> anyhow::Result<Vec<String>> {
-    let config = load(sources)?;
+    let config = orch_config::load(sources, &host::facts()).map_err(|error| invalid(&error))?;
     anyhow::ensure!(config.server.is_none() || edition.server.is_some(), parts::ONLY_CLIENT);
     drivers::validate(&config)?;
     parts::load_certificates(&config)?;
     Ok(config.warnings)
 }
 
-fn load(sources: &Sources) -> anyhow::Result<orch_config::Agent> {
-    orch_config::load(sources, &host::facts())
-        .map_err(|error| anyhow::anyhow!("The configuration is invalid:\n\n{error}"))
+fn invalid(error: &orch_config::Error) -> anyhow::Error {
+    anyhow::anyhow!("The configuration is invalid:\n\n{error}")
 }
 
 /// Runs an agent until a signal stops it.
@@ -58,7 +57,7 @@ fn load(sources: &Sources) -> anyhow::Result<orch_config::Agent> {
 ///
 /// If the configuration is invalid, or a part cannot start.
 pub fn run(sources: &Sources, ui: UiFiles, edition: Edition) -> anyhow::Result<Outcome> {
-    let mut config = load(sources)?;
+    let mut config = network_wait::load_when_online(sources).map_err(|error| invalid(&error))?;
     config.http.ui.files = ui;
     config.http.ui.checkout = std::env::var_os("ORCH_UI_DIR").filter(|_| cfg!(debug_assertions)).map(Into::into);
     // Parsing the command line has freed several MiB. Blocks that live on must not be scattered over those pages.
@@ -99,7 +98,7 @@ pub fn run(sources: &Sources, ui: UiFiles, edition: Edition) -> anyhow::Result<O
         }
         let parts = AgentParts::start(&config, &process, Arc::new(logging.clone())).await?;
         banner::started(&config, &parts);
-        notify(&[NotifyState::Ready]);
+        notify(&[NotifyState::Ready, NotifyState::Status("")]);
         let (outcome, mode) = tokio::select! {
             stop = wait_for_stop(sources, &config, &logging, &parts, &mut signals) => stop,
             reason = parts.needs_restart() => {

@@ -88,6 +88,8 @@ pub struct Agent {
 pub struct Error {
     /// One message per error. For errors in files, it includes position and source line.
     pub problems: Vec<String>,
+    /// Whether all of them are an interface or an address that the machine lacks, and may still get.
+    pub only_lacks_network: bool,
 }
 
 impl fmt::Display for Error {
@@ -173,7 +175,8 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
     let plugins = plugins(merged, dev);
     let (driver_allowlist, driver_denylist) = driver_lists(merged);
     if !merged.problems.is_empty() {
-        return Err(Error { problems: std::mem::take(&mut merged.problems) });
+        let only_lacks_network = merged.network_problems == merged.problems.len();
+        return Err(Error { problems: std::mem::take(&mut merged.problems), only_lacks_network });
     }
     Ok(Agent {
         shown: merged.to_json(),

@@ -273,6 +273,7 @@ fn network(merged: &mut MergedSettings, addresses: &Addresses, host: &Host, conf
         let known: Vec<&str> = host.interfaces.iter().map(|interface| interface.name.as_str()).collect();
         let known = known.join(", ");
         merged.reject("client.network_interface", format_args!("is {name:?}, but this machine has only {known}"));
+        merged.network_problems += 1;
     }
     match merged.text("client.preferred_address_family") {
         None | Some("ipv4") => {}

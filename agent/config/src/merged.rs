@@ -55,6 +55,8 @@ pub(crate) struct MergedSettings {
     blocks: BTreeSet<&'static str>,
     pub(crate) warnings: Vec<String>,
     pub(crate) problems: Vec<String>,
+    /// How many of the problems are an interface or an address that the machine lacks.
+    pub(crate) network_problems: usize,
 }
 
 impl MergedSettings {

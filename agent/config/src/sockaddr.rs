@@ -29,6 +29,9 @@ const ADDRESS_SETTINGS: [&str; 13] = [
     "server.server_join.start_join",
 ];
 
+/// The end of the error for a template that is well-formed.
+const NO_MATCH: &str = "matches no address of this machine";
+
 /// An address of an interface.
 #[derive(Debug, Clone, Copy)]
 struct InterfaceAddress<'i> {
@@ -45,14 +48,14 @@ enum PipelineValue<'i> {
 
 /// Expands the templates in all settings for addresses.
 pub(crate) fn expand_settings(merged: &mut MergedSettings, interfaces: &[Interface]) {
+    let mut problems = Vec::new();
     for path in ADDRESS_SETTINGS {
         let Some(mut setting) = merged.take(path) else { continue };
         match expand_value(&mut setting.value, interfaces) {
             Ok(()) => merged.set(path, None, setting),
-            Err(message) => merged.problems.push(format!("{}: `{path}` {message}", setting.origin)),
+            Err(message) => problems.push(format!("{}: `{path}` {message}", setting.origin)),
         }
     }
-    let mut problems = Vec::new();
     for (name, settings) in &mut merged.host_networks {
         for (key, Setting { value, origin }) in settings {
             if let Err(message) = expand_value(value, interfaces) {
@@ -60,6 +63,7 @@ pub(crate) fn expand_settings(merged: &mut MergedSettings, interfaces: &[Interfa
             }
         }
     }
+    merged.network_problems += problems.iter().filter(|problem| problem.ends_with(NO_MATCH)).count();
     merged.problems.append(&mut problems);
 }
 
@@ -116,7 +120,7 @@ fn evaluate(template: &str, interfaces: &[Interface]) -> Result<String, String> 
         value = Some(call(name, args, value, interfaces)?);
     }
     match value {
-        Some(PipelineValue::Text(text)) if text.is_empty() => Err("matches no address of this machine".to_owned()),
+        Some(PipelineValue::Text(text)) if text.is_empty() => Err(NO_MATCH.to_owned()),
         Some(PipelineValue::Text(text)) => Ok(text),
         Some(PipelineValue::Addresses(_)) => Err("results in a list: add `| attr \"address\"`".to_owned()),
         None => Err("has an empty command".to_owned()),
