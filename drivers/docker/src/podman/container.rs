@@ -8,8 +8,8 @@ use crate::config::{Config, Logging};
 use crate::plan::{self, ContainerPlan, NodeContext};
 use crate::task_config::TaskConfig;
 
-/// The names in `security_opt` that need no `allow_privileged`: those that Docker has too.
-const UNPRIVILEGED_SECURITY_OPTIONS: [&str; 4] = ["apparmor", "label", "no-new-privileges", "seccomp"];
+/// The names in `security_opt` that need no `allow_privileged`: those that Docker has too, but for `seccomp`.
+const UNPRIVILEGED_SECURITY_OPTIONS: [&str; 3] = ["apparmor", "label", "no-new-privileges"];
 
 /// Plans the container, and completes `task` with what follows from the allocation and the node.
 pub(crate) fn plan_container(
@@ -86,8 +86,11 @@ fn check_restrictions(task: &TaskConfig, node: &Config) -> Result<(), String> {
     if node.allow_privileged {
         return Ok(());
     }
-    let is_usual =
-        |option: &&String| UNPRIVILEGED_SECURITY_OPTIONS.contains(&option.split(['=', ':']).next().unwrap_or_default());
+    let is_usual = |option: &&String| match option.split_once(['=', ':']).unwrap_or((option, "")) {
+        // Podman reads a profile from the host, and its errors quote the file.
+        ("seccomp", profile) => profile == "unconfined" || node.volumes_enabled,
+        (name, _) => UNPRIVILEGED_SECURITY_OPTIONS.contains(&name),
+    };
     let option = task.privileges.security_opt.iter().find(|option| !is_usual(option));
     // Options of slirp4netns and pasta can reach the host's loopback interface, and name its files.
     let is_plain = |mode: &&String| mode.split_once(':').is_none_or(|(kind, _)| ["container", "task"].contains(&kind));

@@ -39,6 +39,7 @@ fn a_node_can_take_the_host_away_from_tasks_of_podman() {
         json!({"network_mode": "ns:/run/netns/other"}),
         json!({"network_mode": "slirp4netns:allow_host_loopback=true"}),
         json!({"security_opt": ["unmask=ALL"]}),
+        json!({"security_opt": ["seccomp=/etc/shadow"]}),
         json!({"volumes": ["/etc:/host"]}),
         json!({"volumes": ["local:/a:O,upperdir=/etc,workdir=/tmp"]}),
     ] {
@@ -49,6 +50,7 @@ fn a_node_can_take_the_host_away_from_tasks_of_podman() {
     let usual =
         json!({"userns": "host", "network_mode": "task:db", "selinux_opts": ["disable"], "volumes": ["local:/a:ro"]});
     plan(&strict, usual).unwrap();
+    plan(&strict, json!({"security_opt": ["seccomp=unconfined"]})).unwrap();
 }
 
 #[test]
