@@ -10,7 +10,7 @@ use crate::keyring::{Sealed, SealedRecord};
 use crate::time::{Nanos, Timestamp};
 
 /// Maximum length of a path.
-const MAX_PATH: usize = 128;
+pub const MAX_PATH: usize = 128;
 
 /// Maximum size of all keys and values of a variable, in bytes.
 pub const MAX_ITEMS_BYTES: usize = 65_536;

@@ -32,7 +32,9 @@ pub(crate) fn rewrite(root: &Command, args: impl IntoIterator<Item = OsString>) 
                 rewriter.rewritten.extend(args);
                 break;
             }
-            Some(text) if text.starts_with('-') && text != "-" => rewriter.flag(text, &mut args)?,
+            Some(text) if text.starts_with('-') && text != "-" && !rewriter.takes_number(text) => {
+                rewriter.flag(text, &mut args)?
+            }
             Some(text) if rewriter.word(text)? => {
                 // The rest is the command line of another program. Its flags are not ours.
                 rewriter.rewritten.extend([OsString::from("--"), argument]);
@@ -75,6 +77,12 @@ impl Rewriter<'_> {
         let is_program = self.command.get_positionals().nth(self.positionals).is_some_and(Arg::is_trailing_var_arg_set);
         self.positionals += 1;
         Ok(is_program)
+    }
+
+    /// Whether `text` is a number, and the next positional argument may be a negative one.
+    fn takes_number(&self, text: &str) -> bool {
+        let next = self.command.get_positionals().nth(self.positionals);
+        next.is_some_and(Arg::is_allow_negative_numbers_set) && text.parse().is_ok_and(f64::is_finite)
     }
 
     /// Takes a flag, and its value from `args` if that is an argument of its own.
@@ -210,5 +218,12 @@ mod tests {
         };
         assert_eq!(rewritten("jbo run"), unknown("jbo", "orch", Some("job")));
         assert_eq!(rewritten("job frobnicate"), unknown("frobnicate", "orch job", None));
+    }
+
+    #[test]
+    fn a_negative_number_is_the_value_of_a_key() {
+        assert_eq!(rewritten("kv put n -5 -namespace a").unwrap(), "kv put n -5 --namespace=a");
+        assert!(Cli::command().try_get_matches_from(["orch", "kv", "put", "n", "-5"]).is_ok());
+        assert!(rewritten("kv put -5 n").is_err() && rewritten("kv put n -inf").is_err());
     }
 }

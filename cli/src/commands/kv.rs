@@ -10,7 +10,7 @@ use clap::Subcommand;
 use orch_api::Variable;
 use orch_api::client::{QueryOptions, VariableWritten};
 use orch_model::kv;
-use orch_model::variable::{MAX_ITEMS_BYTES, check_items, check_path};
+use orch_model::variable::{MAX_ITEMS_BYTES, MAX_PATH, check_items, check_path};
 use serde::Deserialize;
 
 use super::spec_file;
@@ -26,7 +26,7 @@ pub(crate) enum KvCommand {
         /// Name of the key, with slashes between folders
         key: String,
         /// Its text; @file reads a file, and - standard input
-        #[arg(default_value = "", hide_default_value = true)]
+        #[arg(default_value = "", hide_default_value = true, allow_negative_numbers = true)]
         value: String,
     },
     /// Print the value of a key, or all keys of a folder
@@ -149,6 +149,12 @@ async fn variable_of(context: &Context, key: &str, value: Vec<u8>) -> anyhow::Re
     ensure!(!key.is_empty() && !key.ends_with('/'), "it names a folder");
     let value = String::from_utf8(value).map_err(|_| anyhow!("its value is not UTF-8 text: store it as Base64"))?;
     let (path, items) = (kv::path_of(key), kv::items_of(value));
+    ensure!(
+        path.len() <= MAX_PATH,
+        "it is too long: the path of its variable has {} characters, at most {MAX_PATH} are allowed. Each byte other than an \
+         ASCII letter, a digit, -, _ and / takes three",
+        path.len()
+    );
     check_path(&path).and(check_items(&items)).map_err(anyhow::Error::msg)?;
     let is_free = stored(context, &path).await?.is_none_or(|stored| kv::is_key(&stored.items));
     ensure!(is_free, "it would replace the variable {path}, which is no key");

@@ -72,4 +72,10 @@ mod tests {
             r#"{{range .}}[{{.Next}}{{index .Meta "a"}}] {{len .Meta}} {{eq .Next ""}} {{ne 0 .Count}}{{end}}"#;
         assert_eq!(formatted(template).unwrap(), "[] 0 true false");
     }
+
+    #[test]
+    fn the_refusal_of_env_does_not_advise_env() {
+        let error = formatted(r#"{{env "HOME"}}"#).unwrap_err();
+        assert!(error.ends_with(r#""env" is denied: this template reads only the command's result"#), "{error}");
+    }
 }

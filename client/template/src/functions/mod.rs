@@ -134,6 +134,9 @@ pub(crate) enum FunctionSet {
 
 impl FunctionSet {
     pub(crate) fn find(self, name: &str) -> FunctionLookup {
+        if self == Self::Document && unsupported::HOST.contains(&&*self.name_in_tables(name)) {
+            return FunctionLookup::Unsupported("is denied: this template reads only the command's result");
+        }
         let own = zero_values::TABLE.iter().find(|(known, _)| self == Self::Document && *known == name);
         own.map_or_else(|| find(&self.name_in_tables(name)), |(_, function)| FunctionLookup::Found(*function))
     }

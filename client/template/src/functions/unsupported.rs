@@ -26,7 +26,7 @@ const UNIMPLEMENTED: &[&str] = &[
     "sprig_urlJoin",
     "sprig_urlParse",
 ];
-const HOST: &[&str] = &["sprig_env", "sprig_expandenv", "sprig_getHostByName"];
+pub(super) const HOST: &[&str] = &["sprig_env", "sprig_expandenv", "sprig_getHostByName"];
 const KEYS: &[&str] = &[
     "sprig_genPrivateKey",
     "sprig_genCA",
