@@ -14,6 +14,7 @@ use orch_driver_upgrade::{Release, SigningKey, digest_of};
 use orch_jobspec::{ParseOptions, Source, Variables};
 use orch_model::Job;
 use orch_model::allocation::ClientStatus;
+use orch_model::node::Eligibility;
 
 use crate::commands::job::follow;
 use crate::context::Context;
@@ -89,7 +90,7 @@ pub(crate) async fn run(context: &Context, args: NodeUpgradeArgs) -> CommandResu
     let response = registered.context("cannot start the rollout")?;
     terminal::line(format!("Upgrading to {}: `orch job status {id}` shows the progress", args.version));
     settle_overlaps(context, id.as_str(), &args.pool).await.context("cannot stop earlier rollouts")?;
-    warn_of_nodes_without_key(context, &args.pool).await;
+    warn_of_nodes_left_out(context, &args.pool).await;
     follow(context, &response.eval_id, args.detach, args.verbose).await
 }
 
@@ -129,16 +130,26 @@ async fn settle_overlaps(context: &Context, id: &str, pool: &str) -> anyhow::Res
 }
 
 /// The rollout does not count them. A token that may not list nodes gets no warning.
-async fn warn_of_nodes_without_key(context: &Context, pool: &str) {
-    let Ok((nodes, _)) = context.client.nodes(&QueryOptions::default()).await else { return };
-    let is_left_out = |node: &&NodeListStub| {
-        (pool == "all" || node.node_pool == pool) && !node.drivers.contains_key(orch_driver_upgrade::NAME)
-    };
-    let left_out: Vec<_> = nodes.iter().filter(is_left_out).collect();
-    if let Some(first) = left_out.first() {
-        let (number, name) = (left_out.len(), &first.name);
-        terminal::err(format!("Nodes that accept no upgrades, for lack of `public_keys`: {number}, such as {name:?}"));
+async fn warn_of_nodes_left_out(context: &Context, pool: &str) {
+    if let Ok((nodes, _)) = context.client.nodes(&QueryOptions::default()).await {
+        nodes_left_out(&nodes, pool).into_iter().for_each(terminal::err);
     }
+}
+
+/// A line for each reason that keeps nodes of the pool out of the rollout.
+fn nodes_left_out(nodes: &[NodeListStub], pool: &str) -> Vec<String> {
+    let in_pool = nodes.iter().filter(|node| pool == "all" || node.node_pool == pool);
+    let (mut with_key, without_key): (Vec<_>, Vec<_>) =
+        in_pool.partition(|node| node.drivers.contains_key(orch_driver_upgrade::NAME));
+    with_key.retain(|node| node.scheduling_eligibility == Eligibility::Ineligible);
+    let reasons = [
+        ("accept no upgrades, for lack of `public_keys`", without_key),
+        ("are ineligible, and upgrade only once they are eligible", with_key),
+    ];
+    let line = |(reason, nodes): &(&str, Vec<&NodeListStub>)| {
+        Some(format!("Nodes that {reason}: {}, such as {:?}", nodes.len(), nodes.first()?.name))
+    };
+    reasons.iter().filter_map(line).collect()
 }
 
 pub(crate) fn create_key(NodeUpgradeKeyArgs { file }: &NodeUpgradeKeyArgs) -> CommandResult {
@@ -205,4 +216,21 @@ fn architecture(path: &Path) -> anyhow::Result<&'static str> {
         },
         _ => bail!("it is no Linux program: unpack the binary from its archive or package"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ineligible_node_of_the_pool_is_named() {
+        let node = |name: &str, pool: &str, eligibility: &str| {
+            let drivers = serde_json::json!({ orch_driver_upgrade::NAME: {} });
+            serde_json::json!({"Name": name, "NodePool": pool, "SchedulingEligibility": eligibility, "Drivers": drivers})
+        };
+        let nodes = [node("a", "shops", "eligible"), node("b", "lab", "ineligible"), node("c", "shops", "ineligible")];
+        let nodes = nodes.map(|node| serde_json::from_value(node).unwrap());
+        let expected = r#"Nodes that are ineligible, and upgrade only once they are eligible: 1, such as "c""#;
+        assert_eq!(nodes_left_out(&nodes, "shops"), [expected]);
+    }
 }
