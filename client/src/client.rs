@@ -46,7 +46,7 @@ use crate::node::{devices, fingerprint};
 use crate::probe::Probes;
 use crate::sealed::Sealer;
 use crate::services::{catalogue, consul};
-use crate::session::{AgentStatus, LoopbackFilter, ServerContact, Session, Transport};
+use crate::session::{AgentStatus, LocalAddressFilter, ServerContact, Session, Transport};
 use crate::state::LocalState;
 use crate::usage_history::{self, UsageHistory};
 use crate::watchdog::Watchdog;
@@ -162,7 +162,7 @@ impl Client {
             boot: stored.meta.boots,
             instance: context.instance.clone(),
             probe: Arc::clone(&context.session_probe),
-            loopback: loopback_filter(&context),
+            filter: local_address_filter(&context),
             epoch: 0,
             transport: Transport::open(&context.config, &identity)?,
             description: description_receiver,
@@ -361,10 +361,8 @@ fn introduction_file(state_dir: &Path) -> Option<JoinToken> {
     text.trim().parse().inspect_err(unusable).ok()
 }
 
-fn loopback_filter(Context { config, node_id, .. }: &Context) -> LoopbackFilter {
-    if !config.upstream_addresses.serves_loopback {
-        return LoopbackFilter::default();
-    }
+fn local_address_filter(Context { config, node_id, .. }: &Context) -> LocalAddressFilter {
     let addresses = crate::interfaces().into_iter().flat_map(|interface| interface.addresses);
-    LoopbackFilter::new(*node_id, &config.servers, &addresses.map(|(ip, _)| ip).collect::<Vec<_>>())
+    let addresses: Vec<_> = addresses.map(|(ip, _)| ip).collect();
+    LocalAddressFilter::new(*node_id, &config.servers, &addresses, config.bridge.clone())
 }

@@ -43,6 +43,9 @@ pub struct ServiceRegistration {
     pub meta: BTreeMap<String, String>,
     /// Address at which it is reachable.
     pub address: String,
+    /// Whether the address is on the bridge of its node, where another node may have the same one.
+    #[json(omit_empty)]
+    pub on_bridge: bool,
     /// Port at which it is reachable; 0 if it has none.
     pub port: u16,
     /// `starting` until it is ready for the first time, then `passing`, `warning` or `critical`.
@@ -98,6 +101,7 @@ impl ServiceRegistration {
             tags: instance.tags(),
             meta: instance.meta(),
             address: instance.report.address.clone(),
+            on_bridge: instance.is_on_bridge(),
             port: instance.report.port,
             status: instance.status(),
             weight: instance.weight(),

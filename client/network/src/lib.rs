@@ -53,6 +53,10 @@ impl Subnet {
         self.host(1)
     }
 
+    pub fn contains(self, address: Ipv4Addr) -> bool {
+        address.to_bits() & self.mask() == self.address.to_bits()
+    }
+
     fn host(self, number: u32) -> Ipv4Addr {
         Ipv4Addr::from_bits(self.address.to_bits().saturating_add(number))
     }

@@ -34,7 +34,7 @@ mod contact;
 mod frames;
 mod grpc_io;
 mod heartbeat;
-mod loopback;
+mod local_addresses;
 mod services;
 mod streams;
 mod traffic;
@@ -42,7 +42,7 @@ mod transport;
 
 pub(crate) use self::contact::ServerContact;
 pub(crate) use self::frames::{AllocDelta, ClientMessage, SessionEvent, UpdateBatch};
-pub(crate) use self::loopback::LoopbackFilter;
+pub(crate) use self::local_addresses::LocalAddressFilter;
 pub(crate) use self::streams::{TunnelError, tunnel};
 pub(crate) use self::transport::Transport;
 
@@ -133,7 +133,7 @@ pub(crate) struct Session {
     pub(crate) offline_limit: watch::Receiver<Option<Duration>>,
     /// Records answered heartbeats.
     pub(crate) contact: Arc<ServerContact>,
-    pub(crate) loopback: LoopbackFilter,
+    pub(crate) filter: LocalAddressFilter,
     /// Publishes the connection for other requests to the server.
     pub(crate) connected: watch::Sender<Option<Channel>>,
     /// Publishes when the last session ended.
@@ -395,7 +395,7 @@ impl Session {
                 None => std::future::pending().await,
             }
         });
-        let mut services = Subscription::new(Arc::clone(&self.catalog), self.loopback.clone());
+        let mut services = Subscription::new(Arc::clone(&self.catalog), self.filter.clone());
         loop {
             let frame = tokio::select! {
                 () = &mut renewed => {

@@ -11,7 +11,7 @@ use orch_proto::v1::client_frame::Frame;
 use tokio::time::Instant;
 
 use super::frames::{alloc_id, decode};
-use super::loopback::LoopbackFilter;
+use super::local_addresses::LocalAddressFilter;
 
 /// How often services that nothing has looked up for long are given up.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -20,7 +20,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Subscription {
     catalog: Arc<Catalog>,
-    loopback: LoopbackFilter,
+    filter: LocalAddressFilter,
     /// What the server was asked for.
     names: BTreeSet<String>,
     list: bool,
@@ -32,9 +32,9 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
-    pub(super) fn new(catalog: Arc<Catalog>, loopback: LoopbackFilter) -> Self {
+    pub(super) fn new(catalog: Arc<Catalog>, filter: LocalAddressFilter) -> Self {
         let (names, received) = (BTreeSet::new(), ChangedServices::default());
-        Self { catalog, loopback, names, list: false, metered: false, next_comparison: Instant::now(), received }
+        Self { catalog, filter, names, list: false, metered: false, next_comparison: Instant::now(), received }
     }
 
     /// Waits until the catalogue follows other services than the server was asked for. Cancel safe.
@@ -64,7 +64,7 @@ impl Subscription {
                 change.replaced_allocs.get_or_insert_default().extend(ids);
             }
             let of_allocs = instances.iter().filter_map(|bytes| decode::<Vec<ServiceRegistration>>(bytes));
-            change.instances.extend(of_allocs.flatten().filter(|instance| self.loopback.admits(instance)));
+            change.instances.extend(of_allocs.flatten().filter(|instance| self.filter.admits(instance)));
         }
         if let Some(list) = list {
             self.received.list = decode(&list);
@@ -80,6 +80,7 @@ mod tests {
     use orch_model::document;
 
     use super::*;
+    use crate::config::BridgeConfig;
 
     #[tokio::test(start_paused = true)]
     async fn the_server_is_told_what_the_catalogue_follows_and_gives_up() {
@@ -88,7 +89,7 @@ mod tests {
         catalog.apply(ChangedServices::of("db", 7, Vec::new()));
         // An earlier session has used the notification up.
         catalog.wants_more().await;
-        let mut subscription = Subscription::new(Arc::clone(&catalog), LoopbackFilter::default());
+        let mut subscription = Subscription::new(Arc::clone(&catalog), LocalAddressFilter::default());
         let request = |added: &[(&str, u64)], removed: &[&str], list| {
             Frame::Follow(v1::FollowServices {
                 added: added.iter().map(|(name, version)| ((*name).to_owned(), *version)).collect(),
@@ -106,7 +107,7 @@ mod tests {
     async fn a_change_in_several_frames_takes_effect_with_the_last() {
         let catalog = Arc::<Catalog>::default();
         let _interest = catalog.follow("db");
-        let mut subscription = Subscription::new(Arc::clone(&catalog), LoopbackFilter::default());
+        let mut subscription = Subscription::new(Arc::clone(&catalog), LocalAddressFilter::default());
         for (id, continued, expected) in [("a", true, None), ("b", false, Some(2))] {
             let instances = [ServiceRegistration { id: id.into(), ..ServiceRegistration::default() }];
             let instances = vec![document::encode(&instances[..]).unwrap().into()];
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_box_on_loopback_leaves_out_the_loopback_instances_of_other_boxes() {
+    async fn a_node_leaves_out_the_loopback_instances_of_other_machines() {
         let own = orch_model::NodeId::default();
         let instances = [
             ("a", own.to_string(), "127.0.0.1"),
@@ -135,7 +136,8 @@ mod tests {
         {
             let catalog = Arc::<Catalog>::default();
             let _interest = catalog.follow("db");
-            let filter = LoopbackFilter::new(own, &[server.to_owned()], &[[10, 0, 0, 2].into()]);
+            let filter =
+                LocalAddressFilter::new(own, &[server.to_owned()], &[[10, 0, 0, 2].into()], BridgeConfig::default());
             let instances = vec![document::encode(&instances[..]).unwrap().into()];
             let services =
                 vec![v1::ServiceChange { name: "db".into(), complete: true, instances, ..Default::default() }];

@@ -157,6 +157,20 @@ impl<'a> ServiceInstance<'a> {
         tags.iter().map(|tag| self.text(tag, &inserted)).collect()
     }
 
+    /// Whether a tag has a `${…}` that may still get its value, from a template that is not rendered yet.
+    pub fn awaits_variables(&self) -> bool {
+        self.alloc.client_status == ClientStatus::Pending
+            && self.report.status == ServiceStatus::Starting
+            && self.tags().iter().any(|tag| tag.contains("${"))
+    }
+
+    /// Whether its address is that of its allocation on the node's bridge.
+    pub fn is_on_bridge(&self) -> bool {
+        let mut networks = self.alloc.task_group().into_iter().flat_map(|group| &group.networks);
+        let is_own = |address: IpAddr| self.alloc.services.as_ref().is_some_and(|it| it.addresses.contains(&address));
+        networks.any(|network| network.mode == "bridge") && self.report.address.parse().is_ok_and(is_own)
+    }
+
     /// Whether it has the tags of canaries.
     pub fn has_canary_tags(&self) -> bool {
         self.alloc.canary && !self.service.canary_tags.is_empty()

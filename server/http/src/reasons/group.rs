@@ -59,6 +59,7 @@ impl Group<'_> {
         let cause = failures.first().and_then(|failure| Some(failure.problem.as_ref()?.cause.clone()));
         let mut reasons = Reasons::default();
         self.add_volume_notice(&mut reasons);
+        self.add_loopback_notice(&mut reasons);
         failures.into_iter().for_each(|failure| reasons.push(Weight::Problem, failure.reason));
         if let Some(late) = late {
             reasons.push(Weight::Stuck, late_reason(late));

@@ -16,6 +16,7 @@ mod drain;
 mod failures;
 mod group;
 mod job;
+mod loopback;
 mod moves;
 mod nodes;
 mod problems;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use orch_api::service::{NodeAddress, ServiceSummary};
-use orch_model::allocation::ServiceStatus;
+use orch_model::allocation::{ServiceInstance, ServiceStatus};
 use orch_model::service::{NamespaceServices, ServiceRegistration, choose};
 use orch_model::{AllocId, Allocation, Namespace};
 use orch_state::by_namespace;
@@ -114,7 +114,8 @@ fn summary(view: &View, namespace: &Namespace, name: &str) -> ServiceSummary {
     let ready: Vec<_> = instances.iter().filter(|instance| is_ready(instance.status())).collect();
     let example = ready.first().copied().or(instances.first()).map(ServiceRegistration::of).unwrap_or_default();
     let jobs: BTreeSet<_> = instances.iter().map(|instance| instance.alloc.job.id.as_str()).collect();
-    let tags: BTreeSet<_> = instances.iter().flat_map(|instance| instance.tags()).collect();
+    let resolved = instances.iter().filter(|instance| !instance.awaits_variables());
+    let tags: BTreeSet<_> = resolved.flat_map(|instance| instance.tags()).collect();
     ServiceSummary {
         namespace: namespace.to_string(),
         service_name: example.service_name,
@@ -137,8 +138,7 @@ async fn instances(call: Call, name: String) -> Result<Response, Error> {
             )?),
         };
     query::list(&call, &[Scope::service(&namespace, &name)], |view, read| {
-        let found = view.instances_of_service(&namespace, &name).map(|it| view.registration(&it));
-        let mut page = rows(read, found.collect())?;
+        let mut page = rows(read, registrations(view, view.instances_of_service(&namespace, &name)))?;
         if let Some((count, key)) = chosen {
             page.items = choose(page.items, count, key);
         }
@@ -172,7 +172,12 @@ fn page_instances<'a>(
     allocs: impl IntoIterator<Item = &'a Allocation>,
 ) -> Result<Page<ServiceRegistration>, Error> {
     let instances = allocs.into_iter().flat_map(Allocation::service_instances);
-    rows(read, instances.map(|instance| view.registration(&instance)).collect())
+    rows(read, registrations(view, instances))
+}
+
+/// Proxies of others make routes of the tags, so an instance is listed only once its tags have their values.
+fn registrations<'a>(view: &View, instances: impl Iterator<Item = ServiceInstance<'a>>) -> Vec<ServiceRegistration> {
+    instances.filter(|instance| !instance.awaits_variables()).map(|instance| view.registration(&instance)).collect()
 }
 
 fn rows(read: &Read, mut instances: Vec<ServiceRegistration>) -> Result<Page<ServiceRegistration>, Error> {

@@ -32,6 +32,7 @@ mod route_claims;
 mod routing;
 mod scaling;
 mod servers;
+mod services;
 mod simulation;
 mod sizing;
 mod ui;

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use orch_model::allocation::{AllocUpdate, ClientStatus, EventKind, SchedulePause, StopReason, TaskEvent, TaskState};
+use orch_model::allocation::{
+    AllocPort, AllocUpdate, ClientStatus, EventKind, SchedulePause, StopReason, TaskEvent, TaskState,
+};
 use orch_model::deployment::GroupRollout;
 use orch_model::evaluation::{EvalStatus, Evaluation, Trigger};
 use orch_model::job::{JobType, VolumeRequest};
@@ -286,4 +288,19 @@ async fn a_deployment_with_an_unhealthy_allocation_says_how_it_ends() {
             reason(&text, deadline, "orch deployment fail 00000000")
         );
     }
+}
+
+#[tokio::test]
+async fn an_allocation_on_loopback_is_to_be_replaced_once_its_node_has_another_address() {
+    let servers = Servers::new();
+    servers.register(job("web"), 1000);
+    let placed = |number, address: &str| {
+        let port = AllocPort { ask: 0, value: 23456, address: address.parse().unwrap(), ignore_collision: false };
+        Placement { ports: [port].into_iter().collect(), ..placement(number) }
+    };
+    let placements = vec![placed(1, "127.0.0.1"), placed(2, "10.0.0.1")];
+    servers.commit(Plan { placements, ..servers.plan(&job("web").key(), 1000) });
+    (1..=2).for_each(|number| servers.report(number, ClientStatus::Running, None));
+    let text = "1 allocation still has ports on loopback, where other nodes cannot reach them";
+    assert_eq!(why_web(&servers).await["Summary"], reason(text, Timestamp::NONE, "orch job restart -reschedule web"));
 }

@@ -58,7 +58,10 @@ impl State {
     pub fn service_stubs(&self, namespace: &Namespace, name: &str) -> Vec<ServiceStub> {
         let mut tags: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for instance in self.instances_of_service(namespace, name) {
-            tags.entry(instance.name()).or_default().extend(instance.tags());
+            let of_name = tags.entry(instance.name()).or_default();
+            if !instance.awaits_variables() {
+                of_name.extend(instance.tags());
+            }
         }
         let stub =
             |(service_name, tags): (_, BTreeSet<_>)| ServiceStub { service_name, tags: tags.into_iter().collect() };
