@@ -2,7 +2,7 @@
 
 use orch_go_json::GoJson;
 
-use crate::acl::{AclToken, TextDuration};
+use crate::acl::{AclPolicy, AclToken, TextDuration};
 use crate::json::Time;
 
 /// The certificate authorities of the cluster, and the agents that have certificates.
@@ -52,6 +52,10 @@ pub struct ClosedCluster {
     pub token: AclToken,
     /// The agents that belong to the cluster. Others need a token to join.
     pub agents: Vec<CertifiedAgent>,
+    /// The policies that were attached to jobs, so that their tasks go on reading their variables.
+    pub policies: Vec<AclPolicy>,
+    /// Jobs that may need a further policy, each with the reason.
+    pub warnings: Vec<String>,
 }
 
 /// Request for a join token.

@@ -1,11 +1,11 @@
-//! Warnings of variables that a job names, and its tasks may not read.
+//! Variables that a job names, and its tasks may not read.
 
-use orch_acl::VariableCapability;
+use orch_acl::{Acl, VariableCapability};
 use orch_model::Job;
 use orch_state::State;
 
 use crate::call::Call;
-use crate::task_variables::{locate, named_variables, workloads};
+use crate::task_variables::{named_variables, workloads};
 
 /// A warning for each task that would wait for a policy.
 pub(crate) fn warnings(call: &Call, state: &State, job: &Job) -> Vec<String> {
@@ -13,18 +13,40 @@ pub(crate) fn warnings(call: &Call, state: &State, job: &Job) -> Vec<String> {
         return Vec::new();
     }
     let warnings = workloads(job).filter_map(|(workload, task)| {
-        let named = Some(named_variables(task)).filter(|named| !named.is_empty())?;
+        let mut named = named_variables(task, &workload).peekable();
+        named.peek()?;
         let acl = call.callers.acl_of_task(state, &workload).ok()?;
-        let is_denied = |named: &&String| {
-            let (namespace, path) = locate(named, &workload);
-            !acl.allows_variable(namespace, path, VariableCapability::Read)
-        };
-        let denied = named.iter().find(is_denied)?;
+        let (namespace, path) = named.find(|(namespace, path)| !may_read(&acl, namespace, path))?;
+        let denied = if namespace == workload.namespace { path } else { format!("{path}@{namespace}") };
         Some(format!(
             "group {:?} > task {:?}: the task may not read the variable {denied:?}: attach a policy to its job with `orch acl \
-             policy apply -job`",
+             policy apply -job`, and run the job again",
             workload.group, workload.task
         ))
     });
     warnings.collect()
+}
+
+/// Keeps the job from pinning variables of other namespaces that its tasks may not read.
+///
+/// The index of a pin shows whether the variable exists, and each new version of the job that it has changed.
+pub(crate) fn unpin(call: &Call, state: &State, job: &mut Job) {
+    if !call.agent.requires_tokens() || job.pinned_variables().all(|pinned| pinned.namespace == job.namespace) {
+        return;
+    }
+    let identities: Vec<_> = workloads(job).map(|(workload, _)| workload).collect();
+    let tasks = job.task_groups.iter_mut().flat_map(|group| &mut group.tasks);
+    for (workload, task) in identities.iter().zip(tasks) {
+        let acl = call.callers.acl_of_task(state, workload).ok();
+        let is_permitted = |(path, namespace): (&str, &str)| {
+            namespace == workload.namespace || acl.as_ref().is_some_and(|acl| may_read(acl, namespace, path))
+        };
+        for template in &mut task.templates {
+            template.variable_indexes.retain(|name, _| name.split_once('@').is_some_and(is_permitted));
+        }
+    }
+}
+
+fn may_read(acl: &Acl, namespace: &str, path: &str) -> bool {
+    acl.allows_variable(namespace, path, VariableCapability::Read)
 }

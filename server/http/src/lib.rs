@@ -36,6 +36,7 @@ mod gzip;
 mod hcl;
 mod hop;
 mod ids;
+mod job_policies;
 mod kill_timeouts;
 mod lenient;
 mod limits;

@@ -6,6 +6,7 @@
 
 mod context;
 mod report;
+mod task_reads;
 mod template_calls;
 
 mod canonicalize;
@@ -21,7 +22,8 @@ pub use context::{AdmissionContext, VaultCluster};
 pub use derived_ports::move_task_ports;
 pub use read_back::{keep_stored_forms, read_back, remove_derived};
 pub use report::{FieldError, FieldPath, Report, Step};
-pub use template_calls::{CONSUL_FUNCTIONS, VAULT_FUNCTIONS, read_variables, reads_remote_data};
+pub use task_reads::{TaskRead, reads_of_task};
+pub use template_calls::{CONSUL_FUNCTIONS, VAULT_FUNCTIONS, reads_remote_data};
 pub use validate::{check_change, validate, validate_host_volume};
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ pub fn reads_remote_data(template: &Template) -> bool {
 }
 
 /// The variables that a template reads; `None` if they cannot be known from its text.
-pub fn read_variables(template: &Template) -> Option<BTreeSet<&str>> {
+pub(super) fn read_variables(template: &Template) -> Option<BTreeSet<&str>> {
     let reading = calls(template).filter(|(function, _)| function.starts_with("nomadVar"));
     let path = |(function, after)| ["nomadVar", "nomadVarExists"].contains(&function).then(|| literal(after))?;
     reading.map(path).collect()
@@ -44,7 +44,7 @@ pub(super) fn read_keys(template: &Template) -> Option<BTreeSet<String>> {
 }
 
 /// The string at the start of `text`, if it has no escapes.
-fn literal(text: &str) -> Option<&str> {
+pub(super) fn literal(text: &str) -> Option<&str> {
     let text = text.trim_start();
     let quote = text.chars().next().filter(|quote| ['"', '`'].contains(quote))?;
     let (content, _) = text[1..].split_once(quote)?;
@@ -52,7 +52,7 @@ fn literal(text: &str) -> Option<&str> {
 }
 
 /// The called functions, each with the text behind its name.
-fn calls(template: &Template) -> impl Iterator<Item = (&str, &str)> {
+pub(super) fn calls(template: &Template) -> impl Iterator<Item = (&str, &str)> {
     let (left, right) = (delimiter(&template.left_delim, "{{"), delimiter(&template.right_delim, "}}"));
     let mut rest = template.embedded_tmpl.as_str();
     let mut inside = false;

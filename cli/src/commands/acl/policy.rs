@@ -97,9 +97,14 @@ pub(super) async fn run(context: &Context, command: PolicyCommand) -> CommandRes
             });
         }
         PolicyCommand::Apply(args) => {
-            let name = args.name.clone();
-            client.put_acl_policy(&policy(context, args)?).await?;
-            terminal::line(format!("Successfully wrote {name:?} ACL policy!"));
+            let policy = policy(context, args)?;
+            // Any failure but "not found" is also one of the write, which reports it.
+            let former = client.acl_policy(&policy.name).await.ok().and_then(|former| former.job_acl);
+            client.put_acl_policy(&policy).await?;
+            terminal::line(format!("Successfully wrote {:?} ACL policy!", policy.name));
+            if let Some(warning) = former.and_then(|former| loss_warning(&former, policy.job_acl.as_ref())) {
+                terminal::err(warning);
+            }
         }
         PolicyCommand::Delete(args) => {
             client.delete_acl_policy(&args.name).await?;
@@ -123,6 +128,23 @@ fn policy(context: &Context, args: PolicyApplyArgs) -> anyhow::Result<AclPolicy>
     });
     let (name, description) = (args.name, args.description);
     Ok(AclPolicy { name, description, rules: source.text().to_owned(), job_acl, ..AclPolicy::default() })
+}
+
+/// A warning if tasks that had a policy as `former` do not have it `now`.
+fn loss_warning(former: &JobAcl, now: Option<&JobAcl>) -> Option<String> {
+    fn parts(scope: &JobAcl) -> [(&'static str, &str); 4] {
+        [("namespace", &scope.namespace), ("job", &scope.job_id), ("group", &scope.group), ("task", &scope.task)]
+    }
+    let covers = |now: &JobAcl| parts(now).iter().zip(parts(former)).all(|(new, old)| new.1.is_empty() || *new == old);
+    let named = parts(former).into_iter().filter(|(_, name)| !name.is_empty());
+    let named: Vec<_> = named.map(|(kind, name)| format!("{kind} {name:?}")).collect();
+    (!now.is_some_and(covers)).then(|| {
+        format!(
+            "Warning: the policy was attached to {}, and tasks there have lost it. A policy belongs to one job: to give \
+             the rules to a second job, apply them under another name.",
+            named.join(" > ")
+        )
+    })
 }
 
 fn own(policies: &[AclPolicy]) -> Table {
@@ -153,4 +175,26 @@ fn detail(context: &Context, policy: &AclPolicy) -> String {
     }
     text.push_str(&format!("\n{}\n\n{}\n", context.style.bold("Rules"), policy.rules.trim_end()));
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_policy_that_leaves_a_job_names_it() {
+        let scope = |job: &str, group: &str| JobAcl {
+            namespace: "default".into(),
+            job_id: job.into(),
+            group: group.into(),
+            task: String::new(),
+        };
+        let former = scope("notes", "web");
+        for now in [None, Some(scope("dump", "web")), Some(scope("notes", "db"))] {
+            assert!(loss_warning(&former, now.as_ref()).unwrap().contains(r#"job "notes" > group "web","#), "{now:?}");
+        }
+        for now in [scope("notes", "web"), scope("notes", "")] {
+            assert_eq!(loss_warning(&former, Some(&now)), None);
+        }
+    }
 }

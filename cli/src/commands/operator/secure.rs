@@ -34,6 +34,22 @@ pub(super) async fn close(context: &Context) -> CommandResult {
             .for_each(|agent| agents.row([&agent.id, &agent.role, &agent.name, &agent.revoked.to_string()]));
         terminal::out(agents.render(context.style));
     }
+    if !closed.policies.is_empty() {
+        terminal::line(
+            "\nThese policies let jobs go on reading their variables (`orch acl policy delete NAME` ends that):",
+        );
+    }
+    for policy in &closed.policies {
+        terminal::line(format!(
+            "\n# {} has the policy {}\n{}",
+            policy.description,
+            policy.name,
+            policy.rules.trim_end()
+        ));
+    }
+    for warning in &closed.warnings {
+        terminal::err(format!("\nWarning: {warning}"));
+    }
     advise_recovery_key();
     Ok(SUCCESS)
 }

@@ -19,6 +19,7 @@ use crate::access::{denied, hash_of};
 use crate::call::Call;
 use crate::control::{AclBootstrapFiles, Consistency, ControlPlane, Scope, Table, View};
 use crate::error::{Error, Kind};
+use crate::job_policies::{self, JobPolicies};
 use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
 use crate::other_region::authority;
@@ -371,9 +372,11 @@ async fn close(mut call: Call) -> Result<Response, Error> {
     }
     let token = first_token(&call, Uuid::new_v4()).await?;
     let (id, control) = (token.accessor, Arc::clone(call.agent.control()?));
+    let JobPolicies { policies, warnings } = job_policies::attach(&call).await?;
     let index = control.close_cluster(token).await?;
     let view = control.view(Consistency::Stale).await?;
     let token = view.acl_token(&id).ok_or_else(|| Error::not_found(MISSING))?;
     let token = shape_with_secret(&*control, &view, token)?;
-    call.written(&ClosedCluster { token, agents: certified_agents(&view) }, index)
+    let policies = policies.iter().map(orch_api::acl::AclPolicy::of).collect();
+    call.written(&ClosedCluster { token, agents: certified_agents(&view), policies, warnings }, index)
 }

@@ -175,7 +175,7 @@ async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error>
     if job.id.as_str().is_empty() && job.name.is_empty() {
         return Err(Error::invalid("Job ID hasn't been provided"));
     }
-    permit_volumes(&call.acl(), &job)?;
+    permit_use_of_nodes(&call.acl(), &job)?;
     let eval_priority = eval_priority(request.eval_priority)?;
     if request.preserve_counts
         && let Some(stored) = call.agent.control()?.view(Consistency::Stale).await?.job(&job.key())
@@ -213,8 +213,14 @@ async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error>
     registered(&call, &written, report.warnings_text())
 }
 
-/// Fails unless the caller may mount the volumes of the job, and run its CSI plugins.
-pub(super) fn permit_volumes(acl: &Acl, job: &Job) -> Result<(), Error> {
+/// Fails unless the caller may use what the job takes from nodes: their volumes, their CSI plugins, their agent's binary.
+pub(super) fn permit_use_of_nodes(acl: &Acl, job: &Job) -> Result<(), Error> {
+    // A signature names no nodes, so a job with a copied one would reach those that the operator has left out.
+    let mut tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
+    if tasks.any(|task| task.driver == "agent_upgrade") && !acl.allows_node(orch_acl::Level::Write) {
+        let message = r#"Permission denied: the driver agent_upgrade needs a policy with `node { policy = "write" }`"#;
+        return Err(Error::new(crate::error::Kind::Forbidden, message));
+    }
     if !crate::csi_admission::is_permitted(acl, job) {
         return Err(denied());
     }
@@ -322,6 +328,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
     keep_stored_parent(job, view);
     let stored = view.job(&job.key()).map(Arc::as_ref);
     stored.inspect(|stored| admission::keep_stored_forms(job, stored));
+    crate::denied_variables::unpin(call, view, job);
     admission::move_task_ports(job, |_| view.rules() < RULES_WITH_TASK_PORTS);
     context.memory_oversubscription = view.oversubscribes_memory(&job.node_pool);
     let mut report = crate::external_drivers::validate(view, job, stored, &context);

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use crate::route::Route;
 
-mod acl;
+pub(crate) mod acl;
 mod acl_auth_methods;
 mod acl_binding_rules;
 mod acl_login;

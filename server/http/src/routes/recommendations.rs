@@ -202,7 +202,7 @@ fn ids(recommendations: &[&Recommendation]) -> Vec<String> {
 async fn resize(call: &Call, stored: &Job, chosen: &[&Recommendation]) -> Result<ResizedJob, Error> {
     let mut job = Job { version_tag: None, ..stored.clone() };
     chosen.iter().for_each(|recommendation| recommendation.apply_to(&mut job));
-    jobs::permit_volumes(&call.acl(), &job)?;
+    jobs::permit_use_of_nodes(&call.acl(), &job)?;
     let report = jobs::admit(call, &mut job).await?;
     let command = RegisterJob {
         enforce_index: Some(stored.job_modify_index),

@@ -9,7 +9,7 @@ use crate::call::Call;
 use crate::control::{Scope, Table};
 use crate::error::Error;
 use crate::route::{Access, Capability, Route, text};
-use crate::task_variables::{locate, named_variables, workloads};
+use crate::task_variables::{named_variables, workloads};
 use crate::{Response, query};
 
 const MAX_TASKS: usize = 100;
@@ -58,7 +58,7 @@ fn tasks(call: &Call, state: &State, namespace: &str, path: &str) -> Vec<Variabl
     let jobs = jobs.filter(|job| acl.allows(job.namespace.as_str(), &[Capability::ReadJob]));
     let mut found = Vec::new();
     for (workload, task) in jobs.flat_map(|job| workloads(job)) {
-        let reads = named_variables(task).iter().any(|named| locate(named, &workload) == (namespace, path));
+        let reads = named_variables(task, &workload).any(|named| named.0 == namespace && named.1 == path);
         if !reads && !workload.owns(namespace, path) {
             continue;
         }

@@ -133,7 +133,7 @@ async fn revert(mut call: Call, id: String) -> Result<Response, Error> {
     let key = jobs::key(&call, &id);
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
     if let Some(version) = view.job_versions(&key).find(|job| job.version == request.job_version) {
-        jobs::permit_volumes(&call.acl(), version)?;
+        jobs::permit_use_of_nodes(&call.acl(), version)?;
     }
     drop(view);
     let command = commands::RevertJob {

@@ -19,6 +19,7 @@ mod fuzzy_search;
 mod identities;
 mod interactive;
 mod job_logs;
+mod job_policies;
 mod job_statuses;
 mod logins;
 mod malformed;
