@@ -33,6 +33,8 @@ copied      node pool edge
 skipped     policy anonymous
 copied      policy reader
 copied      role readers
+skipped     token *
+skipped     setting MemoryOversubscriptionEnabled
 copied      variable held@default
 skipped     variable lock@default
 differs     variable nomad/jobs/guarded@default
@@ -129,6 +131,10 @@ fn fill(source: Api) -> String {
         write(source, "PUT", &format!("/v1/acl/policy/{name}"), &json!({"Name": name, "Rules": rules}));
     }
     write(source, "PUT", "/v1/acl/role", &json!({"Name": "readers", "Policies": [{"Name": "reader"}]}));
+    write(source, "PUT", "/v1/acl/token", &json!({"Type": "client", "Policies": ["reader"]}));
+    let mut scheduler = source.get("/v1/operator/scheduler/configuration").unwrap()["SchedulerConfig"].take();
+    scheduler["MemoryOversubscriptionEnabled"] = json!(true);
+    write(source, "PUT", "/v1/operator/scheduler/configuration", &scheduler);
     (0..MANY).for_each(|n| put_variable(source, "apps", &format!("many/{n}"), SECRET));
     put_variable(source, "default", "nomad/jobs/guarded", SECRET);
     let lock = json!({"TTL": "1h", "LockDelay": "10s"});
@@ -257,6 +263,11 @@ fn move_in(cluster: &Cluster, target_name: &str, source: Api) {
     let partial = migrate(&format!("http://{}", source.address()), &text(&reader["SecretID"]), target.address(), &[]);
     assert_outcomes(&partial, &["unreadable  token of Nomad", "present     job web@apps"]);
     assert_eq!(partial.status, Some(2));
+
+    write(source, "DELETE", "/v1/job/web?namespace=apps&purge=true", &Value::Null);
+    let orphaned = run(&["-start", "-dry-run", "-namespace=apps"]);
+    assert_eq!((orphaned.status, outcomes(&orphaned, "job").as_str()), (Some(2), "waiting     job web@apps"));
+    assert!(orphaned.stdout.contains("Nomad no longer lists it"), "{orphaned:?}");
 }
 
 fn assert_copied(target: Api) {
@@ -284,6 +295,35 @@ fn a_cluster_is_copied_and_its_jobs_start_once_they_have_ended_there() {
         move_in(&cluster, "from-nomad", nomad.api());
     }
     move_in(&cluster, "from-orch", start_orch(&cluster, "source", SOURCE_CONFIG).api());
+}
+
+fn move_in_beside_a_canary(source: Api, target: Api) {
+    source.wait_nodes(1, SOON);
+    for version in 0..2 {
+        let mut job = jobs::sleeper("web");
+        job["TaskGroups"][0]["Update"] = json!({"Canary": 1, "MinHealthyTime": 1});
+        job["TaskGroups"][0]["Tasks"][0]["Env"] = json!({"VERSION": version.to_string()});
+        source.register(&job).unwrap();
+        wait_for("the first version is stable, and the second has a deployment", SOON, || {
+            let deployment = source.get("/v1/job/web/deployment")?;
+            ensure!(deployment["JobVersion"] == version && (version == 1 || deployment["Status"] == "successful"));
+            Ok(())
+        });
+    }
+    stop(source, "web");
+    let started = migrate(&format!("http://{}", source.address()), "", target.address(), &["-start"]);
+    assert_outcomes(&started, &["started     job web@default"]);
+    assert!(started.stdout.contains("version 0 is taken"), "{started:?}");
+    assert_eq!(target.get("/v1/job/web").unwrap()["TaskGroups"][0]["Tasks"][0]["Env"]["VERSION"], "0");
+}
+
+#[test]
+fn a_canary_that_was_not_promoted_is_not_started() {
+    let cluster = Cluster::empty();
+    if let Some(nomad) = Nomad::start(&cluster, "c1", &["-dev"], "") {
+        move_in_beside_a_canary(nomad.api(), start_orch(&cluster, "from-nomad", "").api());
+    }
+    move_in_beside_a_canary(start_orch(&cluster, "source", "").api(), start_orch(&cluster, "from-orch", "").api());
 }
 
 #[test]

@@ -1,7 +1,5 @@
 //! Turns a job as Nomad stores it back into the job that its author submitted.
 
-use std::sync::Arc;
-
 use orch_model::Job;
 use orch_model::job::{ScalingPolicy, Task, TaskGroup};
 use serde_json::{Value, json};
@@ -74,12 +72,8 @@ fn policies(job: &Job) -> impl Iterator<Item = &ScalingPolicy> {
     groups.flat_map(|group| group.scaling.iter().chain(group.tasks.iter().flat_map(|task| &task.scaling_policies)))
 }
 
-pub(super) fn has_scaling(job: &Job) -> bool {
-    policies(job).next().is_some()
-}
-
 /// Enables the scaling policies again that Nomad has disabled when it stopped the job. `versions` begin with the newest.
-pub(super) fn restore_scaling(job: &mut Job, versions: &[Arc<Job>]) {
+pub(super) fn restore_scaling(job: &mut Job, versions: &[&Job]) {
     let Some(running) = versions.iter().find(|version| !version.stop) else { return };
     for group in &mut job.task_groups {
         for policy in group.scaling.iter_mut().chain(group.tasks.iter_mut().flat_map(|task| &mut task.scaling_policies))
@@ -133,11 +127,11 @@ mod tests {
         let version = |stop: bool, enabled: [bool; 2]| {
             let groups =
                 [0, 1].map(|n| json!({"Scaling": {"Target": {"Group": n.to_string()}, "Enabled": enabled[n]}}));
-            Arc::new(adapted(&json!({"Stop": stop, "TaskGroups": groups})).0)
+            adapted(&json!({"Stop": stop, "TaskGroups": groups})).0
         };
         let versions = [version(true, [false, false]), version(false, [true, false]), version(false, [true, true])];
         let mut job = Job::clone(&versions[0]);
-        restore_scaling(&mut job, &versions);
+        restore_scaling(&mut job, &versions.each_ref());
         assert_eq!(policies(&job).map(|policy| policy.enabled).collect::<Vec<_>>(), [true, false]);
     }
 }

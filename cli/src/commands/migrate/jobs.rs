@@ -6,16 +6,19 @@ use std::sync::Arc;
 use orch_api::Namespace;
 use orch_api::job::{JobPlanRequest, JobRegisterRequest};
 use orch_model::Job;
+use orch_model::admission::{TaskRead, reads_of_task};
 use orch_model::diff::{DiffType, JobDiff};
 use orch_model::job::JobStatus;
 
 use super::report::{Failure, Finding, Kind, Outcome, qualified};
+use super::serving::{Serving, serving_version, take_counts};
 use super::source::SourceError;
 use super::{Migration, existing, in_namespace, job_spec};
 
 impl Migration<'_> {
     pub(super) async fn copy_jobs(&mut self, namespace: &Namespace) -> anyhow::Result<()> {
         let list = self.source.jobs(&namespace.name, "").await;
+        let is_readable = list.is_ok();
         let mut children = BTreeMap::<String, usize>::new();
         for job in self.report.listed(Kind::Job, &qualified("*", &namespace.name), list)? {
             if job.parent_id.is_empty() {
@@ -25,6 +28,9 @@ impl Migration<'_> {
                 *children.entry(job.parent_id).or_default() += 1;
             }
         }
+        if self.args.start && is_readable {
+            self.name_orphaned_copies(&namespace.name).await?;
+        }
         for (parent, count) in children {
             let skipped =
                 Finding::because(Outcome::Skipped, format!("launched and dispatched jobs stay in Nomad: {count}"));
@@ -33,20 +39,55 @@ impl Migration<'_> {
         Ok(())
     }
 
+    /// Reports the copies of an earlier run that have never started, and whose jobs Nomad has collected or purged since.
+    async fn name_orphaned_copies(&mut self, namespace: &str) -> anyhow::Result<()> {
+        let own = match self.target.jobs(&in_namespace(namespace)).await {
+            Ok((own, _)) => own,
+            Err(error) => return self.report.add(Kind::Job, &qualified("*", namespace), Err(error.into())),
+        };
+        // Only a job that was registered as stopped has not changed since its creation.
+        for copy in own.iter().filter(|job| job.stop && job.job_modify_index == job.create_index) {
+            let name = qualified(&copy.id, namespace);
+            let is_template = copy.periodic || copy.parameterized_job;
+            if self.report.outcome(Kind::Job, &name).is_none() && (is_template || !is_batch(&copy.r#type)) {
+                let note = "Nomad no longer lists it, so its copy stays stopped: `orch job start` runs it, \
+                            `orch job stop -purge` removes it";
+                self.report.add(Kind::Job, &name, Ok(Finding::because(Outcome::Waiting, note)))?;
+            }
+        }
+        Ok(())
+    }
+
     async fn copy_job(&self, namespace: &Namespace, id: &str) -> Result<Finding, Failure> {
-        let (original, json) = self.source.job(&namespace.name, id).await?;
+        let newest = self.source.job(&namespace.name, id).await?;
+        let versions = self.source.versions(&newest.job).await?;
+        let history: Vec<_> = versions.iter().map(|version| &version.job).collect();
+        let mut notes = Vec::new();
+        let chosen = match serving_version(&history) {
+            Serving::Newest => &newest,
+            Serving::Earlier(number) => {
+                notes.push(format!("version {number} is taken: no later one has completed its deployment in Nomad"));
+                versions.iter().find(|version| version.job.version == number).unwrap_or(&newest)
+            }
+            Serving::Unknown => {
+                let note = "it has canaries, and no version has completed a deployment in Nomad, so it is unclear which \
+                            one serves: run the right file with `orch job run`";
+                return Ok(Finding::because(Outcome::Waiting, note));
+            }
+        };
+        // Whether the job runs is the newest version's matter.
+        let mut original = Job { stop: newest.job.stop, status: newest.job.status, ..chosen.job.clone() };
+        take_counts(&mut original, &newest.job);
         let mut job = original.clone();
-        let mut notes = job_spec::adapt(&mut job, &json);
-        if job.stop && job_spec::has_scaling(&job) {
-            job_spec::restore_scaling(&mut job, &self.source.versions(&original).await?);
+        let changes = job_spec::adapt(&mut job, &chosen.json);
+        if job.stop {
+            job_spec::restore_scaling(&mut job, &history);
         }
         let own = existing(self.target.job(id, &in_namespace(&namespace.name)).await)?.map(|(own, _)| own);
         let mut finding = match own {
-            Some(own) => {
-                notes.clear();
-                self.reconcile(&original, job, own).await?
-            }
+            Some(own) => self.reconcile(&original, job, own).await?,
             None => {
+                notes.extend(changes);
                 let refusals = self.validate(namespace, &job, &mut notes).await?;
                 if !refusals.is_empty() {
                     return Ok(Finding { outcome: Outcome::Refused, notes: refusals });
@@ -125,7 +166,7 @@ impl Migration<'_> {
         if runs_once(original) {
             return Ok(Finding::because(stopped, "it stays stopped, so that its work is not done twice"));
         }
-        if let Some(variable) = self.report.unsettled(Kind::Variable).find(|name| is_own_variable(name, original)) {
+        if let Some(variable) = self.report.unsettled(Kind::Variable).find(|name| is_variable_of(name, original)) {
             return Ok(Finding::because(Outcome::Waiting, format!("its variable {variable} was not copied")));
         }
         Ok(Finding::of(Outcome::Started))
@@ -178,16 +219,29 @@ impl Migration<'_> {
 
 /// Whether the job is a piece of batch work, and not a template for such work.
 fn runs_once(job: &Job) -> bool {
-    matches!(job.r#type.as_str(), "batch" | "sysbatch") && !job.is_template()
+    is_batch(&job.r#type) && !job.is_template()
 }
 
-/// Whether a name in the report stands for variables that the job's tasks read without a policy.
-fn is_own_variable(name: &str, job: &Job) -> bool {
+fn is_batch(job_type: &str) -> bool {
+    matches!(job_type, "batch" | "sysbatch")
+}
+
+/// Whether a name in the report stands for variables that the job owns, or that its tasks name.
+fn is_variable_of(name: &str, job: &Job) -> bool {
     let Some((path, namespace)) = name.rsplit_once('@') else { return false };
     let below = path.strip_prefix("nomad/jobs/").and_then(|rest| rest.strip_prefix(job.id.as_str()));
     let is_own =
         ["*", "nomad/jobs"].contains(&path) || below.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    let is_named = |read: TaskRead| match read {
+        TaskRead::Variable { namespace: place, path: named } => place == namespace && ["*", &named].contains(&path),
+        TaskRead::VariableList { namespace: place, prefix } => {
+            (place == "*" || place == namespace) && (path == "*" || path.starts_with(&prefix))
+        }
+        TaskRead::Keys(_) | TaskRead::Nodes | TaskRead::Unknown => false,
+    };
+    let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
     is_own && namespace == job.namespace.as_str()
+        || tasks.flat_map(|task| reads_of_task(task, &job.namespace)).any(is_named)
 }
 
 /// The names of the fields, blocks and groups that differ. Their values may be secrets.
@@ -206,10 +260,19 @@ mod tests {
     fn a_job_owns_the_variables_at_and_below_its_path() {
         let job = Job { id: "web".into(), namespace: "apps".into(), ..Job::default() };
         for name in ["*@apps", "nomad/jobs@apps", "nomad/jobs/web@apps", "nomad/jobs/web/front@apps"] {
-            assert!(is_own_variable(name, &job), "{name}");
+            assert!(is_variable_of(name, &job), "{name}");
         }
         for name in ["nomad/jobs/web@default", "nomad/jobs/website@apps", "web@apps"] {
-            assert!(!is_own_variable(name, &job), "{name}");
+            assert!(!is_variable_of(name, &job), "{name}");
         }
+    }
+
+    #[test]
+    fn a_job_also_waits_for_the_variables_that_it_names() {
+        let template = serde_json::json!({"EmbeddedTmpl": r#"{{ nomadVar "db@shared" }}{{ nomadVarList "users" }}"#});
+        let job = serde_json::json!({"Namespace": "apps", "TaskGroups": [{"Tasks": [{"Templates": [template]}]}]});
+        let job: Job = serde_json::from_value(job).unwrap();
+        let names = ["db@shared", "*@shared", "users/ann@apps", "db@apps", "users/ann@shared"];
+        assert_eq!(names.map(|name| is_variable_of(name, &job)), [true, true, true, false, false]);
     }
 }

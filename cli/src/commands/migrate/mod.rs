@@ -2,8 +2,10 @@
 
 mod job_spec;
 mod jobs;
+mod left_out;
 mod records;
 mod report;
+mod serving;
 mod source;
 
 use anyhow::{Context as _, ensure};
@@ -111,9 +113,12 @@ impl Migration<'_> {
         if token_type.is_some() {
             self.copy_policies().await?;
             self.copy_roles().await?;
+            self.name_credentials().await?;
         }
+        self.name_scheduler_settings().await?;
         for namespace in &namespaces {
             self.copy_variables(&namespace.name).await?;
+            self.name_volumes(&namespace.name).await?;
         }
         for namespace in &namespaces {
             self.copy_jobs(namespace).await?;

@@ -15,7 +15,10 @@ pub(super) enum Kind {
     NodePool,
     Policy,
     Role,
+    AuthMethod,
+    Setting,
     Variable,
+    Volume,
     Job,
 }
 
@@ -27,7 +30,10 @@ impl Kind {
             Self::NodePool => "node pool",
             Self::Policy => "policy",
             Self::Role => "role",
+            Self::AuthMethod => "auth method",
+            Self::Setting => "setting",
             Self::Variable => "variable",
+            Self::Volume => "volume",
             Self::Job => "job",
         }
     }
@@ -41,7 +47,7 @@ pub(super) enum Outcome {
     Present,
     /// Objects like this one are never copied.
     Skipped,
-    /// `-start` has left out a job that still runs in Nomad, or whose variables are not in place.
+    /// A job is left out for now: it still runs in Nomad, its variables are not in place, or the operator must decide.
     Waiting,
     /// orch has another object of this name.
     Differs,

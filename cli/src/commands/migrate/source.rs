@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, ensure};
 use http::Method;
@@ -20,6 +19,8 @@ use crate::env::orch_env;
 
 const PER_PAGE: u32 = 100;
 const MAX_PAGES: usize = 10_000;
+
+const UNKNOWN_JOB: &str = "the response is not this job, or not in a form that orch knows";
 
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct SourceOptions {
@@ -108,6 +109,19 @@ impl SourceError {
     }
 }
 
+/// A version of a job, and its JSON, which also has the fields that orch does not know.
+pub(super) struct SourceJob {
+    pub(super) job: Job,
+    pub(super) json: Value,
+}
+
+impl SourceJob {
+    fn decode(json: Value) -> Result<Self, SourceError> {
+        let job = serde_json::from_str(&json.to_string()).map_err(|_| SourceError::Malformed(UNKNOWN_JOB))?;
+        Ok(Self { job, json })
+    }
+}
+
 pub(super) struct Source(Client);
 
 impl Source {
@@ -176,25 +190,29 @@ impl Source {
         all_pages(options, async |page| self.0.jobs(page).await).await
     }
 
-    /// A job, and its JSON, which also has the fields that orch does not know.
-    pub(super) async fn job(&self, namespace: &str, id: &str) -> Result<(Job, Value), SourceError> {
-        // In a path, `+` is no space.
-        let escaped = form_urlencoded::byte_serialize(id.as_bytes()).collect::<String>().replace('+', "%20");
-        let response = self.0.in_namespace(namespace).raw(Method::GET, &format!("/v1/job/{escaped}"), None).await?;
+    pub(super) async fn job(&self, namespace: &str, id: &str) -> Result<SourceJob, SourceError> {
+        let job = SourceJob::decode(self.json(namespace, &job_path(id)).await?)?;
+        // An ID such as `a/summary` leads to another endpoint.
+        if job.job.id.as_str() != id || job.job.namespace.as_str() != namespace {
+            return Err(SourceError::Malformed(UNKNOWN_JOB));
+        }
+        Ok(job)
+    }
+
+    /// All versions of a job, newest first.
+    pub(super) async fn versions(&self, job: &Job) -> Result<Vec<SourceJob>, SourceError> {
+        let response = self.json(job.namespace.as_str(), &format!("{}/versions", job_path(job.id.as_str()))).await?;
+        response["Versions"].as_array().into_iter().flatten().cloned().map(SourceJob::decode).collect()
+    }
+
+    /// The response to a read, whatever its fields.
+    pub(super) async fn json(&self, namespace: &str, path: &str) -> Result<Value, SourceError> {
+        let response = self.0.in_namespace(namespace).raw(Method::GET, path, None).await?;
         if !response.status.is_success() {
             let message = String::from_utf8_lossy(&response.body).trim().to_owned();
             return Err(Error::Status { status: response.status, message }.into());
         }
-        match (serde_json::from_slice::<Job>(&response.body), serde_json::from_slice(&response.body)) {
-            // An ID such as `a/summary` leads to another endpoint.
-            (Ok(job), Ok(json)) if job.id.as_str() == id && job.namespace.as_str() == namespace => Ok((job, json)),
-            _ => Err(SourceError::Malformed("the response is not this job, or not in a form that orch knows")),
-        }
-    }
-
-    /// All versions of a job, newest first.
-    pub(super) async fn versions(&self, job: &Job) -> Result<Vec<Arc<Job>>, SourceError> {
-        Ok(self.0.job_versions(job.id.as_str(), false, &in_namespace(job.namespace.as_str())).await?.0.versions)
+        serde_json::from_slice(&response.body).map_err(|_| SourceError::Malformed("the response is not JSON"))
     }
 
     pub(super) async fn submission(&self, job: &Job) -> Result<Option<JobSubmission>, SourceError> {
@@ -206,6 +224,11 @@ impl Source {
     pub(super) async fn allocations(&self, namespace: &str, id: &str) -> Result<Vec<AllocListStub>, SourceError> {
         all_pages(in_namespace(namespace), async |page| self.0.job_allocations(id, true, page).await).await
     }
+}
+
+fn job_path(id: &str) -> String {
+    // In a path, `+` is no space.
+    format!("/v1/job/{}", form_urlencoded::byte_serialize(id.as_bytes()).collect::<String>().replace('+', "%20"))
 }
 
 async fn all_pages<T>(
