@@ -3,6 +3,7 @@
 mod csi;
 mod drivers;
 mod full_disk;
+mod growth;
 mod host_volumes;
 mod networks;
 mod outages;
