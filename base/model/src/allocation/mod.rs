@@ -15,6 +15,7 @@ use crate::volume::VolumeAsk;
 
 mod event;
 mod explain;
+mod reschedule;
 mod service;
 mod status;
 mod succession;

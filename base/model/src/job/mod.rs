@@ -28,7 +28,6 @@ mod cores;
 mod kinds;
 mod names;
 mod regions;
-mod reschedule;
 mod version;
 mod windows;
 

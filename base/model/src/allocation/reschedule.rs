@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, LazyLock};
 
-use super::{DelayFunction, Job, JobType, ReschedulePolicy, TaskGroup};
-use crate::allocation::{Allocation, RescheduleEvent};
+use super::{Allocation, RescheduleEvent};
+use crate::job::{DelayFunction, Job, JobType, ReschedulePolicy, TaskGroup};
 use crate::time::{Nanos, Timestamp};
 
 impl Job {
