@@ -7,7 +7,7 @@ use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Deployment, Evaluation, Job, JobKey, Node};
 
 use crate::row::JobRow;
-use crate::rules::RULES_WITH_AUTOSCALING;
+use crate::rules::{RULES_WITH_AUTOSCALING, RULES_WITH_DEAD_JOB_CHECK};
 use crate::state::State;
 
 /// A record that garbage collection would remove.
@@ -24,7 +24,10 @@ pub(super) fn for_jobs(state: &State, garbage: Garbage<'_>) -> bool {
     match garbage {
         Garbage::Alloc(alloc) => !state.may_forget_alloc(alloc),
         Garbage::Job(key) => {
-            state.job_row(key).is_some_and(|row| row.progress.is_waiting()) || state.has_dependents(key)
+            // A periodic or parameterized job has no evaluation to show that it was run again since it was selected.
+            let is_alive = |row: &JobRow| state.rules() >= RULES_WITH_DEAD_JOB_CHECK && row.status != JobStatus::Dead;
+            state.job_row(key).is_some_and(|row| row.progress.is_waiting() || is_alive(row))
+                || state.has_dependents(key)
         }
         // Without its failed deployment, the scheduler would deploy the current version again.
         Garbage::Deployment(deployment) => {

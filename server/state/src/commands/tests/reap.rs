@@ -1,7 +1,8 @@
 //! Garbage collection.
 
 use orch_model::Nanos;
-use orch_model::job::ReschedulePolicy;
+use orch_model::ids::ClusterId;
+use orch_model::job::{ParameterizedJobConfig, ReschedulePolicy};
 
 use super::*;
 
@@ -46,6 +47,20 @@ fn a_dead_job_is_removed_with_its_evaluations() {
     let applied = log.apply(Command::Reap(Reap { jobs: vec![key("web")], ..Reap::default() }));
     assert!(log.state.job(&key("web")).is_none() && log.state.evals().count() == 0);
     assert!(applied.changes.scopes.contains(&crate::Scope::Job(crate::Table::Jobs, key("web"))));
+}
+
+#[test]
+fn a_parameterized_job_that_is_run_again_after_its_selection_stays() {
+    let mut log = Log::default();
+    log.apply(Command::FormCluster(FormCluster { cluster_id: ClusterId::default(), version: RULES }));
+    let parameterized_job = Some(ParameterizedJobConfig::default());
+    let job = Job { r#type: "batch".into(), parameterized_job, ..testing::job("render", 1) };
+    log.register(job.clone(), 1);
+    log.apply(deregister("render", false, 2));
+    log.complete(eval_id(2));
+    log.register(job, 3);
+    log.apply(Command::Reap(Reap { jobs: vec![key("render")], ..Reap::default() }));
+    assert!(log.state.job(&key("render")).is_some());
 }
 
 #[test]
