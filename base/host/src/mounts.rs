@@ -5,6 +5,8 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use crate::tree::FileId;
+
 /// Directory entries that are checked one by one before the list of all mounts is read instead. Reading it takes a
 /// microsecond per mount of the machine, and every task has mounts.
 const ENTRY_LIMIT: usize = 256;
@@ -58,6 +60,26 @@ pub fn remove_tree(directory: &Path) -> io::Result<()> {
 pub fn below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let directory = directory.canonicalize()?;
     Ok(list()?.into_iter().map(|mount| mount.target).filter(|target| target.starts_with(&directory)).collect())
+}
+
+/// Whether `inner` is the directory `outer` or lies in it, also by way of links or bind mounts.
+pub fn contains(outer: &Path, inner: &Path) -> bool {
+    let (Ok(outer), Ok(inner)) = (outer.canonicalize(), inner.canonicalize()) else { return false };
+    let Some(outer_id) = FileId::at(&outer) else { return false };
+    if inner.ancestors().any(|dir| FileId::at(dir) == Some(outer_id)) {
+        return true;
+    }
+    // The bind mount of a subdirectory has other ancestors than its source.
+    if FileId::at(&inner).is_none_or(|id| id.device != outer_id.device) {
+        return false;
+    }
+    let mounts = list().unwrap_or_default();
+    let in_file_system = |path: &Path| {
+        let around = mounts.iter().filter(|mount| path.starts_with(&mount.target));
+        let mount = around.max_by_key(|mount| mount.target.as_os_str().len())?;
+        Some(mount.root.join(path.strip_prefix(&mount.target).ok()?))
+    };
+    in_file_system(&inner).zip(in_file_system(&outer)).is_some_and(|(inner, outer)| inner.starts_with(outer))
 }
 
 /// Unmounts everything at or below `directory`, the deepest first, and returns the number of mounts.

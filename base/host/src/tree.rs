@@ -66,26 +66,6 @@ pub fn allocated_bytes(path: &Path) -> u64 {
     bytes
 }
 
-/// Whether `inner` is the directory `outer` or lies in it, also by way of links or bind mounts.
-pub fn contains(outer: &Path, inner: &Path) -> bool {
-    let (Ok(outer), Ok(inner)) = (outer.canonicalize(), inner.canonicalize()) else { return false };
-    let Some(outer_id) = FileId::at(&outer) else { return false };
-    if inner.ancestors().any(|dir| FileId::at(dir) == Some(outer_id)) {
-        return true;
-    }
-    // The bind mount of a subdirectory has other ancestors than its source.
-    if FileId::at(&inner).is_none_or(|id| id.device != outer_id.device) {
-        return false;
-    }
-    let mounts = crate::mounts::list().unwrap_or_default();
-    let in_file_system = |path: &Path| {
-        let around = mounts.iter().filter(|mount| path.starts_with(&mount.target));
-        let mount = around.max_by_key(|mount| mount.target.as_os_str().len())?;
-        Some(mount.root.join(path.strip_prefix(&mount.target).ok()?))
-    };
-    in_file_system(&inner).zip(in_file_system(&outer)).is_some_and(|(inner, outer)| inner.starts_with(outer))
-}
-
 #[derive(PartialEq, Eq)]
 enum EntryKind {
     Directory,
@@ -223,14 +203,6 @@ mod tests {
         assert_eq!(allocated_bytes(&outside) >> 20, 1);
     }
 
-    #[test]
-    fn a_directory_contains_what_a_link_leads_into() {
-        let (dir, tree, outside) = site();
-        symlink(tree.join("inside"), outside.join("link")).unwrap();
-        assert!(contains(&tree, &tree) && contains(&tree, &outside.join("link")));
-        assert!(!contains(&tree, &outside) && !contains(&tree, dir.path()));
-    }
-
     mod needs_root {
         use nix::mount::{MsFlags, mount, umount};
 
@@ -255,15 +227,6 @@ mod tests {
                 );
             }
             assert!(outside.join("file").exists() && !tree.join("own").exists());
-        }
-
-        #[test]
-        fn a_directory_contains_the_bind_mount_of_its_subdirectory() {
-            let (_dir, tree, outside) = site();
-            bind(&tree.join("inside"), &outside);
-            let is_contained = contains(&tree, &outside);
-            umount(&outside).unwrap();
-            assert!(is_contained);
         }
     }
 }

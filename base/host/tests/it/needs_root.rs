@@ -159,3 +159,19 @@ fn all_layers_of_mounts_are_unmounted_whatever_the_number_of_files() {
         assert_eq!(unmount_below(own.path()).unwrap(), 1);
     }
 }
+
+#[test]
+fn a_directory_contains_what_a_link_or_a_bind_mount_leads_into() {
+    use orch_host::mounts::{contains, unmount_below};
+    let own = tempfile::tempdir().unwrap();
+    let [outer, inner, link, bound] = ["outer", "outer/inner", "link", "bound"].map(|name| own.path().join(name));
+    std::fs::create_dir_all(&inner).unwrap();
+    std::fs::create_dir(&bound).unwrap();
+    std::os::unix::fs::symlink(&inner, &link).unwrap();
+    assert!(contains(&outer, &outer) && contains(&outer, &link));
+    assert!(!contains(&outer, &bound) && !contains(&outer, own.path()));
+    assert!(Command::new("mount").arg("--bind").args([&inner, &bound]).status().unwrap().success());
+    let is_contained = contains(&outer, &bound);
+    unmount_below(&bound).unwrap();
+    assert!(is_contained);
+}

@@ -5,7 +5,8 @@ use std::path::Path;
 
 use orch_api::volume::{DeletedVolumeData, HostVolumeRequest};
 use orch_failure::ErrorChain;
-use orch_host::tree::{self, FileId};
+use orch_host::mounts;
+use orch_host::tree::FileId;
 use orch_model::{AllocId, Allocation, HostVolume, HostVolumeId};
 use orch_node_api::local::Disposal;
 use orch_volumes::plugins::{LOOP, VolumeOrder};
@@ -73,7 +74,7 @@ impl HostVolumes {
         let dynamic = self.dynamic.lock().clone();
         let dynamic = dynamic.iter().filter(|(other, _)| **other != id).map(|(_, other)| (&other.name, &other.path));
         let mut others = self.configured.iter().map(|(name, other)| (name, &other.path)).chain(dynamic);
-        if let Some((other, _)) = others.find(|(_, path)| tree::contains(&home, path)) {
+        if let Some((other, _)) = others.find(|(_, path)| mounts::contains(&home, path)) {
             return Err(HostVolumeError::Conflict(format!(
                 "the files of volume {name} also belong to volume {other} of its node: remove that one first"
             )));
@@ -81,8 +82,8 @@ impl HostVolumes {
         // A program may mount what it likes, and `loop` mounts the home.
         let Some(order) = order else { return Ok(()) };
         let own_mount = home.canonicalize().ok().filter(|_| order.plugin == LOOP);
-        let mounts = orch_host::mounts::below(&home).unwrap_or_default();
-        match mounts.iter().find(|mount| Some(*mount) != own_mount.as_ref()) {
+        let inside = mounts::below(&home).unwrap_or_default();
+        match inside.iter().find(|mount| Some(*mount) != own_mount.as_ref()) {
             Some(mount) => Err(HostVolumeError::Conflict(format!(
                 "a file system is mounted in volume {name}, at {}: unmount it first",
                 mount.display()

@@ -10,6 +10,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use orch_host::files::{self, Durability, Mode};
+use orch_host::mounts;
 use orch_host::tree::{self, FileId};
 use orch_model::{HostVolumeId, Nanos, Timestamp};
 use parking_lot::Mutex;
@@ -120,7 +121,7 @@ impl Trash {
     }
 
     pub(super) fn contains(&self, path: &Path) -> bool {
-        tree::contains(&self.of_volumes, path) || tree::contains(&self.of_allocs, path)
+        mounts::contains(&self.of_volumes, path) || mounts::contains(&self.of_allocs, path)
     }
 
     pub(super) fn select(&self, which: impl Fn(&Trashed) -> bool) -> Vec<Trashed> {
