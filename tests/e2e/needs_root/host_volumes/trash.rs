@@ -65,7 +65,11 @@ fn a_sticky_disk_that_no_successor_took_is_restored_as_a_volume() {
 fn a_volume_that_was_deleted_without_its_node_goes_into_the_trash_when_the_node_returns() {
     let mut site = Site::start(1);
     site.create("data", "");
-    site.cli().wait_shown(&["node", "status", "-verbose", "c1"], &["host_volumes/"]);
+    let node = format!("/v1/node/{}", text(&site.volume("data")["NodeID"]));
+    wait_for("the node lists the volume", SOON, || {
+        anyhow::ensure!(site.cluster.api().get(&node)?["HostVolumes"]["data"].is_object());
+        Ok(())
+    });
     site.cluster.clients[0].kill();
     site.cli().ok(["volume", "delete", "-force", "data"]);
     site.cluster.clients[0].start();
@@ -75,7 +79,7 @@ fn a_volume_that_was_deleted_without_its_node_goes_into_the_trash_when_the_node_
 
 #[test]
 fn new_servers_list_the_volumes_that_a_node_reports() {
-    let site = Site { cluster: Cluster::builder().servers(1).clients(1).start() };
+    let site = Site::start(1);
     let foreign = Cluster::builder().servers(1).start();
     let backup = site.cluster.dir().join("backup").display().to_string();
     foreign.cli().ok(["operator", "snapshot", "save", &backup]);
