@@ -76,7 +76,9 @@ impl DrainStep {
         let is_due = |volume: &Arc<HostVolume>| leaves_in_drain(volume) && volume.state == VolumeState::Ready;
         let has_time = drain.force_at.is_none_or(|at| now < at);
         let has_data = || state.host_volumes_of_node(&node.id).any(is_due) || has_disks_to_copy(state, &node.id);
-        if left.is_empty() && !(has_time && has_data()) {
+        // A move goes on past the deadline, and fails if the node is switched off.
+        let is_sending = || state.host_volumes_of_node(&node.id).any(|volume| volume.mobility.moving.is_some());
+        if left.is_empty() && !(has_time && has_data() || is_sending()) {
             self.complete.push((node.id, drain.started_at));
             return;
         }

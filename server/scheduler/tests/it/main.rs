@@ -8,4 +8,5 @@ mod dependencies;
 mod properties;
 mod scenarios;
 mod transcript;
+mod volume_moves;
 mod world;
