@@ -15,7 +15,7 @@ const SECOND: i64 = 1_000_000_000;
 
 impl Log {
     /// A cluster with node 1 and root key 1.
-    fn of_cluster(number: u128, version: u16) -> Self {
+    pub(super) fn of_cluster(number: u128, version: u16) -> Self {
         let mut log = Self::default();
         let cluster_id = ClusterId::from_uuid(Uuid::from_u128(number));
         log.apply_under(version, Command::FormCluster(FormCluster { cluster_id, version }));

@@ -285,7 +285,7 @@ fn adopt(log: &mut Log, volume: &HostVolume) -> Option<RejectionKind> {
 
 #[test]
 fn a_volume_that_only_its_node_knows_is_listed_again_once() {
-    let mut log = Log::with_nodes(1);
+    let mut log = Log::of_cluster(1, crate::RULES);
     let data = volume(1, "data", 1, AccessMode::SingleNodeWriter);
     assert_eq!(adopt(&mut log, &data), Some(RejectionKind::Conflict), "the node does not list it");
     report(&mut log, Some(&data));
@@ -300,13 +300,16 @@ fn a_volume_that_only_its_node_knows_is_listed_again_once() {
 }
 
 #[test]
-fn a_volume_that_was_deleted_without_its_node_is_not_listed_again() {
-    let mut log = Log::with_nodes(1);
+fn a_volume_that_was_deleted_without_its_node_is_not_listed_again_also_after_a_restore() {
+    let mut log = Log::of_cluster(1, crate::RULES);
     let data = volume(1, "data", 1, AccessMode::SingleNodeWriter);
     make(&mut log, &data);
     report(&mut log, Some(&data));
+    let saved = log.state.clone();
     step(&mut log, data.id, DeleteStep::Begin { force: true });
     assert_eq!(step(&mut log, data.id, DeleteStep::Abandon), Reply::Done);
+    log.restore(&saved);
+    assert!(log.state.host_volume(&data.id).is_none());
     report(&mut log, Some(&data));
     assert_eq!(adopt(&mut log, &data), Some(RejectionKind::Conflict));
     report(&mut log, None);
