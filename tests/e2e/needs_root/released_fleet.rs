@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::ensure;
 use nix::sched::{CloneFlags, unshare};
-use orch_tests::api::text;
+use orch_tests::api::{Alloc, text};
 use orch_tests::lan::{Lan, shell};
 use orch_tests::{Agent, Api, Cluster, Role, jobs, processes, storage, wait_for};
 use serde_json::{Value, json};
@@ -125,7 +125,7 @@ fn rebooted_clients_find_their_volumes_and_jobs_go_on_changing() {
     check_data(&api);
 
     // The new version takes the sticky disk over, and the completed migration does not run again.
-    let first = api.wait_running("shop", 1, SOON).remove(0).id;
+    let first = api.allocs("shop").unwrap().into_iter().find(Alloc::runs).unwrap().id;
     api.put("/v1/var/kv/shop/currency", &json!({"Items": {"value": "CHF", "orch-kv": "true"}})).unwrap();
     wait_printed(&api, "shop", &format!("CHF of-the-database\n{first}\n{first}\nID\n"));
     assert_eq!(
