@@ -62,6 +62,11 @@ pub trait DataSource: Send + Sync {
         Lookup::Unavailable("keys are not available".into())
     }
 
+    /// Why variables and keys cannot be read at the moment, although they may exist.
+    fn read_error(&self) -> Option<String> {
+        None
+    }
+
     /// The nodes that are not down, by name; missing only while they are unknown.
     fn nodes(&self) -> Lookup<Vec<ListedNode>> {
         Lookup::Unavailable("nodes are not available".into())

@@ -366,7 +366,8 @@ impl Manager {
             0 => String::new(),
             more => format!(", and {more} more"),
         };
-        format!("Missing: {}{more}", named.join(", "))
+        let error = self.data.read_error().map(|error| format!(", and reading fails: {error}")).unwrap_or_default();
+        format!("Missing: {}{more}{error}", named.join(", "))
     }
 
     /// Sends an update, waiting for capacity until shutdown. `next_wakeup` notices a dropped receiver.

@@ -32,6 +32,8 @@ pub(super) struct TaskValues {
     env: BTreeMap<String, String>,
     reader: VariableReader,
     known: Mutex<KnownVariables>,
+    /// Why the servers have not answered for variables and keys, while they do not.
+    read_error: Mutex<Option<String>>,
     /// The variables that templates have read so far.
     wanted: Mutex<VariableQuery>,
     /// Notified when a template reads another variable for the first time.
@@ -66,6 +68,7 @@ impl TaskValues {
             env,
             reader: VariableReader::new(setup)?,
             known: Mutex::default(),
+            read_error: Mutex::default(),
             wanted: Mutex::default(),
             wants_more: Notify::new(),
             changes: watch::Sender::new(0),
@@ -103,7 +106,7 @@ impl TaskValues {
 
     async fn follow_variables(&self) {
         self.wants_more.notified().await;
-        let (mut index, mut is_failing) = (0, false);
+        let mut index = 0;
         loop {
             let wanted = self.wanted.lock().clone();
             let read = tokio::select! {
@@ -115,18 +118,18 @@ impl TaskValues {
             };
             match read {
                 Ok((variables, newest)) => {
-                    if is_failing {
+                    if self.read_error.lock().take().is_some() {
                         info!(alloc_id = %self.alloc, "variables are available again");
                     }
-                    (index, is_failing) = (newest, false);
+                    index = newest;
                     self.replace(variables);
                 }
                 Err(error) => {
-                    if !is_failing {
+                    if self.read_error.lock().replace(error.to_string()).is_none() {
                         warn!(alloc_id = %self.alloc, %error, "cannot read variables for templates: retrying");
                     }
                     // An upgraded server may have more to say about the same index.
-                    (index, is_failing) = (0, true);
+                    index = 0;
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
@@ -237,6 +240,10 @@ impl DataSource for TaskValues {
         };
         let found = values.range(query.name.clone()..).take_while(|(key, _)| query.includes(key));
         Lookup::Found(found.map(|(key, value)| (key.clone(), value.clone().into_bytes())).collect())
+    }
+
+    fn read_error(&self) -> Option<String> {
+        self.read_error.lock().clone()
     }
 
     fn nodes(&self) -> Lookup<Vec<ListedNode>> {

@@ -21,6 +21,11 @@ impl FakeData {
 }
 
 impl DataSource for FakeData {
+    fn read_error(&self) -> Option<String> {
+        let found = self.variable(&VariablePath::parse("error"));
+        matches!(found, Lookup::Found(_)).then(|| "the answer is too large".to_owned())
+    }
+
     fn env(&self, name: &str) -> Option<String> {
         (name == "NAME").then(|| "web".to_owned())
     }
@@ -153,6 +158,9 @@ async fn missing_dependencies_delay_the_task_and_are_reported_every_three_second
     let (update, took) = running.timed().await;
     assert_eq!(update, Update::Missing("Missing: nomad.var.block(b), nomad.var.block(e)".into()));
     assert!(took >= Duration::from_secs(2), "{took:?}");
+    test.data.set("error", "");
+    let update = running.next().await;
+    assert!(matches!(&update, Update::Missing(text) if text.ends_with("fails: the answer is too large")), "{update:?}");
     test.data.set("b", "b");
     test.data.set("e", "e");
     assert_eq!(running.next().await, Update::Ready(change(&[0, 1])));
