@@ -1,6 +1,8 @@
 //! `orch fmt`.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
@@ -77,11 +79,79 @@ impl FmtArgs {
             return Ok(if differs { FAILURE } else { SUCCESS });
         }
         if is_stdin || !self.write && !self.list {
-            terminal::out(formatted);
+            terminal::raw(formatted);
         } else if self.write && differs {
-            // In place, so that owner, mode and links stay.
-            fs::write(path, formatted).with_context(|| format!("cannot write {}", path.display()))?;
+            rewrite(path, formatted.as_bytes()).with_context(|| format!("cannot write {}", path.display()))?;
         }
         Ok(SUCCESS)
+    }
+}
+
+/// Gives a file new content. Its owner, its mode and the links to it stay, and on a full disk also its content.
+fn rewrite(path: &Path, content: &[u8]) -> io::Result<()> {
+    let path = fs::canonicalize(path)?;
+    // A rename would also replace a file that is read-only.
+    let file = File::options().write(true).open(&path)?;
+    let old = file.metadata()?;
+    if old.nlink() > 1 {
+        return overwrite(&file, old.len(), content);
+    }
+    match replace(&path, &old, content) {
+        // The directory or the file is another user's, or the file is mounted, as in a container.
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::PermissionDenied | ErrorKind::ResourceBusy | ErrorKind::ReadOnlyFilesystem
+            ) =>
+        {
+            overwrite(&file, old.len(), content)
+        }
+        replaced => replaced,
+    }
+}
+
+fn replace(path: &Path, old: &fs::Metadata, content: &[u8]) -> io::Result<()> {
+    let mut new = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path))?;
+    fchown(new.as_file(), Some(old.uid()), Some(old.gid()))?;
+    new.as_file().set_permissions(old.permissions())?;
+    new.write_all(content)?;
+    new.as_file().sync_all()?;
+    new.persist(path)?;
+    Ok(())
+}
+
+/// For a file that cannot be replaced. It grows first, so that a full disk shows before anything is overwritten.
+fn overwrite(file: &File, old_length: u64, content: &[u8]) -> io::Result<()> {
+    let added = usize::try_from(old_length).ok().and_then(|length| content.get(length..)).unwrap_or_default();
+    if let Err(error) = file.write_all_at(added, old_length) {
+        return file.set_len(old_length).and(Err(error));
+    }
+    file.write_all_at(content, 0)?;
+    file.set_len(content.len() as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
+
+    use super::*;
+
+    #[test]
+    fn a_file_is_replaced_at_once_and_keeps_its_mode_and_links() {
+        let dir = tempfile::tempdir().unwrap();
+        let [file, link, second_name] = ["a.hcl", "link.hcl", "b.hcl"].map(|name| dir.path().join(name));
+        fs::write(&file, "old").unwrap();
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
+        symlink(&file, &link).unwrap();
+        let reader = File::open(&file).unwrap();
+        rewrite(&link, b"new").unwrap();
+        assert_eq!([io::read_to_string(reader).unwrap(), fs::read_to_string(&file).unwrap()], ["old", "new"]);
+        assert_eq!(fs::metadata(&file).unwrap().mode() & 0o777, 0o640);
+
+        fs::hard_link(&file, &second_name).unwrap();
+        for text in ["longer", "x"] {
+            rewrite(&file, text.as_bytes()).unwrap();
+            assert_eq!(fs::read_to_string(&second_name).unwrap(), text);
+        }
     }
 }

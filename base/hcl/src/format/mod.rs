@@ -1,4 +1,4 @@
-//! The canonical layout of HCL 2. It changes spaces between tokens, and never a line break.
+//! The canonical layout of HCL 2. It changes spaces between tokens, and never a line break or a value.
 
 mod tokens;
 
@@ -6,15 +6,18 @@ use tokens::{Token, TokenKind};
 
 use crate::diagnostics::Diagnostics;
 use crate::source::Source;
-use crate::syntax::parse;
+use crate::syntax::{parse, parse_hcl1};
 
-/// Indents by two spaces, and aligns the `=` and the comments of adjacent lines. JSON stays as it is.
+/// Indents by two spaces, and aligns the `=` and the comments of adjacent lines. JSON stays as it is, and so does a
+/// text that is only valid as HCL 1.
 ///
 /// # Errors
 ///
 /// If the text has syntax errors.
 pub fn format(source: &Source) -> Result<String, Diagnostics> {
-    parse(source.clone())?;
+    if let Err(errors) = parse(source.clone()) {
+        return parse_hcl1(source.clone()).map(|_| source.text().to_owned()).map_err(|_| errors);
+    }
     if source.text().trim_start().starts_with('{') {
         return Ok(source.text().to_owned());
     }
@@ -31,6 +34,9 @@ pub fn format(source: &Source) -> Result<String, Diagnostics> {
 const ASSIGNMENT: usize = 0;
 const COMMENT: usize = 1;
 
+/// Lines are not aligned with one that is wider than this, so that the padding does not grow with the product of two sizes.
+const MAX_ALIGNED_WIDTH: usize = 200;
+
 struct Line<'t> {
     text: String,
     /// The parts that `align` has yet to append to `text`; empty where the line has none.
@@ -41,11 +47,11 @@ struct Line<'t> {
 impl<'t> Line<'t> {
     fn new(tokens: &[Token<'t>], nesting: &mut Nesting) -> Self {
         let (tokens, end) = match tokens {
-            [others @ .., Token { kind: TokenKind::Newline, text }] => (others, *text),
+            [others @ .., Token { kind: TokenKind::Newline, text, .. }] => (others, *text),
             all => (all, ""),
         };
         let (tokens, comment) = match tokens {
-            [others @ .., Token { kind: TokenKind::Comment, text }] if !others.is_empty() => (others, *text),
+            [others @ .., Token { kind: TokenKind::Comment, text, .. }] if !others.is_empty() => (others, *text),
             all => (all, ""),
         };
         // A value that goes on in the next line is not aligned.
@@ -73,15 +79,15 @@ impl Nesting {
 }
 
 fn opened_by(tokens: &[Token<'_>]) -> isize {
-    let is_closing = |kind| matches!(kind, TokenKind::Close | TokenKind::CloseSequence);
-    tokens.iter().map(|token| isize::from(token.kind == TokenKind::Open) - isize::from(is_closing(token.kind))).sum()
+    tokens.iter().map(|it| isize::from(it.kind == TokenKind::Open) - isize::from(it.kind == TokenKind::Close)).sum()
 }
 
 fn align(lines: &mut [Line<'_>], column: usize) {
     for run in lines.split_mut(|line| line.columns[column].is_empty()) {
-        let width = run.iter().map(|line| line.text.chars().count()).max().unwrap_or(0);
+        let widths = run.iter().map(|line| line.text.chars().count());
+        let width = widths.filter(|width| *width <= MAX_ALIGNED_WIDTH).max().unwrap_or(0);
         for line in run {
-            line.text += &" ".repeat(width + 1 - line.text.chars().count());
+            line.text += &" ".repeat(width.saturating_sub(line.text.chars().count()) + 1);
             line.text += &line.columns[column];
         }
     }
@@ -94,12 +100,12 @@ fn join(tokens: &[Token<'_>]) -> String {
 
 /// Whether a space stands between `next` and the tokens before it in its line.
 fn has_space(before: &[Token<'_>], next: Token<'_>) -> bool {
-    use TokenKind::{Close, CloseSequence, Name, Number, Open, Symbol, TemplateRest};
+    use TokenKind::{Close, Name, Number, Open, Symbol};
 
     let [earlier @ .., last] = before else { return false };
     let earlier = earlier.last().map(|token| token.kind);
     match ((last.kind, last.text), (next.kind, next.text)) {
-        (_, (TemplateRest, _) | (Open, "${" | "${~" | "%{" | "%{~") | (Symbol, "." | "::" | "," | "...")) => false,
+        (_, (Symbol, "." | "::" | "," | "...")) => false,
         ((Symbol, "." | "::" | "!"), _) | ((Name, _), (Open, "(")) | ((Open, "{"), (Close, "}")) => false,
         // The keyword of a `for`, which is no value to index.
         ((Name, "in"), (Open, "[")) => earlier == Some(Name),
@@ -107,8 +113,7 @@ fn has_space(before: &[Token<'_>], next: Token<'_>) -> bool {
         // A sign, unless it follows a value.
         ((Symbol, "-"), _) => !matches!(earlier, None | Some(Open | Symbol)),
         ((Symbol, ",") | (Open, "{"), _) | (_, (Close, "}")) => true,
-        ((Open, "${" | "${~" | "%{" | "%{~"), (Open, "{")) | ((Close, "}"), (CloseSequence, _)) => true,
-        ((Open, _), _) | (_, (Close | CloseSequence, _)) => false,
+        ((Open, _), _) | (_, (Close, _)) => false,
         _ => true,
     }
 }

@@ -1,21 +1,20 @@
 //! Splits valid HCL 2 into tokens. Only spaces and tabs between them are dropped.
+//!
+//! Text that can become a value as it is written is one token: a string or heredoc, whose sequences HCL 1 does not
+//! evaluate, and a reference, which is passed on if its name is unknown.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TokenKind {
+    /// A name, with all that follows it in a reference.
     Name,
     Number,
     /// An operator or a separator.
     Symbol,
-    /// A bracket, or the start of `${..}` or `%{..}`.
-    Open,
     /// A bracket.
+    Open,
     Close,
-    /// The end of `${..}` or `%{..}`.
-    CloseSequence,
-    /// A string or heredoc, up to its end or its first sequence.
-    TemplateStart,
-    /// The text after a sequence, which may be empty.
-    TemplateRest,
+    /// A string or heredoc.
+    Template,
     Comment,
     Newline,
 }
@@ -24,6 +23,8 @@ pub(super) enum TokenKind {
 pub(super) struct Token<'t> {
     pub(super) kind: TokenKind,
     pub(super) text: &'t str,
+    /// Offset in the source.
+    start: usize,
 }
 
 /// How a template ends.
@@ -36,18 +37,53 @@ enum TemplateEnd<'t> {
 const LONG_SYMBOLS: [&str; 9] = ["...", "::", "==", "!=", "<=", ">=", "&&", "||", "=>"];
 
 pub(super) fn split(text: &str) -> Vec<Token<'_>> {
-    let mut lexer = Lexer { rest: text, open: Vec::new(), tokens: Vec::new() };
+    let mut lexer = Lexer { source: text, rest: text, open: Vec::new(), tokens: Vec::new() };
     loop {
         lexer.rest = lexer.rest.trim_start_matches([' ', '\t']);
-        let Some(first) = lexer.rest.chars().next() else { return lexer.tokens };
+        let Some(first) = lexer.rest.chars().next() else { return join_references(text, &lexer.tokens) };
         lexer.read(first);
     }
 }
 
+fn join_references<'t>(source: &'t str, tokens: &[Token<'t>]) -> Vec<Token<'t>> {
+    let mut joined: Vec<Token<'t>> = Vec::new();
+    let mut rest = tokens;
+    while let [first, after @ ..] = rest {
+        let is_keyword = first.text == "in" && joined.last().is_some_and(|last| last.kind == TokenKind::Name);
+        let is_root = matches!(first.kind, TokenKind::Name | TokenKind::Number) && !is_keyword;
+        let (steps, others) = after.split_at(if is_root { steps_length(after) } else { 0 });
+        let last = steps.last().unwrap_or(first);
+        joined.push(Token { text: &source[first.start..last.start + last.text.len()], ..*first });
+        rest = others;
+    }
+    joined
+}
+
+/// The number of tokens in the steps, such as `.name` and `[0]`, that `tokens` begin with.
+fn steps_length(tokens: &[Token<'_>]) -> usize {
+    let is_code = |(_, token): &(usize, &Token<'_>)| !matches!(token.kind, TokenKind::Comment | TokenKind::Newline);
+    let mut code = tokens.iter().enumerate().filter(is_code);
+    let mut length = 0;
+    loop {
+        let mut depth = 1;
+        let last = match code.next().map(|(_, token)| token.text) {
+            Some(".") => code.next(),
+            Some("[") => code.find(|(_, token)| {
+                depth += i32::from(token.kind == TokenKind::Open) - i32::from(token.kind == TokenKind::Close);
+                depth == 0
+            }),
+            Some(_) | None => None,
+        };
+        let Some((at, _)) = last else { return length };
+        length = at + 1;
+    }
+}
+
 struct Lexer<'t> {
+    source: &'t str,
     rest: &'t str,
-    /// For each open bracket: the template that goes on after it, if it has begun a sequence.
-    open: Vec<Option<TemplateEnd<'t>>>,
+    /// For each open bracket: if it has begun a sequence, the position of the template's token and its end.
+    open: Vec<Option<(usize, TemplateEnd<'t>)>>,
     tokens: Vec<Token<'t>>,
 }
 
@@ -63,19 +99,22 @@ impl<'t> Lexer<'t> {
             '/' if rest.starts_with("/*") => {
                 self.take(TokenKind::Comment, rest[2..].find("*/").map_or(rest.len(), |at| at + 4));
             }
-            '"' => self.template(TokenKind::TemplateStart, 1, TemplateEnd::Quote),
+            '"' => self.template(1, TemplateEnd::Quote),
             '<' if rest.starts_with("<<") => {
                 let end = TemplateEnd::Line(line().trim_start_matches(['<', '-']).trim_end());
-                self.template(TokenKind::TemplateStart, line().len(), end);
+                self.template(line().len(), end);
             }
             '{' | '[' | '(' => {
                 self.open.push(None);
                 self.take(TokenKind::Open, 1);
             }
-            '}' | ']' | ')' | '~' => match self.open.pop().flatten() {
-                Some(end) => {
-                    self.take(TokenKind::CloseSequence, 1 + usize::from(rest.starts_with("~}")));
-                    self.template(TokenKind::TemplateRest, 0, end);
+            '}' | ']' | ')' => match self.open.pop().flatten() {
+                Some((first, end)) => {
+                    // The template's token takes the place of those of its sequence.
+                    let start = self.tokens[first].start;
+                    self.tokens.truncate(first);
+                    self.rest = &self.source[start..];
+                    self.template(self.rest.len() - rest.len() + 1, end);
                 }
                 None => self.take(TokenKind::Close, 1),
             },
@@ -92,13 +131,13 @@ impl<'t> Lexer<'t> {
 
     fn take(&mut self, kind: TokenKind, length: usize) {
         let (text, rest) = self.rest.split_at(length);
-        self.tokens.push(Token { kind, text });
+        self.tokens.push(Token { kind, text, start: self.source.len() - self.rest.len() });
         self.rest = rest;
     }
 
-    /// Takes the text of a template up to its end or its next sequence, which is not before `at`.
-    fn template(&mut self, kind: TokenKind, mut at: usize, end: TemplateEnd<'t>) {
-        let rest = self.rest;
+    /// Takes the text of a template up to its end or into its next sequence, which is not before `at`.
+    fn template(&mut self, mut at: usize, end: TemplateEnd<'t>) {
+        let (rest, kind) = (self.rest, TokenKind::Template);
         loop {
             at += match (&rest.as_bytes()[at..], end) {
                 ([], _) => return self.take(kind, at),
@@ -109,10 +148,9 @@ impl<'t> Lexer<'t> {
                     Some(_) | None => 1,
                 },
                 ([b'$', b'$', b'{', ..] | [b'%', b'%', b'{', ..], _) => 3,
-                ([b'$' | b'%', b'{', inner @ ..], _) => {
-                    self.take(kind, at);
-                    self.open.push(Some(end));
-                    return self.take(TokenKind::Open, 2 + usize::from(inner.starts_with(b"~")));
+                ([b'$' | b'%', b'{', ..], _) => {
+                    self.open.push(Some((self.tokens.len(), end)));
+                    return self.take(kind, at + 2);
                 }
                 _ => 1,
             };

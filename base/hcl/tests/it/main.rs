@@ -3,6 +3,7 @@
 
 mod decoding;
 mod expressions;
+mod formatting;
 mod functions;
 mod hcl1;
 mod hostile;
