@@ -65,7 +65,11 @@ pub(crate) async fn run(context: &Context, command: KvCommand) -> CommandResult 
         KvCommand::Get(args) => {
             for (key, variable) in args.find(context).await? {
                 let value = variable.items.get(kv::VALUE).cloned().unwrap_or_default();
-                terminal::line(if args.recurse { format!("{key}:{value}") } else { value });
+                if args.recurse {
+                    terminal::line(format!("{key}:{value}"));
+                } else {
+                    terminal::raw(value + "\n");
+                }
             }
         }
         KvCommand::Delete(args) => {

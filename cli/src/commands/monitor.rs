@@ -96,7 +96,7 @@ async fn export(context: &Context, args: ExportArgs) -> CommandResult {
 
 async fn print(mut frames: Frames) -> anyhow::Result<()> {
     while let Some(frame) = frames.next().await? {
-        terminal::out(&frame.data.0);
+        terminal::raw(&frame.data.0);
     }
     Ok(())
 }

@@ -70,7 +70,7 @@ async fn follow(
         let (time, style, screen) = (now(), context.style, Screen::of_stdout());
         let shown =
             Snapshot { time: &time, deployment: &deployment, problem: problem.as_ref(), verbose, style, screen };
-        terminal::out(progress.render(&shown));
+        terminal::raw(progress.render(&shown));
         if has_ended {
             if verbose.on {
                 print_allocations(context, id, verbose).await?;

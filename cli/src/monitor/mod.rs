@@ -32,7 +32,7 @@ fn heading(text: &str) {
 }
 
 fn step(text: &str) {
-    terminal::line(format!("    {}: {text}", now()));
+    terminal::line(format!("    {}: {}", now(), crate::output::printable(text.to_owned())));
 }
 
 /// Prints each line of `text` as a step.

@@ -10,6 +10,7 @@ use orch_model::deployment::DeploymentStatus;
 use super::problem::Problem;
 use super::screen::Screen;
 use crate::output::{Style, Verbose, printable};
+use crate::terminal;
 use crate::views::deployments;
 
 /// Cells of a progress bar.
@@ -43,7 +44,7 @@ impl Progress {
         Self::Lines { description: String::new(), groups: BTreeMap::new(), problem: None }
     }
 
-    /// The bytes to write.
+    /// The bytes to write, already escaped.
     pub(super) fn render(&mut self, shown: &Snapshot<'_>) -> String {
         match self {
             Self::Block { lines } => {
@@ -77,7 +78,7 @@ impl Progress {
                     description.clone_from(status_description);
                     text.insert_str(0, &format!("{description}\n"));
                 }
-                indented(&format!("    {}: ", shown.time), &text)
+                terminal::escaped(&indented(&format!("    {}: ", shown.time), &text))
             }
         }
     }
@@ -111,7 +112,7 @@ fn block(shown: &Snapshot<'_>, max_groups: usize) -> String {
         text.push_str(&format!("and {left_out} more\n"));
     }
     text.extend(problem.map(|problem| format!("\n{}", problem.render(style))));
-    format!("\n{}\n", indented("    ", &text))
+    terminal::escaped(&format!("\n{}\n", indented("    ", &text)))
 }
 
 /// Healthy allocations in green, other placed ones in yellow, or red if some are unhealthy.

@@ -34,6 +34,7 @@ impl DataFormat {
 /// Formats a JSON text with a template, if there is one.
 pub(crate) fn apply_template(template: Option<&str>, json: String) -> anyhow::Result<String> {
     let Some(template) = template else { return Ok(json) };
+    crate::terminal::yield_to_template();
     let document = serde_json::from_str(&json).context("cannot pass the result to the template")?;
     let text = orch_template::format_document(template, document)?;
     Ok(format!("{}\n", String::from_utf8_lossy(&text)))

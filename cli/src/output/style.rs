@@ -4,6 +4,8 @@ use std::io::IsTerminal;
 
 use clap::builder::styling::{self, AnsiColor};
 
+use super::text::printable;
+
 /// Whether text is printed with colours.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Style {
@@ -15,7 +17,11 @@ impl Style {
     /// Colours are on if standard output is a terminal or they are forced; `no_color` wins over both.
     pub(crate) fn choose(no_color: bool, force_color: bool) -> Self {
         let is_coloured = !no_color && (force_color || std::io::stdout().is_terminal());
-        if is_coloured { Self::Coloured } else { Self::Plain }
+        if !is_coloured {
+            return Self::Plain;
+        }
+        crate::terminal::allow_colours();
+        Self::Coloured
     }
 
     fn paint(self, style: styling::Style, text: &str) -> String {
@@ -25,8 +31,9 @@ impl Style {
         }
     }
 
+    /// A heading. It stays one line, whatever names it contains.
     pub(crate) fn bold(self, text: &str) -> String {
-        self.paint(styling::Style::new().bold(), text)
+        self.paint(styling::Style::new().bold(), &printable(text.to_owned()))
     }
 
     pub(crate) fn green(self, text: &str) -> String {

@@ -13,7 +13,7 @@ pub(crate) fn failed_group(group: &str, metric: &AllocMetric, indent: &str) -> S
     let count = metric.coalesced_failures + 1;
     let plural = if count == 1 { "" } else { "s" };
     let reasons = reasons(metric, &format!("{indent}  "));
-    format!("{indent}Task Group \"{group}\" (failed to place {count} allocation{plural}):\n{reasons}")
+    format!("{indent}Task Group {group:?} (failed to place {count} allocation{plural}):\n{reasons}")
 }
 
 /// A line for each reason why nodes were ruled out. The last line has no line end.

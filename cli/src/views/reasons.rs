@@ -45,7 +45,6 @@ pub(crate) fn dependencies(reasons: &JobReasons, style: Style) -> String {
 
 fn of_group(group: &GroupReasons, verbose: Verbose, style: Style) -> String {
     let GroupReasons { name, desired, running, reasons, excluded, near_misses, placement, .. } = group;
-    let name = printable(name.clone());
     let title = style.bold(&format!("Group \"{name}\": {running} of {desired} running"));
     let mut text = format!("\n{title}\n{}{}", list(reasons), excluded_nodes(excluded, style));
     if !near_misses.is_empty() {

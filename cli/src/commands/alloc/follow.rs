@@ -56,7 +56,7 @@ pub(crate) enum Destination {
 impl Destination {
     fn write(self, bytes: &[u8]) {
         match self {
-            Self::Stdout => terminal::out(bytes),
+            Self::Stdout => terminal::raw(bytes),
             Self::Stderr => terminal::err_bytes(bytes),
         }
     }

@@ -63,7 +63,7 @@ pub(crate) async fn run(context: &Context, args: AllocFsArgs) -> CommandResult {
         return Ok(SUCCESS);
     }
     if !args.follow && tail == Tail::All {
-        terminal::out(&context.client.cat_file(&alloc.id, &args.path).await?);
+        terminal::raw(&context.client.cat_file(&alloc.id, &args.path).await?);
         return Ok(SUCCESS);
     }
     let (origin, offset) = tail.position();

@@ -2,7 +2,7 @@
 
 use orch_model::diff::{DiffType, FieldDiff, JobDiff, ObjectDiff, TaskDiff, TaskGroupDiff};
 
-use crate::output::Style;
+use crate::output::{Style, printable};
 
 /// Renders `diff`. Unchanged parts are shown only if `verbose`.
 pub(super) fn render(diff: &JobDiff, verbose: bool, style: Style) -> String {
@@ -36,7 +36,7 @@ impl DiffRenderer {
             DiffType::None => String::new(),
         };
         let pad = " ".repeat(width.saturating_sub(marker.len()));
-        self.lines.push_str(&format!("{}{coloured}{pad}{text}", " ".repeat(indent)));
+        self.lines.push_str(&format!("{}{coloured}{pad}{}", " ".repeat(indent), printable(text.to_owned())));
         self.lines.push('\n');
     }
 

@@ -58,7 +58,7 @@ pub(crate) async fn run(context: &Context, args: JobInspectArgs) -> CommandResul
                 terminal::err(&submission.variables);
             }
         }
-        terminal::line(submission.source.trim_end());
+        terminal::raw(format!("{}\n", submission.source.trim_end()));
     } else if args.format.is_requested() {
         terminal::out(args.format.render(&job)?);
     } else {

@@ -3,7 +3,7 @@
 use orch_api::client::JobLogLines;
 use orch_api::job_logs::JobLogLine;
 
-use crate::output::{short_id, time};
+use crate::output::{printable, short_id, time};
 use crate::terminal;
 
 /// The lines and errors before the first heartbeat.
@@ -40,7 +40,7 @@ impl LogPrinter {
         if let (Some((alloc, task)), false) = (&self.first, self.has_several) {
             terminal::err(format!("==> Allocation \"{}\", task {task:?}", short_id(alloc)));
         }
-        terminal::out(past.lines.iter().map(|line| self.format(line)).collect::<String>());
+        terminal::raw(past.lines.iter().map(|line| self.format(line)).collect::<String>());
         past.errors.iter().for_each(|error| self.print(error));
     }
 
@@ -50,7 +50,7 @@ impl LogPrinter {
             ("", error) => terminal::err(format!("orch: {error}")),
             (_, "") => {
                 self.note_source(line);
-                terminal::out(self.format(line));
+                terminal::raw(self.format(line));
             }
             (alloc, error) => terminal::err(format!("orch: allocation \"{}\": {error}", short_id(alloc))),
         }
@@ -67,8 +67,8 @@ impl LogPrinter {
             (true, true) => "- ".to_owned(),
             (true, false) => format!("{} ", time(line.time)),
         };
-        let source =
-            if self.has_several { format!("{} {} | ", short_id(&line.allocation), line.task) } else { String::new() };
+        let source = || printable(format!("{} {} | ", short_id(&line.allocation), line.task));
+        let source = if self.has_several { source() } else { String::new() };
         let cut = if line.truncated { " [orch: the rest of this line is left out]" } else { "" };
         format!("{when}{source}{}{cut}\n", line.text)
     }

@@ -179,7 +179,7 @@ fn sections(context: &Context, args: &JobStatusArgs, details: &JobDetails) -> St
         let failed: String = failed
             .failed_tg_allocs
             .iter()
-            .map(|(group, metric)| format!("Task Group \"{group}\":\n{}\n", placement::reasons(metric, "  ")))
+            .map(|(group, metric)| format!("Task Group {group:?}:\n{}\n", placement::reasons(metric, "  ")))
             .collect();
         text.push_str(&section("Placement Failure", &failed));
     }

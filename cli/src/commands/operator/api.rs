@@ -75,7 +75,7 @@ pub(super) async fn run(context: &Context, args: OperatorApiArgs) -> CommandResu
             terminal::err(format!("< {name}: {}", String::from_utf8_lossy(value.as_bytes())));
         }
     }
-    terminal::out(&response.body);
+    terminal::raw(&response.body);
     Ok(SUCCESS)
 }
 

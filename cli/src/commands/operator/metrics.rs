@@ -28,7 +28,7 @@ enum MetricsFormat {
 
 pub(super) async fn run(context: &Context, args: OperatorMetricsArgs) -> CommandResult {
     match args.format {
-        MetricsFormat::Prometheus => terminal::out(context.client.metrics_text().await?.0),
+        MetricsFormat::Prometheus => terminal::raw(context.client.metrics_text().await?.0),
         MetricsFormat::Json => {
             let metrics = context.client.metrics().await?;
             if args.pretty || args.output.is_requested() {

@@ -31,14 +31,14 @@ struct FullScreen {
 impl FullScreen {
     fn enter() -> anyhow::Result<Self> {
         let screen = Self { _raw: RawMode::enter()? };
-        terminal::out("\u{1b}[?1049h\u{1b}[?25l\u{1b}[?7l");
+        terminal::raw("\u{1b}[?1049h\u{1b}[?25l\u{1b}[?7l");
         Ok(screen)
     }
 }
 
 impl Drop for FullScreen {
     fn drop(&mut self) {
-        terminal::out("\u{1b}[?7h\u{1b}[?25h\u{1b}[?1049l");
+        terminal::raw("\u{1b}[?7h\u{1b}[?25h\u{1b}[?1049l");
     }
 }
 
@@ -73,8 +73,8 @@ async fn show(context: &Context, board: &mut Board, keyboard: &Receiver) -> anyh
     loop {
         let size = raw_mode::size().and_then(|it| usize::try_from(it.height).ok().zip(usize::try_from(it.width).ok()));
         let (height, width) = size.unwrap_or((24, usize::MAX));
-        let lines = board.render(height, width, context.style);
-        terminal::out(format!("\u{1b}[H{}\u{1b}[K", lines.join("\u{1b}[K\r\n")));
+        let lines: Vec<_> = board.render(height, width, context.style).iter().map(|it| terminal::escaped(it)).collect();
+        terminal::raw(format!("\u{1b}[H{}\u{1b}[K", lines.join("\u{1b}[K\r\n")));
         tokio::select! {
             rows = &mut reading => {
                 board.update(rows);

@@ -40,7 +40,7 @@ pub(super) async fn run(context: &Context, args: VarGetArgs) -> CommandResult {
     args.ui.open(&context, Page::Variable(&path));
     if let Some(key) = args.item {
         let value = variable.items.get(&key);
-        terminal::out(value.with_context(|| format!("variable {path:?} does not contain the item {key:?}"))?);
+        terminal::raw(value.with_context(|| format!("variable {path:?} does not contain the item {key:?}"))?);
         terminal::out(if is_called_nomad() && !std::io::stdout().is_terminal() { "" } else { "\n" });
         return Ok(SUCCESS);
     }
