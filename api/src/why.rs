@@ -122,7 +122,7 @@ pub struct GroupReasons {
     /// `unneeded` if it was meant for a failure that has not happened.
     #[json(omit_empty)]
     pub stage: String,
-    /// The groups and jobs that it depends on.
+    /// The groups and jobs that it depends on. At most its share of 5,000 for the job, and then the unmet ones first.
     #[json(omit_empty)]
     pub depends_on: Vec<DependencyState>,
 }

@@ -247,6 +247,15 @@ pub(crate) const TABLE: &[Row] = table! {
             exact("name of a stage", 63, "63 bytes", |it, n| staged(it, "ring", vec![letters(n)])),
             exact("label of stages", 63, "63 bytes", |it, n| staged(it, &letters(n), vec![letters(1)])),
         ],
+        "Constraints, affinities, spreads and datacenters of a job, counted for each group after the first":
+            "32 MiB; each counts 200 bytes more" => [
+            between("groups that inherit a large constraint", (32, 33), "split the job", |it, n| {
+                let mut job = job_with("Constraints", json!([{ "LTarget": "${meta.a}", "RTarget": letters(MIB) }]));
+                let tasks = job["TaskGroups"][0]["Tasks"].clone();
+                job["TaskGroups"] = (0..n).map(|n| json!({ "Name": format!("g{n}"), "Count": 0, "Tasks": tasks })).collect();
+                it.register(&job)
+            }),
+        ],
         "Sum of all counts": "50,000 (`server.job_max_count`)" => [
             exact("count", 50_000, "50000", |it, n| it.register(&job_with("TaskGroups/0/Count", n))),
         ],

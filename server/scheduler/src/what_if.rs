@@ -9,7 +9,7 @@ use orch_model::{EvalId, JobKey};
 use orch_state::commands::AdvanceJob;
 use orch_state::{Command, Entry, Reply, State, apply};
 
-use crate::dependencies::{Targets, Verdict};
+use crate::dependencies::{Targets, Verdict, listed_per_group};
 use crate::memo::Memo;
 use crate::overlay::Overlay;
 use crate::request::{Decision, Request};
@@ -30,7 +30,7 @@ pub(crate) fn evaluate(state: &State, key: &JobKey, mut seed: Seed, memo: &mut M
     Some(schedule(Request { state, overlay: &Overlay::default(), eval: &eval, now: state.now(), seed, memo }))
 }
 
-/// Opens the waiting gates of a job. Returns the dependencies that were not met, by group.
+/// Opens the waiting gates of a job. Returns the dependencies that were not met, by group, as many as are listed.
 ///
 /// The later steps of a batch job stay closed: they get the room of the earlier ones, and need none beside them.
 pub fn open_gates(state: &mut State, key: &JobKey, eval_id: EvalId) -> BTreeMap<String, Vec<String>> {
@@ -43,8 +43,11 @@ pub fn open_gates(state: &mut State, key: &JobKey, eval_id: EvalId) -> BTreeMap<
         if !row.job.is_batch() || !dependencies.any(|it| it.job.is_empty() && it.condition().needs_end()) {
             gates.insert(group.name.clone(), Gate::Open);
         }
-        for dependency in row.job.dependencies_of(group).filter(|it| targets.verdict(&row.job, it) != Verdict::Met) {
-            unmet.entry(group.name.clone()).or_insert_with(Vec::new).push(dependency.to_string());
+        let mut awaited = row.job.dependencies_of(group).filter(|it| targets.verdict(&row.job, it) != Verdict::Met);
+        let mut listed: Vec<_> = awaited.by_ref().take(listed_per_group(&row.job)).map(ToString::to_string).collect();
+        listed.extend(Some(awaited.count()).filter(|more| *more > 0).map(|more| format!("{more} more")));
+        if !listed.is_empty() {
+            unmet.insert(group.name.clone(), listed);
         }
     }
     let (job, attempt) = (row.job.version_key(), row.progress.attempt);

@@ -123,6 +123,15 @@ impl Report {
         });
     }
 
+    /// The report within the limits on the number and the length of findings, after others have added theirs.
+    #[must_use]
+    pub fn limited(self) -> Self {
+        let mut limited = Self { doubts: self.doubts, ..Self::default() };
+        self.errors.into_iter().for_each(|error| limited.refuse(error));
+        self.warnings.into_iter().for_each(|warning| limited.warn(warning));
+        limited
+    }
+
     /// Whether there are no errors, so that the job may be registered.
     pub fn is_accepted(&self) -> bool {
         self.errors.is_empty()

@@ -3,7 +3,7 @@
 use orch_api::why::{DependencyState, JobHealth, Reason};
 use orch_model::job::{Dependency, TaskGroup};
 use orch_model::progress::Gate;
-use orch_scheduler::dependencies::{GroupStatus, Targets, Verdict, deadline};
+use orch_scheduler::dependencies::{GroupStatus, Targets, Verdict, deadline, listed_per_group};
 use orch_state::{JobRow, State};
 
 use super::Weight;
@@ -20,7 +20,7 @@ pub(super) struct Standing {
 }
 
 impl Standing {
-    pub(super) fn of<'s>(state: &State, row: &'s JobRow, group: &TaskGroup, targets: &mut Targets<'s>) -> Self {
+    pub(super) fn of<'s>(state: &State, row: &'s JobRow, group: &'s TaskGroup, targets: &mut Targets<'s>) -> Self {
         if row.progress.is_empty() {
             return Self::default();
         }
@@ -29,8 +29,15 @@ impl Standing {
         if !row.progress.gates.is_empty() {
             standing.stage = stage(gate, targets.status(row, &group.name));
         }
-        for dependency in job.dependencies_of(group) {
-            let is_met = gate.is_open() || targets.verdict(job, dependency) == Verdict::Met;
+        let judged =
+            job.dependencies_of(group).map(|it| (it, gate.is_open() || targets.verdict(job, it) == Verdict::Met));
+        let mut listed: Vec<_> = judged.collect();
+        let mut left_out = 0;
+        if listed.len() > listed_per_group(job) {
+            listed.sort_by_key(|(_, is_met)| *is_met);
+            left_out = listed.drain(listed_per_group(job)..).filter(|(_, is_met)| !is_met).count();
+        }
+        for (dependency, is_met) in listed {
             let Dependency { job: other, group, condition, .. } = dependency.clone();
             standing.depends_on.push(DependencyState { job: other, group, condition, is_met });
             if !is_met && *gate == Gate::Waiting {
@@ -45,6 +52,9 @@ impl Standing {
             }
             Gate::Open => {}
             Gate::Waiting => {
+                if left_out > 0 {
+                    standing.reasons.push((Weight::Dependency, plain(format!("Waiting for {left_out} more"))));
+                }
                 let is_stuck = standing.reasons.iter().any(|(weight, _)| *weight == Weight::Stuck);
                 standing.health = Some(if is_stuck { JobHealth::Waiting } else { JobHealth::Starting });
             }

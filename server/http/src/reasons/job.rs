@@ -18,10 +18,10 @@ use super::tally::Tally;
 use super::{Weight, excluded};
 
 /// The health of a job, and its reasons; `unplaced` are its groups that lack nodes.
-pub(crate) fn explain_job(
-    state: &State,
+pub(crate) fn explain_job<'s>(
+    state: &'s State,
     drains: &Drains,
-    row: &JobRow,
+    row: &'s JobRow,
     unplaced: &[Unplaced],
     now: Timestamp,
 ) -> JobReasons {
@@ -37,14 +37,17 @@ pub(crate) fn explain_job(
     }
     let deployment = state.latest_deployment(&job.key()).filter(|latest| latest.job == job.version_key());
     let mut targets = Targets::new(state);
-    let explain = |spec: &TaskGroup| {
+    let mut allocs = allocs_by_group(state, job);
+    let unplaced: BTreeMap<_, _> = unplaced.iter().map(|unplaced| (unplaced.group.as_str(), unplaced)).collect();
+    let unavailable = if unplaced.is_empty() { BTreeMap::new() } else { unavailable_nodes(state, job) };
+    let explain = |spec: &'s TaskGroup| {
         let standing = Standing::of(state, row, spec, &mut targets);
-        let unplaced = unplaced.iter().find(|unplaced| unplaced.group == spec.name);
+        let unplaced = unplaced.get(spec.name.as_str()).copied();
         let excluded = unplaced.map(|unplaced| {
             let examples = |reason: &str| examples(state, job, unplaced, reason);
-            excluded(&unplaced.explanation, &unavailable_nodes(state, job), &examples)
+            excluded(&unplaced.explanation, &unavailable, &examples)
         });
-        let (allocs, deployment) = (allocs_of(state, job, spec), deployment.map(Arc::as_ref));
+        let (allocs, deployment) = (allocs.remove(spec.name.as_str()).unwrap_or_default(), deployment.map(Arc::as_ref));
         let (tally, excluded) = (Tally::of(job, &allocs), excluded.unwrap_or_default());
         Group { state, job, spec, allocs, tally, drains, deployment, unplaced, excluded, standing, now }.explain()
     };
@@ -119,10 +122,12 @@ fn is_due(eval: &orch_model::Evaluation, now: Timestamp) -> bool {
     eval.status == EvalStatus::Pending && eval.wait_until <= now
 }
 
-fn allocs_of<'s>(state: &'s State, job: &Job, spec: &TaskGroup) -> Vec<&'s Arc<Allocation>> {
-    let of_group =
-        |alloc: &&Arc<Allocation>| alloc.group_name() == spec.name && alloc.job.create_index == job.create_index;
-    state.allocs_of_job(&job.key()).filter(of_group).collect()
+fn allocs_by_group<'s>(state: &'s State, job: &Job) -> BTreeMap<&'s str, Vec<&'s Arc<Allocation>>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for alloc in state.allocs_of_job(&job.key()).filter(|alloc| alloc.job.create_index == job.create_index) {
+        groups.entry(alloc.group_name()).or_default().push(alloc);
+    }
+    groups
 }
 
 /// The nodes that a placement of `job` could not use, by reason.

@@ -21,6 +21,7 @@ mod interactive;
 mod job_logs;
 mod job_policies;
 mod job_statuses;
+mod large_jobs;
 mod logins;
 mod malformed;
 mod monitor;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use orch_model::job::{Dependency, TaskGroup};
 use orch_model::progress::{Gate, Skip};
 use orch_model::seed::Seed;
-use orch_model::{EvalId, StateIndex, Timestamp};
+use orch_model::{EvalId, Job, StateIndex, Timestamp};
 use orch_state::commands::AdvanceJob;
 use orch_state::{JobRow, State};
 
@@ -40,6 +40,12 @@ impl DependencyStep {
     }
 }
 
+/// How many dependencies an answer lists for each group of a job: its share of 5,000, and at least one.
+pub fn listed_per_group(job: &Job) -> usize {
+    const MAX_LISTED: usize = 5000;
+    (MAX_LISTED / job.task_groups.len().max(1)).max(1)
+}
+
 /// When a dependency of a job times out.
 pub fn deadline(row: &JobRow, dependency: &Dependency) -> Option<Timestamp> {
     dependency.timeout.map(|timeout| row.progress.since.plus(timeout))
@@ -49,8 +55,10 @@ fn waiting_groups(row: &JobRow) -> impl Iterator<Item = &TaskGroup> {
     row.job.task_groups.iter().filter(|group| *row.progress.gate(&group.name) == Gate::Waiting)
 }
 
+/// The dependencies of the waiting groups. Those that they inherit from the job come once.
 fn awaited(row: &JobRow) -> impl Iterator<Item = &Dependency> {
-    waiting_groups(row).flat_map(|group| row.job.dependencies_of(group))
+    let is_inherited = |it: &&Dependency| waiting_groups(row).any(|group| !it.job.is_empty() || it.group != group.name);
+    row.job.depends_on.iter().filter(is_inherited).chain(waiting_groups(row).flat_map(|group| &group.depends_on))
 }
 
 fn last_change(row: &JobRow) -> StateIndex {
@@ -80,7 +88,7 @@ fn advance<'s>(row: &'s JobRow, targets: &mut Targets<'s>, now: Timestamp, eval_
 }
 
 /// The next state of a waiting gate.
-fn gate<'s>(row: &'s JobRow, group: &TaskGroup, targets: &mut Targets<'s>, now: Timestamp) -> Gate {
+fn gate<'s>(row: &'s JobRow, group: &'s TaskGroup, targets: &mut Targets<'s>, now: Timestamp) -> Gate {
     let failure = |reason: String| Skip { reason, is_failure: true };
     let (mut skips, mut is_met) = (Vec::new(), true);
     for dependency in row.job.dependencies_of(group) {

@@ -47,11 +47,13 @@ pub enum Verdict {
 pub struct Targets<'s> {
     state: &'s State,
     statuses: BTreeMap<JobKey, BTreeMap<&'s str, GroupStatus>>,
+    /// By the address of the dependency. Each group inherits those of its job, and a verdict may visit all groups.
+    verdicts: BTreeMap<usize, Verdict>,
 }
 
 impl<'s> Targets<'s> {
     pub const fn new(state: &'s State) -> Self {
-        Self { state, statuses: BTreeMap::new() }
+        Self { state, statuses: BTreeMap::new(), verdicts: BTreeMap::new() }
     }
 
     /// The status of a group; `None` if the job has no such group.
@@ -60,7 +62,17 @@ impl<'s> Targets<'s> {
     }
 
     /// Whether a dependency of `owner` holds. A job that is missing or stopped is waited for.
-    pub fn verdict(&mut self, owner: &Job, dependency: &Dependency) -> Verdict {
+    pub fn verdict(&mut self, owner: &Job, dependency: &'s Dependency) -> Verdict {
+        let address = std::ptr::from_ref(dependency).addr();
+        if let Some(known) = self.verdicts.get(&address) {
+            return known.clone();
+        }
+        let verdict = self.judge(owner, dependency);
+        self.verdicts.insert(address, verdict.clone());
+        verdict
+    }
+
+    fn judge(&mut self, owner: &Job, dependency: &Dependency) -> Verdict {
         let impossible = |what: &str, is_failure| {
             Verdict::Impossible(Skip { reason: format!("{} {what}", dependency.target()), is_failure })
         };

@@ -10,6 +10,9 @@ use regex::{Regex, RegexBuilder};
 /// Memory that a regular expression may use to match faster, in bytes.
 const REGEX_CACHE: usize = 1 << 20;
 
+/// Length at which the text of a constraint is cut. The explanation of each group of a job has a copy.
+const MAX_TEXT_BYTES: usize = 512;
+
 /// A constraint that can be checked against nodes.
 #[derive(Debug)]
 pub(crate) struct CompiledConstraint {
@@ -55,7 +58,9 @@ impl CompiledConstraint {
         let Constraint { l_target, r_target, operand } = constraint;
         let right = Target::parse(r_target);
         let word = if operand.is_empty() { "=" } else { operand };
-        let text = format!("{l_target} {word} {r_target}").trim_end().to_owned();
+        let text = format!("{l_target} {word} {r_target}");
+        let (shown, rest) = text.split_at(text.floor_char_boundary(MAX_TEXT_BYTES));
+        let text = format!("{}{}", shown.trim_end(), if rest.is_empty() { "" } else { "…" });
         Self {
             comparison: Comparison::of(constraint.operator(), right.literal()),
             left: Target::parse(l_target),
@@ -223,6 +228,12 @@ impl Target {
 mod tests {
     use super::*;
     use orch_model::testing::node;
+
+    #[test]
+    fn the_text_of_a_long_constraint_is_cut() {
+        let constraint = Constraint::new("${meta.a}", Operator::Equal, &"x".repeat(10_000));
+        assert_eq!(CompiledConstraint::new(&constraint).text().chars().count(), MAX_TEXT_BYTES + 1);
+    }
 
     #[test]
     fn operators_compare_as_the_job_specification_says() {

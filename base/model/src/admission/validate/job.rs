@@ -6,6 +6,9 @@ use crate::admission::canonicalize::is_unset;
 use crate::admission::{FieldError, FieldPath, Report, Step};
 use crate::job::{Job, JobType, MAX_JOB_NAME, ParameterizedJobConfig, PeriodicConfig, Schedule, ScheduleError};
 
+/// Limit in bytes on the copies of a job's rules of placement, which the scheduler compiles and explains for each group.
+const MAX_INHERITED_BYTES: usize = 32 << 20;
+
 pub(super) fn check(checks: &mut Checks<'_>, existing: Option<&Job>) {
     let job = checks.job;
     names(checks, job);
@@ -24,6 +27,7 @@ pub(super) fn check(checks: &mut Checks<'_>, existing: Option<&Job>) {
     placement::constraints(checks, &job.constraints, placement::Level::Job);
     placement::affinities(checks, &job.affinities);
     placement::spreads(checks, &job.spreads);
+    inherited_rules(checks, job);
     if let Some(periodic) = &job.periodic {
         checks.block("periodic", "", |checks| self::periodic(checks, periodic));
     }
@@ -41,6 +45,26 @@ pub(super) fn check(checks: &mut Checks<'_>, existing: Option<&Job>) {
     }
     groups(checks, job);
     change(checks, job, existing);
+}
+
+/// Must run when only the patterns of the job itself are counted.
+fn inherited_rules(checks: &mut Checks<'_>, job: &Job) {
+    const BYTES_PER_RULE: usize = 200;
+    const BYTES_PER_STATE: usize = 8;
+    let targets = job.spreads.iter().flat_map(|spread| &spread.spread_target);
+    let lengths = (job.constraints.iter().map(|it| it.l_target.len() + it.r_target.len()))
+        .chain(job.affinities.iter().map(|it| it.l_target.len() + it.r_target.len()))
+        .chain(job.spreads.iter().map(|it| it.attribute.len()))
+        .chain(targets.map(|it| it.value.len()))
+        .chain(job.datacenters.iter().map(String::len));
+    let size = lengths.map(|length| length + BYTES_PER_RULE).sum::<usize>() + checks.pattern_size * BYTES_PER_STATE;
+    if size.saturating_mul(job.task_groups.len().saturating_sub(1)) > MAX_INHERITED_BYTES {
+        checks.refuse_block(format!(
+            "each of its {} groups inherits {size} bytes of constraints, affinities, spreads and datacenters; \
+             the limit for all together is 32 MiB: split the job",
+            job.task_groups.len()
+        ));
+    }
 }
 
 fn names(checks: &mut Checks<'_>, job: &Job) {
