@@ -34,6 +34,9 @@ job "plugin" {
       csi_plugin {
         id   = "strict"
         type = "monolith"
+
+        # Its detach cuts a node off, so a volume may leave a node that has failed.
+        fences = true
       }
     }
   }

@@ -156,7 +156,10 @@ class Plugin:
         return csi.PluginInfo(name="strict.test", vendor_version="1.0")
 
     def GetPluginCapabilities(self, _: Any) -> Any:
-        return capabilities(1, *([2] if self.options.zone else []))
+        own = capabilities(1, *([2] if self.options.zone else []))
+        if self.options.offline:
+            own.capabilities.add(expansion={"number": 2})
+        return own
 
     def ControllerGetCapabilities(self, _: Any) -> Any:
         return capabilities(1, 3, 5, 6, 7, 9, *([] if self.options.no_attach else [2]))
@@ -228,6 +231,7 @@ class Plugin:
 
     def ControllerExpandVolume(self, request: Any) -> Any:
         volume = self.volume(request.volume_id)
+        require(not (self.options.offline and volume["attached"]), "the volume is attached")
         volume["bytes"] = max(volume["bytes"], request.capacity_range.required_bytes)
         return csi.ControllerExpandResponse(capacity_bytes=volume["bytes"], node_expansion_required=True)
 
@@ -315,6 +319,7 @@ def main() -> None:
     parser.add_argument("--max-volumes", type=int, default=0)
     parser.add_argument("--password", default="", help="the secret `password` that calls must have")
     parser.add_argument("--no-attach", action="store_true", help="like a file server, it cannot take a volume away")
+    parser.add_argument("--offline", action="store_true", help="it expands only volumes that no node has")
     parser.add_argument("--fuse", action="store_true", help="its mounts are empty, and die with it")
     options = parser.parse_args()
     options.store.mkdir(exist_ok=True)

@@ -6,8 +6,9 @@ use orch_model::StateIndex;
 use orch_model::csi::calls::{CsiFailure, CsiReply, ExternalVolume, Page, VolumeAction};
 use orch_model::csi::{Attachment, ControllerFeature, CsiVolume, VolumeKey, VolumeSecrets};
 use parking_lot::Mutex;
+use tonic::Code;
 
-use crate::grpc::unless_missing;
+use crate::grpc::{CallError, unless_missing};
 use crate::messages::{self as m, CapacityRange, Empty, VolumeCapability};
 use crate::plugins::Plugin;
 use crate::turns::Turns;
@@ -166,7 +167,7 @@ impl VolumeCall<'_> {
             volume_context: self.volume.context.clone(),
         };
         let response: m::ControllerPublishResponse =
-            self.plugin.socket.call("Controller/ControllerPublishVolume", request).await?;
+            self.plugin.socket.call_for_step("Controller/ControllerPublishVolume", &self.id(), request).await?;
         Ok(CsiReply { publish_context: Some(response.publish_context), ..CsiReply::default() })
     }
 
@@ -175,15 +176,37 @@ impl VolumeCall<'_> {
         if attachment.has_controller {
             let node_id = attachment.external_node_id.clone();
             let request = m::ControllerUnpublishRequest { volume_id: self.id(), node_id, secrets: self.secrets() };
-            unless_missing(self.plugin.socket.call::<Empty>("Controller/ControllerUnpublishVolume", request).await)?;
+            // `NOT_FOUND` is a failure here: by the specification, the node may still have the volume.
+            self.plugin
+                .socket
+                .call_for_step::<Empty>("Controller/ControllerUnpublishVolume", &self.id(), request)
+                .await?;
         }
         Ok(CsiReply::default())
     }
 }
 
+/// Fails for a plugin that must not be asked to expand a volume while a node has it.
+pub(crate) async fn require_online_expansion(plugin: &Plugin) -> Result<(), CsiFailure> {
+    let own: m::Capabilities = plugin.socket.call("Identity/GetPluginCapabilities", Empty {}).await?;
+    if own.expands_only_offline() {
+        return Err(CsiFailure::refused("the plugin expands only volumes that no node has: stop its users first"));
+    }
+    Ok(())
+}
+
+/// For lists, `ABORTED` means that the token of the page is not valid.
+fn list_failure(error: CallError) -> CsiFailure {
+    match error.code {
+        Code::Aborted => CsiFailure::refused(format!("{}: start the list again, without a token", error.failure)),
+        _ => error.failure,
+    }
+}
+
 pub(crate) async fn list_volumes(plugin: &Plugin, page: Page) -> Answer {
-    let request = m::ListRequest { max_entries: page.size, starting_token: page.token, secrets: BTreeMap::new() };
-    let response: m::ListVolumesResponse = plugin.socket.call("Controller/ListVolumes", request).await?;
+    let request = m::ListRequest { max_entries: page.size, starting_token: page.token, ..m::ListRequest::default() };
+    let response: m::ListVolumesResponse =
+        plugin.socket.call("Controller/ListVolumes", request).await.map_err(list_failure)?;
     let volumes = response.entries.into_iter().map(|entry| {
         let status = entry.status.unwrap_or_default();
         let condition = status.volume_condition.unwrap_or_default();
@@ -198,9 +221,14 @@ pub(crate) async fn list_volumes(plugin: &Plugin, page: Page) -> Answer {
 }
 
 pub(crate) async fn list_snapshots(plugin: &Plugin, page: Page, secrets: &VolumeSecrets) -> Answer {
-    let request =
-        m::ListRequest { max_entries: page.size, starting_token: page.token, secrets: secrets.values.reveal().clone() };
-    let response: m::ListSnapshotsResponse = plugin.socket.call("Controller/ListSnapshots", request).await?;
+    let request = m::ListRequest {
+        max_entries: page.size,
+        starting_token: page.token,
+        snapshot_id: page.snapshot_id,
+        secrets: secrets.values.reveal().clone(),
+    };
+    let response: m::ListSnapshotsResponse =
+        plugin.socket.call("Controller/ListSnapshots", request).await.map_err(list_failure)?;
     let snapshots = response.entries.into_iter().map(Into::into).collect();
     Ok(CsiReply { snapshots, next_token: response.next_token, ..CsiReply::default() })
 }

@@ -22,7 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use orch_model::csi::Protocol;
-use orch_model::csi::calls::{CsiCall, CsiFailure, CsiReply, CsiRequest};
+use orch_model::csi::calls::{CsiCall, CsiFailure, CsiReply, CsiRequest, VolumeAction};
 
 use controller::Controllers;
 pub use mounts::Mounts;
@@ -54,11 +54,16 @@ impl Csi {
     async fn carry_out(&self, CsiRequest { plugin_id, secrets, call }: CsiRequest) -> Result<CsiReply, CsiFailure> {
         let controller = || self.plugins.controller(&plugin_id);
         match call {
-            CsiCall::Volume { volume, action } if let Some(protocol) = Protocol::of_plugin(&plugin_id) => {
+            CsiCall::Volume { volume, action, .. } if let Some(protocol) = Protocol::of_plugin(&plugin_id) => {
                 shares::act(protocol, &volume, &secrets, action, &self.plugins.volumes_dir(&plugin_id).join("scratch"))
                     .await
             }
-            CsiCall::Volume { volume, action } => self.controllers.act(&controller()?, &volume, &secrets, action).await,
+            CsiCall::Volume { volume, action, is_published } => {
+                if is_published && action == VolumeAction::Expand {
+                    controller::require_online_expansion(&controller()?).await?;
+                }
+                self.controllers.act(&controller()?, &volume, &secrets, action).await
+            }
             CsiCall::ListVolumes(page) => controller::list_volumes(&controller()?, page).await,
             CsiCall::ListSnapshots(page) => controller::list_snapshots(&controller()?, page, &secrets).await,
             CsiCall::DeleteSnapshot { id } => controller::delete_snapshot(&controller()?, id, &secrets).await,

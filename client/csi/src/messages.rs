@@ -45,6 +45,14 @@ impl Capabilities {
         self.capabilities.iter().any(|it| it.kind.as_ref().is_some_and(|kind| kind.number == number))
     }
 
+    /// Whether a plugin says that it expands only volumes that no node has.
+    pub(crate) fn expands_only_offline(&self) -> bool {
+        const ONLINE: i32 = 1;
+        const OFFLINE: i32 = 2;
+        let kinds: Vec<_> = self.capabilities.iter().filter_map(|it| Some(it.expansion.as_ref()?.number)).collect();
+        kinds.contains(&OFFLINE) && !kinds.contains(&ONLINE)
+    }
+
     /// Those of `known`, which are numbered from 1, that the plugin has.
     pub(crate) fn among<T: Ord + Copy>(&self, known: &[T]) -> BTreeSet<T> {
         known.iter().zip(1..).filter(|(_, number)| self.has(*number)).map(|(feature, _)| *feature).collect()

@@ -181,20 +181,10 @@ impl Mounts {
         let _turn = self.turns.take(&volume.key).await;
         let Some(record) = self.records.get(&volume.key) else { return Ok(()) };
         let plugin = self.plugins.node_plugin(&record.plugin_id)?;
-        let mounted = record.targets.iter().filter(|it| it.is_complete).max_by_key(|it| it.usage.writes);
-        let Some(target) = mounted.filter(|_| plugin.report.node.features.contains(&NodeFeature::Expand)) else {
-            return Ok(());
-        };
-        let request = m::NodeExpandRequest {
-            volume_id: record.external_id.clone(),
-            volume_path: plugin.inside(&target.path(&record.key)),
-            capacity_range: CapacityRange::of(volume),
-            staging_target_path: staging_inside(&plugin, &record),
-            volume_capability: Some(VolumeCapability::of(target.usage.capability, volume, secrets)),
-            secrets: secrets.values.reveal().clone(),
-        };
-        plugin.socket.call::<Empty>("Node/NodeExpandVolume", request).await?;
-        Ok(())
+        match record.targets.iter().filter(|it| it.is_complete).max_by_key(|it| it.usage.writes) {
+            Some(target) => expand(&plugin, &record, target, volume, secrets).await,
+            None => Ok(()),
+        }
     }
 
     async fn mount_now(&self, target: Target, order: &MountOrder) -> Result<PathBuf, CsiFailure> {
@@ -219,6 +209,14 @@ impl Mounts {
                     self.stage(&plugin, &record, order).await?;
                 }
                 self.publish(&plugin, &record, &target, order).await?;
+                // The volume may have been expanded while no node had it. At its old size it still serves the task.
+                if order.volume.needs_growing
+                    && target.usage.writes
+                    && let Err(failure) = expand(&plugin, &record, &target, &order.volume, &order.secrets).await
+                {
+                    let error = without_secrets(failure, &order.secrets);
+                    warn!(volume = %key, %error, "cannot grow the file system of a CSI volume: trying at its next mount");
+                }
             }
             Provider::BuiltIn(_) if is_mounted(&path).await? => {}
             Provider::BuiltIn(protocol) => shares::mount(protocol, order, target.usage.writes, &path).await?,
@@ -292,7 +290,7 @@ impl Mounts {
             secrets: order.secrets.values.reveal().clone(),
             volume_context: order.volume.context.clone(),
         };
-        plugin.socket.call::<Empty>("Node/NodeStageVolume", request).await?;
+        plugin.socket.call_for_step::<Empty>("Node/NodeStageVolume", &record.external_id, request).await?;
         Ok(())
     }
 
@@ -317,7 +315,7 @@ impl Mounts {
             secrets: order.secrets.values.reveal().clone(),
             volume_context: order.volume.context.clone(),
         };
-        plugin.socket.call::<Empty>("Node/NodePublishVolume", request).await?;
+        plugin.socket.call_for_step::<Empty>("Node/NodePublishVolume", &record.external_id, request).await?;
         Ok(())
     }
 
@@ -380,7 +378,7 @@ impl Mounts {
             Provider::Task(plugin) => {
                 let request =
                     m::UnmountRequest { volume_id: record.external_id.clone(), path: plugin.inside(relative) };
-                unless_missing(plugin.socket.call::<Empty>(method, request).await)?;
+                unless_missing(plugin.socket.call_for_step::<Empty>(method, &record.external_id, request).await)?;
             }
             Provider::BuiltIn(_) => shares::unmount(&path).await?,
         }
@@ -414,6 +412,29 @@ impl Mounts {
     fn has_ended_user(&self, record: &MountRecord) -> bool {
         record.targets.iter().any(|target| !self.is_used(target))
     }
+}
+
+/// Lets the file system at a target fill its volume, if the plugin does that on nodes.
+async fn expand(
+    plugin: &Plugin,
+    record: &MountRecord,
+    target: &Target,
+    volume: &CsiVolume,
+    secrets: &VolumeSecrets,
+) -> Result<(), CsiFailure> {
+    if !plugin.report.node.features.contains(&NodeFeature::Expand) {
+        return Ok(());
+    }
+    let request = m::NodeExpandRequest {
+        volume_id: record.external_id.clone(),
+        volume_path: plugin.inside(&target.path(&record.key)),
+        capacity_range: CapacityRange::of(volume),
+        staging_target_path: staging_inside(plugin, record),
+        volume_capability: Some(VolumeCapability::of(target.usage.capability, volume, secrets)),
+        secrets: secrets.values.reveal().clone(),
+    };
+    plugin.socket.call::<Empty>("Node/NodeExpandVolume", request).await?;
+    Ok(())
 }
 
 fn still_used(target: &Target) -> CsiFailure {

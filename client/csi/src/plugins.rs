@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orch_model::csi::calls::CsiFailure;
@@ -114,7 +115,8 @@ impl Plugins {
         let blank =
             PluginReport { id: task.id.clone(), role: task.role, alloc_id: task.alloc_id, ..PluginReport::default() };
         let report = PluginReport { health_description: "starting".into(), update_time: now(), ..blank.clone() };
-        let mut plugin = Plugin { socket: Socket { dir: socket, timeout: CALL_TIMEOUT }, report, task, volumes };
+        let socket = Socket { dir: socket, timeout: CALL_TIMEOUT, refusals: Arc::default() };
+        let mut plugin = Plugin { socket, report, task, volumes };
         let entry = Entry { plugins: self, task: plugin.task.clone() };
         entry.put(&plugin);
         let probed = Socket { timeout: PROBE_TIMEOUT, ..plugin.socket.clone() };

@@ -102,6 +102,7 @@ fn csi_plugin(mut body: Body<'_, '_>) -> TaskCsiPluginConfig {
         mount_dir: body.text("mount_dir"),
         stage_publish_base_dir: body.text("stage_publish_base_dir"),
         health_timeout: body.opt_nanos("health_timeout").unwrap_or(Nanos::from_secs(30)),
+        fences: body.opt_flag("fences"),
     };
     body.finish();
     plugin

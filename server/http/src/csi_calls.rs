@@ -34,7 +34,7 @@ pub fn secrets_of(volume: &CsiVolume, open: Unseal<'_>) -> Result<VolumeSecrets,
 
 /// A request to the controller of a volume.
 pub fn about(volume: &CsiVolume, secrets: VolumeSecrets, action: VolumeAction) -> CsiRequest {
-    let call = CsiCall::Volume { volume: Box::new(volume.without_secrets()), action };
+    let call = CsiCall::Volume { volume: Box::new(volume.without_secrets()), action, is_published: false };
     CsiRequest { plugin_id: volume.plugin_id.clone(), secrets, call }
 }
 

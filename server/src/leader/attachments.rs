@@ -38,10 +38,11 @@ struct Step {
 impl Step {
     fn of(state: &State, attachment: &Attachment, force_after: Nanos) -> Option<Self> {
         let duty = state.duty(attachment, wall_clock().max(state.now()), force_after)?;
-        let id = &state.csi_volume(&attachment.volume)?.plugin_id;
+        let volume = state.csi_volume(&attachment.volume)?;
+        let id = &volume.plugin_id;
         let own = || state.node(&attachment.node_id).and_then(|node| Some((node, node.described.csi_node_plugin(id)?)));
         let plugin = match duty {
-            Duty::Attach | Duty::Detach => state.csi_controller(id),
+            Duty::Attach | Duty::Detach => state.csi_controller_at(id, &volume.topologies),
             Duty::Release => own(),
             Duty::Fence => None,
         };

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orch_model::csi::{Attachment, AttachmentState, CsiAsk};
+use orch_model::csi::{Attachment, AttachmentState, CsiAsk, CsiVolume};
 use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Nanos, Node, NodeId, Timestamp};
 
+use crate::rules::RULES_WITH_CSI_OWNERS;
 use crate::state::State;
 
 /// The next step of an attachment.
@@ -46,7 +47,22 @@ impl State {
         // While the brake holds a node, the servers are more likely to be cut off than the node.
         let has_failed = self.node(&attachment.node_id).is_none_or(|it| it.status == NodeStatus::Down || it.given_up);
         let forced = away_since.max(attachment.since).plus(force_after);
-        stopped.into_iter().chain((attachment.has_controller && has_failed).then_some(forced)).min()
+        stopped.into_iter().chain((has_failed && self.is_fenced_by_storage(attachment)).then_some(forced)).min()
+    }
+
+    /// Whether a detach cuts the node off. CSI does not promise that, so the plugin's job has to.
+    pub fn is_fenced_by_storage(&self, attachment: &Attachment) -> bool {
+        let fences = |volume: &Arc<CsiVolume>| self.csi_plugin_fences(&volume.plugin_id) == Some(true);
+        attachment.has_controller && self.csi_volume(&attachment.volume).is_some_and(fences)
+    }
+
+    /// Whether the storage would notice a node that has the volume, although the state does not know of it.
+    pub(crate) fn is_guarded_by_storage(&self, volume: &CsiVolume) -> bool {
+        volume.needs_attaching && self.trusts_controller(&volume.plugin_id)
+    }
+
+    fn trusts_controller(&self, plugin: &str) -> bool {
+        self.rules() < RULES_WITH_CSI_OWNERS || self.csi_plugin_fences(plugin) == Some(true)
     }
 
     /// The time after which an allocation of a silent node has stopped, also if its agent is dead. The node's watchdog
@@ -58,10 +74,11 @@ impl State {
             .filter(|_| !group.tasks.iter().any(|it| node.described.has_driver_plugin(&it.driver)))
     }
 
-    /// The nodes that can mount a volume which no controller attaches, so that the storage does not keep others away.
+    /// The nodes that can mount a volume from which the storage does not keep others away.
     pub(crate) fn nodes_without_fence(&self) -> BTreeSet<NodeId> {
-        let plugins: BTreeSet<_> =
-            self.csi_volumes().filter(|it| !it.needs_attaching).map(|it| &it.plugin_id).collect();
+        let kinds: BTreeSet<_> = self.csi_volumes().map(|it| (&it.plugin_id, it.needs_attaching)).collect();
+        let unguarded = kinds.into_iter().filter(|(plugin, attaches)| !attaches || !self.trusts_controller(plugin));
+        let plugins: BTreeSet<_> = unguarded.map(|(plugin, _)| plugin).collect();
         let has_one = |node: &&Arc<Node>| node.described.csi_plugins.iter().any(|it| plugins.contains(&it.id));
         self.nodes().filter(has_one).map(|node| node.id).collect()
     }
@@ -79,7 +96,7 @@ impl State {
 
     /// Another node that may still write to the volume of an attachment, which therefore must not be mounted yet.
     pub fn possible_writer(&self, attachment: &Attachment) -> Option<&Arc<Node>> {
-        let is_at_risk = attachment.usage.is_exclusive() && !attachment.has_controller;
-        self.unconfirmed_nodes().find(|node| is_at_risk && node.id != attachment.node_id)
+        let other = self.unconfirmed_nodes().find(|node| node.id != attachment.node_id);
+        other.filter(|_| attachment.usage.is_exclusive() && !self.is_fenced_by_storage(attachment))
     }
 }

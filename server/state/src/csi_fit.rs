@@ -41,19 +41,24 @@ pub fn reaches(node: &Node, volume: &CsiVolume) -> Result<u64, NodeRefusal> {
 }
 
 /// Whether a capability of a volume allows only one writer.
-pub(crate) fn has_one_writer(volume: &CsiVolume) -> bool {
+pub fn has_one_writer(volume: &CsiVolume) -> bool {
     let is_exclusive = |&capability: &CsiCapability| VolumeUse { capability, writes: true }.is_exclusive();
     volume.capabilities.iter().filter(|it| !it.access.is_read_only()).any(is_exclusive)
 }
 
 impl State {
-    /// The other IDs of an external volume. Some plugins find a volume by its context, so one that contradicts is another.
+    /// The other IDs of an external volume.
+    ///
+    /// Two volumes from before rules 10 whose contexts contradict each other stay apart, as they were registered.
     pub(crate) fn csi_aliases<'a>(&'a self, volume: &'a CsiVolume) -> impl Iterator<Item = &'a CsiVolume> {
         self.csi_volumes().map(|other| &**other).filter(|other| {
             let mut shared = other.context.iter().filter_map(|(key, value)| Some((value, volume.context.get(key)?)));
             other.key != volume.key
                 && (&other.external_id, &other.plugin_id) == (&volume.external_id, &volume.plugin_id)
-                && (shared.all(|(theirs, own)| theirs == own) || Protocol::of_plugin(&volume.plugin_id).is_some())
+                && (volume.is_known_by_external_id
+                    || other.is_known_by_external_id
+                    || shared.all(|(theirs, own)| theirs == own)
+                    || Protocol::of_plugin(&volume.plugin_id).is_some())
         })
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use orch_model::acl::{AclPolicy, AclRole, AclToken, SecretHash};
 use orch_model::acl_login::{AuthMethod, BindingRule, OneTimeToken};
-use orch_model::csi::{Attachment, CsiVolume, VolumeKey};
+use orch_model::csi::{Attachment, CsiVolume, ExternalKey, Ownership, VolumeKey};
 use orch_model::enrolment::{AgentId, CertificateAuthority, CertificatesRequired, EnrolledAgent, JoinToken};
 use orch_model::identity::SigningKey;
 use orch_model::ids::{AclBindingRuleId, AclRoleId, AclTokenId, ClusterId, SigningKeyId};
@@ -80,6 +80,7 @@ pub struct State {
     pub(crate) host_volumes_by_node: OrdMap<NodeId, OrdSet<HostVolumeId>>,
     pub(crate) volume_claims: OrdMap<ClaimKey, Arc<VolumeClaim>>,
     pub(crate) csi_volumes: OrdMap<VolumeKey, Arc<CsiVolume>>,
+    pub(crate) csi_owners: OrdMap<ExternalKey, Arc<Ownership>>,
     /// The allocations that ask for each CSI volume and have not ended on their node; derived.
     pub(crate) csi_users: OrdSet<(VolumeKey, AllocId)>,
     /// The nodes that report a controller of each plugin; derived.

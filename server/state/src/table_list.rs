@@ -267,4 +267,12 @@ tables! {
         restore: present(proposals),
         gc: nothing,
     }
+    csi_owners {
+        tables: [],
+        digest: [CsiOwner = 82],
+        records: [CsiOwner = 82 => load],
+        save: 23,
+        restore: merge(csi_owners),
+        gc: nothing,
+    }
 }

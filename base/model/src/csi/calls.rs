@@ -22,6 +22,9 @@ pub enum CsiCall {
     Volume {
         volume: Box<CsiVolume>,
         action: VolumeAction,
+        /// Whether a node may have the volume. Only set for an expansion, which some plugins cannot do then.
+        #[serde(default)]
+        is_published: bool,
     },
     ListVolumes(Page),
     ListSnapshots(Page),
@@ -61,6 +64,9 @@ pub struct Page {
     pub size: i32,
     /// The plugin's token for the first entry; empty for the start.
     pub token: String,
+    /// The only snapshot that is wanted; may be empty. Older nodes list all.
+    #[serde(default)]
+    pub snapshot_id: String,
 }
 
 /// The answer of a plugin. A call fills only the fields that it is about.

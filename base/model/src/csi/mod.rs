@@ -1,7 +1,7 @@
 //! Volumes that plugins provide through the Container Storage Interface (CSI).
 //!
-//! Only volumes and their [`Attachment`]s are records. A claim is an allocation that asks for a volume and has not ended,
-//! and a plugin is what nodes report, so neither can leak.
+//! Only volumes, their [`Attachment`]s and their [`Ownership`] are records. A claim is an allocation that asks for a volume
+//! and has not ended, and a plugin is what nodes report, so neither can leak.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,12 +15,14 @@ use crate::time::Timestamp;
 
 mod attachment;
 pub mod calls;
+mod external;
 mod plugin;
 mod share;
 mod usage;
 
 pub use crate::node::csi_plugins::{ControllerFeature, NodeFeature, NodeService, PluginReport, PluginRole, Topology};
 pub use attachment::{Attachment, AttachmentState};
+pub use external::{ExternalKey, ExternalKind, Ownership};
 pub use share::{BUILT_IN_PREFIX, Protocol, Share};
 pub use usage::{CsiAccess, CsiAsk, CsiCapability, VolumeUse};
 
@@ -36,6 +38,11 @@ pub fn check_id(id: &str) -> Result<(), &'static str> {
     } else {
         Ok(())
     }
+}
+
+/// Whether the place of a node has all segments of a topology.
+pub fn is_within(place: &Topology, topology: &Topology) -> bool {
+    topology.iter().all(|(name, value)| place.get(name) == Some(value))
 }
 
 /// Identifies a CSI volume.
@@ -99,6 +106,12 @@ pub struct CsiVolume {
     pub secrets: Option<Sealed>,
     /// Whether the plugin may have been asked to delete it.
     pub deleting: bool,
+    /// Whether it is the same as every volume with its plugin and external ID. Earlier rules let a context tell them apart.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_known_by_external_id: bool,
+    /// Whether the plugin has expanded it, and has left its file system to the nodes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_growing: bool,
     pub create_index: StateIndex,
     /// Index of the last change to the volume, its users or its attachments.
     pub modify_index: StateIndex,
@@ -109,8 +122,16 @@ pub struct CsiVolume {
 impl CsiVolume {
     /// Whether a node at this place can use the volume.
     pub fn is_reachable_from(&self, place: &Topology) -> bool {
-        let matches = |wanted: &Topology| wanted.iter().all(|(name, value)| place.get(name) == Some(value));
-        self.topologies.is_empty() || self.topologies.iter().any(matches)
+        self.topologies.is_empty() || self.topologies.iter().any(|topology| is_within(place, topology))
+    }
+
+    /// Whether each of its topologies contradicts each of the required ones.
+    pub fn is_misplaced(&self) -> bool {
+        let agree = |own: &Topology, required: &Topology| {
+            own.iter().all(|(name, value)| required.get(name).is_none_or(|wanted| wanted == value))
+        };
+        let is_required = |own| self.required_topologies.iter().any(|required| agree(own, required));
+        !self.topologies.is_empty() && !self.required_topologies.is_empty() && !self.topologies.iter().any(is_required)
     }
 
     /// Whether one of its capabilities permits this one.
@@ -182,5 +203,9 @@ mod tests {
         assert!(volume.is_reachable_from(&place(&[("zone", "b"), ("rack", "7")])));
         assert!(!volume.is_reachable_from(&place(&[("zone", "a")])));
         assert!(CsiVolume::default().is_reachable_from(&place(&[])));
+
+        let required = |pairs| CsiVolume { required_topologies: vec![place(pairs)], ..volume.clone() };
+        assert!(!required(&[("zone", "a")]).is_misplaced() && !volume.is_misplaced());
+        assert!(required(&[("zone", "a"), ("rack", "2")]).is_misplaced());
     }
 }

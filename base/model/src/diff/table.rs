@@ -192,7 +192,6 @@ pub(super) const TASK: Shape = shape(
         "Consul",
         "Templates",
         "Artifacts",
-        "CSIPluginConfig",
         "VolumeMounts",
         "Identity",
         "Identities",
@@ -237,8 +236,12 @@ pub(super) const TASK: Shape = shape(
         child("Actions", "Action", Matching::Key("Name"), &shape(&[], &[], &[ARGS])),
         child("VolumeMounts", "VolumeMount", Matching::Content, &PLAIN),
         child("Schedule", "Schedule", Matching::Tree, &PLAIN),
+        child("CSIPluginConfig", "CSIPluginConfig", Matching::One, &CSI_PLUGIN),
     ],
 );
+
+// Only the servers read `Fences`.
+const CSI_PLUGIN: Shape = shape(&[], &["ID", "Type", "MountDir", "StagePublishBaseDir", "HealthTimeout"], &[]);
 
 const IDENTITY: Shape = shape(
     &[],

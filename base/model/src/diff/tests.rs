@@ -237,12 +237,18 @@ fn only_replacing_fields_cause_a_destructive_update() {
         (task("Templates"), json!([{"DestPath": "a"}]), Destructive),
         (task("Identities"), json!([{"Name": "x"}]), Destructive),
         (task("Actions"), json!([{"Name": "x"}]), InPlace),
+        (task("CSIPluginConfig"), json!({"ID": "disks"}), Destructive),
         (task("Name"), json!("other"), Destructive),
     ] {
         let new = edited(&[(&pointer, value.clone())]);
         assert_eq!(update_kind(&job(base()), &new, "web"), expected, "{pointer} = {value}");
     }
     assert_eq!(update_kind(&job(base()), &job(base()), "none"), Destructive);
+
+    let plugin = |config| edited(&[(&task("CSIPluginConfig"), config)]);
+    let to = |config| update_kind(&plugin(json!({"ID": "disks"})), &plugin(config), "web");
+    assert_eq!(to(json!({"ID": "disks", "Fences": true})), InPlace);
+    assert_eq!(to(json!({"ID": "disks", "MountDir": "/socket"})), Destructive);
 }
 
 #[test]

@@ -164,6 +164,9 @@ pub struct TaskCsiPluginConfig {
     /// Time within which the plugin must become healthy.
     #[json(default = Nanos::from_secs(30))]
     pub health_timeout: Nanos,
+    /// Whether a detach by the plugin's controller cuts off a node that still writes. Unset counts as `false`.
+    #[json(omit_empty)]
+    pub fences: Option<bool>,
 }
 
 /// A workload identity: a signed token with which a task or service authenticates itself.

@@ -26,7 +26,11 @@ pub(super) async fn create(context: &Context, args: VolumeWriteArgs) -> CommandR
             print_result(context.client.create_host_volume(*volume).await?, "Created")
         }
         (context, VolumeSpec::Csi(volume)) => {
+            let asked = (volume.name.clone(), volume.parameters.clone());
             for volume in context.client.create_csi_volume(*volume).await?.volumes {
+                if (&volume.name, &volume.parameters) != (&asked.0, &asked.1) {
+                    terminal::err(format!("Warning: volume {:?} exists, and keeps its name and parameters", volume.id));
+                }
                 terminal::line(format!("Created external volume {} with ID {}", volume.external_id, volume.id));
             }
             Ok(SUCCESS)

@@ -29,6 +29,8 @@ pub(crate) enum Severity {
     /// One that is paused, or whose canaries wait for their promotion.
     HeldDeployment,
     Drain,
+    /// A CSI plugin whose job does not say whether a detach is a fence.
+    UndeclaredFence,
     /// A node without allocations, such as one that was drained and then shut down.
     LostEmptyNode,
     FullNode,
@@ -73,10 +75,13 @@ pub(crate) fn job_problem(state: &State, job: &Job, reasons: &JobReasons) -> Opt
         JobHealth::Degraded => Severity::DegradedJob,
         JobHealth::Waiting => Severity::WaitingJob,
         JobHealth::Deploying | JobHealth::Starting | JobHealth::Healthy => {
-            let reason = match state.active_deployment(&job.key())? {
-                active if active.status == DeploymentStatus::Paused => pause_reason(active),
-                active if awaits_promotion(active) => promotion_reason(active),
-                _ => return None,
+            let reason = match state.active_deployment(&job.key()) {
+                Some(active) if active.status == DeploymentStatus::Paused => pause_reason(active),
+                Some(active) if awaits_promotion(active) => promotion_reason(active),
+                Some(_) | None => {
+                    let reason = super::volumes::undeclared_fence(state, job)?;
+                    return Some((Severity::UndeclaredFence, problem(ProblemSubject::Job, reason)));
+                }
             };
             return Some((Severity::HeldDeployment, problem(ProblemSubject::Deployment, reason)));
         }

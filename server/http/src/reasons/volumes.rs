@@ -1,14 +1,17 @@
 //! Why an allocation does not have its CSI volume yet, and which command ends the wait.
 
+use std::collections::BTreeSet;
+
 use orch_api::why::Reason;
 use orch_model::allocation::{EventKind, TaskRunState};
 use orch_model::csi::{Attachment, AttachmentState, CsiAsk};
 use orch_model::node::NodeStatus;
-use orch_model::{Allocation, Namespace};
+use orch_model::{Allocation, Job, Namespace};
 use orch_state::State;
-use orch_state::csi_fit::{NodeRefusal, VolumeRefusal, reaches};
+use orch_state::csi_fit::{NodeRefusal, VolumeRefusal, has_one_writer, reaches};
 
 use super::command::{command, short_id, status_command};
+use crate::csi_admission::FENCES_ADVICE;
 
 fn reason(text: String, command: String) -> Reason {
     Reason { text, command, ..Reason::default() }
@@ -40,6 +43,10 @@ pub(crate) fn attachment_wait(state: &State, attachment: &Attachment) -> Option<
             let text = format!("{}; if a node has had it since before the restore, run `{detach}`", attachment.failure);
             reason(text, plugin_status(plugin))
         }
+        (AttachmentState::Detaching, _) if is_failing => {
+            let text = format!("{}; skip this call by hand only if nothing there writes to it", attachment.failure);
+            reason(text, detach_command(attachment))
+        }
         (AttachmentState::Attaching | AttachmentState::Detaching, _) => {
             reason(or_failure("the controller is at work"), if_failing(plugin_status(plugin)))
         }
@@ -52,17 +59,33 @@ pub(crate) fn attachment_wait(state: &State, attachment: &Attachment) -> Option<
         }
         (AttachmentState::Releasing, None) => reason("the node unmounts it".into(), String::new()),
         (AttachmentState::Releasing, Some(_)) => {
-            let fence = match (attachment.has_controller, attachment.stops_after_loss) {
+            let fence = match (state.is_fenced_by_storage(attachment), attachment.stops_after_loss) {
                 (true, _) => {
                     "the storage takes the volume away once it has been down for csi_force_detach_after".to_owned()
                 }
                 (false, Some(limit)) => format!("the volume moves when it has been silent for {limit}"),
+                (false, None) if attachment.has_controller && state.csi_plugin_fences(plugin).is_none() => {
+                    format!("it may still write; {FENCES_ADVICE}")
+                }
                 (false, None) => "it may still write".to_owned(),
             };
             let text = format!("the node does not respond, and {fence}; detach it by hand only if that machine is off");
             reason(text, detach_command(attachment))
         }
     })
+}
+
+/// A notice for the job of a controller that detaches volumes with one writer, until it says whether that is a fence.
+pub(super) fn undeclared_fence(state: &State, job: &Job) -> Option<Reason> {
+    let is_needed =
+        |id: &str| state.csi_volumes().any(|it| it.plugin_id == id && it.needs_attaching && has_one_writer(it));
+    let controllers: BTreeSet<_> =
+        job.csi_plugins().filter(|it| it.role().controls()).map(|it| it.id.as_str()).collect();
+    let plugin = controllers.into_iter().find(|id| is_needed(id) && state.csi_plugin_fences(id).is_none())?;
+    let text = format!(
+        "The volumes of the CSI plugin {plugin:?} do not leave a node that has failed: {FENCES_ADVICE}, and otherwise `fences = false`"
+    );
+    Some(reason(text, plugin_status(plugin)))
 }
 
 /// Why a node has not mounted a volume that is attached to it, as the tasks that wait for it have reported.

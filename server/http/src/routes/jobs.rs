@@ -364,6 +364,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
     let schedule = job.periodic.as_ref().and_then(|periodic| Schedule::parse(periodic).ok());
     let has_extended_cron = schedule.is_some_and(|schedule| schedule.has_extended_syntax());
     let has_task_ports = job.task_groups.iter().any(|group| !group.task_ports().is_empty());
+    let has_fences = job.csi_plugins().any(|plugin| plugin.fences.is_some());
     let new_features = [
         ("resources.network", has_task_ports && view.rules() < RULES_WITH_TASK_PORTS),
         ("type", runs_per_node && view.rules() < RULES_WITH_SYSTEM_JOBS),
@@ -376,6 +377,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
         ("change_mode", job.pinned_variables().next().is_some() && view.rules() < RULES_WITH_KEYRING),
         ("device", requests_devices(job) && view.rules() < RULES_WITH_DEVICES),
         ("csi", view.rules() < orch_state::RULES_WITH_CSI && crate::csi_admission::uses_csi(job)),
+        ("csi_plugin.fences", has_fences && view.rules() < orch_state::RULES_WITH_CSI_OWNERS),
         ("periodic", job.is_periodic() && view.rules() < RULES_WITH_PERIODIC_JOBS),
         ("periodic.crons", has_extended_cron && view.rules() < RULES_WITH_EXTENDED_CRON),
         ("parameterized", job.is_parameterized() && view.rules() < RULES_WITH_DISPATCH),
@@ -384,7 +386,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
         let message = "is not supported by all servers yet: upgrade them first".to_owned();
         report.errors.push(FieldError { path: FieldPath(vec![Step::Attr(field)]), message });
     }
-    report
+    report.limited()
 }
 
 fn requests_devices(job: &Job) -> bool {

@@ -22,3 +22,14 @@ async fn a_cron_expression_that_an_older_leader_would_not_launch_waits_for_the_u
         assert_eq!(answer.body.contains("upgrade them first"), !is_accepted, "{}", answer.body);
     }
 }
+
+#[tokio::test]
+async fn the_fence_of_a_csi_plugin_waits_for_the_upgrade() {
+    let mut job = json!(job("plugin"));
+    job["TaskGroups"][0]["Tasks"][0]["CSIPluginConfig"] = json!({ "ID": "disks", "Type": "node", "Fences": false });
+    for (rules, is_accepted) in [(9, false), (orch_state::RULES_WITH_CSI_OWNERS, true)] {
+        let router = router(Some(Servers::with_rules(rules)), None);
+        let answer = put(&router, "/v1/jobs", &json!({ "Job": job }).to_string()).await;
+        assert_eq!(answer.status == 200, is_accepted, "under rules {rules}: {}", answer.body);
+    }
+}

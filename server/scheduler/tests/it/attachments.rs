@@ -8,7 +8,7 @@ use std::sync::Arc;
 use orch_model::allocation::ClientStatus;
 use orch_model::csi::calls::CsiFailure;
 use orch_model::csi::{Attachment, AttachmentState, CsiAccess, CsiVolume, VolumeKey};
-use orch_model::job::ReschedulePolicy;
+use orch_model::job::{ReschedulePolicy, TaskCsiPluginConfig};
 use orch_model::node::{DrainDeadline, NodeStatus};
 use orch_model::testing::{csi_request, csi_volume, job, node};
 use orch_model::{AllocId, Allocation, Job, Nanos, StateIndex, Timestamp};
@@ -128,6 +128,11 @@ impl Simulation {
         (1..=NODES).for_each(|number| world.register_node(number, node(number).csi_plugin().description()));
         let needs_attaching = fence == Fence::Storage;
         world.put_csi_volume(CsiVolume { needs_attaching, ..csi_volume("data", CsiAccess::SingleNodeWriter) });
+        // Only its word is needed here, and no allocation.
+        let mut plugin = orch_model::testing::job("plugin", 0);
+        let config = TaskCsiPluginConfig { id: "disks".into(), fences: Some(needs_attaching), ..Default::default() };
+        plugin.task_groups[0].tasks[0].csi_plugin_config = Some(config);
+        world.register(plugin);
         let group = &mut job.task_groups[0];
         group.volumes.insert("data".into(), csi_request("data", CsiAccess::SingleNodeWriter));
         group.ephemeral_disk.get_or_insert_default().sticky = true;

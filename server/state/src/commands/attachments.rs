@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::Reply;
+use crate::rules::RULES_WITH_CSI_OWNERS;
 use crate::scope::Table;
 use crate::tx::Tx;
 
@@ -89,6 +90,12 @@ pub struct ForceDetach {
 impl ForceDetach {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
         let Some(attachment) = tx.state.attachment(&self.volume, self.node_id).cloned() else { return Reply::Done };
+        let is_stuck = attachment.state == AttachmentState::Detaching && !attachment.failure.is_empty();
+        if is_stuck && tx.rules >= RULES_WITH_CSI_OWNERS {
+            // A controller that has forgotten the node or the volume refuses for ever.
+            tx.remove_attachment(&attachment);
+            return Reply::Done;
+        }
         let users: Vec<_> = tx.state.users_of_attachment(&attachment).cloned().collect();
         if let Some(user) = users.first().filter(|_| attachment.away_since.is_none()) {
             let (id, alloc) = (&self.volume.id, user.id);

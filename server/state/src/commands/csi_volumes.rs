@@ -1,10 +1,13 @@
-//! Writing and removing CSI volumes.
+//! Writing and removing CSI volumes, and the owners of their data.
 
-use orch_model::csi::{CsiVolume, VolumeKey};
+use std::sync::Arc;
+
+use orch_model::csi::{CsiVolume, ExternalKey, Ownership, Topology, VolumeKey};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
 use crate::csi_fit::has_one_writer;
+use crate::rules::RULES_WITH_CSI_OWNERS;
 use crate::state::State;
 use crate::tx::Tx;
 
@@ -12,7 +15,7 @@ use crate::tx::Tx;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeCsiVolume {
-    /// Create or update the record. Its indexes and times are ignored.
+    /// Create or update the record. Its indexes and times are ignored. A new one must not name the data of another namespace.
     Put(Box<CsiVolume>),
     /// Stop new uses, before the plugin is asked to delete it. Rejected while it is in use.
     BeginDelete(VolumeKey),
@@ -20,47 +23,113 @@ pub enum ChangeCsiVolume {
     AbortDelete(VolumeKey),
     /// Remove the record. With `force`, attachments are dropped without a call, unless an allocation uses them.
     Forget { key: VolumeKey, force: bool },
+    /// Like `Put`, for data of any namespace. Data that its owner has deregistered passes to the volume's namespace.
+    Share(Box<CsiVolume>),
+    /// Like `Forget`, after the plugin has deleted the data.
+    Deleted(VolumeKey),
+    /// Record that a snapshot belongs to a namespace, unless it has an owner. The key has its external ID.
+    ClaimSnapshot { key: VolumeKey, plugin_id: String, topologies: Vec<Topology> },
+    /// Forget the owner of a snapshot that the plugin has deleted. The key has its external ID.
+    ForgetSnapshot { key: VolumeKey, plugin_id: String },
 }
 
 impl ChangeCsiVolume {
     pub fn key(&self) -> &VolumeKey {
         match self {
-            Self::Put(volume) => &volume.key,
-            Self::BeginDelete(key) | Self::AbortDelete(key) | Self::Forget { key, .. } => key,
+            Self::Put(volume) | Self::Share(volume) => &volume.key,
+            Self::BeginDelete(key)
+            | Self::AbortDelete(key)
+            | Self::Forget { key, .. }
+            | Self::Deleted(key)
+            | Self::ClaimSnapshot { key, .. }
+            | Self::ForgetSnapshot { key, .. } => key,
         }
     }
 
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
+        self.try_apply(tx).err().unwrap_or(Reply::Done)
+    }
+
+    /// The error is the rejection.
+    fn try_apply(&self, tx: &mut Tx<'_>) -> Result<(), Reply> {
         let key = self.key();
-        match (self, tx.state.csi_volume(key).cloned()) {
-            (Self::Put(volume), _) => {
-                if let Some(rejection) = rejection(tx.state, volume) {
-                    return rejection;
+        let stored = tx.state.csi_volume(key).cloned();
+        let stored = stored.ok_or_else(|| Reply::not_found(format!("volume not found: {}", key.id)));
+        match self {
+            Self::Put(volume) => {
+                if stored.is_err() && tx.rules >= RULES_WITH_CSI_OWNERS {
+                    require_own(tx.state, &volume.external_key(), key)?;
                 }
-                tx.put_csi_volume(CsiVolume { deleting: false, ..(**volume).clone() });
+                put(tx, volume)?;
             }
-            (_, None) => return Reply::not_found(format!("volume not found: {}", key.id)),
-            (Self::AbortDelete(_), Some(old)) => tx.put_csi_volume(CsiVolume { deleting: false, ..(*old).clone() }),
-            (Self::BeginDelete(_), Some(old)) => {
-                let known_use = user_of(tx.state, key).or_else(|| attachment_of(tx.state, key));
-                if let Some(rejection) =
-                    known_use.or_else(|| unknown_use(tx.state, &old)).or_else(|| other_id(tx.state, &old))
-                {
-                    return rejection;
+            Self::Share(volume) => {
+                put(tx, volume)?;
+                let owner = tx.state.csi_owner(&volume.external_key());
+                let is_owner = |alias: &CsiVolume| owner.as_ref().is_some_and(|it| it.namespace == alias.key.namespace);
+                let registered = CsiVolume { is_known_by_external_id: true, ..(**volume).clone() };
+                if !tx.state.csi_aliases(&registered).any(is_owner) {
+                    tx.put_csi_owner(Arc::new(volume.ownership()));
                 }
+            }
+            Self::AbortDelete(_) => tx.put_csi_volume(CsiVolume { deleting: false, ..(*stored?).clone() }),
+            Self::BeginDelete(_) => {
+                let old = stored?;
+                let known_use = user_of(tx.state, key).or_else(|| attachment_of(tx.state, key));
+                let any_use = known_use.or_else(|| unknown_use(tx.state, &old)).or_else(|| other_id(tx.state, &old));
+                any_use.map_or(Ok(()), Err)?;
                 tx.put_csi_volume(CsiVolume { deleting: true, ..(*old).clone() });
             }
-            (Self::Forget { force, .. }, Some(_)) => {
-                if let Some(rejection) =
-                    user_of(tx.state, key).or_else(|| attachment_of(tx.state, key).filter(|_| !force))
-                {
-                    return rejection;
-                }
+            Self::Forget { force, .. } => {
+                let old = stored?;
+                let attached = || attachment_of(tx.state, key).filter(|_| !force);
+                user_of(tx.state, key).or_else(attached).map_or(Ok(()), Err)?;
+                record_owner(tx, &old);
                 tx.remove_csi_volume(key);
             }
+            Self::Deleted(_) => {
+                let old = stored?;
+                user_of(tx.state, key).or_else(|| attachment_of(tx.state, key)).map_or(Ok(()), Err)?;
+                tx.remove_csi_owner(&old.external_key());
+                tx.remove_csi_volume(key);
+            }
+            Self::ClaimSnapshot { plugin_id, topologies, .. } => {
+                let snapshot = ExternalKey::snapshot(plugin_id, &key.id);
+                require_own(tx.state, &snapshot, key)?;
+                let namespace = key.namespace.clone();
+                tx.put_csi_owner(Arc::new(Ownership { key: snapshot, namespace, topologies: topologies.clone() }));
+            }
+            Self::ForgetSnapshot { plugin_id, .. } => tx.remove_csi_owner(&ExternalKey::snapshot(plugin_id, &key.id)),
         }
-        Reply::Done
+        Ok(())
     }
+}
+
+fn put(tx: &mut Tx<'_>, volume: &CsiVolume) -> Result<(), Reply> {
+    let old = tx.state.csi_volume(&volume.key);
+    let is_known_by_external_id = old.map_or(tx.rules >= RULES_WITH_CSI_OWNERS, |old| old.is_known_by_external_id);
+    let volume = CsiVolume { deleting: false, is_known_by_external_id, ..volume.clone() };
+    rejection(tx.state, &volume).map_or(Ok(()), Err)?;
+    record_owner(tx, &volume);
+    tx.put_csi_volume(volume);
+    Ok(())
+}
+
+/// Gives the data of a volume a record of its owner, which outlasts the volume.
+fn record_owner(tx: &mut Tx<'_>, volume: &CsiVolume) {
+    if tx.rules >= RULES_WITH_CSI_OWNERS {
+        let owner = tx.state.csi_owner(&volume.external_key());
+        tx.put_csi_owner(owner.unwrap_or_else(|| Arc::new(volume.ownership())));
+    }
+}
+
+/// Rejects data of another namespace than that of `key`.
+fn require_own(state: &State, data: &ExternalKey, key: &VolumeKey) -> Result<(), Reply> {
+    if state.csi_owner(data).is_none_or(|owner| owner.namespace == key.namespace) {
+        return Ok(());
+    }
+    Err(Reply::conflict(format!(
+        "the {data} belongs to another namespace: use another name, because plugins return the same data for the same name"
+    )))
 }
 
 // Clients match on the beginning of these texts.
@@ -80,9 +149,9 @@ fn attachment_of(state: &State, key: &VolumeKey) -> Option<Reply> {
     Some(Reply::conflict(format!("volume in use: {id}, {step} on node {node}; `orch volume status` shows why")))
 }
 
-/// A plugin that does not attach cannot know that the volume is in use.
+/// A plugin that does not fence cannot know that the volume is in use.
 fn unknown_use(state: &State, volume: &CsiVolume) -> Option<Reply> {
-    let node = state.unconfirmed_nodes().find(|_| !volume.needs_attaching)?;
+    let node = state.unconfirmed_nodes().next().filter(|_| !state.is_guarded_by_storage(volume))?;
     Some(Reply::conflict(format!(
         "volume in use: {}, perhaps by node {:?}, which has not reported since the restore; if that machine is off, run `orch node purge {}`",
         volume.key.id, node.described.name, node.id

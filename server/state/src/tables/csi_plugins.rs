@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use orch_model::csi::{PluginReport, Protocol};
+use orch_model::csi::{ControllerFeature, PluginReport, Protocol, Topology, is_within};
+use orch_model::job::JobType;
 use orch_model::node::NodeStatus;
 use orch_model::{Job, Namespace, Node, NodeId};
 
@@ -13,12 +14,37 @@ use crate::tx::Tx;
 impl State {
     /// A healthy controller of a plugin on a ready node. It is always the same one, so that its node can order the calls.
     pub fn csi_controller(&self, plugin: &str) -> Option<(&Arc<Node>, &PluginReport)> {
-        let all = self.csi_controllers.range((plugin.to_owned(), NodeId::default())..);
-        all.take_while(|(id, _)| id == plugin).find_map(|(_, node)| {
-            let node = self.node(node).filter(|node| node.status == NodeStatus::Ready)?;
-            let report = node.described.csi_controller(plugin).filter(|it| it.healthy && self.is_genuine(node, it))?;
-            Some((node, report))
-        })
+        self.csi_controller_at(plugin, &[])
+    }
+
+    /// Like [`Self::csi_controller`], for data in one of these topologies, the best first. Empty for any.
+    pub fn csi_controller_at(&self, plugin: &str, topologies: &[Topology]) -> Option<(&Arc<Node>, &PluginReport)> {
+        let controllers = || {
+            let all = self.csi_controllers.range((plugin.to_owned(), NodeId::default())..);
+            all.take_while(|(id, _)| id == plugin).filter_map(|(_, node)| {
+                let node = self.node(node).filter(|node| node.status == NodeStatus::Ready)?;
+                let report = node.described.csi_controller(plugin)?;
+                (report.healthy && self.is_genuine(node, report)).then_some((node, report))
+            })
+        };
+        let is_in = |node: &Node, topology| place_of(node, plugin).is_some_and(|place| is_within(place, topology));
+        let near = topologies.iter().find_map(|topology| controllers().find(|(node, _)| is_in(node, topology)));
+        near.or_else(|| controllers().find(|(node, report)| topologies.is_empty() || !self.is_local(node, report)))
+    }
+
+    /// Whether a controller serves only the storage of its own node. Asked about other data, it would report it as deleted.
+    ///
+    /// CSI has no capability for that. Such plugins attach nothing, and run a controller on each node.
+    fn is_local(&self, node: &Node, report: &PluginReport) -> bool {
+        !report.controller.contains(&ControllerFeature::AttachDetach)
+            && place_of(node, &report.id).is_some()
+            && self.alloc(&report.alloc_id).is_some_and(|alloc| alloc.job.kind() == Some(JobType::System))
+    }
+
+    /// What the jobs of a plugin say in `fences`: `true` if one of them does, `None` if none has the key. Visits all jobs.
+    pub fn csi_plugin_fences(&self, plugin: &str) -> Option<bool> {
+        let tasks = self.csi_plugin_jobs().filter(|job| !job.is_stopped()).flat_map(|job| job.csi_plugins());
+        tasks.filter(|it| it.id == plugin).filter_map(|it| it.fences).max()
     }
 
     /// Whether the servers have placed this plugin on the node. Otherwise any node could get the secrets of volumes, as it can
@@ -51,6 +77,11 @@ impl State {
         let plugin = job.csi_plugins().find(|plugin| is_foreign(&plugin.id))?;
         Some(format!("the CSI plugin {:?} belongs to another namespace: give it another id", plugin.id))
     }
+}
+
+/// Where a node is in the terms of a plugin, if the plugin has said so.
+fn place_of<'n>(node: &'n Node, plugin: &str) -> Option<&'n Topology> {
+    Some(&node.described.csi_node_plugin(plugin)?.node.topology).filter(|place| !place.is_empty())
 }
 
 pub(super) fn controllers_on(node: &Node) -> impl Iterator<Item = (String, NodeId)> {

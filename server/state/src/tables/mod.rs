@@ -19,6 +19,7 @@ use crate::usage::UsageView;
 pub(crate) mod acl;
 pub(crate) mod allocs;
 pub(crate) mod attachments;
+pub(crate) mod csi_owners;
 mod csi_plugins;
 pub(crate) mod csi_volumes;
 pub(crate) mod deployments;

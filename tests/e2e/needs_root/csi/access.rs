@@ -51,6 +51,29 @@ fn each_use_of_csi_needs_its_capability() {
     needs(&["job", "run", "-detach", &user], &["submit-job"], "csi-mount-volume", true);
     let writer = api.wait_running("db", 1, SOON).remove(0);
 
+    let rules = "namespace \"other\" { policy = \"write\" }\nplugin { policy = \"read\" }";
+    api.send("PUT", "/v1/acl/policy/other", &json!({"Name": "other", "Rules": rules})).unwrap();
+    let tenant: Value = api.put("/v1/acl/token", &json!({"Type": "client", "Policies": ["other"]})).unwrap();
+    let tenant = text(&tenant["SecretID"]);
+    let in_other = |token: &str, words: &[&str]| {
+        cli::output(agent.cli().command(words).env("ORCH_TOKEN", token).env("ORCH_NAMESPACE", "other"))
+    };
+    let [registered, cloned, restored] =
+        ["external_id = \"vol-data\"", "clone_id = \"vol-data\"", "snapshot_id = \"snap-monday\""]
+            .map(|extra| cluster.write_job(&storage::volume("copy", extra)).display().to_string());
+    for words in [
+        &["volume", "create", &volume][..],
+        &["volume", "register", &registered],
+        &["volume", "create", &cloned],
+        &["volume", "create", &restored],
+        &["volume", "snapshot", "delete", "strict", "snap-monday"],
+    ] {
+        let refused = in_other(&tenant, words);
+        assert!(refused.stderr.contains("belongs to another namespace"), "{words:?}: {refused:?}");
+    }
+    assert_eq!(in_other(&tenant, &["volume", "snapshot", "list", "-plugin=strict"]).stdout, "No snapshots\n");
+    assert_eq!(in_other(manager, &["volume", "create", &restored]).status, Some(0));
+
     // These answers would have the secrets of the volume, or let a user call the plugin.
     let order = format!("/v1/internal/allocation/{}/csi-volume?volume=data&node_id={}", writer.id, writer.node_id);
     for (method, path) in [("GET", order), ("PUT", format!("/v1/client/csi?node_id={}", writer.node_id))] {

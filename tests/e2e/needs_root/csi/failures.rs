@@ -106,8 +106,31 @@ fn without_a_fence_the_volume_of_a_silent_node_waits_for_an_operator() {
 }
 
 #[test]
+fn a_detach_is_a_fence_only_once_the_job_of_the_plugin_says_so() {
+    let mut site = Site::start(2, "heartbeat_grace = \"3s\"\ncsi_force_detach_after = \"1s\"", &[], "");
+    site.create("data", "");
+    site.submit("");
+    let first = site.writer();
+    let overview = site.api().get_text("/v1/orch/overview").unwrap();
+    assert!(overview.contains("fences = true"), "{overview}");
+    let plugins = site.api().allocs("plugin").unwrap();
+    let place = site.place_of(&first);
+    site.cluster.clients[place].kill();
+    site.cli().wait_shown(&["job", "why", "db"], &["it may still write", "`fences = true`"]);
+
+    site.storage.fail("ControllerUnpublishVolume", "NOT_FOUND no such host");
+    site.cluster.run_job(&site.storage.plugin_job(&[], "fences = true"));
+    site.cli().wait_shown(&["job", "why", "db"], &["it is detaching", "no such host", "orch volume detach"]);
+    site.storage.fail("ControllerUnpublishVolume", "");
+    let second = site.writer();
+    let plugin = plugins.iter().find(|plugin| plugin.node_id == second.node_id).unwrap();
+    let is_untouched = |alloc: &Alloc| alloc.id == plugin.id && alloc.runs() && alloc.restarts == plugin.restarts;
+    assert!(second.node_id != first.node_id && site.api().allocs("plugin").unwrap().iter().any(is_untouched));
+}
+
+#[test]
 fn the_volume_of_a_purged_node_is_detached_by_the_id_in_its_record() {
-    let mut site = Site::start(2, "heartbeat_grace = \"3s\"\ncsi_force_detach_after = \"1h\"", &[], "");
+    let mut site = Site::start(2, "heartbeat_grace = \"3s\"\ncsi_force_detach_after = \"1h\"", &[], "fences = true");
     site.create("data", "");
     site.submit("");
     let first = site.writer();
@@ -121,7 +144,7 @@ fn the_volume_of_a_purged_node_is_detached_by_the_id_in_its_record() {
 }
 
 #[test]
-fn an_operator_detaches_what_a_restored_state_does_not_know() {
+fn a_volume_that_was_attached_after_the_backup_is_released_after_the_restore() {
     let site = Site::start(1, "", &[], "");
     site.create("data", "");
     let backup = site.cluster.dir().join("backup").display().to_string();
@@ -129,9 +152,6 @@ fn an_operator_detaches_what_a_restored_state_does_not_know() {
     site.submit("");
     site.writer();
     site.cli().ok(["operator", "snapshot", "restore", &backup]);
-    site.storage.wait_call("NodeUnstageVolume", 1);
-    Storage::wait_healthy(&site.api(), 1);
-    site.cli().ok(["volume", "detach", "data", "c1"]);
     site.storage.assert_all_released();
 }
 
@@ -179,11 +199,10 @@ fn after_a_restore_a_volume_without_a_fence_waits_for_the_silent_node_that_has_i
     let place = site.place_of(&first);
     site.cluster.clients[place].kill();
     site.cli().ok(["operator", "snapshot", "restore", &backup]);
-    site.cli().assert_refused(&["volume", "delete", "data"], "has not reported since the restore");
+    site.cli().assert_refused(&["volume", "delete", "data"], "volume in use: data, releasing on node");
     site.submit("");
-    let command = format!("orch node purge {}", &first.node_id[..8]);
-    site.cli().wait_shown(&["job", "why", "db"], &["may have mounted it after the restored backup", &command]);
-    site.cli().wait_shown(&["volume", "status", "data"], &["may have mounted it", &command]);
+    let command = format!("orch volume detach data {}", &first.node_id[..8]);
+    site.cli().wait_shown(&["job", "why", "db"], &["it is releasing on node", &command]);
     assert_eq!(site.storage.methods(), "Create NodeStage NodePublish");
     site.cluster.clients[place].start();
     assert_ne!(site.writer().node_id, first.node_id);

@@ -5,7 +5,8 @@ use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
 use orch_tests::lan::shell;
-use orch_tests::{processes, storage};
+use orch_tests::processes;
+use orch_tests::storage::{self, Storage};
 use serde_json::Value;
 
 use super::{Site, WRITE};
@@ -113,7 +114,7 @@ fn a_wrong_csi_volume_is_refused_with_its_cause_and_nothing_is_lost() {
         ("register", existing("vol-none"), "there is no volume vol-none"),
         ("register", existing("vol-data").replace("file-system", "block-device"), "there are no block devices"),
         ("register", existing("vol-data"), "could get two writers"),
-        ("register", existing("vol-data") + "context { array = \"one\" }", "could get two writers"),
+        ("register", existing("vol-data") + "context { array = \"two\" }", "could get two writers"),
     ] {
         site.cli().assert_refused(&["volume", verb, &site.file(&file)], reason);
     }
@@ -142,6 +143,55 @@ fn a_wrong_csi_volume_is_refused_with_its_cause_and_nothing_is_lost() {
     site.storage.fail("DeleteVolume", "");
     site.cli().ok(["volume", "delete", "data"]);
     site.storage.assert_all_released();
+}
+
+#[test]
+fn a_csi_volume_that_is_expanded_while_no_node_has_it_grows_at_its_next_mount() {
+    let site = Site::start(1, "", &["--offline"], "");
+    site.create("data", "capacity_min = \"1MiB\"");
+    site.submit("");
+    site.writer();
+    let larger = site.file(&storage::volume("data", "capacity_min = \"2MiB\"\nparameters { tier = \"hot\" }"));
+    site.cli().assert_refused(&["volume", "create", &larger], "stop its users first");
+    site.cli().ok(["job", "stop", "-detach", "db"]);
+    site.storage.assert_all_released();
+    orch_tests::wait_for("the volume is expanded", SOON, || {
+        let output = site.cli().run(["volume", "create", &larger]);
+        anyhow::ensure!(output.stderr.contains("keeps its name and parameters"), "{output:?}");
+        Ok(())
+    });
+    site.submit("");
+    site.writer();
+    let methods = site.storage.methods();
+    assert!(methods.ends_with("ControllerExpand ControllerPublish NodeStage NodePublish NodeExpand"), "{methods}");
+    site.finish();
+}
+
+#[test]
+fn calls_about_a_volume_in_local_storage_go_to_the_controller_of_its_node() {
+    let site = Site::start(2, "", &["--no-attach", "--zone=${node.unique.name}"], "");
+    let asked = |method: &str, count| site.storage.wait_call(method, count).node;
+    let within = |zone: &str| {
+        format!("topology_request {{\nrequired {{\ntopology {{\nsegments {{ zone = {zone:?} }}\n}}\n}}\n}}")
+    };
+    for (count, node) in [(1, "c1"), (2, "c2")] {
+        site.create(node, &within(node));
+        site.cli().ok(["volume", "snapshot", "create", node, node]);
+        site.create(&format!("copy-{node}"), &format!("snapshot_id = \"snap-{node}\""));
+        site.cli().ok(["volume", "snapshot", "delete", "strict", &format!("snap-{node}")]);
+        let creations = [2 * count - 1, 2 * count].map(|count| asked("CreateVolume", count));
+        assert_eq!(
+            (creations, ["CreateSnapshot", "DeleteSnapshot"].map(|method| asked(method, count))),
+            ([node; 2].map(String::from), [node; 2].map(String::from))
+        );
+    }
+    let same_name = storage::volume("again", &within("c2")).replace("name      = \"again\"", "name = \"c1\"");
+    site.cli().assert_refused(&["volume", "create", &site.file(&same_name)], "outside the required topologies");
+
+    site.cli().ok(["node", "drain", "-enable", "-yes", &site.cluster.clients[0].node_id(&site.api())]);
+    Storage::wait_healthy(&site.api(), 1);
+    site.cli().assert_refused(&["volume", "delete", "c1"], "has no healthy controller in");
+    site.cli().ok(["volume", "delete", "c2"]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! CSI volumes, their plugins and snapshots.
 
 mod nodes;
+mod owners;
 mod plugins;
 mod reading;
 mod removal;
@@ -15,7 +16,7 @@ use orch_api::csi::{
     CsiVolumeWriteResponse,
 };
 use orch_model::csi::calls::{CsiReply, CsiRequest};
-use orch_model::csi::{ControllerFeature, CsiVolume, VolumeKey, VolumeSecrets};
+use orch_model::csi::{ControllerFeature, CsiVolume, Topology, VolumeKey, VolumeSecrets};
 use orch_state::State;
 
 pub(super) use self::nodes::{routes_between_agents, routes_for_clients};
@@ -105,34 +106,48 @@ fn given_secrets(call: &Call) -> BTreeMap<String, String> {
     })
 }
 
-/// The node of a healthy controller that has `feature`, which `action` needs.
+/// The node of a healthy controller for data in `topologies`. It must have `feature`, which `action` needs.
 fn controller(
     state: &State,
     plugin: &str,
     feature: ControllerFeature,
     action: &str,
+    topologies: &[Topology],
 ) -> Result<orch_model::NodeId, Error> {
-    match state.csi_controller(plugin) {
+    match state.csi_controller_at(plugin, topologies) {
         Some((node, report)) if report.controller.contains(&feature) => Ok(node.id),
         Some(_) => Err(Error::invalid(format!("the CSI plugin {plugin:?} cannot {action}"))),
-        None if plugins::exists(state, plugin) => {
-            let failure = csi_calls::no_controller(plugin);
-            Err(Error::new(Kind::Unavailable, format!("{failure}: see `orch plugin status`")))
-        }
-        None => Err(plugins::missing(plugin)),
+        None => Err(missing_controller(state, plugin, topologies)),
     }
 }
 
-/// Passes a request to a controller that has `feature`.
+fn missing_controller(state: &State, plugin: &str, topologies: &[Topology]) -> Error {
+    if !plugins::exists(state, plugin) {
+        return plugins::missing(plugin);
+    }
+    let failure = csi_calls::no_controller(plugin);
+    let place = if state.csi_controller(plugin).is_some() { format!(" in {topologies:?}") } else { String::new() };
+    Error::new(Kind::Unavailable, format!("{failure}{place}: see `orch plugin status`"))
+}
+
+/// Passes a request to the [`controller`].
 async fn ask_controller(
     call: &Call,
     feature: ControllerFeature,
     action: &str,
+    topologies: &[Topology],
     request: CsiRequest,
 ) -> Result<CsiReply, Error> {
     let control = call.agent.control()?;
-    let node = controller(&*control.view(Consistency::Linearizable).await?, &request.plugin_id, feature, action)?;
+    let view = control.view(Consistency::Linearizable).await?;
+    let node = controller(&view, &request.plugin_id, feature, action, topologies)?;
+    drop(view);
     csi_calls::ask_node(&**control, node, &request).await.map_err(|failure| failed(action, &failure))
+}
+
+/// Whether all servers know the owners of external volumes and snapshots.
+async fn records_owners(call: &Call) -> Result<bool, Error> {
+    Ok(call.agent.control()?.view(Consistency::Stale).await?.rules() >= orch_state::RULES_WITH_CSI_OWNERS)
 }
 
 fn failed(action: &str, failure: &orch_model::csi::calls::CsiFailure) -> Error {

@@ -9,7 +9,7 @@ use orch_state::commands::{ChangeCsiVolume, ForceDetach};
 use orch_state::{Command, State};
 use tokio::time::Instant;
 
-use super::{ask_controller, controller, current, failed, given_secrets, secrets_of};
+use super::{ask_controller, controller, current, failed, given_secrets, owners, records_owners, secrets_of};
 use crate::call::Call;
 use crate::control::{Consistency, Scope};
 use crate::error::Error;
@@ -41,9 +41,10 @@ pub(super) async fn delete(call: Call, id: String) -> Result<Response, Error> {
     let request =
         csi_calls::about(&volume, secrets_of(&call, &volume)?.with(given_secrets(&call)), VolumeAction::Delete);
     let change = |change| call.propose(Command::ChangeCsiVolume(change));
+    owners::permit(&call, &volume.key.namespace, &volume.external_key(), &request.secrets).await?;
     await_release(&call, &volume.key).await?;
     let view = control.view(Consistency::Stale).await?;
-    let node = controller(&view, &volume.plugin_id, ControllerFeature::CreateDelete, ACTION)?;
+    let node = controller(&view, &volume.plugin_id, ControllerFeature::CreateDelete, ACTION, &volume.topologies)?;
     drop(view);
     change(ChangeCsiVolume::BeginDelete(volume.key.clone())).await?;
     if let Err(failure) = csi_calls::ask_node(&**control, node, &request).await {
@@ -53,7 +54,12 @@ pub(super) async fn delete(call: Call, id: String) -> Result<Response, Error> {
         }
         return Err(failed("delete the volume", &failure));
     }
-    Ok(call.done_at(change(ChangeCsiVolume::Forget { key: volume.key.clone(), force: false }).await?.index))
+    let key = volume.key.clone();
+    let removal = match records_owners(&call).await? {
+        true => ChangeCsiVolume::Deleted(key),
+        false => ChangeCsiVolume::Forget { key, force: false },
+    };
+    Ok(call.done_at(change(removal).await?.index))
 }
 
 /// Waits a moment while a volume is only held by allocations that are stopping, or by their attachments.
@@ -90,7 +96,10 @@ pub(super) async fn detach(call: Call, id: String) -> Result<Response, Error> {
     if let Some(attachment) = stray {
         let action = VolumeAction::Detach { attachment: attachment.into(), seen };
         let request = csi_calls::about(&volume, secrets_of(&call, &volume)?, action);
-        ask_controller(&call, ControllerFeature::AttachDetach, "detach the volume", request).await?;
+        // The data of another namespace may be attached to the node under its other ID.
+        owners::permit(&call, &volume.key.namespace, &volume.external_key(), &request.secrets).await?;
+        ask_controller(&call, ControllerFeature::AttachDetach, "detach the volume", &volume.topologies, request)
+            .await?;
         return Ok(call.done_at(seen));
     }
     let command = ForceDetach { volume: volume.key.clone(), node_id, seed: new_seed() };

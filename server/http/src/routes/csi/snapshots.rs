@@ -2,10 +2,13 @@
 
 use orch_api::csi::{CsiExternalVolume, CsiExternalVolumeList, CsiSnapshot, CsiSnapshots};
 use orch_model::csi::calls::{CsiCall, CsiRequest, ExternalSnapshot, ExternalVolume, Page, VolumeAction};
-use orch_model::csi::{ControllerFeature, VolumeSecrets};
+use orch_model::csi::{ControllerFeature, CsiVolume, ExternalKey, VolumeKey, VolumeSecrets};
+use orch_state::Command;
+use orch_state::commands::ChangeCsiVolume;
 
-use super::{ask_controller, current, given_secrets, secrets_of};
+use super::{ask_controller, current, given_secrets, owners, records_owners, secrets_of};
 use crate::call::Call;
+use crate::control::Consistency;
 use crate::error::Error;
 use crate::routes::forward::{Answerer, to_keyring};
 use crate::{Response, csi_calls};
@@ -22,12 +25,16 @@ fn required(call: &Call, name: &str) -> Result<String, Error> {
 }
 
 fn page(call: &Call) -> Result<Page, Error> {
-    Ok(Page { size: call.params.number("per_page")?.unwrap_or(0), token: call.params.get("next_token").to_owned() })
+    let size = call.params.number("per_page")?.unwrap_or(0);
+    Ok(Page { size, token: call.params.get("next_token").to_owned(), ..Page::default() })
 }
 
 pub(super) async fn external_volumes(call: Call) -> Result<Response, Error> {
     let request = to_plugin(&call, CsiCall::ListVolumes(page(&call)?))?;
-    let reply = ask_controller(&call, ControllerFeature::ListVolumes, "list volumes", request).await?;
+    let mut reply = ask_controller(&call, ControllerFeature::ListVolumes, "list volumes", &[], request).await?;
+    let plugin = call.params.get("plugin_id");
+    let view = call.agent.control()?.view(Consistency::Stale).await?;
+    reply.volumes.retain(|it| owners::is_visible(&call, &view, &[ExternalKey::volume(plugin, &it.id)]));
     let shape = |volume: ExternalVolume| CsiExternalVolume {
         external_id: volume.id,
         capacity_bytes: volume.capacity,
@@ -44,8 +51,14 @@ pub(super) async fn external_volumes(call: Call) -> Result<Response, Error> {
 
 pub(super) async fn list(call: Call) -> Result<Response, Error> {
     let request = to_plugin(&call, CsiCall::ListSnapshots(page(&call)?))?;
-    let reply = ask_controller(&call, ControllerFeature::ListSnapshots, "list snapshots", request).await?;
-    let snapshots = reply.snapshots.into_iter().map(|it| shape(it, call.params.get("plugin_id"))).collect();
+    let mut reply = ask_controller(&call, ControllerFeature::ListSnapshots, "list snapshots", &[], request).await?;
+    let plugin = call.params.get("plugin_id");
+    let view = call.agent.control()?.view(Consistency::Stale).await?;
+    reply.snapshots.retain(|it| {
+        let keys = [ExternalKey::snapshot(plugin, &it.id), ExternalKey::volume(plugin, &it.source)];
+        owners::is_visible(&call, &view, &keys)
+    });
+    let snapshots = reply.snapshots.into_iter().map(|it| shape(it, plugin)).collect();
     call.answer(&CsiSnapshots { snapshots, next_token: reply.next_token, ..CsiSnapshots::default() })
 }
 
@@ -63,15 +76,38 @@ pub(super) async fn create(call: Call) -> Result<Response, Error> {
         let volume = current(&call, &source_volume_id).await?;
         let action = VolumeAction::Snapshot { name, parameters };
         let request = csi_calls::about(&volume, secrets_of(&call, &volume)?.with(secrets), action);
-        let reply = ask_controller(&call, ControllerFeature::Snapshots, "create snapshots", request).await?;
-        created.snapshots.extend(reply.snapshots.into_iter().map(|it| shape(it, &volume.plugin_id)));
+        let CsiVolume { key, plugin_id, topologies, .. } = &*volume;
+        owners::permit(&call, &key.namespace, &volume.external_key(), &request.secrets).await?;
+        let reply =
+            ask_controller(&call, ControllerFeature::Snapshots, "create snapshots", topologies, request).await?;
+        for snapshot in reply.snapshots {
+            if records_owners(&call).await? {
+                let key = VolumeKey::new(&key.namespace, &snapshot.id);
+                let claim = ChangeCsiVolume::ClaimSnapshot {
+                    key,
+                    plugin_id: plugin_id.clone(),
+                    topologies: topologies.clone(),
+                };
+                call.propose(Command::ChangeCsiVolume(claim)).await?;
+            }
+            created.snapshots.push(shape(snapshot, plugin_id));
+        }
     }
     call.answer(&created)
 }
 
 pub(super) async fn delete(call: Call) -> Result<Response, Error> {
-    let request = to_plugin(&call, CsiCall::DeleteSnapshot { id: required(&call, "snapshot_id")? })?;
-    ask_controller(&call, ControllerFeature::Snapshots, "delete snapshots", request).await?;
+    let key = VolumeKey { namespace: call.params.namespace(), id: required(&call, "snapshot_id")? };
+    call.permit(&key.namespace)?;
+    let request = to_plugin(&call, CsiCall::DeleteSnapshot { id: key.id.clone() })?;
+    let plugin_id = request.plugin_id.clone();
+    let snapshot = ExternalKey::snapshot(&plugin_id, &key.id);
+    let owner = owners::permit(&call, &key.namespace, &snapshot, &request.secrets).await?;
+    let topologies = owner.as_ref().map_or(&[][..], |owner| &owner.topologies);
+    ask_controller(&call, ControllerFeature::Snapshots, "delete snapshots", topologies, request).await?;
+    if owner.is_some() && records_owners(&call).await? {
+        call.propose(Command::ChangeCsiVolume(ChangeCsiVolume::ForgetSnapshot { key, plugin_id })).await?;
+    }
     Ok(call.done())
 }
 

@@ -4,16 +4,16 @@ use orch_api::csi::{CsiTopology, CsiVolume as VolumeShape, CsiVolumeWriteRequest
 use orch_api::volume::HostVolumeCapability;
 use orch_model::csi::calls::{CsiCall, CsiRequest, VolumeAction};
 use orch_model::csi::{
-    AttachmentState, CapacityRange, ControllerFeature, CsiAccess, CsiCapability, CsiVolume, Protocol, Share, VolumeKey,
-    VolumeSecrets, check_id,
+    AttachmentState, CapacityRange, ControllerFeature, CsiAccess, CsiCapability, CsiVolume, Protocol, Share, Topology,
+    VolumeKey, VolumeSecrets, check_id,
 };
 use orch_model::ids::Secret;
 use orch_model::volume::AttachmentMode;
 use orch_model::{Namespace, StateIndex};
 use orch_state::commands::ChangeCsiVolume;
-use orch_state::{Command, RULES_WITH_CSI};
+use orch_state::{Command, RULES_WITH_CSI, RULES_WITH_CSI_OWNERS};
 
-use super::{ask_controller, failed, plugins, reading, secrets_of};
+use super::{ask_controller, failed, missing_controller, owners, plugins, reading, secrets_of};
 use crate::call::Call;
 use crate::control::{Consistency, View};
 use crate::error::{Error, Kind};
@@ -161,41 +161,43 @@ async fn write(
     let view = control.view(Consistency::Linearizable).await?;
     take_plugin(&view, &mut volume)?;
     let stored = view.csi_volume(&volume.key).cloned();
-    let controller = view.csi_controller(&volume.plugin_id).map(|(node, _)| node.id);
-    let has_controller = plugins::describe(&view, &volume.plugin_id).controller_required;
+    let has_owners = view.rules() >= RULES_WITH_CSI_OWNERS;
     drop(view);
     if let Some(stored) = &stored {
         keep_stored(&mut volume, &mut secrets, stored, secrets_of(call, stored)?)?;
     }
-    if origin == Origin::Created && stored.is_none() {
-        create(call, &mut volume, &secrets).await?;
-    } else if origin == Origin::Registered {
-        if volume.external_id.is_empty() {
-            volume.external_id.clone_from(&volume.key.id);
+    match (origin, &stored) {
+        (Origin::Created, None) => create(call, &mut volume, &secrets).await?,
+        // The plugin would not hear of a change.
+        (Origin::Created, Some(stored)) => {
+            volume.name.clone_from(&stored.name);
+            volume.parameters.clone_from(&stored.parameters);
         }
-        if volume.topologies.is_empty() {
-            volume.topologies.clone_from(&volume.required_topologies);
-        }
-        // Without the controller, it is not known whether the volume has to be attached.
-        if has_controller {
-            let missing = || Error::new(Kind::Unavailable, csi_calls::no_controller(&volume.plugin_id).message);
-            let request = csi_calls::about(&volume, secrets.clone(), VolumeAction::Validate);
-            let checked = csi_calls::ask_node(&**control, controller.ok_or_else(missing)?, &request).await;
-            checked.map_err(|failure| failed("register the volume", &failure))?;
+        (Origin::Registered, _) => {
+            if volume.external_id.is_empty() {
+                volume.external_id.clone_from(&volume.key.id);
+            }
+            if stored.is_none() {
+                owners::permit(call, &volume.key.namespace, &volume.external_key(), &secrets).await?;
+            }
+            validate(call, &mut volume, &secrets).await?;
         }
     }
-    let known_size = stored
-        .filter(|_| Protocol::of_plugin(&volume.plugin_id).is_none())
-        .map(|stored| stored.capacity.max(stored.range.min));
-    if known_size.is_some_and(|size| volume.range.min > size) {
+    let expandable = stored.as_ref().filter(|_| Protocol::of_plugin(&volume.plugin_id).is_none());
+    // The new size is stored only after all nodes have it, so that a repeated request finishes the work.
+    if expandable.is_some_and(|stored| volume.range.min > stored.capacity.max(stored.range.min)) {
         expand(call, &mut volume, &secrets).await?;
     }
+    volume.needs_growing &= has_owners;
     volume.has_mount_flags = !secrets.mount_flags.reveal().is_empty();
     if secrets != VolumeSecrets::default() {
         let plain = serde_json::to_vec(&secrets).map_err(|error| Error::internal(error.to_string()))?;
         volume.secrets = Some(control.seal(&volume.key.sealed_record().seal_context(), &plain)?);
     }
-    Ok(call.propose(Command::ChangeCsiVolume(ChangeCsiVolume::Put(Box::new(volume)))).await?.index)
+    // `create` gives a volume of one's own, whoever asks.
+    let shares = has_owners && origin == Origin::Registered && stored.is_none() && call.acl().is_management();
+    let change = if shares { ChangeCsiVolume::Share(Box::new(volume)) } else { ChangeCsiVolume::Put(Box::new(volume)) };
+    Ok(call.propose(Command::ChangeCsiVolume(change)).await?.index)
 }
 
 /// Fills in what is known of the plugin. Fails where the state would refuse the volume after its creation.
@@ -246,6 +248,7 @@ fn keep_stored(
     volume.external_id.clone_from(&stored.external_id);
     volume.topologies.clone_from(&stored.topologies);
     volume.capacity = stored.capacity;
+    volume.needs_growing = stored.needs_growing;
     volume.needs_attaching |= stored.needs_attaching;
     if volume.context.is_empty() {
         volume.context.clone_from(&stored.context);
@@ -263,24 +266,75 @@ async fn create(call: &Call, volume: &mut CsiVolume, secrets: &VolumeSecrets) ->
     if volume.name.is_empty() {
         return Err(Error::invalid("validation: a volume that is created needs a name"));
     }
+    let source = match volume.source() {
+        Some(source) => owners::permit(call, &volume.key.namespace, &source, secrets).await?,
+        None => None,
+    };
+    let mut topologies = [&volume.preferred_topologies[..], &volume.required_topologies].concat();
+    match source.filter(|source| !source.topologies.is_empty()) {
+        // Only the controller at the source can copy local data.
+        Some(source) => topologies.clone_from(&source.topologies),
+        // Any place will do after the preferred ones, and all places are within the empty topology.
+        None if volume.required_topologies.is_empty() && !topologies.is_empty() => topologies.push(Topology::new()),
+        None => {}
+    }
     let request = csi_calls::about(volume, secrets.clone(), VolumeAction::Create);
-    let mut reply = ask_controller(call, ControllerFeature::CreateDelete, "create volumes", request).await?;
+    let mut reply =
+        ask_controller(call, ControllerFeature::CreateDelete, "create volumes", &topologies, request).await?;
     let created = reply.volumes.pop().filter(|created| !created.id.is_empty());
     let created = created.ok_or_else(|| Error::new(Kind::Unavailable, "the plugin has answered without a volume"))?;
     (volume.external_id, volume.capacity) = (created.id, created.capacity);
     (volume.context, volume.topologies) = (created.context, created.topologies);
+    // It is not deleted, because it may have existed under this name before.
+    if volume.is_misplaced() {
+        let message = format!(
+            "the plugin has answered with the {} in {:?}, outside the required topologies: it stays in the storage, and is not registered",
+            volume.external_key(),
+            volume.topologies
+        );
+        return Err(Error::new(Kind::Conflict, message));
+    }
     Ok(())
 }
 
-/// The new size is stored only after all nodes have it, so that a repeated request finishes the work.
+/// Asks the controller, if the plugin has one, whether a volume exists and has the capabilities.
+async fn validate(call: &Call, volume: &mut CsiVolume, secrets: &VolumeSecrets) -> Result<(), Error> {
+    if volume.topologies.is_empty() {
+        volume.topologies.clone_from(&volume.required_topologies);
+    }
+    let control = call.agent.control()?;
+    let view = control.view(Consistency::Stale).await?;
+    let CsiVolume { plugin_id, topologies, .. } = &*volume;
+    if !plugins::describe(&view, plugin_id).controller_required {
+        return Ok(());
+    }
+    // Without the controller, it is not known whether the volume has to be attached.
+    let node = view.csi_controller_at(plugin_id, topologies).map(|(node, _)| node.id);
+    let node = node.ok_or_else(|| missing_controller(&view, plugin_id, topologies))?;
+    drop(view);
+    let request = csi_calls::about(volume, secrets.clone(), VolumeAction::Validate);
+    let checked = csi_calls::ask_node(&**control, node, &request).await;
+    checked.map(drop).map_err(|failure| failed("register the volume", &failure))
+}
+
 async fn expand(call: &Call, volume: &mut CsiVolume, secrets: &VolumeSecrets) -> Result<(), Error> {
-    let request = csi_calls::about(volume, secrets.clone(), VolumeAction::Expand);
-    let reply = ask_controller(call, ControllerFeature::Expand, "expand volumes", request).await?;
+    let view = call.agent.control()?.view(Consistency::Linearizable).await?;
+    let is_published = view.attachments_of(&volume.key).next().is_some();
+    drop(view);
+    let asked =
+        CsiCall::Volume { volume: Box::new(volume.without_secrets()), action: VolumeAction::Expand, is_published };
+    let request = CsiRequest { plugin_id: volume.plugin_id.clone(), secrets: secrets.clone(), call: asked };
+    let reply = ask_controller(call, ControllerFeature::Expand, "expand volumes", &volume.topologies, request).await?;
     volume.capacity = reply.capacity;
+    volume.needs_growing |= reply.needs_growing;
+    if reply.needs_growing { grow(call, volume, secrets).await } else { Ok(()) }
+}
+
+/// Lets the file system fill the volume where it is mounted. Other nodes do so when they mount it.
+async fn grow(call: &Call, volume: &CsiVolume, secrets: &VolumeSecrets) -> Result<(), Error> {
     let control = call.agent.control()?;
     let view = control.view(Consistency::Linearizable).await?;
-    let attached =
-        view.attachments_of(&volume.key).filter(|it| reply.needs_growing && it.state == AttachmentState::Attached);
+    let attached = view.attachments_of(&volume.key).filter(|it| it.state == AttachmentState::Attached);
     let nodes: Vec<_> = attached.map(|attachment| attachment.node_id).collect();
     drop(view);
     let grow = CsiCall::Grow(Box::new(volume.clone()));

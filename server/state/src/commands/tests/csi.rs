@@ -4,10 +4,12 @@ use orch_model::Nanos;
 use orch_model::csi::AttachmentState::{Attached, Attaching, Detaching, Releasing};
 use orch_model::csi::CsiAccess::{MultiNodeMultiWriter, MultiNodeSingleWriter, SingleNodeWriter};
 use orch_model::csi::calls::CsiFailure;
-use orch_model::csi::{Attachment, AttachmentState, CsiAccess, CsiVolume, VolumeKey};
+use orch_model::csi::{Attachment, AttachmentState, CsiAccess, CsiVolume, ExternalKey, VolumeKey};
+use orch_model::job::TaskCsiPluginConfig;
 use orch_model::plan::Misfit;
 
 use super::*;
+use crate::RULES_WITH_CSI;
 
 const FORCE_AFTER: Nanos = Nanos::from_secs(30);
 
@@ -22,6 +24,13 @@ fn done() -> StepOutcome {
 fn user(id: &str, access: CsiAccess) -> Job {
     let mut job = testing::job(id, 4);
     job.task_groups[0].volumes.insert("data".into(), testing::csi_request("data", access));
+    job
+}
+
+fn plugin_job(fences: Option<bool>) -> Job {
+    let mut job = testing::job("plugin", 1);
+    let config = TaskCsiPluginConfig { id: "disks".into(), fences, ..Default::default() };
+    job.task_groups[0].tasks[0].csi_plugin_config = Some(config);
     job
 }
 
@@ -53,6 +62,15 @@ impl Log {
         } else {
             String::new()
         }
+    }
+
+    fn add_namespace(&mut self, name: &str) {
+        let namespace = orch_model::namespace::NamespaceSpec { name: name.into(), ..Default::default() };
+        self.apply(Command::PutNamespace(PutNamespace { namespace: namespace.into() }));
+    }
+
+    fn owner(&self, data: &ExternalKey) -> String {
+        self.state.csi_owner(data).map(|owner| owner.namespace.to_string()).unwrap_or_default()
     }
 
     fn attachment(&self, node: u32) -> Attachment {
@@ -162,20 +180,24 @@ fn answers_about_another_epoch_or_step_are_ignored() {
 
 #[test]
 fn a_silent_node_is_fenced_by_the_storage_or_by_its_own_promise() {
-    let fence = |needs_attaching, stop_after: Option<i64>| {
+    let fence = |needs_attaching, fences, stop_after: Option<i64>| {
         let mut job = user("db", SingleNodeWriter);
         job.task_groups[0].disconnect.get_or_insert_default().stop_on_client_after = stop_after.map(Nanos::from_secs);
         let stopped = job.task_groups[0].stopped_after_loss();
         let mut log = Log::using(CsiVolume { needs_attaching, ..testing::csi_volume("data", SingleNodeWriter) }, job);
+        log.register(plugin_job(fences), 2);
         log.step(1);
         assert_eq!(log.state.fence_time(&log.attachment(1), FORCE_AFTER), None, "the node responds");
         log.lose_first_node();
         let after = log.state.fence_time(&log.attachment(1), FORCE_AFTER).map(|at| Nanos(at.0 - log.state.now().0));
         (after, stopped)
     };
-    assert_eq!(fence(true, None).0, Some(FORCE_AFTER));
-    assert_eq!(fence(false, None).0, None);
-    let (after, stopped) = fence(false, Some(100));
+    assert_eq!(
+        [Some(true), Some(false), None].map(|fences| fence(true, fences, None).0),
+        [Some(FORCE_AFTER), None, None]
+    );
+    assert_eq!(fence(false, Some(true), None).0, None);
+    let (after, stopped) = fence(true, None, Some(100));
     assert!(after == stopped && after > Some(Nanos::from_secs(100)), "{after:?}");
 }
 
@@ -255,4 +277,107 @@ fn a_disk_with_one_writer_has_one_id_for_ever() {
     assert!(put("alias", "vol-data").contains("already registered as \"data\""));
     assert!(put("data", "vol-other").contains("cannot change"));
     assert_eq!(put("data", "vol-data"), "");
+}
+
+#[test]
+fn only_an_operator_skips_a_detach_that_the_controller_refuses() {
+    let mut log = Log::with_writer();
+    log.step(1);
+    log.replace(11, 12, 2);
+    log.report(11, ClientStatus::Complete);
+    log.step(1);
+    log.force_detach();
+    log.answer(&log.attachment(1), StepOutcome::Failed(CsiFailure::refused("host not found")));
+    assert_eq!(log.states(), [Some(Detaching), None]);
+    log.force_detach();
+    assert_eq!(log.states(), [None, Some(Attaching)]);
+}
+
+/// A volume for many writers on the external volume `vol-media`, which its context does not identify.
+fn media(namespace: &str, id: &str) -> Box<CsiVolume> {
+    let key = VolumeKey::new(&namespace.into(), id);
+    let context = [("array".into(), key.to_string())].into();
+    Box::new(CsiVolume { key, context, ..testing::csi_volume("media", MultiNodeMultiWriter) })
+}
+
+#[test]
+fn an_external_volume_belongs_to_the_first_namespace_until_it_is_deleted_or_handed_over() {
+    use ChangeCsiVolume::{BeginDelete, Deleted, Forget, Put, Share};
+    let mut log = Log::with_writer();
+    log.add_namespace("other");
+    let (first, second) = (media("default", "media"), media("other", "media"));
+    let (external, forget) = (first.external_key(), |key: &VolumeKey| Forget { key: key.clone(), force: false });
+    assert_eq!(log.change_volume(Put(first.clone())), "");
+    assert!(log.change_volume(Put(second.clone())).contains("belongs to another namespace"));
+
+    assert_eq!(log.change_volume(Share(second.clone())), "");
+    assert_eq!((log.change_volume(Put(second.clone())).as_str(), log.owner(&external).as_str()), ("", "default"));
+    assert!(log.change_volume(BeginDelete(second.key.clone())).contains("also registered in another namespace"));
+
+    for volume in [&first, &second] {
+        assert_eq!(log.change_volume(forget(&volume.key)), "");
+    }
+    assert!(log.change_volume(Put(second.clone())).contains("belongs to another namespace"));
+    assert_eq!((log.change_volume(Share(second.clone())).as_str(), log.owner(&external).as_str()), ("", "other"));
+    assert_eq!((log.change_volume(Deleted(second.key.clone())).as_str(), log.owner(&external).as_str()), ("", ""));
+}
+
+#[test]
+fn a_context_tells_only_volumes_of_earlier_rules_apart() {
+    let mut log = Log::default();
+    let form = FormCluster { cluster_id: orch_model::ids::ClusterId::default(), version: RULES_WITH_CSI };
+    log.apply_under(RULES_WITH_CSI, Command::FormCluster(form));
+    log.add_namespace("other");
+    let single = |namespace, id| {
+        let capabilities = testing::csi_volume(id, SingleNodeWriter).capabilities;
+        ChangeCsiVolume::Put(CsiVolume { capabilities, ..*media(namespace, id) }.into())
+    };
+    for namespace in ["other", "default"] {
+        assert_eq!(
+            rejected(&log.apply_under(RULES_WITH_CSI, Command::ChangeCsiVolume(single(namespace, "old")))),
+            None
+        );
+    }
+    assert_eq!(log.change_volume(single("default", "old")), "");
+    assert_eq!(log.owner(&media("default", "old").external_key()), "other");
+    assert!(log.change_volume(single("other", "new")).contains("could get two writers"));
+}
+
+#[test]
+fn a_snapshot_belongs_to_the_namespace_that_has_made_it() {
+    let mut log = Log::with_writer();
+    let key = |namespace: &str| VolumeKey::new(&namespace.into(), "monday");
+    let claim = |namespace| ChangeCsiVolume::ClaimSnapshot {
+        key: key(namespace),
+        plugin_id: "disks".into(),
+        topologies: Vec::new(),
+    };
+    assert_eq!(log.change_volume(claim("default")), "");
+    assert!(log.change_volume(claim("other")).contains("belongs to another namespace"));
+    log.change_volume(ChangeCsiVolume::ForgetSnapshot { key: key("default"), plugin_id: "disks".into() });
+    assert_eq!(log.owner(&ExternalKey::snapshot("disks", "monday")), "");
+}
+
+#[test]
+fn an_owner_outlasts_a_restore_of_an_earlier_backup() {
+    let mut log = Log::with_writer();
+    let parts = restore::backup(&log.state, 5, 1);
+    let volume = media("default", "media");
+    log.change_volume(ChangeCsiVolume::Put(volume.clone()));
+    log.change_volume(ChangeCsiVolume::Forget { key: volume.key.clone(), force: false });
+    assert_eq!(log.apply(parts[0].clone()).reply, Reply::Done);
+    assert_eq!(log.owner(&volume.external_key()), "default");
+}
+
+#[test]
+fn after_a_restore_only_a_plugin_that_fences_keeps_unknown_writers_away() {
+    for fences in [None, Some(true)] {
+        let mut log = Log::with_writer();
+        log.register(plugin_job(fences), 2);
+        log.step(1);
+        let parts = restore::backup(&log.state, 5, 1);
+        assert_eq!(log.apply(parts[0].clone()).reply, Reply::Done);
+        let writer = log.state.possible_writer(&log.attachment(1)).map(|node| node.id);
+        assert_eq!(writer, fences.is_none().then(|| node_id(2)));
+    }
 }

@@ -77,6 +77,13 @@ pub(crate) fn csi_volumes(tx: &mut Tx<'_>, present: &Present) {
     }
 }
 
+/// External volumes and snapshots keep their present owners.
+pub(crate) fn csi_owners(tx: &mut Tx<'_>, present: &Present) {
+    for owner in present.state.csi_owners.values() {
+        tx.put_csi_owner(Arc::clone(owner));
+    }
+}
+
 /// A volume stays attached where it is, until its node has released it or a fence holds.
 pub(crate) fn attachments(tx: &mut Tx<'_>, present: &Present) {
     let Some(later) = present.later() else { return };

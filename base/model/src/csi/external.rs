@@ -1,0 +1,72 @@
+//! Volumes and snapshots in a storage system, and the namespaces that they belong to.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{CsiVolume, Topology};
+use crate::ids::Namespace;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ExternalKind {
+    Volume,
+    Snapshot,
+}
+
+/// Identifies a volume or a snapshot in a storage system, under whichever IDs it is registered.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ExternalKey {
+    pub plugin_id: String,
+    pub kind: ExternalKind,
+    pub id: String,
+}
+
+impl ExternalKey {
+    pub fn volume(plugin_id: &str, id: &str) -> Self {
+        Self { plugin_id: plugin_id.to_owned(), kind: ExternalKind::Volume, id: id.to_owned() }
+    }
+
+    pub fn snapshot(plugin_id: &str, id: &str) -> Self {
+        Self { kind: ExternalKind::Snapshot, ..Self::volume(plugin_id, id) }
+    }
+}
+
+impl fmt::Display for ExternalKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.kind {
+            ExternalKind::Volume => write!(f, "external volume {:?}", self.id),
+            ExternalKind::Snapshot => write!(f, "snapshot {:?}", self.id),
+        }
+    }
+}
+
+/// The namespace that had an external volume or a snapshot first.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ownership {
+    pub key: ExternalKey,
+    pub namespace: Namespace,
+    /// Where the data lies; empty if every node reaches it.
+    pub topologies: Vec<Topology>,
+}
+
+impl CsiVolume {
+    pub fn external_key(&self) -> ExternalKey {
+        ExternalKey::volume(&self.plugin_id, &self.external_id)
+    }
+
+    /// The ownership of the external volume, if this volume's namespace had it first.
+    pub fn ownership(&self) -> Ownership {
+        let namespace = self.key.namespace.clone();
+        Ownership { key: self.external_key(), namespace, topologies: self.topologies.clone() }
+    }
+
+    /// The snapshot or the volume that it was filled from.
+    pub fn source(&self) -> Option<ExternalKey> {
+        match (self.snapshot_id.as_str(), self.clone_id.as_str()) {
+            ("", "") => None,
+            ("", clone) => Some(ExternalKey::volume(&self.plugin_id, clone)),
+            (snapshot, _) => Some(ExternalKey::snapshot(&self.plugin_id, snapshot)),
+        }
+    }
+}
