@@ -1,7 +1,7 @@
 //! Why a group of a job is in its present state.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_api::AllocMetric;
@@ -161,7 +161,9 @@ impl Group<'_> {
     pub(super) fn desired(&self) -> usize {
         if self.runs_on_every_node() {
             let unplaced = self.unplaced.map_or(0, |unplaced| unplaced.count as usize);
-            return self.allocs.iter().filter(|alloc| !alloc.desired.is_stop()).count() + unplaced;
+            // An allocation that has ended without a stop shares its node with its replacement.
+            let wanted = self.allocs.iter().filter(|alloc| !alloc.desired.is_stop());
+            return wanted.map(|alloc| alloc.node_id).collect::<BTreeSet<_>>().len() + unplaced;
         }
         usize::try_from(self.spec.count).unwrap_or_default()
     }

@@ -43,7 +43,8 @@ impl Tally {
             match alloc.client_status {
                 ClientStatus::Pending => tally.pending += 1,
                 ClientStatus::Running => tally.running += 1,
-                ClientStatus::Complete => tally.complete += 1,
+                // A service that has only ended, as after a restore, is not done: it gets a replacement.
+                ClientStatus::Complete => tally.complete += usize::from(job.is_batch() || alloc.has_finished()),
                 ClientStatus::Unknown => tally.unknown += 1,
                 ClientStatus::Failed | ClientStatus::Lost => {}
             }

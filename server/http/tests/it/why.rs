@@ -74,6 +74,21 @@ async fn the_state_of_a_job_follows_its_allocations() {
 }
 
 #[tokio::test]
+async fn an_allocation_that_has_ended_without_a_stop_counts_neither_as_done_nor_as_wanted() {
+    for kind in ["service", "system"] {
+        let servers = Servers::new();
+        let job = servers.register(Job { r#type: kind.into(), ..testing::job("web", 1) }, 1000);
+        for (number, status) in [(1, ClientStatus::Complete), (2, ClientStatus::Running)] {
+            let placements = vec![Placement { index: 0, ..placement(number) }];
+            servers.commit(Plan { placements, ..servers.plan(&job.key(), 1000) });
+            servers.report(number, status, None);
+        }
+        let why = why_web(&servers).await;
+        assert_eq!((&why["Health"], &why["Groups"][0]["Desired"]), (&json!("healthy"), &json!(1)), "{kind}");
+    }
+}
+
+#[tokio::test]
 async fn a_service_is_failing_after_its_failed_allocations_are_collected() {
     let servers = Servers::new();
     servers.register(job("web"), 1000);
