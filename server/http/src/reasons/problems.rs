@@ -5,6 +5,7 @@ use orch_api::overview::{ClusterProblem, ProblemSubject};
 use orch_api::why::{JobHealth, JobReasons, Reason};
 use orch_model::deployment::{DeploymentReason, DeploymentStatus, GroupRollout};
 use orch_model::node::NodeStatus;
+use orch_model::region::Region;
 use orch_model::units::Usage;
 use orch_model::{Deployment, Job, Node, Timestamp};
 use orch_state::State;
@@ -23,6 +24,8 @@ pub(crate) enum Severity {
     NoLeader,
     /// Before the jobs, whose problems it often causes.
     LostNode,
+    /// Tokens that were deleted in the authoritative region stay valid meanwhile.
+    Replication,
     FailingJob,
     DegradedJob,
     WaitingJob,
@@ -55,6 +58,19 @@ pub(crate) fn leader_problem() -> (Severity, ClusterProblem) {
         ..ClusterProblem::default()
     };
     (Severity::NoLeader, problem)
+}
+
+/// The problem of a region whose records cannot be replicated here.
+pub(crate) fn replication_problem(region: &Region) -> Option<(Severity, ClusterProblem)> {
+    let error = region.replication_error.as_ref()?;
+    let problem = ClusterProblem {
+        kind: ProblemSubject::Cluster,
+        state: "failing".to_owned(),
+        text: format!("The replication from region {:?} fails: {error}", region.description.name),
+        command: "orch region list".to_owned(),
+        ..ClusterProblem::default()
+    };
+    Some((Severity::Replication, problem))
 }
 
 /// The problem of a job, or else that of its deployment.

@@ -60,6 +60,7 @@ async fn overview(call: Call) -> Result<Response, Error> {
     let (mut nodes, allocations) = occupied_nodes(&view, &read);
     if lists_problems && may_read_nodes {
         problems.extend(nodes.iter().filter_map(|it| reasons::node_problem(it.node, it.load)));
+        problems.extend(view.regions().filter_map(|region| reasons::replication_problem(region)));
     }
     problems.sort_by_key(|(severity, _)| *severity);
     let (only_node, job_part) = (call.params.get("node"), call.params.get("job").to_lowercase());
@@ -82,7 +83,7 @@ fn scopes(read: &Read) -> Vec<Scope> {
         None => Scope::Table(table),
     });
     // The allocations of all namespaces fill the nodes.
-    of_jobs.into_iter().chain([Scope::Table(Table::Allocs), Scope::Table(Table::Nodes)]).collect()
+    of_jobs.into_iter().chain([Table::Allocs, Table::Nodes, Table::Regions].map(Scope::Table)).collect()
 }
 
 /// All jobs that users have submitted, and of the children of each the newest and the oldest unfinished ones.

@@ -8,10 +8,11 @@ use orch_model::evaluation::{EvalStatus, Evaluation};
 use orch_model::job::{ParameterizedJobConfig, PeriodicConfig};
 use orch_model::node::NodeStatus;
 use orch_model::plan::{Placement, Plan, Stop};
+use orch_model::region::RegionDescription;
 use orch_model::units::{MebiBytes, Usage};
 use orch_model::{Deployment, DeploymentId, Job, JobKey, StateIndex, testing};
 use orch_state::Command;
-use orch_state::commands::{NodeTransition, NodeTransitions, PutEvals};
+use orch_state::commands::{ChangeRegion, NodeTransition, NodeTransitions, PutEvals};
 use serde_json::{Value, json};
 
 use super::access::{self, ask, token_for};
@@ -204,4 +205,16 @@ async fn nodes_can_be_read_alone_and_chosen_by_id_or_job() {
     for (query, nodes) in [(own.as_str(), 1), (&other, 0), ("job=CAC", 1), ("job=nothing", 0)] {
         assert_eq!(overview(&servers, query).await["Nodes"].as_array().unwrap().len(), nodes, "{query}");
     }
+}
+
+#[tokio::test]
+async fn a_replication_that_fails_is_a_problem() {
+    let servers = Servers::new();
+    let description = RegionDescription { name: "west".into(), ..RegionDescription::default() };
+    let failure = ChangeRegion::SetReplicationError { name: "west".into(), error: Some("no token".into()) };
+    for change in [ChangeRegion::Join { description, token: None }, failure] {
+        servers.write(Command::ChangeRegion(Box::new(change)));
+    }
+    let text = &overview(&servers, "").await["Problems"][0]["Text"];
+    assert_eq!(text, "The replication from region \"west\" fails: no token");
 }
