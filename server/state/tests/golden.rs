@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 
 use orch_model::allocation::{ClientStatus, StopReason};
+use orch_model::csi::ExternalKey;
 use orch_model::deployment::DeploymentStatus;
 use orch_model::enrolment::{AgentId, CertificatesRequired};
 use orch_model::job::JobStatus;
@@ -93,7 +94,7 @@ fn check(state: &State, format: u16) {
             check_volumes(state);
         }
         _ => {
-            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 170][usize::from(format) - 4]));
+            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 181][usize::from(format) - 4]));
             check_volumes(state);
             check_disconnect(state);
         }
@@ -122,7 +123,11 @@ fn check(state: &State, format: u16) {
     }
     if format >= 10 {
         assert_eq!(state.remembered_proposals(), 1);
-        assert_eq!(state.last_local_change(&key("far")), Some(Timestamp(169_000_000_000)));
+        assert_eq!(state.node(&node_id(11)).unwrap().deleted_volumes.len(), 1);
+        let plugin = &state.csi_volumes().next().unwrap().plugin_id;
+        let has_owner = |id| state.csi_owner(&ExternalKey::snapshot(plugin, id)).is_some();
+        assert_eq!(["kept", "deleted"].map(has_owner), [true, false]);
+        assert_eq!(state.last_local_change(&key("far")), Some(Timestamp(180_000_000_000)));
     }
     check_keyring(state, format);
     check_acl(state, format);

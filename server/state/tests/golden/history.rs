@@ -40,6 +40,8 @@ use uuid::Uuid;
 
 #[path = "csi.rs"]
 mod csi;
+#[path = "recovery.rs"]
+mod recovery;
 #[path = "regions.rs"]
 mod regions;
 #[path = "security.rs"]
@@ -157,6 +159,7 @@ pub(crate) fn history() -> Vec<Entry> {
         [services::commands_of_rules_9(), steering::commands(136), regions::commands(), vec![autopilot]].concat(),
         csi::commands(150),
         volume_moves::commands(158),
+        recovery::commands(),
     ];
     let commands = [first_commands()].into_iter().chain(later);
     let entry = |second: i64, command| Entry::new(RULES, Timestamp(second * 1_000_000_000), command);
