@@ -192,7 +192,12 @@ impl<'a> Cluster<'a> {
 
     /// The allocation on `node` whose resources the placement takes over.
     fn handing_over(&self, query: &PlacementQuery<'_>, node: &Node) -> Option<AllocId> {
-        let old = query.previous.filter(|old| old.node_id == node.id && old.holds_resources())?;
+        let previous = query.previous?;
+        // An older allocation that runs in place of an ended one has the resources.
+        let old = self.state.stand_in_for(previous).map_or(previous, |stand_in| stand_in);
+        if old.node_id != node.id || !old.holds_resources() {
+            return None;
+        }
         (old.desired.is_stop() || self.leaving(query).is_some()).then_some(old.id)
     }
 
@@ -320,6 +325,8 @@ impl<'a> Cluster<'a> {
     fn commit(&mut self, group: &str, plan: &Plan, placement: &Placement, volumes: Vec<VolumeAsk>) {
         let holders = self.holders.entry(placement.node_id).or_default();
         if let Some(previous) = placement.previous {
+            let stand_in = self.state.alloc(&previous).and_then(|ended| self.state.stand_in_for(ended));
+            holders.retain(|holder| stand_in.is_none_or(|stand_in| holder.id != stand_in.id));
             let ends = plan.stops.iter().any(|stop| stop.alloc_id == previous)
                 || self.state.alloc(&previous).is_some_and(|old| old.desired.is_stop());
             if ends {
