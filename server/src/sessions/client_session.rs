@@ -273,15 +273,18 @@ impl ServedSession<'_> {
 
     /// Sends unsent changes.
     async fn send_changes(&mut self) -> bool {
-        let ids = match self.session.take_unsent() {
-            UnsentChanges::Allocs(ids) => ids.into_iter().collect::<BTreeSet<_>>(),
-            UnsentChanges::Everything => {
-                let state = self.context.store.snapshot();
+        let unsent = self.session.take_unsent();
+        let state = self.context.store.snapshot();
+        // Changes do not name the allocations that a restore has removed. The client would start those of the backup
+        // beside them, and without their data.
+        let was_restored = state.meta().index_base > self.inventory_index.0;
+        let ids = match unsent {
+            UnsentChanges::Allocs(ids) if !was_restored => ids.into_iter().collect::<BTreeSet<_>>(),
+            UnsentChanges::Allocs(_) | UnsentChanges::Everything => {
                 self.inventory_index = state.last_index();
                 return self.session.send(Frame::Inventory(inventory(&state, &self.session.node_id))).await;
             }
         };
-        let state = self.context.store.snapshot();
         let (mut changed, mut removed) = (Vec::new(), Vec::new());
         for id in ids {
             match state.alloc(&id) {

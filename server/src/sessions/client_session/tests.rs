@@ -2,7 +2,7 @@ use orch_model::testing;
 use orch_proto::v1::clients_client::ClientsClient;
 use orch_proto::v1::clients_server::ClientsServer;
 use orch_proto::v1::{Beat, Hello, ServerFrame};
-use orch_state::commands::RaiseVersion;
+use orch_state::commands::{RaiseVersion, RestoreState};
 use tokio::net::TcpListener;
 use tokio::sync::OnceCell;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
@@ -84,6 +84,21 @@ async fn clients_get_a_new_inventory_after_the_server_has_installed_a_snapshot()
     tokio::spawn(async move { follower.0.follow_changes(&follower.1, CancellationToken::new()).await });
     let (_frames, mut incoming) = connect(addr).await;
     store.replace((*store.snapshot()).clone(), 100);
+    assert!(matches!(next(&mut incoming).await, Frame::Inventory(_)));
+}
+
+#[tokio::test]
+async fn a_session_from_before_a_restore_sends_an_inventory_instead_of_single_changes() {
+    let dir = tempfile::tempdir().unwrap();
+    let consensus = Arc::new(SoleServer::new(1, None));
+    let (addr, sessions) = start_server(Arc::clone(&consensus), dir.path()).await;
+    let (_frames, mut incoming) = connect(addr).await;
+    let mut data = Vec::new();
+    orch_state::snapshot::write(&consensus.store.snapshot(), &mut data).unwrap();
+    let restore = RestoreState { id: Uuid::nil(), part: 0, parts: 1, data: data.into() };
+    consensus.propose(Command::RestoreState(restore)).await.unwrap();
+    let node = testing::node(1).build().id;
+    sessions.sessions.lock().get(&node).unwrap().mark_changed(AllocId::default());
     assert!(matches!(next(&mut incoming).await, Frame::Inventory(_)));
 }
 
