@@ -134,7 +134,8 @@ impl HostVolumes {
         let name = alloc.map_or_else(|| format!("allocation-{}", id.short()), sticky_disk_name);
         let namespace = alloc.map(|alloc| alloc.job.namespace.to_string()).unwrap_or_default();
         let volume = StoredVolume { name, namespace, made: true, ..StoredVolume::default() };
-        self.trash.put(HostVolumeId::from_uuid(id.as_uuid()), dir, volume, Origin::StickyDisk).map(drop)
+        // Not the allocation's ID: a restored backup can run that again, while a volume from its first disk has the ID.
+        self.trash.put(HostVolumeId::from_uuid(Uuid::new_v4()), dir, volume, Origin::StickyDisk).map(drop)
     }
 
     /// Whether the trash has a sticky disk with the name that this allocation's would get.
