@@ -52,7 +52,7 @@ pub(super) async fn run(context: &Context, args: VolumeDeleteArgs) -> CommandRes
             terminal::line(format!(
                 "Successfully deleted volume {id:?}: {name} of namespace {namespace}, on node {node}"
             ));
-            terminal::line(fate_of_data(&found, deleted.data, &args));
+            terminal::line(fate_of_data(context, &found, deleted.data, &args));
         }
         FoundVolume::Csi(found) => {
             ensure!(!args.force, "-force is for host volumes; `orch volume deregister -force` forgets a CSI volume");
@@ -64,15 +64,25 @@ pub(super) async fn run(context: &Context, args: VolumeDeleteArgs) -> CommandRes
     Ok(SUCCESS)
 }
 
-fn fate_of_data(volume: &HostVolumeStub, data: Option<DeletedVolumeData>, args: &VolumeDeleteArgs) -> String {
+fn fate_of_data(
+    context: &Context,
+    volume: &HostVolumeStub,
+    data: Option<DeletedVolumeData>,
+    args: &VolumeDeleteArgs,
+) -> String {
     let is_built_in = matches!(volume.plugin_id.as_str(), HostVolume::MKDIR | HostVolume::LOOP);
     match data {
         Some(DeletedVolumeData { trashed: Some(entry), .. }) => {
-            let flag = format!("-namespace {} ", shell_word(&volume.namespace));
+            let mut flags = String::new();
+            if let Some(region) = Some(&context.client.config().region).filter(|region| !region.is_empty()) {
+                flags += &format!("-region {} ", shell_word(region));
+            }
+            if volume.namespace != "default" {
+                flags += &format!("-namespace {} ", shell_word(&volume.namespace));
+            }
             format!(
-                "Its data is in the trash until {}, unless the node runs out of room. To undo this: orch volume trash restore {}{}",
+                "Its data is in the trash until {}, unless the node runs out of room. To undo this: orch volume trash restore {flags}{}",
                 time_nanos(entry.expire_time),
-                if volume.namespace == "default" { "" } else { &flag },
                 short_id(&entry.volume.id)
             )
         }

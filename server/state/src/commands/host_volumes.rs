@@ -39,8 +39,12 @@ impl PutHostVolume {
         }
         let same_name = tx.state.host_volumes_of_node(&new.node_id).find(|volume| volume.name == new.name);
         if let Some(other) = same_name.filter(|other| other.id != new.id) {
-            let message = format!("node {} already has a volume {:?}, with the ID {}", new.node_id, new.name, other.id);
-            return Reply::conflict(message);
+            let owner = if other.namespace == new.namespace {
+                format!("with the ID {}", other.id)
+            } else {
+                "of another namespace".into()
+            };
+            return Reply::conflict(format!("node {} already has a volume {:?}, {owner}", new.node_id, new.name));
         }
         if let Some(old) = tx.state.host_volume(&new.id) {
             let is_same = (old.node_id, &old.name, &old.namespace, &old.plugin_id)
