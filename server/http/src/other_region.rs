@@ -65,7 +65,7 @@ pub(crate) async fn forward(shared: &Shared, name: &str, mut request: Request) -
     if region.description.is_open {
         let (caller, _) =
             shared.callers.caller(agent, Door::Users, Access::Management, request.headers(), None).await?;
-        permit_region(&caller.acl(), &region.description)?;
+        permit_region(caller.acl(), &region.description)?;
     }
     request.headers_mut().append(HOP, HeaderValue::from_static("1"));
     *request.uri_mut() = with_region(request.uri(), name)?;

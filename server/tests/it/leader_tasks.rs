@@ -19,6 +19,7 @@ async fn only_the_leader_shows_the_last_run_of_each_task() {
         "confirm_restored_mounts",
         "delete_expired_acl_tokens",
         "drain_nodes",
+        "expire_proposal_ids",
         "expire_variable_locks",
         "inspect_state",
         "issue_service_certificates",

@@ -126,7 +126,8 @@ fn a_joined_region_opens_nothing_to_callers_without_its_tokens() {
     open.api().with_token(WEST).register(&job).unwrap();
     wait_for_list(&west, "/v1/jobs", "ID", &["both"]);
 
-    west.put("/v1/acl/policy/jobs", &policy("jobs", r#"namespace "default" { policy = "write" }"#)).unwrap();
+    let rules = r#"namespace "default" { policy = "write" }"#;
+    assert_eq!(status(&west, "PUT", "/v1/acl/policy/jobs", &policy("jobs", rules)).0, 200);
     west.put("/v1/acl/token", &json!({"Type": "client", "Policies": ["jobs"], "SecretID": LOCAL})).unwrap();
     let tenant = secured.api().with_token(LOCAL);
     for (method, path) in [("PUT", "/v1/jobs"), ("DELETE", "/v1/job/both?global=true")] {
