@@ -22,7 +22,7 @@ use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use orch_model::ids::ClusterId;
 use orch_model::{StateIndex, Timestamp};
-use orch_state::{State, snapshot};
+use orch_state::{Rejection, State, snapshot};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -70,6 +70,9 @@ pub enum BackupError {
     NewerFormat { found: u32 },
     #[error(transparent)]
     State(#[from] snapshot::Error),
+    /// The cluster would not restore it.
+    #[error(transparent)]
+    Refused(Rejection),
 }
 
 /// A new backup in an unnamed temporary file, positioned at its beginning.

@@ -18,12 +18,12 @@ pub struct Consequence {
     pub effect: String,
 }
 
-/// The consequences of going from `current` to `restored`.
-pub(super) fn of(current: &State, restored: &State) -> Vec<Consequence> {
+/// The consequences of going from `current` to `restored`, which has resulted from `backup`.
+pub(super) fn of(current: &State, backup: &State, restored: &State) -> Vec<Consequence> {
     let mut found = Findings { current, restored, all: BTreeSet::new() };
     found.launches();
     found.sticky_disks();
-    found.volumes();
+    found.volumes(backup);
     found.regions();
     found.access();
     found.all.into_iter().collect()
@@ -48,8 +48,12 @@ impl Findings<'_> {
         for row in restored.jobs().filter(|row| row.job.is_batch() && !row.job.is_template() && !row.job.stop) {
             let key = row.job.key();
             let has_ended = current.job_row(&key).is_none_or(|own| own.status == JobStatus::Dead);
+            let is_interrupted =
+                current.allocs_of_job(&key).any(|alloc| !alloc.is_terminal() && restored.alloc(&alloc.id).is_none());
             if row.status != JobStatus::Dead && has_ended {
                 self.add("launch", key, "is unfinished in the backup, and may run again");
+            } else if row.status != JobStatus::Dead && is_interrupted {
+                self.add("launch", key, "has started since the backup: it is stopped, and starts again");
             }
         }
     }
@@ -63,13 +67,14 @@ impl Findings<'_> {
         let stops = |alloc: &Allocation| restored.alloc(&alloc.id).is_none_or(|saved| saved.is_terminal());
         for alloc in current.allocs().filter(|alloc| !alloc.is_terminal() && is_sticky(alloc) && stops(alloc)) {
             let node = current.node(&alloc.node_id).map_or("", |node| &node.described.name);
-            let effect =
-                format!("its allocation stops: a successor on node {node:?} takes the data, or else the trash");
+            let effect = format!(
+                "its allocation stops. The data goes to the trash of node {node:?}, unless the instance starts there again"
+            );
             self.add("disk", format!("{}/{}", alloc.job.namespace, alloc.name()), effect);
         }
     }
 
-    fn volumes(&mut self) {
+    fn volumes(&mut self, backup: &State) {
         let (current, restored) = (self.current, self.restored);
         for volume in current.host_volumes().filter(|volume| restored.host_volume(&volume.id).is_none()) {
             let name = format!("{}/{}", volume.namespace, volume.name);
@@ -81,18 +86,15 @@ impl Findings<'_> {
         for volume in restored.csi_volumes().filter(|volume| current.csi_volume(&volume.key).is_none()) {
             self.add("volume", &volume.key, "is registered again; its disk does not return if it was deleted");
         }
-        for alloc in restored.allocs().filter(|alloc| !alloc.is_terminal()) {
-            let node = restored.node(&alloc.node_id);
-            let is_listed = |name: &str| node.is_some_and(|node| node.described.host_volumes.contains_key(name));
-            let is_configured = |name: &str| {
-                node.and_then(|node| node.described.host_volumes.get(name)).is_some_and(|listed| listed.id.is_none())
-            };
-            for ask in alloc.host_volumes().filter(|ask| is_listed(&ask.source) && !is_configured(&ask.source)) {
-                if !restored.host_volumes().any(|it| it.name == ask.source && it.namespace == ask.namespace) {
-                    let effect = format!("was deleted, so job {} waits: see `orch volume trash list`", alloc.job.id);
-                    self.add("volume", format!("{}/{}", ask.namespace, ask.source), effect);
-                }
-            }
+        for volume in backup.host_volumes().filter(|volume| restored.host_volume(&volume.id).is_none()) {
+            let has_namesake =
+                restored.host_volumes().any(|it| it.name == volume.name && it.namespace == volume.namespace);
+            let jobs = if has_namesake { "get another volume of that name" } else { "wait for it" };
+            let effect = format!("was deleted since, and its jobs {jobs}: see `orch volume trash list`");
+            self.add("volume", format!("{}/{}", volume.namespace, volume.name), effect);
+        }
+        for volume in current.host_volumes().filter(|volume| volume.mobility.moving.is_some()) {
+            self.add("volume", format!("{}/{}", volume.namespace, volume.name), "is moving, and the move is cancelled");
         }
     }
 

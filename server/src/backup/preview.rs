@@ -56,9 +56,12 @@ pub fn preview(current: &State, backup: &State, now: Timestamp) -> Result<Restor
     let mut restored = current.clone();
     let applied = apply(&mut restored, log_index, &Entry::new(current.rules(), now, command));
     if let Reply::Rejected(rejection) = applied.reply {
-        return Err(BackupError::Damaged(rejection.message));
+        return Err(BackupError::Refused(rejection));
     }
-    Ok(RestorePreview { jobs: job_effects(current, &restored), consequences: consequences::of(current, &restored) })
+    Ok(RestorePreview {
+        jobs: job_effects(current, &restored),
+        consequences: consequences::of(current, backup, &restored),
+    })
 }
 
 fn job_effects(current: &State, restored: &State) -> BTreeMap<JobKey, JobEffect> {

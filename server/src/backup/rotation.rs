@@ -163,9 +163,12 @@ impl Rotation {
             }
             Ok(_) => "it holds another state than its name says".to_owned(),
             Err(error @ BackupError::Io(_)) => return Err(self.scratch_error(&error)),
-            Err(error @ (BackupError::Damaged(_) | BackupError::NewerFormat { .. } | BackupError::State(_))) => {
-                error.to_string()
-            }
+            Err(
+                error @ (BackupError::Damaged(_)
+                | BackupError::NewerFormat { .. }
+                | BackupError::State(_)
+                | BackupError::Refused(_)),
+            ) => error.to_string(),
         };
         self.damaged.insert(name);
         Ok(Verdict::Damaged(damage))

@@ -139,6 +139,8 @@ fn invalid(message: String) -> orch_http::Error {
 fn backup_error(error: BackupError) -> orch_http::Error {
     match error {
         BackupError::Io(_) => internal(error),
-        BackupError::Damaged(_) | BackupError::NewerFormat { .. } | BackupError::State(_) => invalid(error.to_string()),
+        BackupError::Damaged(_) | BackupError::NewerFormat { .. } | BackupError::State(_) | BackupError::Refused(_) => {
+            invalid(error.to_string())
+        }
     }
 }

@@ -1,9 +1,12 @@
 use orch_model::ids::ClusterId;
 use orch_model::job::PeriodicConfig;
-use orch_model::{EvalId, Job, Timestamp, testing};
+use orch_model::volume::VolumeState;
+use orch_model::{EvalId, HostVolume, Job, NodeId, RaftId, Timestamp, testing};
 use orch_scheduler::what_if::commit;
-use orch_state::commands::{FormCluster, LaunchJob, RegisterJob};
-use orch_state::{Command, RULES, State};
+use orch_state::commands::{
+    DeleteHostVolume, DeleteStep, FormCluster, LaunchJob, PutHostVolume, RegisterJob, RegisterNode,
+};
+use orch_state::{Command, RULES, Reply, State};
 use uuid::Uuid;
 
 use crate::backup::preview;
@@ -17,6 +20,10 @@ fn cluster(number: u128) -> State {
     state
 }
 
+fn node_id() -> NodeId {
+    testing::node(1).build().id
+}
+
 fn eval_id() -> EvalId {
     EvalId::from_uuid(Uuid::new_v4())
 }
@@ -25,6 +32,31 @@ fn eval_id() -> EvalId {
 fn named(current: &State, backup: &State) -> Vec<String> {
     let consequences = preview(current, backup, Timestamp(HOUR * 3 / 2)).unwrap().consequences;
     consequences.iter().map(|consequence| format!("{} {}", consequence.kind, consequence.name)).collect()
+}
+
+#[test]
+fn a_volume_that_was_deleted_since_is_named_although_another_has_its_name() {
+    let put = |state: &mut State, number| {
+        for volume_state in [VolumeState::Pending, VolumeState::Ready] {
+            let volume = HostVolume { node_id: node_id(), state: volume_state, ..testing::host_volume(number, "data") };
+            assert_eq!(commit(state, Command::PutHostVolume(Box::new(PutHostVolume { volume }))), Reply::Done);
+        }
+    };
+    let mut backup = cluster(1);
+    let description = testing::node(1).description().into();
+    commit(
+        &mut backup,
+        Command::RegisterNode(RegisterNode { node_id: node_id(), description, server: RaftId(1), seed: 1 }),
+    );
+    put(&mut backup, 1);
+    let mut current = backup.clone();
+    assert_eq!(named(&current, &backup), Vec::<String>::new());
+    for step in [DeleteStep::Begin { force: false }, DeleteStep::Finish] {
+        let id = testing::host_volume(1, "data").id;
+        commit(&mut current, Command::DeleteHostVolume(DeleteHostVolume { id, step }));
+    }
+    put(&mut current, 2);
+    assert_eq!(named(&current, &backup), ["volume default/data"]);
 }
 
 #[test]

@@ -70,6 +70,11 @@ pub(crate) fn discard_stalled_restore(state: &mut State, now: Timestamp) {
 ///
 /// Indexes continue above all that clients have seen, and nodes must register again.
 fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
+    if let Some(region) = other_region_of(tx, &backup) {
+        return Reply::invalid(format!(
+            "this is a backup of the joined region {region:?}: restore it there, with `-region`"
+        ));
+    }
     let present = Present::new(tx.state.clone(), &backup, tx.rules);
     let (own, saved) = (present.state.meta(), backup.meta());
     let log_index = tx.index.0.saturating_sub(own.index_base);
@@ -107,6 +112,13 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
     super::move_volumes::forget_moves(tx);
     restart_deadlines(tx, saved.now);
     Reply::Done
+}
+
+/// The joined region that has made a backup. Restored here, its nodes and jobs would exist in both regions.
+fn other_region_of(tx: &Tx<'_>, backup: &State) -> Option<String> {
+    let cluster_id = backup.meta().cluster_id.filter(|_| tx.rules >= RULES_WITH_LASTING_FACTS)?.to_string();
+    let region = tx.state.regions().find(|region| region.description.cluster_id == cluster_id)?;
+    Some(region.description.name.clone())
 }
 
 fn last_epoch(state: &State) -> u64 {

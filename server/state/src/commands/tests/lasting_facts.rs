@@ -2,8 +2,9 @@
 
 use orch_model::acl::AclPolicy;
 use orch_model::ids::ClusterId;
-use orch_model::job::{JobStatus, PeriodicConfig};
+use orch_model::job::{JobStatus, ParameterizedJobConfig, PeriodicConfig};
 use orch_model::keyring::{RootKeyState, Sealed};
+use orch_model::region::RegionDescription;
 use orch_model::variable::VariableLock;
 use orch_model::volume::VolumeState;
 use orch_model::{HostVolume, Nanos, RootKeyId};
@@ -104,6 +105,41 @@ fn a_launch_that_was_waiting_in_the_backup_and_has_run_since_does_not_run_again(
         new_cluster.restore(&saved);
         assert!(!new_cluster.row("report/periodic-100").job.stop);
     }
+}
+
+#[test]
+fn the_idempotency_token_of_a_dispatch_that_has_run_is_remembered() {
+    let mut log = Log::of_cluster(1, RULES);
+    let parameterized_job = Some(ParameterizedJobConfig::default());
+    log.register(Job { r#type: "batch".into(), parameterized_job, ..testing::job("bill", 1) }, 1);
+    let saved = log.state.clone();
+    let dispatch = |number: u128| {
+        Command::DispatchJob(Box::new(DispatchJob {
+            job: key("bill"),
+            child_id: format!("bill/dispatch-{number}").as_str().into(),
+            payload: String::new(),
+            meta: Default::default(),
+            idempotency_token: "march".into(),
+            priority: None,
+            eval_id: eval_id(number),
+        }))
+    };
+    log.apply(dispatch(2));
+    log.complete(eval_id(2));
+    log.restore(&saved);
+    let Reply::Dispatched { job_id, eval_id, .. } = log.apply(dispatch(3)).reply else { panic!("it was rejected") };
+    assert_eq!((job_id.as_str(), eval_id), ("bill/dispatch-2", None));
+}
+
+#[test]
+fn the_backup_of_a_joined_region_is_refused() {
+    let east = Log::of_cluster(2, RULES).state;
+    let mut west = Log::of_cluster(1, RULES);
+    let cluster_id = east.meta().cluster_id.unwrap().to_string();
+    let description = RegionDescription { name: "east".into(), cluster_id, ..RegionDescription::default() };
+    west.apply(Command::ChangeRegion(Box::new(ChangeRegion::Join { description, token: None })));
+    assert_eq!(rejected(&west.apply(backup(&east, 5, 1).remove(0))), Some(RejectionKind::Invalid));
+    assert!(west.state.meta().restored.is_none());
 }
 
 #[test]

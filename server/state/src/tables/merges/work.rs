@@ -5,7 +5,7 @@ use std::sync::Arc;
 use orch_model::allocation::{ClientStatus, DesiredStatus, StopReason};
 use orch_model::job::JobStatus;
 use orch_model::variable::Variable;
-use orch_model::{Allocation, Job};
+use orch_model::{Allocation, Job, JobKey};
 
 use super::Present;
 use crate::row::JobRow;
@@ -47,6 +47,22 @@ pub(crate) fn allocs(tx: &mut Tx<'_>, present: &Present) {
     let ended = tx.state.jobs().filter(is_open_child).filter(has_ended);
     for child in ended.map(|row| Arc::clone(&row.job)).collect::<Vec<_>>() {
         stop(tx, &child);
+    }
+    keep_idempotency_tokens(tx, later);
+}
+
+/// Keeps the dispatched jobs that have ended since the backup if they have a token, or the same request would run again.
+fn keep_idempotency_tokens(tx: &mut Tx<'_>, later: &State) {
+    let has_token =
+        |row: &&Arc<JobRow>| row.status == JobStatus::Dead && !row.job.dispatch_idempotency_token.is_empty();
+    for child in later.jobs().filter(has_token).map(|row| &row.job) {
+        let key = child.key();
+        let parent = JobKey::new(&key.namespace, &child.parent_id.as_str().into());
+        if tx.state.job(&key).is_none() && tx.state.job(&parent).is_some() {
+            tx.put_job(Job { stop: true, ..Job::clone(child) });
+            // Garbage collection leaves a job that has never been evaluated.
+            tx.update_row(&key, |row, _| !std::mem::replace(&mut row.evaluated, true));
+        }
     }
 }
 
