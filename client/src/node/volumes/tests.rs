@@ -302,7 +302,8 @@ mod needs_root {
         fs::write(allocs.join("ended/rows"), "1").unwrap();
         let volumes = node.volumes();
         let trashed = volumes.trash_sticky_disk(AllocId::from_uuid(Uuid::from_u128(1)), None, &allocs.join("ended"));
-        let restored = volumes.restore_from_trash(&request(1, "data"));
+        let id = trash(&volumes, "").pop().map(|entry| entry.volume.id).unwrap_or_default();
+        let restored = volumes.restore_from_trash(&HostVolumeRequest { id, ..request(1, "data") });
         umount(allocs).unwrap();
         trashed.unwrap();
         assert!(PathBuf::from(restored.unwrap().path).join("rows").exists() && trash(&volumes, "").is_empty());
