@@ -1,6 +1,11 @@
-//! Decides whether servers without a cluster may form one, and explains why not.
+//! Decides whether servers without a cluster may form one and with which entries, and explains why not.
 
+use orch_model::StateIndex;
+use orch_model::ids::ClusterId;
+use orch_model::operator::SchedulerConfig;
 use orch_proto::v1::{BlankPeer, StatusReply};
+use orch_state::commands::{FormCluster, SetSchedulerConfig};
+use orch_state::{Command, RULES_WITH_PREEMPTION};
 
 /// Whether the server `own_id` has to initialise a cluster of the servers it has `seen`.
 ///
@@ -13,6 +18,20 @@ pub(super) fn should_form(own_id: u64, expect: usize, seen: &[BlankPeer], replie
         reply.cluster_id.is_empty() && reply.blank_peers == seen && reply.bootstrap_expect as usize == expect
     };
     is_lowest && seen.len() == expect && others.len() + 1 == expect && others.iter().all(agrees)
+}
+
+/// The commands that form a cluster. Each leader proposes all of them until the last one is committed.
+///
+/// The scheduler's configuration comes first, so that no cluster is ever without it.
+pub(super) fn first_commands(cluster_id: ClusterId, version: u16, scheduler: Option<SchedulerConfig>) -> Vec<Command> {
+    let mut commands = Vec::new();
+    if let Some(config) = scheduler.filter(|_| version >= RULES_WITH_PREEMPTION) {
+        // The API takes writes meanwhile, and a default must not replace what an operator has set.
+        let check_index = Some(StateIndex(0));
+        commands.push(Command::SetSchedulerConfig(SetSchedulerConfig { config, check_index }));
+    }
+    commands.push(Command::FormCluster(FormCluster { cluster_id, version }));
+    commands
 }
 
 /// Describes the problem if other servers have a different `bootstrap_expect`.
@@ -48,6 +67,9 @@ pub(super) fn unexpected_number(expect: usize, seen: &[BlankPeer]) -> Option<Str
 
 #[cfg(test)]
 mod tests {
+    use orch_scheduler::what_if::commit;
+    use orch_state::{RULES, State};
+
     use super::*;
 
     fn peers(ids: &[u64]) -> Vec<BlankPeer> {
@@ -89,5 +111,22 @@ mod tests {
         let five = reply(3, &[1, 2, 3], 5);
         assert!(!should_form(1, 3, &peers(&[1, 2, 3]), &[reply(2, &[1, 2, 3], 3), five]));
         assert!(!should_form(1, 3, &peers(&[1, 2, 3]), &[reply(2, &[1, 2, 3], 3)]));
+    }
+
+    #[test]
+    fn a_repeated_formation_keeps_the_scheduler_config_of_the_operator() {
+        let paused = SchedulerConfig { pause_eval_broker: true, ..SchedulerConfig::default() };
+        let commands = first_commands(ClusterId::default(), RULES, Some(paused));
+        let mut state = State::default();
+        commit(&mut state, commands[0].clone());
+        assert!(state.meta().scheduler.pause_eval_broker);
+
+        let resume = SetSchedulerConfig { config: SchedulerConfig::default(), check_index: None };
+        commit(&mut state, Command::SetSchedulerConfig(resume));
+        for command in commands {
+            commit(&mut state, command);
+        }
+        assert!(!state.meta().scheduler.pause_eval_broker);
+        assert!(state.meta().cluster_id.is_some());
     }
 }

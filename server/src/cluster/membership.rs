@@ -12,8 +12,7 @@ use orch_model::document;
 use orch_model::ids::ClusterId;
 use orch_proto::v1::peers_client::PeersClient;
 use orch_proto::v1::{BlankPeer, JoinRequest, PromiseRequest, StatusReply, StatusRequest};
-use orch_state::commands::{FormCluster, SetSchedulerConfig};
-use orch_state::{Command, OLDEST_RULES, RULES_WITH_PREEMPTION};
+use orch_state::OLDEST_RULES;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
@@ -21,7 +20,7 @@ use tracing::{debug, info, warn};
 use uuid::Uuid;
 
 use super::discovery::{Discovery, MAX_CALLERS, STATUS_TIMEOUT, send_status_request};
-use super::formation::{different_expectations, should_form, unexpected_number};
+use super::formation::{different_expectations, first_commands, should_form, unexpected_number};
 use crate::config::Config;
 use crate::consensus::{Consensus, Member, RaftNode};
 use crate::data_dir::{Formation, Identity, rejoin};
@@ -162,18 +161,11 @@ impl ClusterMembership {
         if leads && !is_formed {
             let supported = self.node.members().iter().map(|status| status.member.supported_rules()).min();
             let version = supported.unwrap_or(OLDEST_RULES);
-            let form = async {
-                // First, so that no cluster is ever without them.
-                if let Some(config) = self.config.initial_scheduler.clone().filter(|_| version >= RULES_WITH_PREEMPTION)
-                {
-                    self.node
-                        .propose(Command::SetSchedulerConfig(SetSchedulerConfig { config, check_index: None }))
-                        .await?;
+            for command in first_commands(cluster_id, version, self.config.initial_scheduler.clone()) {
+                if let Err(error) = self.node.propose(command).await {
+                    debug!(%error, "cannot commit the first entries of the cluster yet");
+                    break;
                 }
-                self.node.propose(Command::FormCluster(FormCluster { cluster_id, version })).await
-            };
-            if let Err(error) = form.await {
-                debug!(%error, "cannot commit the first entry of the cluster yet");
             }
         }
         if !is_formed && self.has_moved() {
