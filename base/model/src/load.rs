@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{AllocId, NodeId};
 use crate::interpolation::replace_variables;
 use crate::job::{Job, TaskGroup};
+use crate::service::ServiceRegistration;
 use crate::time::Nanos;
 
 /// Time between two reports of a proxy that carries requests.
@@ -33,12 +34,31 @@ impl ServiceName {
     }
 }
 
-/// A service whose traffic proxies report.
+/// The group that offers a service. Several groups of a namespace can offer services of one name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceOwner {
+    pub job: String,
+    pub group: String,
+}
+
+impl ServiceOwner {
+    pub fn new(job: &str, group: &str) -> Self {
+        Self { job: job.to_owned(), group: group.to_owned() }
+    }
+
+    pub fn of(instance: &ServiceRegistration) -> Self {
+        Self::new(&instance.job_id, &instance.task_group)
+    }
+}
+
+/// The service of one group, whose traffic proxies report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MeteredService {
     pub namespace: String,
     pub name: String,
+    /// `None` from servers up to 0.3.0, which meter by name.
+    pub owner: Option<ServiceOwner>,
     /// Set if its group scales to zero, so that proxies hold requests while it has no instance.
     pub on_demand: Option<OnDemand>,
     /// Percent of the requests that go to canaries, if they are analysed.
@@ -48,6 +68,11 @@ pub struct MeteredService {
 impl MeteredService {
     pub fn key(&self) -> ServiceName {
         ServiceName::new(&self.namespace, &self.name)
+    }
+
+    /// Whether the instances of a group belong to it. Servers up to 0.3.0 name no `group` in instances.
+    pub fn covers(&self, job: &str, group: &str) -> bool {
+        self.owner.as_ref().is_none_or(|owner| owner.job == job && (group.is_empty() || owner.group == group))
     }
 }
 
@@ -107,11 +132,13 @@ pub struct AllocUsage {
     pub bytes: u64,
 }
 
-/// The traffic of a service at one proxy. A TCP connection counts as one request.
+/// The traffic of one group's service at one proxy. A TCP connection counts as one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceTraffic {
     pub service: ServiceName,
+    /// `None` from proxies up to 0.3.0, which count by name.
+    pub owner: Option<ServiceOwner>,
     /// The time that the counts cover; zero in a report that only announces held requests.
     pub period: Nanos,
     /// Requests that have begun.
@@ -126,11 +153,18 @@ pub struct ServiceTraffic {
     pub canaries: BTreeMap<u64, Outcomes>,
 }
 
+impl ServiceTraffic {
+    /// Whether it counts for a group that offers its service.
+    pub fn counts_for(&self, job: &str, group: &str) -> bool {
+        self.owner.as_ref().is_none_or(|owner| owner.job == job && owner.group == group)
+    }
+}
+
 /// Results of attempts to pass requests on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Outcomes {
-    /// Attempts that got a status from 500, or no response.
+    /// Attempts without a response, or whose response is an error or broke off.
     pub errors: u64,
     /// All attempts by the time until their result, in logarithmic buckets.
     latencies: BTreeMap<u8, u64>,
@@ -150,8 +184,9 @@ impl Outcomes {
         }
     }
 
+    /// At least the errors: a response may break off in a later period than it began.
     pub fn attempts(&self) -> u64 {
-        self.latencies.values().fold(0, |sum, attempts| sum.saturating_add(*attempts))
+        self.latencies.values().copied().fold(0, u64::saturating_add).max(self.errors)
     }
 
     /// Attempts that have certainly taken longer than `limit`.

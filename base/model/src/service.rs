@@ -30,6 +30,9 @@ pub struct ServiceRegistration {
     /// ID of its job.
     #[json(rename = "JobID")]
     pub job_id: String,
+    /// Name of its group.
+    #[json(omit_empty)]
+    pub task_group: String,
     /// Version of its job.
     pub job_version: u64,
     /// Index of the creation of its job.
@@ -95,6 +98,7 @@ impl ServiceRegistration {
             node_name: String::new(),
             datacenter: String::new(),
             job_id: alloc.job.id.to_string(),
+            task_group: alloc.group_name().to_owned(),
             job_version: alloc.job.version,
             job_create_index: alloc.job.create_index.0,
             alloc_id: alloc.id.to_string(),

@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::connect::{self, Failure};
+use crate::meter::Metered;
 
 /// How long an instance that refuses connections is left out at first. The time doubles with each refusal.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -33,6 +34,8 @@ pub struct Backend {
     /// Version of its job.
     pub(crate) version: u64,
     pub(crate) is_canary: bool,
+    /// Set if the traffic of its group is counted.
+    pub(crate) metered: Option<Metered>,
     /// Share of requests in percent that it gets together with others of this share.
     split: Option<u8>,
     open: AtomicUsize,
@@ -52,8 +55,10 @@ impl Drop for OpenRequest {
 }
 
 impl Backend {
-    /// `analysed_share` is what canaries get in the present step of their analysis.
-    pub fn new(instance: &ServiceRegistration, address: String, analysed_share: Option<u8>) -> Self {
+    /// `groups` are the metered groups that offer its service.
+    pub fn new(instance: &ServiceRegistration, address: String, groups: &[Metered]) -> Self {
+        let metered = Metered::of_instance(groups, instance).cloned();
+        let analysed_share = metered.as_ref().and_then(|metered| metered.service.canary_share);
         let own_share = || orch_ingress_tags::canary_share(&instance.meta).ok().flatten();
         Self {
             id: instance.id.clone(),
@@ -61,6 +66,7 @@ impl Backend {
             address,
             version: instance.job_version,
             is_canary: instance.canary,
+            metered,
             split: analysed_share.filter(|_| instance.canary).or_else(own_share),
             ..Self::default()
         }
@@ -69,6 +75,7 @@ impl Backend {
     /// Whether the state of this instance is worth to be kept for `other`.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         (self.version, self.is_canary, self.split) == (other.version, other.is_canary, other.split)
+            && self.metered == other.metered
     }
 
     pub fn begin(self: &Arc<Self>) -> OpenRequest {

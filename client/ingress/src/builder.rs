@@ -9,7 +9,7 @@ use orch_model::service::ServiceRegistration;
 use tokio::time::Instant;
 
 use crate::Config;
-use crate::meter::Metered;
+use crate::meter::MeteredServices;
 use crate::service::{KnownService, ServiceKey, canonical};
 use crate::table::{PATIENCE, Route, Table, remove_foreign_hosts, remove_foreign_streams};
 
@@ -25,7 +25,7 @@ pub(crate) struct TableBuilder {
     services: BTreeMap<ServiceKey, KnownService>,
     /// The namespace of each host name.
     host_owners: BTreeMap<String, String>,
-    metered: BTreeMap<ServiceName, Metered>,
+    metered: MeteredServices,
     /// Services whose entry in `metered` has changed since the last update.
     remetered: BTreeSet<ServiceName>,
 }
@@ -44,18 +44,19 @@ impl TableBuilder {
     }
 
     /// Takes effect with [`Self::update`].
-    pub(crate) fn set_metered(&mut self, metered: &BTreeMap<ServiceName, Metered>) {
+    pub(crate) fn set_metered(&mut self, metered: &MeteredServices) {
         let former = std::mem::replace(&mut self.metered, metered.clone());
-        let service = |all: &BTreeMap<ServiceName, Metered>, name| all.get(name).map(|it| Arc::clone(&it.service));
         let names = former.keys().chain(metered.keys());
-        self.remetered.extend(names.filter(|name| service(&former, name) != service(metered, name)).cloned());
+        self.remetered.extend(names.filter(|name| former.get(name) != metered.get(name)).cloned());
     }
 
     /// Gives services their meters, and a sleeping one its routes. Extends the services whose routes have `changed`.
     fn apply_metered(&mut self, changed: &mut BTreeSet<ServiceKey>) {
         let remetered = std::mem::take(&mut self.remetered);
         let name_of = |key: &ServiceKey| ServiceName::new(&key.namespace, &key.name);
-        for metered in remetered.iter().filter_map(|name| self.metered.get(name)).filter(|it| it.is_on_demand()) {
+        for metered in
+            remetered.iter().filter_map(|name| self.metered.get(name)).flatten().filter(|it| it.is_on_demand())
+        {
             let (name, namespace) = (metered.service.name.clone(), metered.service.namespace.clone());
             self.services.entry(ServiceKey { name, namespace, is_separate: false }).or_insert_with(KnownService::gone);
         }
@@ -65,7 +66,7 @@ impl TableBuilder {
         for key in changed.iter().filter(|key| !key.is_separate) {
             let Some(service) = self.services.get_mut(key) else { continue };
             let was_asleep = service.is_gone && !service.is_abandoned();
-            service.set_metered(self.metered.get(&name_of(key)).cloned());
+            service.set_metered(self.metered.get(&name_of(key)).cloned().unwrap_or_default());
             // Its job was stopped, so no request should wait for it.
             if was_asleep && service.is_abandoned() {
                 self.services.remove(key);
@@ -179,7 +180,7 @@ mod tests {
     use ::http::HeaderMap;
     use orch_ingress_tags::Subject;
     use orch_model::allocation::ServiceStatus;
-    use orch_model::load::{MeteredService, OnDemand};
+    use orch_model::load::{MeteredService, OnDemand, ServiceOwner};
 
     use super::*;
     use crate::EntryPoint;
@@ -496,5 +497,31 @@ mod tests {
             let backends = &encrypted(&table, "x").service.backends;
             assert!((0..50).all(|_| crate::backend::choose(backends, &[]).unwrap().id == expected));
         }
+    }
+
+    #[tokio::test]
+    async fn each_sleeping_job_with_one_service_name_has_its_own_route() {
+        let instance = |job: &str| ServiceRegistration {
+            job_id: job.into(),
+            task_group: "web".into(),
+            ..tagged(job, &[&format!("routers.{job}.rule=Host(`{job}`)")])
+        };
+        let sleeper = |job| MeteredService {
+            owner: Some(ServiceOwner::new(job, "web")),
+            on_demand: Some(OnDemand { tags: instance(job).tags, ..OnDemand::default() }),
+            ..metered()
+        };
+        let mut builder = builder(&["web"]);
+        set_metered(&mut builder, vec![sleeper("one"), sleeper("two")]);
+        for awake in [Vec::new(), vec![instance("one")], Vec::new()] {
+            let (table, _) = build(&mut builder, &awake);
+            assert_eq!(found(&table, "one", "/").unwrap().len(), awake.len());
+            assert_eq!(found(&table, "two", "/"), Some(Vec::new()));
+            for job in ["one", "two"] {
+                assert_eq!(*encrypted(&table, job).service.awaited.as_ref().unwrap().service, sleeper(job));
+            }
+        }
+        set_metered(&mut builder, vec![sleeper("two")]);
+        assert_eq!(found(&build(&mut builder, &[]).0, "one", "/"), None, "its job was stopped");
     }
 }

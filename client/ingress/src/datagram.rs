@@ -15,6 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::access_log::LoggedRequest;
 use crate::backend::{Backend, choose};
+use crate::meter::MeteredRequest;
 use crate::table::Table;
 use crate::traffic::{Exchange, Traffic};
 
@@ -56,10 +57,10 @@ pub(crate) async fn serve(
         let Some(backend) = choose(&route.service.backends, &[]).filter(|_| clients.len() < MAX_CLIENTS) else {
             // The datagram is lost, but wakes the service for the next one.
             if let Some(metered) =
-                route.service.metered.as_ref().filter(|_| waking.as_ref().is_none_or(AbortOnDropHandle::is_finished))
+                route.service.awaited.as_ref().filter(|_| waking.as_ref().is_none_or(AbortOnDropHandle::is_finished))
             {
-                let mut request = metered.enter();
-                request.set_held(true);
+                let mut request = MeteredRequest::default();
+                request.hold(Some(metered));
                 waking = Some(AbortOnDropHandle::new(tokio::spawn(async move {
                     tokio::time::sleep(TRAFFIC_INTERVAL).await;
                     drop(request);
@@ -73,7 +74,9 @@ pub(crate) async fn serve(
         let mut exchange = traffic.begin(|| LoggedRequest::of_stream(client.address.ip().to_canonical(), "UDP", ""));
         (exchange.name, exchange.open) = (Some(Arc::clone(&route.name)), Some(backend.begin()));
         exchange.status = StatusCode::OK.as_u16();
-        exchange.meter(&route.service, false);
+        exchange.metered.attempt(&backend);
+        // A datagram needs no answer.
+        exchange.metered.excuse();
         let session = Session { client, socket: Arc::clone(&socket), backend, table: table.clone(), entry_point };
         tokio::spawn(session.run(datagrams, exchange));
     }

@@ -22,7 +22,7 @@ use crate::body::is_grpc;
 use crate::connect::{CONNECT_TIMEOUT, Failure};
 use crate::http1::InstanceRequest;
 use crate::request::{Connection, HttpConnection, Outgoing, Pending, remove_hop_by_hop};
-use crate::response::{Content, Reply, ResponseBody, refusal};
+use crate::response::{Content, Reply, ResponseBody, is_server_error, refusal};
 use crate::steps::Steps;
 use crate::table::{Route, Service, Table};
 use crate::tls::CertificateStore;
@@ -146,15 +146,12 @@ impl Proxy {
             let service = &route.service;
             let preferred = request.preferred(service).filter(|backend| !tried.contains(&backend.id));
             let backend = preferred.or_else(|| choose(&service.backends, &tried));
-            if let Some(exchange) = exchange {
-                exchange.meter(service, backend.is_none());
-            }
             let Some(backend) = backend else {
                 // The service sleeps, its only instance is being replaced, or all have refused.
+                exchange.iter_mut().for_each(|exchange| exchange.metered.hold(service.awaited.as_ref()));
                 let deadline = service.patient_until(began);
                 permit = permit.or_else(|| self.waiting.try_acquire().ok());
                 if Instant::now() >= deadline || permit.is_none() {
-                    exchange.iter().for_each(|exchange| exchange.record_attempt(None, began, true));
                     return Err(unavailable(&outgoing, service));
                 }
                 prepared = Some((Arc::clone(&route.router), outgoing));
@@ -164,15 +161,16 @@ impl Proxy {
                 tried.clear();
                 continue;
             };
-            let attempted = service.metered.as_ref().map(|_| Instant::now());
             let attempt = self.attempt(request, &mut outgoing, route, &backend, exchange).await;
-            // A request whose body has broken off is the client's fault.
-            if let Some((exchange, began)) = exchange.as_ref().zip(attempted)
-                && !request.body.has_failed()
-                && !request.body.is_too_large()
-            {
-                let is_error = !matches!(&attempt, Attempt::Answered(reply) if !reply.status().is_server_error());
-                exchange.record_attempt(Some(&backend), began, is_error);
+            if let Some(exchange) = exchange {
+                if request.body.has_failed() || request.body.is_too_large() {
+                    // A request whose body has broken off is the client's fault.
+                    exchange.metered.excuse();
+                } else if matches!(&attempt, Attempt::Answered(reply) if !is_server_error(reply)) {
+                    exchange.metered.answered();
+                } else {
+                    exchange.metered.failed();
+                }
             }
             match attempt {
                 Attempt::Answered(reply) => return Ok(reply),
@@ -228,6 +226,7 @@ impl Proxy {
         if let Some(exchange) = exchange {
             // The instance works on the request until the last byte of its response.
             exchange.open = Some(backend.begin());
+            exchange.metered.attempt(backend);
         }
         if target.replaces_host {
             let Ok(host) = HeaderValue::from_str(&backend.address) else { return Attempt::Broken };
@@ -307,6 +306,7 @@ fn switch_protocols(request: &Pending, response: Reply, exchange: &mut Option<Ex
     let (client, mut instance) = (request.upgrade.clone()?, body.into_upgraded()?);
     let mut exchange = exchange.take()?;
     exchange.status = head.status.as_u16();
+    exchange.metered.answered();
     tokio::spawn(async move {
         if let Ok(Ok(client)) = timeout(CONNECT_TIMEOUT, client).await {
             // Either side may end the connection in any way.

@@ -2,17 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use orch_model::Nanos;
 use orch_model::load::{MeteredService, REPORT_INTERVAL, ServiceName, ServiceTraffic, TRAFFIC_INTERVAL};
+use orch_model::service::ServiceRegistration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use crate::backend::Backend;
+pub use self::request::MeteredRequest;
 
-/// A metered service as the servers describe it, with its meter.
+mod request;
+
+/// The metered groups that offer each service.
+pub type MeteredServices = BTreeMap<ServiceName, Vec<Metered>>;
+
+/// The service of one group as the servers describe it, with its meter.
 #[derive(Debug, Clone)]
 pub struct Metered {
     pub service: Arc<MeteredService>,
@@ -53,18 +58,24 @@ impl Counts {
     }
 
     fn held_only(&self) -> ServiceTraffic {
-        ServiceTraffic { service: self.traffic.service.clone(), held: self.traffic.held, ..ServiceTraffic::default() }
+        ServiceTraffic {
+            service: self.traffic.service.clone(),
+            owner: self.traffic.owner.clone(),
+            held: self.traffic.held,
+            ..ServiceTraffic::default()
+        }
     }
 }
 
 impl Metered {
-    /// Counts a request, which is open until the result is dropped.
-    pub fn enter(&self) -> MeteredRequest {
-        let mut counts = self.meter.counts.lock();
-        counts.advance();
-        counts.open += 1;
-        counts.traffic.requests += 1;
-        MeteredRequest { meter: Arc::clone(&self.meter), is_held: false }
+    /// The one of `groups` that an instance belongs to.
+    pub(crate) fn of_instance<'g>(groups: &'g [Self], instance: &ServiceRegistration) -> Option<&'g Self> {
+        groups.iter().find(|group| group.service.covers(&instance.job_id, &instance.task_group))
+    }
+
+    /// The one of `groups` that a request waits for while none has an instance: if possible, one that it can wake.
+    pub fn awaited<'g>(groups: impl IntoIterator<Item = &'g Self>) -> Option<&'g Self> {
+        groups.into_iter().min_by_key(|group| (group.start_failure().is_some(), !group.is_on_demand()))
     }
 
     /// Why no instance is coming.
@@ -78,49 +89,16 @@ impl Metered {
     }
 }
 
-/// An open request to a metered service.
-#[derive(Debug)]
-pub struct MeteredRequest {
-    meter: Arc<Meter>,
-    is_held: bool,
-}
-
-impl MeteredRequest {
-    /// Sets whether it waits for an instance.
-    pub fn set_held(&mut self, is_held: bool) {
-        if std::mem::replace(&mut self.is_held, is_held) == is_held {
-            return;
-        }
-        let held = &mut self.meter.counts.lock().traffic.held;
-        *held = if is_held { *held + 1 } else { *held - 1 };
-        if is_held && *held == 1 {
-            self.meter.first_held.notify_one();
-        }
-    }
-
-    /// Records the result of an attempt. Without a `backend`, the proxy has refused the request.
-    pub fn record(&self, backend: Option<&Backend>, latency: Duration, is_error: bool) {
-        let traffic = &mut self.meter.counts.lock().traffic;
-        match backend.filter(|backend| backend.is_canary) {
-            Some(canary) => traffic.canaries.entry(canary.version).or_default().record(latency, is_error),
-            None => traffic.outcomes.record(latency, is_error),
-        }
-    }
-}
-
-impl Drop for MeteredRequest {
-    fn drop(&mut self) {
-        self.set_held(false);
-        let mut counts = self.meter.counts.lock();
-        counts.advance();
-        counts.open -= 1;
+impl PartialEq for Metered {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.meter, &other.meter) && self.service == other.service
     }
 }
 
 /// The meters of a process.
 #[derive(Debug)]
 pub struct Meters {
-    services: BTreeMap<ServiceName, Metered>,
+    services: MeteredServices,
     first_held: Arc<Notify>,
     next_period: Instant,
     /// When a report is due even without traffic.
@@ -141,16 +119,21 @@ impl Meters {
         for service in services {
             let key = service.key();
             let new = || {
-                let (traffic, now) = (ServiceTraffic { service: key.clone(), ..Default::default() }, Instant::now());
+                let traffic =
+                    ServiceTraffic { service: key.clone(), owner: service.owner.clone(), ..Default::default() };
+                let now = Instant::now();
                 let counts = Mutex::new(Counts { traffic, open: 0, counted: now, began: now });
                 Arc::new(Meter { counts, first_held: Arc::clone(&self.first_held) })
             };
-            let meter = former.get(&key).map_or_else(new, |known| Arc::clone(&known.meter));
-            self.services.entry(key).or_insert(Metered { service: Arc::new(service), meter });
+            // A group can have several services of one name, with a route each. They share a meter.
+            let mut known = self.services.get(&key).into_iter().chain(former.get(&key)).flatten();
+            let known = known.find(|known| known.service.owner == service.owner);
+            let meter = known.map_or_else(new, |known| Arc::clone(&known.meter));
+            self.services.entry(key).or_default().push(Metered { service: Arc::new(service), meter });
         }
     }
 
-    pub const fn services(&self) -> &BTreeMap<ServiceName, Metered> {
+    pub const fn services(&self) -> &MeteredServices {
         &self.services
     }
 
@@ -161,7 +144,10 @@ impl Meters {
         }
         loop {
             let is_early = timeout_at(self.next_period, self.first_held.notified()).await.is_ok();
-            let (now, all) = (Instant::now(), self.services.values().map(|metered| metered.meter.counts.lock()));
+            let now = Instant::now();
+            let mut meters: Vec<_> = self.services.values().flatten().map(|metered| &metered.meter).collect();
+            meters.dedup_by(|one, other| Arc::ptr_eq(one, other));
+            let all = meters.into_iter().map(|meter| meter.counts.lock());
             let report: Vec<_> = if is_early && now < self.next_period {
                 all.filter(|counts| counts.traffic.held > 0).map(|counts| counts.held_only()).collect()
             } else {
@@ -178,16 +164,21 @@ impl Meters {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::backend::Backend;
 
     #[tokio::test(start_paused = true)]
     async fn a_held_request_is_reported_at_once_and_its_time_with_each_period() {
         let mut meters = Meters::default();
         meters.configure(vec![MeteredService::default()]);
         assert_eq!(meters.next_report().await, []);
-        let (metered, began) = (meters.services()[&ServiceName::default()].clone(), Instant::now());
-        let (mut held, other) = (metered.enter(), metered.enter());
-        held.set_held(true);
+        let (metered, began) = (meters.services()[&ServiceName::default()][0].clone(), Instant::now());
+        let mut held = MeteredRequest::default();
+        held.hold(Some(&metered));
+        let mut other = MeteredRequest::default();
+        other.attempt(&Backend::new(&ServiceRegistration::default(), String::new(), &[metered]));
         let counts = |report: Vec<ServiceTraffic>| (report[0].held, report[0].requests, report[0].busy.0 / 1_000_000);
         assert_eq!((counts(meters.next_report().await), began.elapsed()), ((1, 0, 0), Duration::ZERO));
         assert_eq!(counts(meters.next_report().await), (1, 2, 2000));

@@ -4,7 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use ::http::{Response, StatusCode};
+use ::http::{HeaderMap, Response, StatusCode};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
@@ -53,6 +53,20 @@ pub(crate) fn too_long(_: orch_ingress_tags::TooLong) -> Box<Reply> {
     refusal(StatusCode::URI_TOO_LONG)
 }
 
+/// Whether the head of a response says that the instance has failed.
+pub(crate) fn is_server_error(reply: &Reply) -> bool {
+    // gRPC needs HTTP/2, and has its status in the head if there is no message.
+    reply.status().is_server_error() || matches!(reply.body(), Content::Passed(_)) && has_grpc_error(reply.headers())
+}
+
+/// Whether `grpc-status` corresponds to an HTTP status from 500: `UNKNOWN`, `DEADLINE_EXCEEDED`, `UNIMPLEMENTED`, `INTERNAL`,
+/// `UNAVAILABLE` or `DATA_LOSS`.
+fn has_grpc_error(fields: &HeaderMap) -> bool {
+    fields
+        .get("grpc-status")
+        .is_some_and(|status| matches!(status.as_bytes(), b"2" | b"4" | b"12" | b"13" | b"14" | b"15"))
+}
+
 impl Body for ResponseBody {
     type Data = Bytes;
     type Error = io::Error;
@@ -67,8 +81,14 @@ impl Body for ResponseBody {
             Content::Http1(body) => ready!(Pin::new(body).poll_frame(context)),
             Content::Passed(incoming) => ready!(Pin::new(incoming).poll_frame(context).map_err(io::Error::other)),
         };
-        if let (Some(exchange), Some(Ok(frame))) = (&mut self.exchange, &frame) {
-            exchange.bytes += frame.data_ref().map_or(0, |data| u64::try_from(data.len()).unwrap_or(0));
+        if let (Some(exchange), Some(frame)) = (&mut self.exchange, &frame) {
+            match frame {
+                Ok(frame) if frame.trailers_ref().is_some_and(has_grpc_error) => exchange.metered.failed(),
+                Ok(frame) => {
+                    exchange.bytes += frame.data_ref().map_or(0, |data| u64::try_from(data.len()).unwrap_or(0))
+                }
+                Err(_) => exchange.metered.failed(),
+            }
         }
         Poll::Ready(frame)
     }

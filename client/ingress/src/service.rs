@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_ingress_tags::{Action, Declared, ForwardAuth, Middlewares, Operator, Router};
+use orch_model::load::ServiceOwner;
 use orch_model::service::{ServiceRegistration, usable};
 use tokio::time::Instant;
 
@@ -28,8 +29,10 @@ pub(crate) struct ServiceKey {
 pub(crate) struct KnownService {
     /// The instances that should get requests.
     used: Vec<ServiceRegistration>,
-    /// The sets of tags that define routes, newest first. They stay while no instance works.
-    defining: Vec<Vec<String>>,
+    /// The tags of instances that define routes, newest first. They stay while no instance works.
+    defining: Vec<Definition>,
+    /// The tags in the jobs of groups that sleep or wake up.
+    sleeping: Vec<Definition>,
     /// By set of tags.
     declarations: BTreeMap<Vec<String>, Declaration>,
     /// By instance and address.
@@ -42,7 +45,20 @@ pub(crate) struct KnownService {
     pub(crate) idle_since: Option<Instant>,
     /// Whether it has no instances at all. It may be about to get the next one.
     pub(crate) is_gone: bool,
-    metered: Option<Metered>,
+    metered: Vec<Metered>,
+}
+
+/// A set of tags, with the group that has it.
+#[derive(Debug, PartialEq, Eq)]
+struct Definition {
+    tags: Vec<String>,
+    owner: ServiceOwner,
+}
+
+impl Definition {
+    fn belongs_to(&self, metered: &Metered) -> bool {
+        metered.service.covers(&self.owner.job, &self.owner.group)
+    }
 }
 
 #[derive(Debug)]
@@ -66,17 +82,28 @@ impl KnownService {
 
     /// Whether it has no instances, and requests start none.
     pub(crate) fn is_abandoned(&self) -> bool {
-        self.is_gone && !self.metered.as_ref().is_some_and(Metered::is_on_demand)
+        self.is_gone && !self.metered.iter().any(Metered::is_on_demand)
     }
 
-    /// While a service sleeps, the tags in its job define its routes. Takes effect with [`Self::update_routes`].
-    pub(crate) fn set_metered(&mut self, metered: Option<Metered>) {
-        if let Some(asleep) = metered.as_ref().and_then(|it| it.service.on_demand.as_ref()).filter(|_| self.is_gone) {
+    /// While a group sleeps, the tags in its job define its routes. Takes effect with [`Self::update_routes`].
+    pub(crate) fn set_metered(&mut self, metered: Vec<Metered>) {
+        self.sleeping.clear();
+        for group in &metered {
+            let Some(asleep) = &group.service.on_demand else { continue };
+            if self.is_gone {
+                // The tags of its last instance may be those of an earlier version.
+                self.defining.retain(|definition| !definition.belongs_to(group));
+            }
+            if self.defining.iter().any(|definition| definition.belongs_to(group)) {
+                continue;
+            }
             // Only an instance has a port.
-            let tags: Vec<_> = asleep.tags.iter().filter(|tag| !tag.contains(".server.port=${")).cloned().collect();
-            self.middlewares = orch_ingress_tags::middlewares_in(&tags);
-            self.defining = vec![tags];
+            let tags = asleep.tags.iter().filter(|tag| !tag.contains(".server.port=${")).cloned().collect();
+            self.sleeping.push(Definition { tags, owner: group.service.owner.clone().unwrap_or_default() });
             self.create_index.get_or_insert(asleep.job_create_index);
+        }
+        if let Some(first) = self.sleeping.first().filter(|_| self.defining.is_empty()) {
+            self.middlewares = orch_ingress_tags::middlewares_in(&first.tags);
         }
         self.metered = metered;
     }
@@ -87,15 +114,21 @@ impl KnownService {
         // By jobs: allocations are replaced, so that a proxy that starts later would decide otherwise.
         self.create_index = self.create_index.or(instances.iter().map(|instance| instance.job_create_index).min());
         self.used = usable(&instances).cloned().collect();
-        let candidates = if self.used.is_empty() && self.defining.is_empty() { &instances } else { &self.used };
+        let is_undefined = self.defining.is_empty() && self.sleeping.is_empty();
+        let candidates = if self.used.is_empty() && is_undefined { &instances } else { &self.used };
         // Canaries must be promoted first.
         let has_promoted = candidates.iter().any(|instance| !instance.canary);
         let mut defining: Vec<_> = candidates.iter().filter(|instance| !instance.canary || !has_promoted).collect();
         defining.sort_by_key(|it| Reverse((it.job_create_index, it.job_version, it.create_index)));
-        defining.dedup_by(|one, other| one.tags == other.tags);
+        defining.dedup_by(|one, other| {
+            (&one.tags, &one.job_id, &one.task_group) == (&other.tags, &other.job_id, &other.task_group)
+        });
         if let Some(newest) = defining.first() {
             self.middlewares = orch_ingress_tags::middlewares_in(&newest.tags);
-            self.defining = defining.iter().map(|instance| instance.tags.clone()).collect();
+            self.defining = defining
+                .iter()
+                .map(|instance| Definition { tags: instance.tags.clone(), owner: ServiceOwner::of(instance) })
+                .collect();
         }
     }
 
@@ -106,7 +139,8 @@ impl KnownService {
 
     pub(crate) fn update_routes(&mut self, key: &ServiceKey, config: &Config, operator: &Operator, now: Instant) {
         let mut known = std::mem::take(&mut self.declarations);
-        for tags in self.defining.iter().chain(self.used.iter().map(|instance| &instance.tags)) {
+        let defining = self.defining.iter().chain(&self.sleeping).map(|definition| &definition.tags);
+        for tags in defining.clone().chain(self.used.iter().map(|instance| &instance.tags)) {
             if !self.declarations.contains_key(tags) {
                 self.declarations
                     .insert(tags.clone(), known.remove(tags).unwrap_or_else(|| declare(key, tags, config, operator)));
@@ -114,7 +148,7 @@ impl KnownService {
         }
         self.warnings.clear();
         let mut declared: Vec<DeclaredRoute> = Vec::new();
-        for Declaration { routes, warnings } in self.defining.iter().map(|tags| &self.declarations[tags]) {
+        for Declaration { routes, warnings } in defining.map(|tags| &self.declarations[tags]) {
             self.warnings.extend(warnings.iter().cloned());
             let is_new =
                 |route: &&DeclaredRoute| declared.iter().all(|newer| !newer.router.is_version_of(&route.router));
@@ -124,18 +158,31 @@ impl KnownService {
         let backends: Vec<_> = declared.iter().map(|route| self.backends_of(&route.router, &former, config)).collect();
         self.idle_since = backends.iter().all(Vec::is_empty).then(|| self.idle_since.unwrap_or(now));
         let (idle_since, create_index) = (self.idle_since, self.create_index.unwrap_or(0));
-        let metered = &self.metered;
         let route = |(DeclaredRoute { router, name, entry_points }, backends)| {
             let service = Arc::new(Service {
                 target: router.target.clone(),
                 backends,
                 idle_since,
                 create_index,
-                metered: metered.clone(),
+                awaited: self.awaited_at(&router).cloned(),
             });
             Route { router, name, service, entry_points }
         };
         self.routes = declared.into_iter().zip(backends).map(route).collect();
+    }
+
+    /// The metered group that the requests of a route wait for.
+    fn awaited_at(&self, router: &Router) -> Option<&Metered> {
+        if self.metered.is_empty() {
+            return None;
+        }
+        let declares = |definition: &&Definition| {
+            self.declarations[&definition.tags].routes.iter().any(|route| route.router.is_version_of(router))
+        };
+        let declaring = self.defining.iter().chain(&self.sleeping).filter(declares);
+        Metered::awaited(
+            declaring.filter_map(|definition| self.metered.iter().find(|group| definition.belongs_to(group))),
+        )
     }
 
     /// The instances that declare a route. Those that are `known` keep their state.
@@ -159,7 +206,7 @@ impl KnownService {
                 };
             let key = (instance.id.clone(), address.clone());
             // Canaries change their share when they are promoted.
-            let new = Backend::new(instance, address, self.metered.as_ref().and_then(|it| it.service.canary_share));
+            let new = Backend::new(instance, address, &self.metered);
             let backend =
                 known.get(&key).filter(|backend| backend.is_like(&new)).cloned().unwrap_or_else(|| Arc::new(new));
             backends.push(Arc::clone(self.backends.entry(key).or_insert(backend)));

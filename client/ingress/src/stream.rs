@@ -158,12 +158,10 @@ async fn connect(
             return StatusCode::FORBIDDEN;
         }
         let service = &route.service;
-        let backend = choose(&service.backends, &tried);
-        exchange.meter(service, backend.is_none());
-        let Some(backend) = backend else {
+        let Some(backend) = choose(&service.backends, &tried) else {
+            exchange.metered.hold(service.awaited.as_ref());
             let deadline = service.patient_until(began);
             if Instant::now() >= deadline {
-                exchange.record_attempt(None, began, true);
                 return StatusCode::SERVICE_UNAVAILABLE;
             }
             let next = if tried.is_empty() { deadline } else { deadline.min(Instant::now() + RETRY_DELAY) };
@@ -172,14 +170,13 @@ async fn connect(
             continue;
         };
         exchange.open = Some(backend.begin());
-        let attempted = Instant::now();
-        let connected = backend.connect().await;
-        exchange.record_attempt(Some(&backend), attempted, connected.is_none());
-        let Some(mut instance) = connected else {
+        exchange.metered.attempt(&backend);
+        let Some(mut instance) = backend.connect().await else {
             exchange.open = None;
             tried.push(backend.id.clone());
             continue;
         };
+        exchange.metered.answered();
         let announced = match service.target.proxy_protocol.map(|version| header(version, from.client, from.own)) {
             Some(Ok(header)) => instance.write_all(&header).await,
             Some(Err(error)) => Err(error),

@@ -74,13 +74,14 @@ pub(crate) struct Service {
     /// Since when there is none.
     pub(crate) idle_since: Option<Instant>,
     pub(crate) create_index: u64,
-    pub(crate) metered: Option<Metered>,
+    /// The metered group that requests wait for while there is no instance.
+    pub(crate) awaited: Option<Metered>,
 }
 
 impl Service {
     /// Until when a request of this time waits for an instance.
     pub(crate) fn patient_until(&self, began: Instant) -> Instant {
-        match &self.metered {
+        match &self.awaited {
             Some(_) if self.start_failure().is_some() => began,
             Some(metered) if metered.is_on_demand() => began + PATIENCE,
             Some(_) | None => self.idle_since.unwrap_or(began).min(began) + PATIENCE,
@@ -89,7 +90,7 @@ impl Service {
 
     /// Why it has no instance, and none is coming.
     pub(crate) fn start_failure(&self) -> Option<&str> {
-        self.metered.as_ref().filter(|_| self.backends.is_empty())?.start_failure()
+        self.awaited.as_ref().filter(|_| self.backends.is_empty())?.start_failure()
     }
 }
 

@@ -9,10 +9,10 @@ use tokio::time::Instant;
 
 use crate::FastMap;
 use crate::access_log::{AccessLog, LoggedRequest};
-use crate::backend::{Backend, OpenRequest};
+use crate::backend::OpenRequest;
 use crate::control::Series;
 use crate::meter::MeteredRequest;
-use crate::table::{RouteName, Service};
+use crate::table::RouteName;
 
 /// Status of requests whose client has gone before the response.
 const CLIENT_GONE: u16 = 499;
@@ -42,8 +42,7 @@ pub(crate) struct Exchange {
     pub(crate) name: Option<Arc<RouteName>>,
     /// The instance that works on it until the last byte of its response.
     pub(crate) open: Option<OpenRequest>,
-    /// Set if its service is metered.
-    metered: Option<MeteredRequest>,
+    pub(crate) metered: MeteredRequest,
     /// Places in the limits of its route.
     pub(crate) places: Vec<OwnedSemaphorePermit>,
     pub(crate) status: u16,
@@ -62,7 +61,7 @@ impl Traffic {
             request: self.log.as_ref().map(|_| Box::new(describe())),
             name: None,
             open: None,
-            metered: None,
+            metered: MeteredRequest::default(),
             places: Vec::new(),
             status: CLIENT_GONE,
             bytes: 0,
@@ -92,22 +91,6 @@ impl Traffic {
         let name = name.unwrap_or_default();
         let key = SeriesKey { name, version: backend.map(|backend| backend.version), status: exchange.status };
         *self.series.lock().entry(key).or_default().entry(step_of(took)).or_default() += 1;
-    }
-}
-
-impl Exchange {
-    /// Counts it for a metered service, once, and sets whether it waits for an instance.
-    pub(crate) fn meter(&mut self, service: &Service, is_held: bool) {
-        if let Some(metered) = &service.metered {
-            self.metered.get_or_insert_with(|| metered.enter()).set_held(is_held);
-        }
-    }
-
-    /// Records the result of an attempt. Without a `backend`, the proxy has refused the request.
-    pub(crate) fn record_attempt(&self, backend: Option<&Backend>, began: Instant, is_error: bool) {
-        if let Some(metered) = &self.metered {
-            metered.record(backend, began.elapsed(), is_error);
-        }
     }
 }
 

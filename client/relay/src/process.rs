@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use orch_catalog::Catalog;
 use orch_dns::{Server, Sources};
-use orch_ingress::meter::{Metered, Meters};
+use orch_ingress::meter::{MeteredServices, Meters};
 use orch_ingress::{AddressPolicy, child};
-use orch_model::load::ServiceName;
 use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{broadcast, mpsc, watch};
@@ -77,7 +76,7 @@ struct Relay {
     directory: AgentDirectory,
     meters: Meters,
     /// The services of `meters`, for upstreams.
-    metered: watch::Sender<BTreeMap<ServiceName, Metered>>,
+    metered: watch::Sender<MeteredServices>,
     listeners: BTreeMap<String, ServedListener>,
     tasks: TaskTracker,
 }

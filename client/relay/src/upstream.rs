@@ -1,19 +1,18 @@
 //! Passes the connections of tasks on to the instances of a service.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use orch_catalog::{Catalog, Instances, Interest, in_nearest_namespace};
 use orch_ingress::AddressPolicy;
 use orch_ingress::backend::{Backend, OpenRequest, choose};
-use orch_ingress::meter::{Metered, MeteredRequest};
+use orch_ingress::meter::{Metered, MeteredRequest, MeteredServices};
 use orch_model::load::ServiceName;
 use orch_model::service::{ServiceRegistration, usable};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::listener::Destination;
 
@@ -26,7 +25,7 @@ pub(crate) struct Upstream {
     destination: Destination,
     catalog: Arc<Catalog>,
     addresses: AddressPolicy,
-    metered: watch::Receiver<BTreeMap<ServiceName, Metered>>,
+    metered: watch::Receiver<MeteredServices>,
     known: Mutex<KnownBackends>,
     _interest: Interest,
 }
@@ -35,7 +34,7 @@ pub(crate) struct Upstream {
 #[derive(Default)]
 struct KnownBackends {
     instances: Instances,
-    canary_share: Option<u8>,
+    metered: Vec<Metered>,
     backends: Arc<[Arc<Backend>]>,
 }
 
@@ -44,7 +43,7 @@ impl Upstream {
         destination: Destination,
         catalog: Arc<Catalog>,
         addresses: AddressPolicy,
-        metered: watch::Receiver<BTreeMap<ServiceName, Metered>>,
+        metered: watch::Receiver<MeteredServices>,
     ) -> Self {
         let _interest = catalog.follow(&destination.service);
         Self { destination, catalog, addresses, metered, known: Mutex::default(), _interest }
@@ -52,66 +51,62 @@ impl Upstream {
 
     /// Connects a task with an instance until one of them ends.
     pub(crate) async fn pass_on(self: Arc<Self>, mut client: TcpStream) {
-        let mut request = None;
+        let mut request = MeteredRequest::default();
         let Ok(Some((mut instance, _open))) = timeout(PATIENCE, self.connect(&mut request)).await else { return };
         // Either side may end the connection in any way.
         drop(client.set_nodelay(true));
         drop(tokio::io::copy_bidirectional(&mut client, &mut instance).await);
     }
 
-    async fn connect(&self, request: &mut Option<MeteredRequest>) -> Option<(TcpStream, OpenRequest)> {
+    async fn connect(&self, request: &mut MeteredRequest) -> Option<(TcpStream, OpenRequest)> {
         let mut changes = self.catalog.changes();
         loop {
             let (metered, mut tried) = (self.metered(), Vec::new());
-            if request.is_none() {
-                *request = metered.as_ref().map(Metered::enter);
-            }
-            let share = metered.as_ref().and_then(|metered| metered.service.canary_share);
-            while let Some(backend) = choose(&self.backends(share), &tried) {
-                request.iter_mut().for_each(|request| request.set_held(false));
-                let (open, began) = (backend.begin(), Instant::now());
-                let connected = backend.connect().await;
-                request.iter().for_each(|request| request.record(Some(&backend), began.elapsed(), connected.is_none()));
-                match connected {
-                    Some(instance) => return Some((instance, open)),
-                    None => tried.push(backend.id.clone()),
+            while let Some(backend) = choose(&self.backends(&metered), &tried) {
+                let open = backend.begin();
+                request.attempt(&backend);
+                if let Some(instance) = backend.connect().await {
+                    request.answered();
+                    return Some((instance, open));
                 }
+                tried.push(backend.id.clone());
             }
-            let is_coming = match metered.filter(Metered::is_on_demand) {
+            let awaited = Metered::awaited(&metered);
+            request.hold(awaited);
+            let is_coming = match awaited.filter(|group| group.is_on_demand()) {
                 Some(sleeper) => sleeper.start_failure().is_none(),
                 None => !self.catalog.is_withdrawn(&self.destination.service),
             };
             if !is_coming {
                 return None;
             }
-            request.iter_mut().for_each(|request| request.set_held(true));
             drop(timeout(RETRY_DELAY, changes.changed()).await);
         }
     }
 
-    /// The service that the upstream leads to, if it is metered. One without instances counts if it sleeps.
-    fn metered(&self) -> Option<Metered> {
+    /// The metered groups that offer the upstream's service. A service without instances counts if it sleeps.
+    fn metered(&self) -> Vec<Metered> {
         let (all, Destination { service, namespace, is_exact, .. }) = (self.metered.borrow(), &self.destination);
         let of = |namespace: &str| all.get(&ServiceName::new(namespace, service)).cloned();
         if all.is_empty() {
-            return None;
+            return Vec::new();
         }
         let instances = self.catalog.look_up(service).unwrap_or_default();
         let is_own = *is_exact || instances.iter().any(|instance| instance.namespace == *namespace);
-        of(namespace).or_else(|| of("default").filter(|_| !is_own))
+        of(namespace).or_else(|| of("default").filter(|_| !is_own)).unwrap_or_default()
     }
 
-    fn backends(&self, canary_share: Option<u8>) -> Arc<[Arc<Backend>]> {
+    fn backends(&self, metered: &[Metered]) -> Arc<[Arc<Backend>]> {
         let mut known = self.known.lock();
         if let Some(instances) = self.catalog.look_up(&self.destination.service)
-            && (!Arc::ptr_eq(&known.instances, &instances) || known.canary_share != canary_share)
+            && (!Arc::ptr_eq(&known.instances, &instances) || known.metered != metered)
         {
             let backend = |instance: &ServiceRegistration| {
                 let address = self.addresses.address_of(&instance.address, instance.port).ok()?;
-                Some(Arc::new(Backend::new(instance, address.to_string(), canary_share)))
+                Some(Arc::new(Backend::new(instance, address.to_string(), metered)))
             };
             let backends = usable(&candidates(&self.destination, &instances)).filter_map(backend).collect();
-            *known = KnownBackends { instances, canary_share, backends };
+            *known = KnownBackends { instances, metered: metered.to_vec(), backends };
         }
         Arc::clone(&known.backends)
     }
@@ -154,7 +149,7 @@ mod tests {
                 namespace: "default".into(),
                 name: "db".into(),
                 on_demand,
-                canary_share: None,
+                ..MeteredService::default()
             }]);
             meters.services().clone()
         };
@@ -163,7 +158,7 @@ mod tests {
         let destination = Destination { service: "db".into(), namespace: "default".into(), ..Destination::default() };
         let addresses = AddressPolicy { serves_loopback: true, denied_ports: Vec::new() };
         let upstream = Upstream::new(destination, Arc::clone(&catalog), addresses, metered.subscribe());
-        assert!(timeout(PATIENCE, upstream.connect(&mut None)).await.unwrap().is_none());
+        assert!(timeout(PATIENCE, upstream.connect(&mut MeteredRequest::default())).await.unwrap().is_none());
 
         metered.send_replace(configure(&mut meters, None));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -178,7 +173,7 @@ mod tests {
             while meters.next_report().await.iter().all(|traffic| traffic.held == 0) {}
             catalog.apply(ChangedServices::of("db", 1, vec![instance]));
         };
-        let mut request = None;
+        let mut request = MeteredRequest::default();
         let both = async { tokio::join!(upstream.connect(&mut request), start) };
         assert!(timeout(PATIENCE, both).await.unwrap().0.is_some());
     }

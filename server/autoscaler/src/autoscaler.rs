@@ -243,7 +243,8 @@ impl Autoscaler {
         self.reports.proxies.insert((report.node, kind), now);
         self.reports.any_proxy = now;
         for traffic in services {
-            for key in self.readers.get(&traffic.service).into_iter().flatten() {
+            let readers = self.readers.get(&traffic.service).into_iter().flatten();
+            for key in readers.filter(|key| traffic.counts_for(key.job.job_id.as_str(), &key.group)) {
                 let Some((managed, (row, group))) = self.groups.get_mut(key).zip(find(state, key)) else { continue };
                 managed.controller.traffic.record(now, (report.node, kind), traffic);
                 let need = managed.controller.urgent_need(now, count_of(group)).filter(|_| !managed.is_proposing);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use orch_model::allocation::{ClientStatus, EventKind, TaskRunState};
 use orch_model::deployment::DeploymentStatus;
 use orch_model::job::TaskGroup;
-use orch_model::load::{MeteredService, OnDemand, fixed_services};
+use orch_model::load::{MeteredService, OnDemand, ServiceOwner, fixed_services};
 use orch_model::scaling::Policy;
 use orch_model::{Allocation, JobKey, document};
 use orch_state::{JobRow, Scope, State, Table};
@@ -101,6 +101,7 @@ fn services_of(state: &State, row: &JobRow, autoscaler: &AutoscalerConfig) -> Ve
         found.extend(fixed_services(job, group).into_iter().map(|(name, tags)| MeteredService {
             namespace: job.namespace.to_string(),
             name,
+            owner: Some(ServiceOwner::new(job.id.as_str(), &group.name)),
             on_demand: sleeps.then(|| OnDemand {
                 tags,
                 job_create_index: job.create_index.0,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use orch_model::deployment::DeploymentStatus;
 use orch_model::load::{Load, LoadReport, ServiceName, fixed_services};
-use orch_model::{DeploymentId, Timestamp};
+use orch_model::{DeploymentId, JobId, Timestamp};
 use orch_state::State;
 use orch_state::commands::DeploymentChange;
 
@@ -16,6 +16,7 @@ pub struct CanaryAnalyses(BTreeMap<(DeploymentId, String), Analysis>);
 
 #[derive(Debug)]
 struct Analysis {
+    job: JobId,
     /// Version of the canaries.
     version: u64,
     services: Vec<ServiceName>,
@@ -33,7 +34,12 @@ impl CanaryAnalyses {
                 let new = || {
                     let services = fixed_services(&row.job, group);
                     let services = services.iter().map(|(name, _)| ServiceName::new(row.job.namespace.as_str(), name));
-                    Analysis { version: row.job.version, services: services.collect(), judge: CanaryJudge::default() }
+                    Analysis {
+                        job: row.job.id.clone(),
+                        version: row.job.version,
+                        services: services.collect(),
+                        judge: CanaryJudge::default(),
+                    }
                 };
                 let key = (deployment.id, group.name.clone());
                 let analysis = known.remove(&key).unwrap_or_else(new);
@@ -47,11 +53,11 @@ impl CanaryAnalyses {
     }
 
     pub fn record(&mut self, reports: &[LoadReport]) {
-        for Analysis { version, services, judge } in self.0.values_mut() {
+        for ((_, group), Analysis { job, version, services, judge }) in &mut self.0 {
             for report in reports {
                 let Load::Traffic(_, all) = &report.load else { continue };
                 all.iter()
-                    .filter(|traffic| services.contains(&traffic.service))
+                    .filter(|traffic| services.contains(&traffic.service) && traffic.counts_for(job.as_str(), group))
                     .for_each(|it| judge.record(it, *version));
             }
         }

@@ -1,5 +1,6 @@
 mod connections;
 mod ip_strategies;
+mod outcomes;
 mod transports;
 
 use std::net::SocketAddr;
