@@ -15,8 +15,13 @@ use serde::Deserialize;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// One series with the 11,000 points that Prometheus allows takes about 400 KB.
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
+/// Prometheus refuses more than 11,000 points.
+const MAX_STEPS: u64 = 10_999;
 /// The longest message of Prometheus that is repeated.
 const MAX_MESSAGE: usize = 400;
+
+/// The gap of an answer that calls itself partial.
+const PARTIAL: &str = "the answer is partial";
 
 /// A query has no result that a policy could use.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -33,6 +38,14 @@ pub enum QueryError {
     TooLarge,
     #[error("the query returns {0}, which is not a number")]
     NotANumber(String),
+}
+
+/// The values of a series, oldest first.
+#[derive(Debug, Clone, PartialEq)]
+pub struct QueryResult {
+    pub values: Vec<f64>,
+    /// Why they may cover only a part of the data.
+    pub gap: Option<String>,
 }
 
 /// A client of one Prometheus.
@@ -68,17 +81,41 @@ impl Prometheus {
         Ok(Self { endpoint, login })
     }
 
-    /// The values of the only series, one a second from `start` to `end`; without `start`, that at `end`.
-    pub async fn query(&self, query: &str, start: Option<Timestamp>, end: Timestamp) -> Result<Vec<f64>, QueryError> {
+    /// The values of the only series, from `start` to `end`; without `start`, that at `end`.
+    pub async fn query(
+        &self,
+        query: &str,
+        start: Option<Timestamp>,
+        end: Timestamp,
+    ) -> Result<QueryResult, QueryError> {
+        let result = self.send(&[("query", query)], start, end).await?;
+        if result.gap.is_none() {
+            return Ok(result);
+        }
+        // Thanos reports a missing store as a warning, but Prometheus also warns of harmless things. A request that forbids
+        // partial answers tells them apart. It comes second, because a partial answer can still justify more instances.
+        let strict = [("query", query), ("partial_response", "false"), ("deny_partial_response", "1")];
+        let whole = self.send(&strict, start, end).await;
+        Ok(whole.map_or(result, |whole| QueryResult { gap: whole.gap.filter(|gap| gap == PARTIAL), ..whole }))
+    }
+
+    async fn send(
+        &self,
+        parameters: &[(&str, &str)],
+        start: Option<Timestamp>,
+        end: Timestamp,
+    ) -> Result<QueryResult, QueryError> {
         let seconds = |time: Timestamp| format!("{}.{:03}", time.0 / 1_000_000_000, time.0 / 1_000_000 % 1000);
         let mut url = self.endpoint.url.clone();
         let route = if start.is_some() { "query_range" } else { "query" };
         url.set_path(&format!("{}/api/v1/{route}", self.endpoint.url.path().trim_end_matches('/')));
         let times = match start {
-            Some(start) => vec![("start", seconds(start)), ("end", seconds(end)), ("step", "1".to_owned())],
+            Some(start) => {
+                vec![("start", seconds(start)), ("end", seconds(end)), ("step", step(start, end).to_string())]
+            }
             None => vec![("time", seconds(end))],
         };
-        url.query_pairs_mut().extend_pairs(times).append_pair("query", query);
+        url.query_pairs_mut().extend_pairs(times).extend_pairs(parameters);
         let mut request = self.endpoint.http.get(url).headers(self.endpoint.headers.clone());
         if let Some((user, password)) = &self.login {
             request = request.basic_auth(user, Some(password.reveal()));
@@ -95,11 +132,20 @@ impl Prometheus {
     }
 }
 
+/// Seconds between two points: 1, unless the range is too long for that.
+fn step(start: Timestamp, end: Timestamp) -> u64 {
+    end.since(start).to_std().as_secs().div_ceil(MAX_STEPS).max(1)
+}
+
 #[derive(Deserialize)]
 struct Response {
     data: Option<Data>,
     #[serde(default)]
     error: String,
+    warnings: Option<Vec<String>>,
+    /// Set by a cluster of VictoriaMetrics.
+    #[serde(default, rename = "isPartial")]
+    is_partial: bool,
 }
 
 #[derive(Deserialize)]
@@ -120,7 +166,7 @@ struct Series {
 /// A time and its value.
 type Point = (serde::de::IgnoredAny, String);
 
-fn values(status: u16, body: &[u8]) -> Result<Vec<f64>, QueryError> {
+fn values(status: u16, body: &[u8]) -> Result<QueryResult, QueryError> {
     let refused = |message: &str| QueryError::Refused { status, message: message.chars().take(MAX_MESSAGE).collect() };
     let response: Response =
         serde_json::from_slice(body).map_err(|_| refused("the body is not the result of a query"))?;
@@ -133,14 +179,14 @@ fn values(status: u16, body: &[u8]) -> Result<Vec<f64>, QueryError> {
             series.into_iter().flat_map(|series| series.values.into_iter().chain(series.value)).collect()
         }
     };
-    if points.is_empty() {
-        return Err(QueryError::Empty);
-    }
-    let number = |(_, text): Point| {
-        let number = text.parse().ok().filter(|number: &f64| number.is_finite());
-        number.ok_or_else(|| QueryError::NotANumber(text.chars().take(MAX_MESSAGE).collect()))
-    };
-    points.into_iter().map(number).collect()
+    let number = |text: &str| text.parse().ok().filter(|number: &f64| number.is_finite());
+    // A ratio is NaN whenever there was no traffic, so only the newest point has to be a number.
+    let (_, newest) = points.last().ok_or(QueryError::Empty)?;
+    number(newest).ok_or_else(|| QueryError::NotANumber(newest.chars().take(MAX_MESSAGE).collect()))?;
+    let values = points.iter().filter_map(|(_, text)| number(text)).collect();
+    let warning =
+        response.warnings.iter().flatten().next().map(|warning| format!("{PARTIAL}: {warning:.MAX_MESSAGE$}"));
+    Ok(QueryResult { values, gap: response.is_partial.then(|| PARTIAL.to_owned()).or(warning) })
 }
 
 #[cfg(test)]
@@ -154,6 +200,7 @@ mod tests {
                 200,
                 format!(r#"{{"status":"success","data":{{"resultType":"{kind}","result":{result}}}}}"#).as_bytes(),
             )
+            .map(|result| result.values)
         };
         assert_eq!(result("matrix", r#"[{"metric":{},"values":[[1.5,"2"],[2.5,"3e1"]]}]"#), Ok(vec![2.0, 30.0]));
         assert_eq!(result("vector", r#"[{"metric":{},"value":[1,"7"]}]"#), Ok(vec![7.0]));
@@ -161,6 +208,8 @@ mod tests {
         assert_eq!(result("vector", "[]"), Err(QueryError::Empty));
         assert_eq!(result("vector", r#"[{"value":[1,"7"]},{"value":[1,"8"]}]"#), Err(QueryError::SeveralSeries(2)));
         assert_eq!(result("scalar", r#"[1,"+Inf"]"#), Err(QueryError::NotANumber("+Inf".into())));
+        assert_eq!(result("matrix", r#"[{"values":[[1,"NaN"],[2,"3"]]}]"#), Ok(vec![3.0]));
+        assert_eq!(result("matrix", r#"[{"values":[[1,"3"],[2,"NaN"]]}]"#), Err(QueryError::NotANumber("NaN".into())));
         let refused = values(400, br#"{"status":"error","error":"parse error"}"#).unwrap_err();
         assert_eq!(refused.to_string(), "Prometheus answers with status 400: parse error");
     }
@@ -194,6 +243,40 @@ mod tests {
         for line in ["GET /prom/api/v1/query?time=1.500&query=a%26b HTTP/1.1", "authorization: Basic YTpi", "x-org: 7"]
         {
             assert!(received.iter().any(|it| it == line), "{line} {received:?}");
+        }
+    }
+
+    #[test]
+    fn a_long_window_has_longer_steps() {
+        let steps =
+            [0, 60, 3 * 3600, 4 * 3600].map(|seconds| step(Timestamp(1), Timestamp(1 + seconds * 1_000_000_000)));
+        assert_eq!(steps, [1, 1, 1, 2]);
+    }
+
+    #[tokio::test]
+    async fn a_warning_is_a_gap_only_if_a_whole_answer_is_refused() {
+        use std::io::{BufRead as _, BufReader, Write as _};
+        for (mark, refused_parameter, expected) in [
+            (r#""warnings":["a hint"]"#, "none", None),
+            (r#""warnings":["store 2"]"#, "&partial_response=false", Some("the answer is partial: store 2")),
+            (r#""isPartial":true"#, "&deny_partial_response=1", Some(PARTIAL)),
+            (r#""isPartial":true"#, "none", Some(PARTIAL)),
+        ] {
+            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            let address = format!("http://{}", listener.local_addr().unwrap());
+            std::thread::spawn(move || {
+                for mut stream in listener.incoming().map(Result::unwrap) {
+                    let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+                    let head: String = lines.take_while(|line| !line.is_empty()).collect();
+                    let data = r#""data":{"resultType":"scalar","result":[1,"7"]}"#;
+                    let (status, field) =
+                        if head.contains(refused_parameter) { (503, r#""error":"away""#) } else { (200, data) };
+                    write!(stream, "HTTP/1.0 {status} \r\n\r\n{{{mark},{field}}}").unwrap();
+                }
+            });
+            let prometheus = Prometheus::open([("address".into(), address)].into()).unwrap();
+            let result = prometheus.query("q", None, Timestamp(1)).await.unwrap();
+            assert_eq!((result.values, result.gap.as_deref()), (vec![7.0], expected));
         }
     }
 }

@@ -9,8 +9,23 @@ use crate::group::GroupStatus;
 use crate::readings::{Reading, Sample};
 use crate::strategy::recommend;
 
-/// The results of external queries, by the position of their check: values oldest first, or why there are none.
-pub type Answers = BTreeMap<usize, Result<Vec<f64>, String>>;
+/// The results of external queries, by the position of their check.
+pub type Answers = BTreeMap<usize, QueryAnswer>;
+
+/// The result of an external query.
+#[derive(Debug, Clone, Default)]
+pub struct QueryAnswer {
+    /// Oldest first.
+    pub values: Vec<f64>,
+    /// Why the values are incomplete or absent.
+    pub gap: Option<String>,
+}
+
+impl QueryAnswer {
+    pub const fn failed(reason: String) -> Self {
+        Self { values: Vec::new(), gap: Some(reason) }
+    }
+}
 
 /// The readings of a check whose query nodes measure.
 #[derive(Debug, Default)]
@@ -74,12 +89,7 @@ pub(crate) fn applies(check: &Check, now: Timestamp) -> bool {
 }
 
 impl CheckInput<'_> {
-    pub(crate) fn run(
-        &self,
-        check: &Check,
-        series: &CheckSeries,
-        answer: Option<&Result<Vec<f64>, String>>,
-    ) -> CheckResult {
+    pub(crate) fn run(&self, check: &Check, series: &CheckSeries, answer: Option<&QueryAnswer>) -> CheckResult {
         let Self { policy, group, now } = *self;
         let is_asleep = group.count == 0 && policy.idle_after.is_some();
         if !applies(check, now) || is_asleep && check.query().is_some() {
@@ -88,10 +98,9 @@ impl CheckInput<'_> {
         let (mut readings, problem) = match (&check.source, answer) {
             (Source::None, _) => (Vec::new(), None),
             (Source::Latest(_) | Source::Series(_), _) => (series.window(check, now), series.gap.clone()),
-            (Source::External { .. }, Some(Ok(values))) => {
-                (values.iter().map(|value| Reading::of_ready(now, *value, group)).collect(), None)
+            (Source::External { .. }, Some(QueryAnswer { values, gap })) => {
+                (values.iter().map(|value| Reading::of_ready(now, *value, group)).collect(), gap.clone())
             }
-            (Source::External { .. }, Some(Err(error))) => (Vec::new(), Some(error.clone())),
             (Source::External { .. }, None) => (Vec::new(), None),
         };
         let reading = readings.last().map(|reading| reading.value);

@@ -19,5 +19,5 @@ mod strategy;
 mod traffic;
 
 pub use self::autoscaler::{Action, Autoscaler, Event, ExternalQuery};
-pub use self::checks::Answers;
+pub use self::checks::{Answers, QueryAnswer};
 pub use self::group::GroupKey;

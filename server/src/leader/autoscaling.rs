@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use orch_api::scaling::PoolScaling;
-use orch_autoscaler::{Action, Autoscaler, Event, ExternalQuery, GroupKey};
+use orch_autoscaler::{Action, Autoscaler, Event, ExternalQuery, GroupKey, QueryAnswer};
 use orch_model::JobKey;
 use orch_model::scaling::AutoscalingStatus;
 use orch_model::seed::Seed;
@@ -141,10 +141,13 @@ async fn answer(
 ) -> Event<'static> {
     let ask = async |ExternalQuery { check, source, query, start, end }| {
         let Some(prometheus) = context.config.autoscaler.sources.get(&source) else {
-            return (check, Err(format!("the leader's configuration has no block apm {source:?}")));
+            return (check, QueryAnswer::failed(format!("the leader's configuration has no block apm {source:?}")));
         };
         let _turn = turns.acquire().await;
-        (check, prometheus.query(&query, start, end).await.map_err(|error| error.to_string()))
+        match prometheus.query(&query, start, end).await {
+            Ok(result) => (check, QueryAnswer { values: result.values, gap: result.gap }),
+            Err(error) => (check, QueryAnswer::failed(error.to_string())),
+        }
     };
     let mut asked = Vec::new();
     for query in queries {

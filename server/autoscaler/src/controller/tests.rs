@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::QueryAnswer;
 
 /// One group, whose changes take effect at once.
 struct Bench {
@@ -51,8 +52,9 @@ impl Bench {
     /// Evaluates the external checks after `seconds`. Returns the count.
     fn answer(&mut self, seconds: i64, answers: &[Result<Vec<f64>, String>]) -> u32 {
         self.second += seconds;
-        let decision =
-            self.controller.evaluate(at(self.second), &self.group, &answers.iter().cloned().enumerate().collect());
+        let whole = |values| QueryAnswer { values, gap: None };
+        let answers = answers.iter().cloned().map(|answer| answer.map_or_else(QueryAnswer::failed, whole));
+        let decision = self.controller.evaluate(at(self.second), &self.group, &answers.enumerate().collect());
         self.apply(decision);
         self.group.count
     }
@@ -334,5 +336,16 @@ proptest! {
         bench.controller.restart(at(bench.second));
         prop_assert_eq!(bench.hold(299, Some(0.0)), count);
         prop_assert_eq!(bench.hold(11, Some(0.0)), 0);
+    }
+}
+
+#[test]
+fn a_partial_answer_adds_instances_but_removes_none() {
+    for (value, expected) in [(1.0, None), (5.0, Some(5))] {
+        let mut bench =
+            Bench::new(1, 9, 3, json!({"cooldown": "1m", "check": {"load": external("pass-through", json!({}))}}));
+        let partial = QueryAnswer { values: vec![value], gap: Some("a store is away".into()) };
+        let decision = bench.controller.evaluate(at(600), &bench.group, &[(0, partial)].into());
+        assert_eq!(decision.map(|decision| decision.count), expected);
     }
 }
