@@ -31,6 +31,8 @@ pub(crate) struct GroupStatus<'s> {
     /// Allocations that run, or whose node is cut off.
     pub(crate) allocs: Vec<&'s Allocation>,
     pub(crate) ready: u32,
+    /// The canaries among the `ready` instances. They run beside the count.
+    pub(crate) canaries: u32,
     pub(crate) rollout: Rollout,
     /// Whether its dependencies are met for the current version, and it has not been scaled since the submission.
     pub(crate) has_passed_gate: bool,
@@ -80,6 +82,8 @@ impl<'s> GroupStatus<'s> {
             count: count_of(group),
             limit: limit.unwrap_or(u32::MAX),
             ready: u32::try_from(allocs.iter().filter(|alloc| alloc.is_ready()).count()).unwrap_or(u32::MAX),
+            canaries: u32::try_from(allocs.iter().filter(|alloc| alloc.canary && alloc.is_ready()).count())
+                .unwrap_or(u32::MAX),
             allocs,
             rollout: Rollout::of(state, row, group),
             has_passed_gate: row.progress.gates.get(&group.name).is_some_and(Gate::is_open)

@@ -21,7 +21,7 @@ pub(crate) const MAX_SILENCE: Nanos = Nanos::from_secs(15);
 pub(crate) struct Reading {
     pub(crate) time: Timestamp,
     pub(crate) value: f64,
-    /// Instances that the value describes.
+    /// Instances of the count that the value describes.
     pub(crate) instances: u32,
     /// Instances of the count that it leaves out.
     pub(crate) missing: u32,
@@ -30,7 +30,13 @@ pub(crate) struct Reading {
 impl Reading {
     /// A value that describes the ready instances of a group.
     pub(crate) const fn of_ready(time: Timestamp, value: f64, group: &GroupStatus<'_>) -> Self {
-        Self { time, value, instances: group.ready, missing: group.count.saturating_sub(group.ready) }
+        Self::of(time, value, group.ready, group)
+    }
+
+    /// A value that describes so many instances. Counting canaries would add their number to the count at each evaluation.
+    const fn of(time: Timestamp, value: f64, measured: u32, group: &GroupStatus<'_>) -> Self {
+        let instances = measured.saturating_sub(group.canaries);
+        Self { time, value, instances, missing: group.count.saturating_sub(instances) }
     }
 }
 
@@ -88,7 +94,7 @@ impl Sample<'_> {
             Query::Traffic { metric, per_instance: false } => Reading::of_ready(now, self.totals.of(metric), group),
             // The total includes all requests, however many instances are ready.
             Query::Traffic { metric, per_instance: true } => {
-                let instances = group.ready.max(1);
+                let instances = group.ready.saturating_sub(group.canaries).max(1);
                 Reading { time: now, value: self.totals.of(metric) / f64::from(instances), instances, missing: 0 }
             }
         };
@@ -115,7 +121,7 @@ impl Sample<'_> {
             Operation::Min => all.fold(f64::INFINITY, f64::min),
             Operation::Max => all.fold(0.0, f64::max),
         };
-        let reading = Reading { time: self.now, value, instances, missing: self.group.count.saturating_sub(instances) };
+        let reading = Reading::of(self.now, value, instances, self.group);
         (Some(reading), self.gap(self.group.allocs.len() - values.len(), "have no reading"))
     }
 

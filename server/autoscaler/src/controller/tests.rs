@@ -32,6 +32,7 @@ impl Bench {
                 limit: u32::MAX,
                 allocs,
                 ready: count,
+                canaries: 0,
                 rollout,
                 has_passed_gate: false,
                 last_change: None,
@@ -347,5 +348,16 @@ fn a_partial_answer_adds_instances_but_removes_none() {
         let partial = QueryAnswer { values: vec![value], gap: Some("a store is away".into()) };
         let decision = bench.controller.evaluate(at(600), &bench.group, &[(0, partial)].into());
         assert_eq!(decision.map(|decision| decision.count), expected);
+    }
+}
+
+#[test]
+fn a_waiting_canary_does_not_raise_the_count() {
+    for (value, expected) in [(105.0, 2), (200.0, 4)] {
+        let mut bench =
+            Bench::new(1, 9, 2, json!({"check": {"load": external("target-value", json!({"target": 100}))}}));
+        bench.group.ready = 3;
+        bench.group.canaries = 1;
+        assert_eq!(bench.answer(10, &[Ok(vec![value])]), expected);
     }
 }
