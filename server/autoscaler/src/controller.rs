@@ -38,6 +38,8 @@ pub(crate) struct Controller {
     series: Vec<CheckSeries>,
     results: Vec<CheckResult>,
     sampled: Timestamp,
+    /// When the group last waited for its first ready instance.
+    last_starting: Timestamp,
     history: VecDeque<HistoryPoint>,
     recommendation: Option<u32>,
     summary: String,
@@ -52,6 +54,7 @@ impl Controller {
             traffic: GroupTraffic::default(),
             pace: Pace::new(now),
             sampled: now,
+            last_starting: Timestamp::NONE,
             history: VecDeque::new(),
             recommendation: None,
             summary: "Waits for its first evaluation".to_owned(),
@@ -63,6 +66,7 @@ impl Controller {
         (self.pace, self.sampled, self.traffic) = (Pace::new(now), now, GroupTraffic::default());
         self.series.fill_with(CheckSeries::default);
         self.history.clear();
+        self.last_starting = Timestamp::NONE;
     }
 
     /// Takes a reading for each check.
@@ -79,6 +83,7 @@ impl Controller {
 
     /// Runs the checks.
     pub(crate) fn evaluate(&mut self, now: Timestamp, group: &GroupStatus<'_>, answers: &Answers) -> Option<Decision> {
+        self.follow_start(now, group);
         let input = CheckInput { policy: &self.policy, group, now };
         let checks = self.policy.checks.iter().zip(&self.series).enumerate();
         self.results = checks.map(|(at, (check, series))| input.run(check, series, answers.get(&at))).collect();
@@ -183,6 +188,14 @@ impl Controller {
         }
     }
 
+    /// A group is not idle while it wakes up: with rare callers that give up, a slow starter would never serve.
+    fn follow_start(&mut self, now: Timestamp, group: &GroupStatus<'_>) {
+        let wanted_at = self.traffic.last_active.max(self.pace.observed_since);
+        if group.ready == 0 && group.start_time.is_some_and(|limit| now.since(wanted_at) < limit) {
+            self.last_starting = now;
+        }
+    }
+
     /// When the group has been without requests for long enough. A new leader has to hear from all proxies first.
     fn sleeps_at(&self, group: &GroupStatus<'_>) -> Option<Timestamp> {
         let idle_after = self.policy.idle_after.filter(|_| group.count > 0 && group.rollout == Rollout::Settled)?;
@@ -190,7 +203,7 @@ impl Controller {
         let is_needed =
             all.any(|(check, result)| check.query().is_none() && result.wanted.is_some_and(|count| count > 0));
         let increased = group.last_change.filter(|(_, was_increase)| *was_increase).map(|(time, _)| time);
-        let active = self.traffic.last_active.max(increased.unwrap_or_default());
+        let active = self.traffic.last_active.max(self.last_starting).max(increased.unwrap_or_default());
         let at = active.plus(idle_after).max(self.pace.observed_since.plus(idle_after.max(MAX_SILENCE)));
         (!is_needed && self.problem().is_none()).then_some(at)
     }

@@ -7,7 +7,7 @@ use orch_model::deployment::DeploymentStatus;
 use orch_model::job::TaskGroup;
 use orch_model::progress::Gate;
 use orch_model::scaling::ScalingEvent;
-use orch_model::{Allocation, JobKey, Timestamp};
+use orch_model::{Allocation, JobKey, Nanos, Timestamp};
 use orch_state::{JobRow, State};
 
 /// The key in the data of scaling events by which autoscalers name their policy.
@@ -15,6 +15,9 @@ pub(crate) const POLICY_ID: &str = "nomad_policy_id";
 /// The key that only events of this autoscaler have. Its value names the cause of the change.
 pub(crate) const CAUSE: &str = "orch.autoscaler";
 pub(crate) const WAKE: &str = "wake";
+
+/// How long a start may take in a group without a `healthy_deadline`.
+const START_TIME: Nanos = Nanos::from_secs(300);
 
 /// A group of a job.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +36,8 @@ pub(crate) struct GroupStatus<'s> {
     pub(crate) ready: u32,
     /// The canaries among the `ready` instances. They run beside the count.
     pub(crate) canaries: u32,
+    /// Set while an instance makes its first attempt to start: how long that may take.
+    pub(crate) start_time: Option<Nanos>,
     pub(crate) rollout: Rollout,
     /// Whether its dependencies are met for the current version, and it has not been scaled since the submission.
     pub(crate) has_passed_gate: bool,
@@ -85,6 +90,7 @@ impl<'s> GroupStatus<'s> {
             canaries: u32::try_from(allocs.iter().filter(|alloc| alloc.canary && alloc.is_ready()).count())
                 .unwrap_or(u32::MAX),
             allocs,
+            start_time: start_time(state, row, group),
             rollout: Rollout::of(state, row, group),
             has_passed_gate: row.progress.gates.get(&group.name).is_some_and(Gate::is_open)
                 && events.first().is_none_or(|event| event.create_index < job.job_modify_index),
@@ -92,6 +98,15 @@ impl<'s> GroupStatus<'s> {
             foreign_event: events.iter().find(is_foreign).map(|event| event.time),
         }
     }
+}
+
+fn start_time(state: &State, row: &JobRow, group: &TaskGroup) -> Option<Nanos> {
+    let is_starting = |alloc: &Arc<Allocation>| {
+        let is_member = !alloc.is_terminal() && alloc.group_name() == group.name;
+        is_member && !alloc.is_ready() && alloc.tasks.iter().all(|task| task.restarts == 0)
+    };
+    let deadline = group.update.as_ref().and_then(|update| update.healthy_deadline).filter(|time| *time > Nanos::ZERO);
+    state.allocs_of_job(&row.job.key()).any(is_starting).then(|| deadline.unwrap_or(START_TIME))
 }
 
 impl Rollout {

@@ -33,6 +33,7 @@ impl Bench {
                 allocs,
                 ready: count,
                 canaries: 0,
+                start_time: None,
                 rollout,
                 has_passed_gate: false,
                 last_change: None,
@@ -359,5 +360,20 @@ fn a_waiting_canary_does_not_raise_the_count() {
         bench.group.ready = 3;
         bench.group.canaries = 1;
         assert_eq!(bench.answer(10, &[Ok(vec![value])]), expected);
+    }
+}
+
+#[test]
+fn idle_time_begins_when_a_slow_start_has_ended_or_is_overdue() {
+    for (seconds_to_start, ready) in [(100, 1), (200, 0)] {
+        let mut policy = concurrency(10.0);
+        policy["idle_after"] = json!("30s");
+        let mut bench = Bench::new(0, 9, 0, policy);
+        assert_eq!(bench.pass(Some(1.0)), 1);
+        bench.group.ready = 0;
+        bench.group.start_time = Some(Nanos::from_secs(200));
+        assert_eq!(bench.hold(seconds_to_start, Some(0.0)), 1);
+        bench.group.ready = ready;
+        assert_eq!([bench.hold(20, Some(0.0)), bench.hold(20, Some(0.0))], [1, 0]);
     }
 }
