@@ -158,14 +158,35 @@ fn query_text(check: &Check) -> String {
 }
 
 /// Why a check wants its count, for a scaling event.
-pub(crate) fn reason(check: &Check, reading: Option<f64>) -> String {
-    let (name, value) = (&check.name, rounded(reading.unwrap_or_default()));
+pub(crate) fn reason(check: &Check, result: &CheckResult, count: u32) -> String {
+    let (name, value) = (&check.name, rounded(result.reading.unwrap_or_default()));
     match check.strategy {
         Strategy::TargetValue { target, .. } => format!("check {name:?} reads {value}, its target is {target}"),
+        Strategy::Threshold { .. } if result.wanted == Some(count) => {
+            format!("check {name:?} reads {value}, and wants no change")
+        }
         Strategy::Threshold { .. } => format!("check {name:?} reads {value}, and has reached its threshold"),
         Strategy::PassThrough(_) => format!("check {name:?} reads {value}"),
         Strategy::FixedValue(count) => format!("check {name:?} asks for {count}"),
     }
+}
+
+/// Names a threshold that wants fewer instances, if the `deciding` one blocks it only by wanting no change.
+pub(crate) fn blocked_threshold(
+    checks: &[Check],
+    results: &[CheckResult],
+    deciding: usize,
+    count: u32,
+) -> Option<String> {
+    let is_threshold = |check: &Check| matches!(check.strategy, Strategy::Threshold { .. });
+    let blocker =
+        Some(&checks[deciding]).filter(|check| is_threshold(check) && results[deciding].wanted == Some(count))?;
+    let is_blocked = |(check, result): &(&Check, &CheckResult)| {
+        let is_apart = check.group.is_empty() || check.group != blocker.group;
+        is_threshold(check) && is_apart && result.wanted.is_some_and(|wanted| wanted < count)
+    };
+    let (blocked, _) = checks.iter().zip(results).find(is_blocked)?;
+    Some(format!(", which blocks check {:?} unless both have the same `group`", blocked.name))
 }
 
 fn rounded(value: f64) -> f64 {

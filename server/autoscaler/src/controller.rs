@@ -115,10 +115,11 @@ impl Controller {
     fn recommend(&self, group: &GroupStatus<'_>) -> Decision {
         let checks = &self.policy.checks;
         let deciding = checks::deciding(checks, &self.results, group.count, |wanted| self.bounded(wanted, group));
-        let (unbounded, reason) = match deciding.map(|at| (&checks[at], &self.results[at])) {
-            Some((check, result)) => (result.wanted.unwrap_or(group.count), checks::reason(check, result.reading)),
+        let (unbounded, mut reason) = match deciding.map(|at| (&checks[at], &self.results[at])) {
+            Some((check, result)) => (result.wanted.unwrap_or(group.count), checks::reason(check, result, group.count)),
             None => (group.count, "no check has a say".to_owned()),
         };
+        reason.extend(deciding.and_then(|at| checks::blocked_threshold(checks, &self.results, at, group.count)));
         Decision { count: self.bounded(unbounded, group), unbounded, cause: "check", reason }
     }
 

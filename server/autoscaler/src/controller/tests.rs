@@ -377,3 +377,13 @@ fn idle_time_begins_when_a_slow_start_has_ended_or_is_overdue() {
         assert_eq!([bench.hold(20, Some(0.0)), bench.hold(20, Some(0.0))], [1, 0]);
     }
 }
+
+#[test]
+fn a_threshold_that_blocks_another_says_so() {
+    let high = external("threshold", json!({"lower_bound": 70, "delta": 1}));
+    let low = external("threshold", json!({"upper_bound": 30, "delta": -1}));
+    let mut bench = Bench::new(1, 9, 2, json!({"cooldown": "1m", "check": [{"high": high}, {"low": low}]}));
+    assert_eq!(bench.answer(60, &[Ok(vec![5.0; 9]), Ok(vec![5.0; 9])]), 2);
+    let summary = &bench.controller.summary;
+    assert!(summary.contains(r#""high" reads 5, and wants no change, which blocks check "low""#), "{summary}");
+}
