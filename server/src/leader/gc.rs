@@ -383,7 +383,10 @@ impl<'a> GcStep<'a> {
 
     fn is_job_collectable(&mut self, row: &JobRow, key: &JobKey) -> bool {
         // A service without allocations has failed or is scaled to 0, and is still wanted.
-        let is_over = row.job.stop || matches!(row.job.kind(), Some(JobType::Batch | JobType::Sysbatch));
+        // So is a batch job that its policy can scale up from 0.
+        let is_at_zero = row.job.task_groups.iter().any(|group| group.is_autoscaled() && group.count == 0);
+        let is_batch = matches!(row.job.kind(), Some(JobType::Batch | JobType::Sysbatch));
+        let is_over = row.job.stop || is_batch && !is_at_zero;
         let ended = is_over && row.status == JobStatus::Dead && row.live_evals == 0 && row.evaluated;
         if !ended || row.job.create_index == StateIndex(0) || !self.is_old(row.job.submit_time, self.config.jobs) {
             return false;

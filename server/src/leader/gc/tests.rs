@@ -326,3 +326,16 @@ fn each_kind_of_object_has_its_own_threshold() {
     assert_eq!(collected(GcConfig { nodes: zero, ..usual() }), (false, false, false, 1));
     assert!(collected(GcConfig { jobs: zero, ..usual() }).2);
 }
+
+#[test]
+fn a_batch_job_at_zero_stays_while_its_policy_is_enabled() {
+    for (enabled, collected) in [(true, 0), (false, 1)] {
+        let mut job = orch_model::Job { r#type: "batch".into(), ..orch_model::testing::job("queue", 0) };
+        let policy = [("check".to_owned(), serde_json::json!([]))].into();
+        job.task_groups[0].scaling = Some(orch_model::job::ScalingPolicy { enabled, policy, ..Default::default() });
+        let mut world = World::default();
+        world.apply(Command::RegisterJob(Box::new(RegisterJob::new(job, EvalId::from_uuid(Uuid::max())))));
+        world.complete_all();
+        assert_eq!(world.pass(ROWS, &GcConfig::default(), true).0.jobs.len(), collected);
+    }
+}
