@@ -1,4 +1,4 @@
-//! Tasks that wait for other tasks of their group. A task waits once: its restarts do not.
+//! Tasks that wait for other tasks of their group. A task that restarts alone does not wait again.
 
 use orch_model::Timestamp;
 use orch_model::allocation::{EventKind, TaskRunState};
@@ -11,17 +11,19 @@ use super::{AllocMachine, GroupTask, TaskAction, TaskInput};
 pub(super) enum TaskGate {
     /// Its lifecycle stage has not begun.
     Closed,
+    /// It ran before the agent restarted. Unless it still does, it waits again: its dependencies may be gone, too.
+    Restored,
     /// It has been waiting since then.
     Waiting(Timestamp),
     Open,
 }
 
 impl GroupTask {
-    /// Makes it wait for other tasks, unless it has run before the agent restarted.
+    /// Makes it wait for other tasks, unless it has outlived a restart of the agent.
     pub(crate) fn depending_on(mut self, dependencies: &[Dependency]) -> Self {
         self.depends_on = dependencies.to_vec();
-        if !self.has_started() {
-            self.close_gate();
+        if !self.depends_on.is_empty() {
+            self.gate = if self.machine.is_recovering() { TaskGate::Restored } else { TaskGate::Closed };
         }
         self
     }
@@ -45,7 +47,7 @@ impl AllocMachine {
         let deadlines = self.tasks.iter().filter(|member| self.awaits_dependencies(member)).flat_map(|member| {
             self.unmet(member).filter_map(|dependency| match member.gate {
                 TaskGate::Waiting(since) => dependency.timeout.map(|timeout| since.plus(timeout)),
-                TaskGate::Closed | TaskGate::Open => None,
+                TaskGate::Closed | TaskGate::Restored | TaskGate::Open => None,
             })
         });
         deadlines.min()
@@ -72,6 +74,14 @@ impl AllocMachine {
     }
 
     fn next_gate(&self, member: &GroupTask, now: Timestamp) -> Option<(TaskGate, TaskInput)> {
+        if member.gate == TaskGate::Restored {
+            if member.machine.is_recovering() {
+                return None;
+            }
+            if member.machine.state().state == TaskRunState::Running {
+                return Some((TaskGate::Open, TaskInput::PermitStart));
+            }
+        }
         let unmet: Vec<_> = self.unmet(member).collect();
         let Some(first) = unmet.first() else { return Some((TaskGate::Open, TaskInput::PermitStart)) };
         let fail = |reason| Some((TaskGate::Open, TaskInput::DependencyFailed(reason)));

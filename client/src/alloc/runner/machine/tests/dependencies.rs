@@ -59,6 +59,22 @@ fn a_restarted_agent_keeps_a_running_task_and_lets_a_waiting_one_wait() {
 }
 
 #[test]
+fn a_task_that_has_not_outlived_its_agent_waits_again() {
+    let group = "a:main b:main";
+    let mut before = started(JobType::Service, group, on("b", "healthy"));
+    before.step(AllocInput::Unready(Vec::new()));
+    let mut sim = Simulation::restore(JobType::Service, group, &before.stored()).depending("a", on("b", "healthy"));
+    sim.alloc.tasks_mut().iter_mut().for_each(|task| task.machine.update_settings(timing(), policy(1)));
+    sim.lost = ["a".to_owned(), "b".to_owned()].into();
+    sim.step(AllocInput::Start);
+    sim.step(AllocInput::Unready(vec![1]));
+    sim.advance(20);
+    assert_eq!(sim.log(), "+b");
+    sim.step(AllocInput::Unready(Vec::new()));
+    assert_eq!(sim.log(), "+a");
+}
+
+#[test]
 fn a_task_fails_when_its_timeout_has_passed() {
     let dependency = Dependency { timeout: Some(Nanos::from_secs(30)), ..on("b", "completed") };
     let mut sim = started(JobType::Batch, "a:main b:main", dependency);
