@@ -8,7 +8,7 @@ use std::sync::Arc;
 use orch_api::scaling::{PoolScaling, PoolSizeRequest, PoolSizeRequestNode};
 use orch_model::node::{DrainDeadline, DrainStatus, Eligibility, NodeDescription, NodeStatus};
 use orch_model::seed::Seed;
-use orch_model::{Nanos, Node, NodeId, Timestamp};
+use orch_model::{JobVersionKey, Nanos, Node, NodeId, Timestamp};
 use orch_scheduler::pool_size::{SpareNodes, StayReason, lacking_nodes, spare_nodes};
 use orch_scheduler::simulation::{typical, waiting_jobs};
 use orch_state::commands::{DrainRequest, PurgeNode, SetDrain};
@@ -65,6 +65,8 @@ pub struct PoolController {
     limits: PoolLimits,
     /// What a new node is like. It is remembered while the pool is empty.
     model: Option<Arc<NodeDescription>>,
+    /// The jobs that waited when the pool last had a node. For others, `model` may be outdated.
+    tried: BTreeSet<JobVersionKey>,
     /// The size that the pool has yet to reach, and when it was requested.
     growing_to: Option<(u32, Timestamp)>,
     /// Since when each node could be spared without a break.
@@ -99,6 +101,7 @@ impl PoolController {
             pool,
             limits,
             model: None,
+            tried: BTreeSet::new(),
             growing_to: None,
             spare_since: BTreeMap::new(),
             slow_until: BTreeMap::new(),
@@ -181,9 +184,17 @@ impl PoolController {
     fn wanted_size(&mut self, state: &State, seed: Seed) -> u32 {
         let pools: Vec<_> = waiting_jobs(state).map(|job| job.node_pool.as_str()).collect();
         let (is_named, room) = (pools.contains(&self.pool.as_str()), self.limits.max.saturating_sub(self.size));
+        let mut waiting = waiting_jobs(state).filter(|job| job.node_pool == self.pool).map(|job| job.version_key());
+        let has_untried =
+            if state.nodes().any(|node| node.described.node_pool == self.pool && node.status != NodeStatus::Down) {
+                self.tried = waiting.collect();
+                false
+            } else {
+                waiting.any(|job| !self.tried.contains(&job))
+            };
         let lacking = match &self.model {
             _ if !is_named && !pools.contains(&"all") => 0,
-            Some(model) => lacking_nodes(state, model, room.clamp(1, MAX_STEP), seed),
+            Some(model) => lacking_nodes(state, model, room.clamp(1, MAX_STEP), seed).max(has_untried.into()),
             // The first node shows what the others are like.
             None => u32::from(is_named),
         };

@@ -277,3 +277,21 @@ fn missing_nodes_are_no_problem_once_no_work_waits_for_them() {
     pool.pass(310);
     assert_eq!(pool.controller.status().problem, "");
 }
+
+#[test]
+fn an_empty_pool_tries_one_node_for_a_job_that_did_not_fit_its_last_ones() {
+    let become_empty = |pool: &mut Pool| {
+        pool.pass(100);
+        let name = pool.state.nodes().next().unwrap().described.name.clone();
+        pool.shut_down(&name);
+        assert_eq!(pool.pass(1000), [format!("purge {name}")]);
+    };
+    let mut pool = Pool::of(1);
+    become_empty(&mut pool);
+    let mut big = web(1);
+    big.task_groups[0].tasks[0].resources.get_or_insert_default().memory_mb = 4000;
+    pool.run(big);
+    assert_eq!(pool.pass(100), ["size 1"]);
+    pool.join(2, |_| {});
+    become_empty(&mut pool);
+}
