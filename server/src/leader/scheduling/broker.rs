@@ -27,6 +27,10 @@ const REST_FACTOR: u32 = 30;
 const MIN_REST: Duration = Duration::from_millis(100);
 const MAX_REST: Duration = Duration::from_secs(2);
 
+/// How long a job that does not wait for room gives way. In a busy cluster, a more important job that fits nowhere is evaluated
+/// all the time, and must not halt the others.
+const MAX_GIVING_WAY: Duration = Duration::from_secs(1);
+
 /// Order of ready evaluations: by priority, then new evaluations before blocked ones, then by age. A new leader tries all
 /// blocked evaluations again, and there may be thousands.
 type Rank = (Reverse<u16>, bool, StateIndex, EvalId);
@@ -52,6 +56,9 @@ struct Leased {
     eval: Arc<Evaluation>,
     token: u64,
     deadline: Instant,
+    /// Whether its job waits for room.
+    waits: bool,
+    may_give_way: bool,
     is_outranked: Arc<AtomicBool>,
 }
 
@@ -62,6 +69,10 @@ struct JobQueue {
     active: Option<EvalId>,
     /// The one that waits for `active`.
     pending: Option<Arc<Evaluation>>,
+    /// Whether the job waits for room: one of the evaluations was blocked.
+    waits: bool,
+    /// When `active` first gave way to a more important job.
+    gave_way: Option<Instant>,
 }
 
 /// An evaluation that is leased to a worker.
@@ -76,7 +87,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Whether its job waits for room, and a more important one that waits was offered since the lease began.
+    /// Whether a more important job that waits for room has yet to be tried on what is free.
     pub fn is_outranked(&self) -> bool {
         self.is_outranked.load(Ordering::Relaxed)
     }
@@ -117,10 +128,14 @@ impl Broker {
             // Later evaluations of a stopped job have nothing to do.
             self.supersede_waiting(&eval.job_key());
         }
-        if waits(&eval) {
-            for other in self.leased.values().filter(|other| waits(&other.eval) && other.eval.priority < eval.priority)
-            {
-                other.is_outranked.store(true, Ordering::Relaxed);
+        if is_blocked(&eval) {
+            let queue = self.jobs.entry(eval.job_key()).or_default();
+            queue.waits = true;
+            for other in self.leased.values_mut() {
+                other.waits |= queue.active == Some(other.eval.id);
+                if other.may_give_way && other.eval.priority < eval.priority {
+                    other.is_outranked.store(true, Ordering::Relaxed);
+                }
             }
         }
         let (job, may_wait) = (eval.job_key(), may_wait(&eval));
@@ -195,17 +210,30 @@ impl Broker {
     /// Leases the next evaluation under `token`.
     ///
     /// A job that waits for room is evaluated after the more important ones that wait, too: side by side, the less important
-    /// one could take the room that has become free.
+    /// one could take the room that has become free. Other jobs run at once, and give way only if they want room.
     pub fn lease(&mut self, token: u64, now: Instant) -> Option<Lease> {
         let next = self.next()?;
-        let is_behind = |other: &Leased| waits(&other.eval) && other.eval.priority > next.priority;
-        if waits(next) && self.leased.values().any(is_behind) {
+        let queue = self.jobs.get(&next.job_key());
+        let waits = queue.is_some_and(|queue| queue.waits);
+        let gave_way = queue.and_then(|queue| queue.gave_way);
+        let may_give_way = waits || gave_way.is_none_or(|since| now < since + MAX_GIVING_WAY);
+        let is_behind =
+            may_give_way && self.leased.values().any(|other| other.waits && other.eval.priority > next.priority);
+        if is_behind && (waits || gave_way.is_some()) {
             return None;
         }
         let (_, eval) = self.ready.pop_first()?;
         let attempt = self.attempts.get(&eval.id).copied().unwrap_or(0);
-        let (deadline, is_outranked) = (now + LEASE, Arc::default());
-        let leased = Leased { eval: Arc::clone(&eval), token, deadline, is_outranked: Arc::clone(&is_outranked) };
+        let deadline = now + LEASE;
+        let is_outranked = Arc::new(AtomicBool::new(is_behind));
+        let leased = Leased {
+            eval: Arc::clone(&eval),
+            token,
+            deadline,
+            waits,
+            may_give_way,
+            is_outranked: Arc::clone(&is_outranked),
+        };
         self.leased.insert(eval.id, leased);
         Some(Lease { eval, token, attempt, is_outranked })
     }
@@ -226,6 +254,15 @@ impl Broker {
         } else {
             self.release(&job, *id);
         }
+    }
+
+    /// Ends a lease that was outranked. Its evaluation runs again after the more important one.
+    pub fn give_way(&mut self, id: &EvalId, token: u64, now: Instant) {
+        let Some(Leased { eval, .. }) = self.take(id, token) else { return };
+        if let Some(queue) = self.jobs.get_mut(&eval.job_key()) {
+            queue.gave_way.get_or_insert(now);
+        }
+        self.ready.insert(rank(&eval), eval);
     }
 
     /// Ends a lease after a failure.
@@ -260,6 +297,7 @@ impl Broker {
         match queue.pending.take() {
             Some(next) => {
                 queue.active = Some(next.id);
+                queue.gave_way = None;
                 self.ready.insert(rank(&next), next);
             }
             None => {
@@ -335,13 +373,12 @@ fn may_wait(eval: &Evaluation) -> bool {
     [Trigger::NodeUpdate, Trigger::Reconnect, Trigger::QueuedAllocs].contains(&eval.trigger)
 }
 
-/// Whether the job of an evaluation waits for room.
-fn waits(eval: &Evaluation) -> bool {
+fn is_blocked(eval: &Evaluation) -> bool {
     eval.status == EvalStatus::Blocked
 }
 
 fn rank(eval: &Evaluation) -> Rank {
-    (Reverse(eval.priority), waits(eval), eval.create_index, eval.id)
+    (Reverse(eval.priority), is_blocked(eval), eval.create_index, eval.id)
 }
 
 #[cfg(test)]

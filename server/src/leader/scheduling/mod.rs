@@ -7,12 +7,12 @@ use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::job::JobType;
 use orch_model::plan::PlanResult;
 use orch_model::seed::Seed;
-use orch_model::{EvalId, Evaluation, Nanos, Timestamp};
+use orch_model::{EvalId, Evaluation, Nanos, StateIndex, Timestamp};
 use orch_scheduler::{Decision, Memo, Overlay, Request, give_up, schedule};
 use orch_state::commands::PutEvals;
 use orch_state::{Changes, Command};
 use parking_lot::Mutex;
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info_span, warn};
@@ -82,6 +82,8 @@ struct WorkerContext {
     /// Scheduler caches that no worker uses at the moment.
     memos: Mutex<Vec<Memo>>,
     processors: Arc<Processors>,
+    /// The index up to which the broker knows the changes of the state.
+    offered: watch::Sender<StateIndex>,
 }
 
 /// Result of processing one evaluation.
@@ -106,7 +108,7 @@ enum Ending {
     /// waiting jobs written again.
     StillBlocked(Arc<Evaluation>),
     /// It has found room that a more important job was not tried on yet, and runs again after that one.
-    GaveWay(Arc<Evaluation>),
+    GaveWay,
 }
 
 /// One run of the scheduler.
@@ -128,6 +130,7 @@ pub(super) fn start(context: &LeaderContext) -> (Scheduling, PlanApplier) {
         overlay: Mutex::default(),
         memos: Mutex::default(),
         processors: Arc::clone(&context.processors),
+        offered: watch::Sender::default(),
     });
     let mut scheduling = Scheduling {
         broker: Broker::default(),
@@ -151,6 +154,11 @@ impl Scheduling {
         for eval in state.evals().filter(|eval| !eval.status.is_terminal()) {
             self.broker.offer(Arc::clone(eval), now);
         }
+        self.mark_offered(state.last_index());
+    }
+
+    fn mark_offered(&self, index: StateIndex) {
+        self.workers.offered.send_modify(|offered| *offered = index.max(*offered));
     }
 
     /// Runs until `ended`. The remaining workers are cancelled, and the next leader processes their evaluations again.
@@ -242,6 +250,7 @@ impl Scheduling {
                 self.broker.offer(eval, now);
             }
         }
+        self.mark_offered(change.last_index);
     }
 
     /// Lets an evaluation wait, or offers it again if what it waits for has changed since it was scheduled.
@@ -269,14 +278,17 @@ impl Scheduling {
             }
         };
         match finished.result {
+            Ok(Processed { ending: Ending::GaveWay, .. }) => {
+                self.broker.give_way(&finished.id, finished.token, Instant::now())
+            }
             Ok(Processed { cost, ending }) => {
                 let is_held = self.broker.holds(&finished.id, finished.token);
                 self.broker.done(&finished.id, finished.token, cost, Instant::now());
-                match ending {
-                    Ending::StillBlocked(eval) if is_held => self.block_again(eval),
-                    Ending::GaveWay(eval) if is_held => self.broker.offer(eval, wall_clock()),
-                    // The broker retries an evaluation whose lease has expired.
-                    Ending::Logged | Ending::StillBlocked(_) | Ending::GaveWay(_) => {}
+                // The broker retries an evaluation whose lease has expired.
+                if let Ending::StillBlocked(eval) = ending
+                    && is_held
+                {
+                    self.block_again(eval);
                 }
             }
             Err(error) => {
@@ -365,7 +377,7 @@ impl WorkerContext {
             };
             traces::end_step(id, "schedule", start);
             cost += took;
-            let Some(decision) = decision else { return Ok(Processed { cost, ending: Ending::GaveWay(stored) }) };
+            let Some(decision) = decision else { return Ok(Processed { cost, ending: Ending::GaveWay }) };
             if decision.only_confirms(&stored) {
                 // Its wait in the broker counts from this run.
                 let eval = Evaluation { modify_time: wall_clock(), ..decision.eval };
@@ -398,6 +410,7 @@ impl WorkerContext {
             return Ok(None);
         };
         let eval = Arc::clone(&stored);
+        let index = state.last_index();
         let overlay = self.overlay.lock().clone();
         let mut memo = self.memos.lock().pop().unwrap_or_default();
         let now = wall_clock().max(state.now());
@@ -412,6 +425,10 @@ impl WorkerContext {
         let (decision, memo, took) = task.await.map_err(|error| ConsensusError::Stopped(error.to_string()))?;
         metrics::scheduled(lease.eval.kind, took);
         self.memos.lock().push(memo);
+        if !decision.plan.placements.is_empty() {
+            // The snapshot may show room of which the broker has not heard yet. The sender is ours, so this cannot fail.
+            drop(self.offered.subscribe().wait_for(|offered| *offered >= index).await);
+        }
         let decision = Some(decision).filter(|decision| decision.plan.placements.is_empty() || !lease.is_outranked());
         if let Some(decision) = &decision {
             self.overlay.lock().add(orch_scheduler::Lease(lease.token), &decision.plan);

@@ -171,8 +171,14 @@ async fn room_that_appears_while_a_less_important_job_is_tried_goes_to_the_more_
     let web = cluster.scheduling.broker.lease(1, Instant::now()).unwrap();
     assert_eq!(web.eval.job_id.as_str(), "web");
     cluster.add_node(2, 1500).await;
+    // The worker sees the node before the loop does.
+    let workers = Arc::clone(&cluster.scheduling.workers);
+    let worker = tokio::spawn(async move { workers.process(web).await });
+    while !worker.is_finished() && cluster.scheduling.workers.offered.receiver_count() == 0 {
+        tokio::task::yield_now().await;
+    }
     cluster.take_changes();
-    let finished = cluster.scheduling.workers.process(web).await;
+    let finished = worker.await.unwrap();
     cluster.scheduling.take_finished(Ok(finished));
     assert_eq!(cluster.settle().await, 2, "the one that gave way is tried again");
     assert!(cluster.is_placed("payments") && !cluster.is_placed("web"));

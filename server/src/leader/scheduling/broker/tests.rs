@@ -27,9 +27,6 @@ fn evaluations_are_leased_by_priority_then_by_age() {
 fn a_job_that_waits_for_room_is_evaluated_after_more_important_ones() {
     let mut broker = Broker::default();
     let now = Instant::now();
-    let blocked = |number, job: &str, priority| {
-        Arc::new(Evaluation { status: EvalStatus::Blocked, ..(*eval(number, job, priority, 1)).clone() })
-    };
     for (number, job, priority) in [(1, "backup", 10), (2, "payments", 90), (3, "orders", 90)] {
         broker.offer(blocked(number, job, priority), NOW);
     }
@@ -223,4 +220,37 @@ fn neither_a_new_version_nor_a_small_cluster_waits_for_a_rest() {
         broker.offer(of_system_job(2, trigger), NOW);
         assert!(broker.has_ready(), "{trigger:?}");
     }
+}
+
+fn blocked(number: u128, job: &str, priority: u16) -> Arc<Evaluation> {
+    Arc::new(Evaluation { status: EvalStatus::Blocked, ..(*eval(number, job, priority, 1)).clone() })
+}
+
+#[test]
+fn jobs_that_wait_keep_their_order_also_with_pending_evaluations() {
+    let mut broker = Broker::default();
+    let now = Instant::now();
+    for eval in
+        [eval(1, "backup", 10, 2), eval(2, "payments", 90, 2), blocked(3, "backup", 10), blocked(4, "payments", 90)]
+    {
+        broker.offer(eval, NOW);
+    }
+    assert_eq!(broker.lease(1, now).unwrap().eval, eval(2, "payments", 90, 2));
+    assert!(broker.lease(2, now + MAX_GIVING_WAY).is_none());
+}
+
+#[test]
+fn a_new_job_gives_way_to_one_that_waits_but_not_for_ever() {
+    let mut broker = Broker::default();
+    let now = Instant::now();
+    broker.offer(blocked(1, "payments", 90), NOW);
+    broker.offer(eval(2, "backup", 10, 2), NOW);
+    assert!(!broker.lease(1, now).unwrap().is_outranked());
+    let backup = broker.lease(2, now).unwrap();
+    assert!(backup.is_outranked());
+    broker.give_way(&backup.eval.id, 2, now);
+    assert!(broker.lease(3, now).is_none());
+    let backup = broker.lease(3, now + MAX_GIVING_WAY).unwrap();
+    broker.offer(blocked(1, "payments", 90), NOW);
+    assert!(!backup.is_outranked());
 }
