@@ -127,6 +127,39 @@ fn a_canary_that_answers_errors_is_reverted_and_a_failed_start_is_named() {
     );
 }
 
+#[test]
+fn an_instance_that_a_decrease_removes_answers_its_open_request() {
+    let cluster = Cluster::empty();
+    let mut agent = cluster.agent("both", address::claim(), Role::Both, "");
+    let proxy = start_with_ingress(&mut agent);
+    let api = agent.api().with_timeout(SOON);
+    api.wait_nodes(1, SOON);
+    // A POST lasts while the instance is connected to `gate`, and then for longer than an idle instance would stay.
+    let gate = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let wait = format!(
+        "socket.create_connection(('127.0.0.1', {})).recv(1); time.sleep(6)",
+        gate.local_addr().unwrap().port()
+    );
+    let job = hello("report", 200)
+        .replace(
+            "    def do_GET",
+            &format!("    def do_POST(self) -> None: import socket, time; {wait}; self.do_GET()\n    def do_GET"),
+        )
+        .replace("idle_after", "# idle_after")
+        .replace("target-value", "fixed-value");
+    cluster.run_job_on(&agent, &job.replace("target = 10", "value = 1"));
+    first_answer(proxy);
+    wait_for_deployment(&api, 0, "successful");
+    let request = std::thread::spawn(move || Connection::open(proxy, SOON)?.send("POST", "/hello", b""));
+    let connection = gate.accept().unwrap();
+
+    cluster.run_job_on(&agent, &job.replace("target = 10", "value = 0"));
+    wait_until(&api, "/v1/job/hello/allocations", "it is stopped", |allocs| allocs[0]["DesiredStatus"] == "stop");
+    drop(connection);
+    assert_eq!(request.join().unwrap().unwrap().text(), "report\n");
+    wait_until(&api, "/v1/job/hello/allocations", "it ends", |allocs| allocs[0]["ClientStatus"] == "complete");
+}
+
 struct Prometheus(Child);
 
 impl Drop for Prometheus {

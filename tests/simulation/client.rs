@@ -95,6 +95,9 @@ impl Client {
             let run = self.runs.get(&alloc.id).map(|run| (run.number, run.status));
             if alloc.is_terminal() {
                 match run {
+                    // Without the client's time limit, so that a release that the leader forgets is found.
+                    Some((_, ClientStatus::Running))
+                        if alloc.transition.finishes_requests && !alloc.is_client_terminal() => {}
                     Some((run, status)) if !status.is_terminal() => actions.push((alloc.id, AllocAction::Stop(run))),
                     _ if alloc.is_client_terminal() => {}
                     // The servers lack its final status. Without a run, it never started or ended with a crash of the

@@ -410,6 +410,9 @@ impl Cluster {
                 return Some(format!("node {} is {:?}: {client:?}", client.number, node.map(|node| node.status)));
             }
         }
+        if self.state.allocs().any(|alloc| alloc.transition.finishes_requests && !alloc.is_client_terminal()) {
+            return Some("an allocation finishes its requests".to_owned());
+        }
         if self.has_due_gate() {
             return Some("a gate is due".to_owned());
         }

@@ -147,6 +147,8 @@ pub struct ServiceTraffic {
     pub busy: Nanos,
     /// Requests that wait for an instance now.
     pub held: u32,
+    /// Allocations with open requests at the end of the period.
+    pub busy_allocs: Vec<AllocId>,
     /// Results of all instances but canaries, and the proxy's own refusals.
     pub outcomes: Outcomes,
     /// Results of canaries, by the version of their job.

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::connect::{self, Failure};
-use crate::meter::Metered;
+use crate::meter::{Metered, MeteredInstance};
 
 /// How long an instance that refuses connections is left out at first. The time doubles with each refusal.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ pub struct Backend {
     pub(crate) version: u64,
     pub(crate) is_canary: bool,
     /// Set if the traffic of its group is counted.
-    pub(crate) metered: Option<Metered>,
+    pub metered: Option<MeteredInstance>,
     /// Share of requests in percent that it gets together with others of this share.
     split: Option<u8>,
     open: AtomicUsize,
@@ -57,8 +57,8 @@ impl Drop for OpenRequest {
 impl Backend {
     /// `groups` are the metered groups that offer its service.
     pub fn new(instance: &ServiceRegistration, address: String, groups: &[Metered]) -> Self {
-        let metered = Metered::of_instance(groups, instance).cloned();
-        let analysed_share = metered.as_ref().and_then(|metered| metered.service.canary_share);
+        let metered = MeteredInstance::of(instance, groups);
+        let analysed_share = metered.as_ref().and_then(|metered| metered.group.service.canary_share);
         let own_share = || orch_ingress_tags::canary_share(&instance.meta).ok().flatten();
         Self {
             id: instance.id.clone(),

@@ -74,7 +74,7 @@ pub(crate) async fn serve(
         let mut exchange = traffic.begin(|| LoggedRequest::of_stream(client.address.ip().to_canonical(), "UDP", ""));
         (exchange.name, exchange.open) = (Some(Arc::clone(&route.name)), Some(backend.begin()));
         exchange.status = StatusCode::OK.as_u16();
-        exchange.metered.attempt(&backend);
+        exchange.metered.attempt(backend.metered.as_ref());
         // A datagram needs no answer.
         exchange.metered.excuse();
         let session = Session { client, socket: Arc::clone(&socket), backend, table: table.clone(), entry_point };

@@ -226,7 +226,7 @@ impl Proxy {
         if let Some(exchange) = exchange {
             // The instance works on the request until the last byte of its response.
             exchange.open = Some(backend.begin());
-            exchange.metered.attempt(backend);
+            exchange.metered.attempt(backend.metered.as_ref());
         }
         if target.replaces_host {
             let Ok(host) = HeaderValue::from_str(&backend.address) else { return Attempt::Broken };

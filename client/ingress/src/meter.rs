@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_model::Nanos;
 use orch_model::load::{MeteredService, REPORT_INTERVAL, ServiceName, ServiceTraffic, TRAFFIC_INTERVAL};
-use orch_model::service::ServiceRegistration;
+use orch_model::{AllocId, Nanos};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-pub use self::request::MeteredRequest;
+pub use self::request::{MeteredInstance, MeteredRequest};
 
 mod request;
 
@@ -35,6 +34,8 @@ struct Meter {
 struct Counts {
     traffic: ServiceTraffic,
     open: u32,
+    /// The open requests that an instance works on.
+    open_by_alloc: BTreeMap<AllocId, u32>,
     /// Until when `traffic.busy` is counted.
     counted: Instant,
     /// Start of the period of `traffic`.
@@ -54,7 +55,9 @@ impl Counts {
         let period = (self.counted - std::mem::replace(&mut self.began, self.counted)).into();
         let is_idle = self.traffic.requests == 0 && self.traffic.busy == Nanos::ZERO;
         let next = (!is_idle).then(|| self.held_only())?;
-        Some(ServiceTraffic { period, ..std::mem::replace(&mut self.traffic, next) })
+        self.open_by_alloc.retain(|_, open| *open > 0);
+        let busy_allocs = self.open_by_alloc.keys().copied().collect();
+        Some(ServiceTraffic { period, busy_allocs, ..std::mem::replace(&mut self.traffic, next) })
     }
 
     fn held_only(&self) -> ServiceTraffic {
@@ -68,11 +71,6 @@ impl Counts {
 }
 
 impl Metered {
-    /// The one of `groups` that an instance belongs to.
-    pub(crate) fn of_instance<'g>(groups: &'g [Self], instance: &ServiceRegistration) -> Option<&'g Self> {
-        groups.iter().find(|group| group.service.covers(&instance.job_id, &instance.task_group))
-    }
-
     /// The one of `groups` that a request waits for while none has an instance: if possible, one that it can wake.
     pub fn awaited<'g>(groups: impl IntoIterator<Item = &'g Self>) -> Option<&'g Self> {
         groups.into_iter().min_by_key(|group| (group.start_failure().is_some(), !group.is_on_demand()))
@@ -122,7 +120,8 @@ impl Meters {
                 let traffic =
                     ServiceTraffic { service: key.clone(), owner: service.owner.clone(), ..Default::default() };
                 let now = Instant::now();
-                let counts = Mutex::new(Counts { traffic, open: 0, counted: now, began: now });
+                let counts =
+                    Mutex::new(Counts { traffic, open: 0, open_by_alloc: BTreeMap::new(), counted: now, began: now });
                 Arc::new(Meter { counts, first_held: Arc::clone(&self.first_held) })
             };
             // A group can have several services of one name, with a route each. They share a meter.
@@ -167,7 +166,6 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::backend::Backend;
 
     #[tokio::test(start_paused = true)]
     async fn a_held_request_is_reported_at_once_and_its_time_with_each_period() {
@@ -178,7 +176,7 @@ mod tests {
         let mut held = MeteredRequest::default();
         held.hold(Some(&metered));
         let mut other = MeteredRequest::default();
-        other.attempt(&Backend::new(&ServiceRegistration::default(), String::new(), &[metered]));
+        other.attempt(MeteredInstance::of(&Default::default(), &[metered]).as_ref());
         let counts = |report: Vec<ServiceTraffic>| (report[0].held, report[0].requests, report[0].busy.0 / 1_000_000);
         assert_eq!((counts(meters.next_report().await), began.elapsed()), ((1, 0, 0), Duration::ZERO));
         assert_eq!(counts(meters.next_report().await), (1, 2, 2000));

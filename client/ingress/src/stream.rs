@@ -170,7 +170,7 @@ async fn connect(
             continue;
         };
         exchange.open = Some(backend.begin());
-        exchange.metered.attempt(&backend);
+        exchange.metered.attempt(backend.metered.as_ref());
         let Some(mut instance) = backend.connect().await else {
             exchange.open = None;
             tried.push(backend.id.clone());

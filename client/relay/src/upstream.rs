@@ -64,7 +64,7 @@ impl Upstream {
             let (metered, mut tried) = (self.metered(), Vec::new());
             while let Some(backend) = choose(&self.backends(&metered), &tried) {
                 let open = backend.begin();
-                request.attempt(&backend);
+                request.attempt(backend.metered.as_ref());
                 if let Some(instance) = backend.connect().await {
                     request.answered();
                     return Some((instance, open));

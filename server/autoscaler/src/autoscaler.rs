@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use orch_model::job::{JobStatus, JobType, ScalingPolicy, TaskGroup};
 use orch_model::load::{Load, LoadReport, ServiceName, fixed_services};
-use orch_model::scaling::{AutoscalingStatus, Policy, READING_INTERVAL, Source};
+use orch_model::scaling::{AutoscalingStatus, Policy, READING_INTERVAL, ScalingEvent, Source};
 use orch_model::seed::Seed;
 use orch_model::{EvalId, Job, JobKey, Nanos, StateIndex, Timestamp};
-use orch_state::commands::{Autoscale, ScaleJob};
+use orch_state::commands::{Autoscale, ReleaseAllocs, ScaleJob};
 use orch_state::{Command, JobRow, State, Table};
 use serde_json::Value;
 
 use crate::checks::{self, Answers};
 use crate::controller::{Controller, Decision};
-use crate::group::{CAUSE, GroupKey, GroupStatus, POLICY_ID, count_of};
+use crate::finishing::FinishingAllocs;
+use crate::group::{GroupKey, GroupStatus, POLICY_ID, count_of};
 use crate::readings::{MAX_SILENCE, NodeReports};
 
 /// Input of the autoscaler.
@@ -34,6 +35,8 @@ pub enum Event<'a> {
 pub enum Action {
     Query(GroupKey, Vec<ExternalQuery>),
     Propose(GroupKey, Command),
+    /// Propose this. It needs no event, and is repeated with each tick until it has taken effect.
+    Release(ReleaseAllocs),
     /// A check lacks data, for this reason; with `None`, all have it again.
     Report(GroupKey, Option<String>),
 }
@@ -65,6 +68,9 @@ pub struct Autoscaler {
     /// Index of the table of jobs at that time.
     synced: StateIndex,
     reports: NodeReports,
+    finishing: FinishingAllocs,
+    /// Index of the table of allocations when `finishing` was last completed.
+    searched: StateIndex,
     ticked: Timestamp,
     next_expiry: Timestamp,
 }
@@ -103,6 +109,8 @@ impl Autoscaler {
             versions: BTreeMap::new(),
             synced: StateIndex::default(),
             reports: NodeReports::default(),
+            finishing: FinishingAllocs::default(),
+            searched: StateIndex::default(),
             ticked: Timestamp::NONE,
             next_expiry: Timestamp::NONE,
         }
@@ -157,6 +165,9 @@ impl Autoscaler {
             return;
         }
         let is_outdated = |key: &JobKey| known.get(key) != self.versions.get(key);
+        for job in known.keys().filter(|job| is_outdated(job)) {
+            self.finishing.find(state, job, now);
+        }
         let mut former: BTreeMap<_, _> = self.groups.extract_if(.., |key, _| is_outdated(&key.job)).collect();
         for row in state.metered_jobs().filter(|row| is_outdated(&row.job.key())) {
             for group in row.job.task_groups.iter().filter(|group| group.is_autoscaled()) {
@@ -178,8 +189,10 @@ impl Autoscaler {
         if !(Nanos::ZERO..=MAX_SILENCE).contains(&now.since(std::mem::replace(&mut self.ticked, now))) {
             (self.reports, self.next_expiry) = (NodeReports::default(), now);
             self.groups.values_mut().for_each(|group| group.restart(now, &mut self.seed));
+            self.finishing.restart(state, now);
         }
         self.sync(state, now);
+        actions.extend(self.release(state, now));
         if now >= self.next_expiry {
             self.reports.expire(now);
             self.next_expiry = now.plus(MAX_SILENCE);
@@ -208,6 +221,14 @@ impl Autoscaler {
             }
         }
         due.iter().for_each(|key| self.evaluate(state, now, key, &Answers::new(), actions));
+    }
+
+    fn release(&mut self, state: &State, now: Timestamp) -> Option<Action> {
+        if std::mem::replace(&mut self.searched, state.table_index(Table::Allocs)) != self.searched {
+            self.versions.keys().for_each(|job| self.finishing.find(state, job, now));
+        }
+        let allocs = self.finishing.due(state, now);
+        (!allocs.is_empty()).then_some(Action::Release(ReleaseAllocs { allocs }))
     }
 
     fn evaluate(
@@ -243,6 +264,7 @@ impl Autoscaler {
         self.reports.proxies.insert((report.node, kind), now);
         self.reports.any_proxy = now;
         for traffic in services {
+            self.finishing.record(now, traffic);
             let readers = self.readers.get(&traffic.service).into_iter().flatten();
             for key in readers.filter(|key| traffic.counts_for(key.job.job_id.as_str(), &key.group)) {
                 let Some((managed, (row, group))) = self.groups.get_mut(key).zip(find(state, key)) else { continue };
@@ -322,7 +344,7 @@ impl ManagedGroup {
         let message = format!("scaling {} because {reason}", if count > from { "up" } else { "down" });
         let mut meta = BTreeMap::from([
             (POLICY_ID.to_owned(), Value::from(ScalingPolicy::id_of(&key.job, &key.group))),
-            (CAUSE.to_owned(), cause.into()),
+            (ScalingEvent::CAUSE.to_owned(), cause.into()),
         ]);
         if !(self.controller.policy.min..=self.controller.policy.max).contains(&unbounded) {
             meta.insert("nomad_autoscaler.count.capped".to_owned(), true.into());

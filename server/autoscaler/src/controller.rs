@@ -2,7 +2,9 @@
 
 use std::collections::VecDeque;
 
-use orch_model::scaling::{AutoscalingStatus, HISTORY, HistoryPoint, Policy, Query, Source, Strategy, TrafficMetric};
+use orch_model::scaling::{
+    AutoscalingStatus, HISTORY, HistoryPoint, Policy, Query, ScalingEvent, Source, Strategy, TrafficMetric,
+};
 use orch_model::{Nanos, Timestamp};
 use orch_state::State;
 
@@ -214,7 +216,7 @@ impl Controller {
         Some(Decision {
             count: 0,
             unbounded: 0,
-            cause: "idle",
+            cause: ScalingEvent::IDLE,
             reason: format!("there was no request for {idle_after}"),
         })
     }

@@ -12,8 +12,6 @@ use orch_state::{JobRow, State};
 
 /// The key in the data of scaling events by which autoscalers name their policy.
 pub(crate) const POLICY_ID: &str = "nomad_policy_id";
-/// The key that only events of this autoscaler have. Its value names the cause of the change.
-pub(crate) const CAUSE: &str = "orch.autoscaler";
 pub(crate) const WAKE: &str = "wake";
 
 /// How long a start may take in a group without a `healthy_deadline`.
@@ -76,11 +74,12 @@ impl<'s> GroupStatus<'s> {
         let change = |event: &ScalingEvent| {
             let count = event.count.filter(|count| *count != event.previous_count)?;
             Some(
-                (event.meta.get(CAUSE).is_none_or(|cause| cause != WAKE))
+                (event.meta.get(ScalingEvent::CAUSE).is_none_or(|cause| cause != WAKE))
                     .then_some((event.time, count > event.previous_count)),
             )
         };
-        let is_foreign = |event: &&ScalingEvent| event.meta.contains_key(POLICY_ID) && !event.meta.contains_key(CAUSE);
+        let is_foreign =
+            |event: &&ScalingEvent| event.meta.contains_key(POLICY_ID) && !event.meta.contains_key(ScalingEvent::CAUSE);
         let others: i64 = job.task_groups.iter().filter(|other| other.name != group.name).map(|it| it.count).sum();
         let limit = if job_limit > 0 { u32::try_from((job_limit - others).max(0)).ok() } else { None };
         Self {

@@ -12,6 +12,7 @@ pub mod sizing;
 mod autoscaler;
 mod checks;
 mod controller;
+mod finishing;
 mod group;
 mod pace;
 mod readings;

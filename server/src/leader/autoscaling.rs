@@ -4,19 +4,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::join_all;
 use orch_api::scaling::PoolScaling;
 use orch_autoscaler::{Action, Autoscaler, Event, ExternalQuery, GroupKey, QueryAnswer};
 use orch_model::JobKey;
 use orch_model::scaling::AutoscalingStatus;
 use orch_model::seed::Seed;
+use orch_state::commands::ReleaseAllocs;
 use orch_state::{Command, RULES_WITH_AUTOSCALING, Scope, State, Table};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 use uuid::Uuid;
 
 use super::LeaderContext;
@@ -74,7 +76,7 @@ struct AutoscalerService {
     context: LeaderContext,
     term: u64,
     /// Queries and proposals in flight.
-    pending: JoinSet<Event<'static>>,
+    pending: JoinSet<Option<Event<'static>>>,
     queries: Arc<Semaphore>,
 }
 
@@ -101,7 +103,7 @@ impl AutoscalerService {
                 // Reports that were missed count as lost data.
                 Ok(reports) = load.recv() => self.step(&store.snapshot(), reports.iter().map(Event::Load)),
                 Some(ended) = self.pending.join_next() => match ended {
-                    Ok(event) => self.step(&store.snapshot(), [event]),
+                    Ok(event) => self.step(&store.snapshot(), event),
                     Err(error) => warn!(%error, "task of the autoscaler panicked"),
                 },
             }
@@ -117,10 +119,13 @@ impl AutoscalerService {
         for action in actions {
             match action {
                 Action::Query(key, queries) => {
-                    self.pending.spawn(answer(self.context.clone(), Arc::clone(&self.queries), key, queries));
+                    self.pending.spawn(answer(self.context.clone(), Arc::clone(&self.queries), key, queries).map(Some));
                 }
                 Action::Propose(key, command) => {
-                    drop(self.pending.spawn(propose(self.context.clone(), self.term, key, command)))
+                    drop(self.pending.spawn(propose(self.context.clone(), self.term, key, command).map(Some)))
+                }
+                Action::Release(allocs) => {
+                    self.pending.spawn(release(self.context.clone(), self.term, allocs).map(|()| None));
                 }
                 Action::Report(GroupKey { job, group }, Some(problem)) => {
                     warn!(job_id = %job.job_id, group, problem, "autoscaler lacks data: not scaling in");
@@ -164,4 +169,10 @@ async fn propose(context: LeaderContext, term: u64, key: GroupKey, command: Comm
     let failure = context.consensus.propose_in_term(term, command).await.err().map(|error| error.to_string());
     metrics::autoscaled(failure.is_some());
     Event::Proposed(key, failure)
+}
+
+async fn release(context: LeaderContext, term: u64, allocs: ReleaseAllocs) {
+    if let Err(error) = context.consensus.propose_in_term(term, Command::ReleaseAllocs(allocs)).await {
+        debug!(%error, "cannot release allocations that have finished their requests");
+    }
 }

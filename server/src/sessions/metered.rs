@@ -91,7 +91,8 @@ fn services_of(state: &State, row: &JobRow, autoscaler: &AutoscalerConfig) -> Ve
     let (job, mut found) = (&row.job, Vec::new());
     for group in &job.task_groups {
         let scaling = group.scaling.as_ref().filter(|scaling| !autoscaler.is_off && scaling.is_automatic());
-        let policy = scaling.and_then(|scaling| Policy::parse(scaling).ok()?).filter(Policy::reads_traffic);
+        // Also if it reads no traffic: an instance that it removes finishes its requests.
+        let policy = scaling.and_then(|scaling| Policy::parse(scaling).ok()?);
         let canary_share = canary_share(state, row, group);
         if policy.is_none() && canary_share.is_none() {
             continue;

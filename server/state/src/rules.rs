@@ -161,3 +161,6 @@ pub(crate) const RULES_WITH_DEAD_JOB_CHECK: u16 = 10;
 
 /// External volumes and snapshots belong to a namespace, and a plugin's job says whether a detach is a fence.
 pub const RULES_WITH_CSI_OWNERS: u16 = 10;
+
+/// An allocation that the autoscaler stops finishes its open requests.
+pub(crate) const RULES_WITH_FINISHED_REQUESTS: u16 = 10;

@@ -103,9 +103,16 @@ impl Cluster {
         let now = self.now().wall;
         for event in report.map(Load).into_iter().chain([Tick]) {
             for action in self.leader.controllers.autoscaler.step(&self.state, now, event) {
-                let Action::Propose(group, command) = action else { continue };
-                self.propose(command, Proposer::User);
-                self.leader.controllers.autoscaler.step(&self.state, now, Proposed(group, None));
+                match action {
+                    Action::Propose(group, command) => {
+                        self.propose(command, Proposer::User);
+                        self.leader.controllers.autoscaler.step(&self.state, now, Proposed(group, None));
+                    }
+                    Action::Release(allocs) => {
+                        self.propose(Command::ReleaseAllocs(allocs), Proposer::User);
+                    }
+                    Action::Query(..) | Action::Report(..) => {}
+                }
             }
         }
     }

@@ -477,6 +477,9 @@ pub struct Transition {
     pub reschedule: bool,
     /// Skip its shutdown delay when it stops.
     pub no_shutdown_delay: bool,
+    /// The autoscaler has stopped it, and its tasks go on until their open requests have ended. Since rules 10.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub finishes_requests: bool,
 }
 
 /// A client's report about one of its allocations.

@@ -46,6 +46,12 @@ pub struct ScalingEvent {
 impl ScalingEvent {
     /// Number of events that are kept per group.
     pub const MAX_EVENTS: usize = 20;
+
+    /// The key in `meta` that only events of the built-in autoscaler have. Its value names the cause of the change.
+    pub const CAUSE: &str = "orch.autoscaler";
+
+    /// The cause of scaling to 0 for lack of requests.
+    pub const IDLE: &str = "idle";
 }
 
 /// Scaling events of a job by group, newest first.

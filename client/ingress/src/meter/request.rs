@@ -5,11 +5,33 @@
 
 use std::sync::Arc;
 
+use orch_model::AllocId;
 use orch_model::load::{Outcomes, ServiceTraffic};
+use orch_model::service::ServiceRegistration;
 use tokio::time::Instant;
 
 use super::{Meter, Metered};
-use crate::backend::Backend;
+
+/// An instance of a metered group.
+#[derive(Debug, PartialEq)]
+pub struct MeteredInstance {
+    pub(crate) group: Metered,
+    alloc: Option<AllocId>,
+    /// The version of its job, if it is a canary.
+    canary: Option<u64>,
+}
+
+impl MeteredInstance {
+    /// `None` unless the instance belongs to one of `groups`.
+    pub(crate) fn of(instance: &ServiceRegistration, groups: &[Metered]) -> Option<Self> {
+        let group = groups.iter().find(|group| group.service.covers(&instance.job_id, &instance.task_group))?.clone();
+        Some(Self {
+            group,
+            alloc: instance.alloc_id.parse().ok(),
+            canary: instance.canary.then_some(instance.job_version),
+        })
+    }
+}
 
 /// A request, which is open until it is dropped. It counts for the group that it waits for or was last passed to.
 #[derive(Debug, Default)]
@@ -21,6 +43,7 @@ struct CountedRequest {
     phase: Phase,
     /// The version of the last instance, if that is a canary.
     canary: Option<u64>,
+    alloc: Option<AllocId>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -43,7 +66,7 @@ impl MeteredRequest {
             return;
         }
         request.phase = Phase::Held(Instant::now());
-        request.canary = None;
+        request.assign(None);
         let held = &mut request.meter.counts.lock().traffic.held;
         *held += 1;
         if *held == 1 {
@@ -52,11 +75,11 @@ impl MeteredRequest {
     }
 
     /// The request is passed to an instance.
-    pub fn attempt(&mut self, backend: &Backend) {
-        let Some(request) = self.count_for(backend.metered.as_ref()) else { return };
+    pub fn attempt(&mut self, instance: Option<&MeteredInstance>) {
+        let Some(request) = self.count_for(instance.map(|instance| &instance.group)) else { return };
         request.settle();
         request.phase = Phase::Sent(Instant::now());
-        request.canary = backend.is_canary.then_some(backend.version);
+        request.assign(instance);
     }
 
     /// The instance has begun a good response. That counts at once, because a stream can last for hours.
@@ -101,7 +124,20 @@ impl CountedRequest {
         counts.advance();
         counts.open += 1;
         counts.traffic.requests += 1;
-        Self { meter: Arc::clone(meter), phase: Phase::Settled, canary: None }
+        Self { meter: Arc::clone(meter), phase: Phase::Settled, canary: None, alloc: None }
+    }
+
+    /// Sets the instance that works on the request.
+    fn assign(&mut self, instance: Option<&MeteredInstance>) {
+        self.canary = instance.and_then(|instance| instance.canary);
+        let former = std::mem::replace(&mut self.alloc, instance.and_then(|instance| instance.alloc));
+        let open = &mut self.meter.counts.lock().open_by_alloc;
+        if let Some(former) = former {
+            open.entry(former).and_modify(|open| *open -= 1);
+        }
+        if let Some(alloc) = self.alloc {
+            *open.entry(alloc).or_default() += 1;
+        }
     }
 
     fn fail(&mut self) {
@@ -130,6 +166,7 @@ impl Drop for CountedRequest {
             Phase::Held(_) | Phase::Sent(_) => self.fail(),
             Phase::Answered | Phase::Settled => {}
         }
+        self.assign(None);
         let mut counts = self.meter.counts.lock();
         counts.advance();
         counts.open -= 1;
@@ -146,7 +183,6 @@ fn outcomes(traffic: &mut ServiceTraffic, canary: Option<u64>) -> &mut Outcomes 
 #[cfg(test)]
 mod tests {
     use orch_model::load::{MeteredService, ServiceName, ServiceOwner};
-    use orch_model::service::ServiceRegistration;
 
     use super::*;
     use crate::meter::Meters;
@@ -160,7 +196,7 @@ mod tests {
         for group in ["blue", "unmetered", "green"] {
             let instance =
                 ServiceRegistration { job_id: "shop".into(), task_group: group.into(), ..Default::default() };
-            request.attempt(&Backend::new(&instance, String::new(), &meters.services()[&ServiceName::default()]));
+            request.attempt(MeteredInstance::of(&instance, &meters.services()[&ServiceName::default()]).as_ref());
         }
         request.answered();
         drop(request);
@@ -169,5 +205,19 @@ mod tests {
         };
         let report: Vec<_> = meters.next_report().await.into_iter().map(describe).collect();
         assert_eq!(report, ["blue: 1 of 1", "green: 0 of 1"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_allocation_is_busy_until_its_response_has_ended() {
+        let mut meters = Meters::default();
+        meters.configure(vec![MeteredService::default()]);
+        let instance = ServiceRegistration { alloc_id: AllocId::default().to_string(), ..Default::default() };
+        let mut request = MeteredRequest::default();
+        request.attempt(MeteredInstance::of(&instance, &meters.services()[&ServiceName::default()]).as_ref());
+        request.answered();
+        assert_eq!(meters.next_report().await[0].busy_allocs, [AllocId::default()]);
+        tokio::time::advance(std::time::Duration::from_millis(1)).await;
+        drop(request);
+        assert_eq!(meters.next_report().await[0].busy_allocs, []);
     }
 }

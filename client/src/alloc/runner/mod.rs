@@ -530,10 +530,20 @@ fn task_settings(context: &Context, alloc: &Allocation, index: usize) -> (StopTi
     (timing, task.restart_policy.clone().or_else(|| group.restart_policy.clone()).unwrap_or_default())
 }
 
+/// How long open requests can keep an instance that the autoscaler has stopped. A WebSocket may never end.
+const MAX_FINISHING_TIME: Nanos = Nanos::from_secs(300);
+
 /// Time between the decision to stop the allocation and the end of its first task.
 fn shutdown_delay(alloc: &Allocation) -> Nanos {
     let Some(group) = alloc.task_group().filter(|_| !alloc.transition.no_shutdown_delay) else { return Nanos::ZERO };
-    let least = if group.has_services() { LEAVE_TIME } else { Nanos::ZERO };
+    // The leader clears the mark when the requests have ended, which shortens the delay in progress.
+    let least = if alloc.transition.finishes_requests {
+        MAX_FINISHING_TIME
+    } else if group.has_services() {
+        LEAVE_TIME
+    } else {
+        Nanos::ZERO
+    };
     group.shutdown_delay.unwrap_or_default().max(least)
 }
 

@@ -179,6 +179,7 @@ fn stop_allocs(tx: &mut Tx<'_>, plan: &Plan) {
         if !alloc.desired.is_stop() {
             alloc.desired = DesiredStatus::Stop;
             alloc.stop_reason = Some(stop.reason);
+            alloc.transition.finishes_requests = super::release_allocs::finishes_requests(tx, &alloc);
         }
         // The client of a connected node reports the status itself.
         let has_client = || tx.state.node(&old.node_id).is_some_and(|node| is_connected(node));

@@ -45,6 +45,7 @@ mod region_rollouts;
 mod regions;
 mod register_job;
 mod register_node;
+mod release_allocs;
 mod replicate;
 mod restore_state;
 mod roll_out_variables;
@@ -90,6 +91,7 @@ pub use recommendations::ChangeRecommendations;
 pub use region_rollouts::ChangeRollout;
 pub use regions::ChangeRegion;
 pub use register_node::{DescribeNode, RegisterNode};
+pub use release_allocs::ReleaseAllocs;
 pub use replicate::{Replicate, ReplicatedChange};
 pub(crate) use restore_state::discard_stalled_restore;
 pub use roll_out_variables::RollOutVariables;
@@ -237,6 +239,8 @@ commands! {
     ConfirmMounts(ConfirmMounts) = "confirm_mounts", rules 9, |_| Cluster;
     /// Begin, advance or clean up after the move of host volumes.
     MoveVolumes(MoveVolumes) = "move_volumes", rules 9, |_| Record;
+    /// Let allocations end that were finishing their requests.
+    ReleaseAllocs(ReleaseAllocs) = "release_allocs", rules 10, |_| Cluster;
 }
 
 /// What a command changes. The HTTP API refuses a command about another subject than its request was authorised for.

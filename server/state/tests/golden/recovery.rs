@@ -1,6 +1,7 @@
 //! Rules 10: a host volume that only its node knows, and the owners of external volumes and snapshots.
 
 use orch_model::csi::{CsiAccess, CsiVolume, VolumeKey};
+use orch_state::commands::ReleaseAllocs;
 
 use super::*;
 
@@ -37,6 +38,7 @@ pub(super) fn commands() -> Vec<Command> {
         delete(DeleteStep::Begin { force: true }),
         delete(DeleteStep::Abandon),
         Command::StopAlloc(stop),
+        Command::ReleaseAllocs(ReleaseAllocs { allocs: vec![AllocId::from_uuid(uuid(962))] }),
     ];
     commands.extend(external.map(Command::ChangeCsiVolume));
     commands
