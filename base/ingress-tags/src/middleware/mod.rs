@@ -319,8 +319,8 @@ impl Options<'_> {
     fn forward_auth(&self) -> Result<Action, String> {
         // Forwarded headers are those of this proxy, or of one that it trusts.
         let headers = ["authrequestheaders", "authresponseheaders", "authresponseheadersregex", "trustforwardheader"];
-        // The limit is for `forwardbody`, which is not supported.
-        self.only(&[&headers[..], &["address", "maxbodysize"]].concat())?;
+        // The limits bound buffers of Traefik. This proxy sends no body, and streams that of the response.
+        self.only(&[&headers[..], &["address", "maxbodysize", "maxresponsebodysize"]].concat())?;
         let address = self.text("address");
         if !address.starts_with("http://") {
             return Err(format!("has the address {address:?}: only http:// is supported"));

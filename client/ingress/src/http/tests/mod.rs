@@ -247,6 +247,7 @@ async fn another_server_can_decide_about_requests() {
             "traefik.http.routers.a.middlewares=m",
             &format!("traefik.http.middlewares.m.forwardauth.address=http://{authority}/verify"),
             "traefik.http.middlewares.m.forwardauth.authresponseheaders=X-User",
+            "traefik.http.middlewares.m.forwardauth.maxResponseBodySize=8192",
         ];
         proxy.serve(&[(1, instance(ECHO).await)], &tags);
         let answer = proxy.ask("GET /x HTTP/1.1\r\nHost: a.b\r\nConnection: close\r\n\r\n").await;
