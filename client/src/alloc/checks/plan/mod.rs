@@ -1,5 +1,6 @@
 //! The services of an allocation with their variables replaced and their addresses resolved.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -157,13 +158,15 @@ pub(crate) fn plan_services(inputs: &PlanInputs<'_>) -> Option<ServicePlan> {
         let (mut own, unknown) = used_variables(service, &variables.public);
         unknown_by_service.push(unknown);
         own.retain(|name, value| plan.variables.entry(name.clone()).or_insert_with(|| value.clone()) != value);
-        let planner = Planner { inputs, group, ports: &ports, variables: &variables, tasks: &tasks };
+        let inserted_by_others = &Cell::new(0);
+        let planner =
+            Planner { inputs, group, ports: &ports, variables: &variables, tasks: &tasks, inserted_by_others };
         let asks_driver = [&service.address_mode].into_iter().chain(service.checks.iter().map(|it| &it.address_mode));
         if asks_driver.into_iter().any(|mode| mode == "driver") {
             plan.asks_driver.extend(tasks.first());
         }
         plan.services.push(PlannedService { variables: own, ..planner.service(task, service) });
-        inserted += variables.inserted() - before;
+        inserted += variables.inserted() - before + inserted_by_others.get();
         if inserted > MAX_INSERTED {
             // Servers and proxies would have to insert all that too.
             let (variables, own_addresses) = (&|_| ServiceVariables::default(), inputs.own_addresses.clone());
@@ -211,6 +214,8 @@ struct Planner<'a> {
     ports: &'a [LabelledPort],
     variables: &'a ServiceVariables,
     tasks: &'a [usize],
+    /// Bytes that the variables of other tasks have inserted into checks.
+    inserted_by_others: &'a Cell<usize>,
 }
 
 impl Planner<'_> {
@@ -343,13 +348,24 @@ impl Planner<'_> {
         } else if host.is_empty() {
             host = self.inputs.node_address.to_owned();
         }
+        // A command has the variables of the task in which it runs.
+        let runs_in = self.group.tasks.iter().position(|task| check.runs_command() && task.name == check.task_name);
+        let of_other_task = runs_in
+            .filter(|task| self.tasks.first() != Some(task) && self.inserted_by_others.get() <= MAX_INSERTED)
+            .map(self.inputs.variables);
+        let prober = Planner { variables: of_other_task.as_ref().unwrap_or(self.variables), ..*self };
+        let before = prober.variables.inserted();
+        let probe = Arc::new(prober.probe(check, host, port));
+        if let Some(variables) = &of_other_task {
+            self.inserted_by_others.update(|sum| sum + variables.inserted() - before);
+        }
         let count = |count: i64| u32::try_from(count).unwrap_or(0);
         PlannedCheck {
             id: check_id(self.inputs.alloc, task, service_name, check),
             name: self.text(&check.name),
             label: self.label(check),
-            probe: Arc::new(self.probe(check, host, port)),
-            lacks_variables: self.lacks_variables(check),
+            probe,
+            lacks_variables: prober.lacks_variables(check),
             interval: check.interval,
             timeout: check.timeout,
             is_implied: false,

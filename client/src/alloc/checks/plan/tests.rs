@@ -29,7 +29,11 @@ fn plan_in(own: Option<IpAddr>, host: IpAddr, change: impl FnOnce(&mut TaskGroup
         task_addresses: &task_addresses,
         own_addresses: own.into_iter().collect(),
         namespace: "/ns".into(),
-        variables: &|_| ServiceVariables { public: variables.clone(), ..ServiceVariables::default() },
+        variables: &|task| {
+            let mut public = variables.clone();
+            public.env.insert("POSITION".into(), task.to_string());
+            ServiceVariables { public, ..ServiceVariables::default() }
+        },
         reported: None,
     };
     plan_services(&inputs).unwrap_or_default()
@@ -174,4 +178,20 @@ fn only_the_request_of_a_check_has_secrets_and_it_waits_for_them() {
     assert!(planned.variables.is_empty());
     let unread = |_| ServiceVariables { is_incomplete: true, ..ServiceVariables::default() };
     assert!(plan_twins(&service, &unread, None).services[0].checks[0].lacks_variables);
+}
+
+#[test]
+fn a_command_has_the_variables_of_its_own_task() {
+    let check = ServiceCheck {
+        r#type: "script".into(),
+        task_name: "db".into(),
+        command: "${POSITION}".into(),
+        ..Default::default()
+    };
+    let planned = plan(|group| {
+        group.tasks.push(Task { name: "db".into(), ..group.tasks[0].clone() });
+        group.services = vec![Service { checks: vec![check], ..Service::default() }];
+    });
+    let probe = &*planned.services[0].checks[0].probe;
+    assert!(matches!(probe, Probe::Script { task: 1, command, .. } if command == &["1"]), "{probe:?}");
 }
