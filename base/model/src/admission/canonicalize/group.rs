@@ -16,6 +16,10 @@ pub(super) fn fill(job: &mut Job, index: usize) {
     let owner = BlockOwner { job, group: &group.name.clone(), task: None };
     for service in &mut group.services {
         service::fill(service, &owner);
+        if let [only] = group.tasks.as_slice() {
+            let commands = service.checks.iter_mut().filter(|check| check.runs_command());
+            commands.for_each(|check| default_text(&mut check.task_name, bounded(&only.name)));
+        }
     }
     if let Some(scaling) = &mut group.scaling {
         default_text(&mut scaling.r#type, "horizontal");

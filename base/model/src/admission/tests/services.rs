@@ -48,6 +48,11 @@ fn settings_that_would_be_ignored_or_misread_are_named() {
         ("share in words", split("ten"), Warned("canary_meta: orch_split = \"ten\" has no effect")),
         ("more than all", split("150%"), Warned("has no effect")),
         ("script in no task", job(json!({}), json!({"Checks": [script]})), Refused("the group has no task \"nope\"")),
+        (
+            "command in the only task",
+            job(json!({}), json!({"Checks": [check(json!({"Type": "exec", "Command": "true"}))]})),
+            Accepted,
+        ),
         ("route to the bridge", job(json!({"Mode": "bridge"}), inside), Warned("a proxy on another node")),
         ("name of the host", job(json!({"Hostname": "a"}), json!({})), Warned("hostname: has no effect")),
     ]);
