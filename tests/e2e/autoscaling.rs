@@ -125,6 +125,10 @@ fn a_canary_that_answers_errors_is_reverted_and_a_failed_start_is_named() {
         (response.status, &*response.text()),
         (503, "the service could not be started: its task exited with code 3\n")
     );
+
+    cluster.run_job_on(&agent, &hello("good", 200).replace("avg_requests", "avg_visits"));
+    let why = agent.cli().ok(["job", "why", "hello"]);
+    assert!(why.contains("its policy is invalid") && why.contains("avg_visits"), "{why}");
 }
 
 #[test]

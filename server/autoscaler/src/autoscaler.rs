@@ -150,7 +150,16 @@ impl Autoscaler {
             let (row, group) = find(state, key)?;
             Some(managed.controller.status(&key.group, &GroupStatus::of(state, row, group, self.job_limit)))
         };
-        groups.filter_map(status).collect()
+        let unusable = state.job(job).into_iter().flat_map(|job| &job.task_groups).filter_map(|group| {
+            let scaling = group.scaling.as_ref().filter(|scaling| scaling.is_automatic())?;
+            let error = Policy::parse(scaling).err().filter(|error| !error.is_foreign)?;
+            let GroupStatus { count, ready, .. } = GroupStatus::of(state, state.job_row(job)?, group, self.job_limit);
+            let [min, max] =
+                [scaling.min, scaling.max].map(|bound| bound.and_then(|it| it.try_into().ok()).unwrap_or(0));
+            let summary = format!("Stays at {count}, because its policy is invalid: {error}");
+            Some(AutoscalingStatus { group: group.name.clone(), count, ready, min, max, summary, ..Default::default() })
+        });
+        groups.filter_map(status).chain(unusable).collect()
     }
 
     /// Reads the policies of the jobs that have changed.

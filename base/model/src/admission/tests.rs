@@ -160,6 +160,11 @@ fn jobs_and_groups_are_accepted_or_refused_as_specified() {
             with("service", &[("UI", json!({"Description": "x".repeat(1001)}))]),
             Refused("ui.description"),
         ),
+        (
+            "policy without a strategy",
+            with("service", &[("g/Scaling", json!({"Max": 3, "Policy": {"check": {"busy": {}}}}))]),
+            Warned("has no effect: check \"busy\": needs a strategy"),
+        ),
         ("scaling without max", with("service", &[("g/Scaling", json!({}))]), Refused("scaling.max")),
         (
             "count above scaling max",

@@ -6,12 +6,13 @@ use serde_json::{Map, Value};
 
 use crate::time::Nanos;
 
+/// The most unknown keys of one block that get a warning.
+const MAX_UNKNOWN_KEYS: usize = 10;
+
 /// Why the built-in autoscaler cannot follow a policy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct PolicyError {
-    /// Names and labels on the way from `policy` to the place of the error.
-    pub keys: Vec<String>,
     pub message: String,
     /// Whether a separate autoscaler with plugins may understand the policy.
     pub is_foreign: bool,
@@ -20,7 +21,6 @@ pub struct PolicyError {
 /// A block, with the keys that were not read yet.
 #[derive(Debug)]
 pub(super) struct Block<'v> {
-    keys: Vec<String>,
     /// The block as messages name it, such as `check "load": `.
     context: String,
     unread: BTreeMap<&'v str, &'v Value>,
@@ -37,20 +37,18 @@ fn bodies(value: &Value) -> Option<Vec<&Map<String, Value>>> {
 
 impl<'v> Block<'v> {
     pub(super) fn root(entries: &'v BTreeMap<String, Value>) -> Self {
-        Self::new(Vec::new(), String::new(), entries.iter())
+        Self::new(String::new(), entries.iter())
     }
 
-    fn new(keys: Vec<String>, context: String, entries: impl Iterator<Item = (&'v String, &'v Value)>) -> Self {
+    fn new(context: String, entries: impl Iterator<Item = (&'v String, &'v Value)>) -> Self {
         let given = entries.filter(|(_, value)| !value.is_null());
-        Self { keys, context, unread: given.map(|(key, value)| (key.as_str(), value)).collect() }
+        Self { context, unread: given.map(|(key, value)| (key.as_str(), value)).collect() }
     }
 
     /// An error in the key `key`, or with an empty `key` in the block.
     pub(super) fn error(&self, key: &str, problem: &str) -> PolicyError {
-        let mut keys = self.keys.clone();
-        keys.extend((!key.is_empty()).then(|| key.to_owned()));
         let subject = if key.is_empty() { String::new() } else { format!("`{key}` ") };
-        PolicyError { keys, message: format!("{}{subject}{problem}", self.context), is_foreign: false }
+        PolicyError { message: format!("{}{subject}{problem}", self.context), is_foreign: false }
     }
 
     pub(super) fn foreign(&self, key: &str, problem: &str) -> PolicyError {
@@ -115,18 +113,22 @@ impl<'v> Block<'v> {
     }
 
     fn child(&self, kind: &str, label: Option<&str>, body: &'v Map<String, Value>) -> Self {
-        let keys = self.keys.iter().map(String::as_str).chain([kind]).chain(label).map(str::to_owned).collect();
         let label = label.map(|label| format!(" {label:?}")).unwrap_or_default();
-        Self::new(keys, format!("{}{kind}{label}: ", self.context), body.iter())
+        Self::new(format!("{}{kind}{label}: ", self.context), body.iter())
     }
 
     pub(super) fn warning(&self, problem: &str) -> String {
         self.error("", problem).message
     }
 
-    /// Warns of the first key that was not read.
+    /// Warns of the keys that were not read.
     pub(super) fn finish(self, warnings: &mut Vec<String>) {
-        warnings.extend(self.unread.keys().next().map(|key| self.error(key, "is unknown, and has no effect").message));
+        warnings.extend(
+            self.unread
+                .keys()
+                .take(MAX_UNKNOWN_KEYS)
+                .map(|key| self.error(key, "is unknown, and has no effect").message),
+        );
     }
 }
 

@@ -1,7 +1,6 @@
 //! Rules about the `policy` of a `scaling` block.
 
 use super::Checks;
-use crate::admission::Step;
 use crate::job::{ScalingPolicy, Task, TaskGroup};
 use crate::load::fixed_services;
 use crate::scaling::{Policy, PolicyError, SizingPolicy};
@@ -31,9 +30,8 @@ fn unusable(checks: &mut Checks<'_>, scaling: &ScalingPolicy, error: PolicyError
     if error.is_foreign {
         checks.warn_of("policy", &format!("is left to a separate autoscaler: {error}"));
     } else if scaling.enabled {
-        let mut refusal = checks.about("policy", error.message);
-        refusal.path.0.extend(error.keys.into_iter().map(Step::Key));
-        checks.report.refuse(refusal);
+        // No refusal: Nomad and version 0.2.0 store any content, for the autoscalers of others.
+        checks.warn_of("policy", &format!("has no effect: {error}"));
     } else {
         checks.warn_of("policy", &format!("cannot be enabled: {error}"));
     }

@@ -53,20 +53,20 @@ fn only_a_group_with_a_minimum_of_zero_and_a_check_of_traffic_sleeps() {
 #[test]
 fn an_error_names_its_place() {
     let threshold = |settings: Value| with_check(json!({"query": "avg_cpu", "strategy": [{"threshold": [settings]}]}));
-    for (policy, keys, message) in [
-        (with_check(json!({"query": "avg_cpu"})), "check busy", "needs a strategy"),
-        (querying("", "avg_cpus"), "check busy query", "\"avg_cpus\" is unknown"),
-        (querying("", "avg_requests"), "check busy query", "needs source = \"orch\""),
-        (querying("orch", "max_requests"), "check busy query", "is unknown"),
-        (querying("prometheus", " "), "check busy query", "is required"),
-        (threshold(json!({"delta": 1})), "check busy strategy threshold", "needs `lower_bound`"),
-        (threshold(json!({"lower_bound": 1, "delta": 1, "value": 1})), "check busy strategy threshold", "exactly one"),
-        (threshold(json!({"lower_bound": "NaN"})), "check busy strategy threshold lower_bound", "must be a number"),
-        (json!({"check": [{"query": "avg_cpu"}]}), "check", "must be a block with a name"),
-        (json!({"check": vec![json!({"a": {}}); MAX_CHECKS + 1]}), "check", "more than 32"),
+    for (policy, place, message) in [
+        (with_check(json!({"query": "avg_cpu"})), r#"check "busy": needs"#, "needs a strategy"),
+        (querying("", "avg_cpus"), r#"check "busy": `query`"#, "\"avg_cpus\" is unknown"),
+        (querying("", "avg_requests"), r#"check "busy": `query`"#, "needs source = \"orch\""),
+        (querying("orch", "max_requests"), r#"check "busy": `query`"#, "is unknown"),
+        (querying("prometheus", " "), r#"check "busy": `query`"#, "is required"),
+        (threshold(json!({"delta": 1})), r#"strategy "threshold": "#, "needs `lower_bound`"),
+        (threshold(json!({"lower_bound": 1, "delta": 1, "value": 1})), r#"strategy "threshold": "#, "exactly one"),
+        (threshold(json!({"lower_bound": "NaN"})), r#""threshold": `lower_bound`"#, "must be a number"),
+        (json!({"check": [{"query": "avg_cpu"}]}), "`check`", "must be a block with a name"),
+        (json!({"check": vec![json!({"a": {}}); MAX_CHECKS + 1]}), "`check`", "more than 32"),
     ] {
         let error = parse(1, policy).unwrap_err();
-        assert_eq!((error.keys.join(" "), error.is_foreign), (keys.to_owned(), false), "{error}");
+        assert!(error.message.contains(place) && !error.is_foreign, "{error}");
         assert!(error.message.contains(message), "{error}");
     }
 }
@@ -110,4 +110,11 @@ fn a_schedule_includes_its_start_but_not_its_end() {
         let at = |hour: i64| periods.include(Timestamp(Nanos::from_secs(86_400 + hour * 3600).0));
         assert_eq!([21, 22, 25, 26].map(at), [false, true, true, false]);
     }
+}
+
+#[test]
+fn each_unknown_key_gets_a_warning() {
+    let strategy = json!({"target-value": {"target": 1, "treshold": 1, "maximum": 1}});
+    let policy = parse(1, with_check(json!({"query": "avg_cpu", "strategy": strategy}))).unwrap();
+    assert_eq!(policy.warnings.len(), 2, "{:?}", policy.warnings);
 }
