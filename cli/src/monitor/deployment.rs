@@ -85,7 +85,11 @@ async fn follow(
 /// The last line after a failed deployment. `last` is that deployment again, or its rollback.
 fn failure(failed: &Deployment, problem: Option<&Problem>, last: &Deployment) -> String {
     let mut text = format!("Version {} failed", failed.job_version);
-    if let Some(problem) = problem {
+    // The canaries of a failed analysis were healthy, so their last problem was a passing state of their start.
+    let mut analyses = failed.task_groups.values().filter_map(|group| group.analysis.as_ref());
+    if let Some(analysis) = analyses.find(|analysis| !analysis.failure.is_empty()) {
+        text.push_str(&format!(" ({})", printable(analysis.failure.clone())));
+    } else if let Some(problem) = problem {
         let cause = problem.cause.as_ref().map_or(&problem.reason.text, |cause| &cause.text);
         text.push_str(&format!(" ({})", printable(cause.clone())));
     }
@@ -176,5 +180,14 @@ mod tests {
             "Deployment \"1a2b3c4d\" finished with status \"failed\" (Failed due to progress deadline - rolling back to job \
              version 3)"
         );
+    }
+
+    #[test]
+    fn a_failed_analysis_is_the_cause_of_its_deployment() {
+        let mut failed = Deployment { job_version: 4, ..deployment() };
+        for group in failed.task_groups.values_mut() {
+            group.analysis.get_or_insert_default().failure = "5 of 5 failed".into();
+        }
+        assert_eq!(failure(&failed, None, &failed), "Version 4 failed (5 of 5 failed)");
     }
 }
