@@ -20,6 +20,10 @@ pub(crate) enum UsageError {
     Flag { command: String, message: String },
 }
 
+/// Verbs of other programs, each with the command to suggest. They are no aliases, because they do not mean quite the same.
+const SYNONYMS: [(&str, &str); 6] =
+    [("apply", "run"), ("delete", "stop"), ("rm", "delete"), ("rm", "stop"), ("rollback", "revert"), ("ps", "status")];
+
 /// Rewrites `args`, which begin after the program's name, for clap. The commands that they name must have been built.
 pub(crate) fn rewrite(root: &Command, args: impl IntoIterator<Item = OsString>) -> Result<Vec<OsString>, UsageError> {
     let mut rewriter =
@@ -71,7 +75,9 @@ impl Rewriter<'_> {
                 return Err(UsageError::Foreign { command, reason });
             }
             let names = self.command.get_subcommands().filter(|known| !known.is_hide_set()).map(Command::get_name);
-            let nearest = nearest(text, names).map(str::to_owned);
+            let synonym =
+                SYNONYMS.iter().find(|(word, own)| *word == text && self.command.find_subcommand(own).is_some());
+            let nearest = synonym.map(|(_, own)| *own).or_else(|| nearest(text, names)).map(str::to_owned);
             return Err(UsageError::UnknownCommand { given: text.to_owned(), within: self.path.join(" "), nearest });
         }
         let is_program = self.command.get_positionals().nth(self.positionals).is_some_and(Arg::is_trailing_var_arg_set);
@@ -225,5 +231,15 @@ mod tests {
         assert_eq!(rewritten("kv put n -5 -namespace a").unwrap(), "kv put n -5 --namespace=a");
         assert!(Cli::command().try_get_matches_from(["orch", "kv", "put", "n", "-5"]).is_ok());
         assert!(rewritten("kv put -5 n").is_err() && rewritten("kv put n -inf").is_err());
+    }
+
+    #[test]
+    fn a_verb_of_another_program_gets_a_hint() {
+        for (line, expected) in
+            [("ps", "status"), ("job rollback", "revert"), ("job rm", "stop"), ("volume rm", "delete")]
+        {
+            let Err(UsageError::UnknownCommand { nearest, .. }) = rewritten(line) else { panic!("{line}") };
+            assert_eq!(nearest.as_deref(), Some(expected));
+        }
     }
 }

@@ -47,6 +47,9 @@ fn command_tree(args: &[OsString]) -> Command {
         command.render_usage();
         let is_named = |name: &str| args.iter().any(|argument| argument == name);
         for subcommand in command.get_subcommands_mut() {
+            if subcommand.get_name() == "list" {
+                *subcommand = std::mem::take(subcommand).alias("ls");
+            }
             if is_named(subcommand.get_name()) || subcommand.get_all_aliases().any(is_named) {
                 let name = format!("{name} {}", subcommand.get_name());
                 let lines: String = examples::of(&name).take(2).flat_map(|line| ["\n  ", line]).collect();
@@ -188,6 +191,17 @@ mod tests {
         }
         for line in ["job status plan", "job run plan"] {
             assert_eq!(code(line), FAILURE, "{line}");
+        }
+    }
+
+    #[test]
+    fn list_and_ls_work_wherever_a_list_exists() {
+        let parsed =
+            |line: &str| format!("{:?}", parse(line.split(' ').map(OsString::from).collect(), FAILURE).unwrap());
+        for (given, meant) in
+            [("job list", "job status"), ("server ls", "server members"), ("acl role ls", "acl role list")]
+        {
+            assert_eq!(parsed(&format!("{given} -json")), parsed(&format!("{meant} -json")));
         }
     }
 }

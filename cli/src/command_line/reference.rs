@@ -19,6 +19,7 @@ Most commands send requests to an agent, by default the one at `http://127.0.0.1
 what this page says about it.
 
 - A flag has one dash or two. Its value follows after a space or `=`: `-namespace apps`, `-namespace=apps`.
+- `list` and `ls` work wherever a list exists: `orch job ls` is `orch job status`.
 - The first characters of an ID are enough, if no other ID begins with them.
 - `source <(orch completion bash)` completes commands and flags with the tab key. The [packages](installation.md#completion) install it.
 

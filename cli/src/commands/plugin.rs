@@ -15,6 +15,7 @@ use crate::views::allocations;
 #[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum PluginCommand {
     /// List CSI plugins, or show one
+    #[command(aliases = ["list", "ls"])]
     Status {
         /// ID of the plugin, or a unique prefix of it; lists all plugins if omitted
         plugin: Option<String>,

@@ -18,6 +18,7 @@ use crate::terminal;
 #[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum ServerCommand {
     /// List the servers
+    #[command(aliases = ["list", "ls"])]
     Members(ServerMembersArgs),
     /// Join the agent's server to other servers, or its region to another region
     Join(ServerJoinArgs),

@@ -24,6 +24,7 @@ use crate::exit::CommandResult;
 #[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum AllocCommand {
     /// Show the status of an allocation, or list all
+    #[command(aliases = ["list", "ls"])]
     Status(status::AllocStatusArgs),
     /// Explain the state of an allocation, and the choice of its node
     Why(why::AllocWhyArgs),

@@ -45,6 +45,7 @@ pub(crate) enum JobCommand {
     /// Show what running a job would change; exits with 1 if it would create or destroy allocations, with 255 on errors
     Plan(plan::JobPlanArgs),
     /// List jobs, or show the status of one
+    #[command(aliases = ["list", "ls"])]
     Status(status::JobStatusArgs),
     /// Explain the state of a job: why tasks fail, what it waits for, and why allocations have no node
     Why(why::JobWhyArgs),

@@ -22,6 +22,7 @@ use crate::exit::CommandResult;
 #[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum NodeCommand {
     /// List nodes, or show the status of one
+    #[command(aliases = ["list", "ls"])]
     Status(status::NodeStatusArgs),
     /// Show or change the servers that a client knows
     Config(config::NodeConfigArgs),

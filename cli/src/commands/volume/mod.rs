@@ -30,6 +30,7 @@ pub(crate) enum VolumeCommand {
     /// Register an existing directory of a node, or an existing volume of a CSI plugin
     Register(write::VolumeWriteArgs),
     /// List volumes, or show one
+    #[command(aliases = ["list", "ls"])]
     Status(status::VolumeStatusArgs),
     /// Delete an unused volume; the data of `mkdir` and `loop` volumes goes into the trash
     Delete(delete::VolumeDeleteArgs),
