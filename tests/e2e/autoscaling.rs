@@ -125,6 +125,8 @@ fn a_canary_that_answers_errors_is_reverted_and_a_failed_start_is_named() {
         (response.status, &*response.text()),
         (503, "the service could not be started: its task exited with code 3\n")
     );
+    let list = agent.cli().ok(["job", "status"]);
+    assert!(list.contains("Health") && list.contains("code 3"), "{list}");
 
     cluster.run_job_on(&agent, &hello("good", 200).replace("avg_requests", "avg_visits"));
     let why = agent.cli().ok(["job", "why", "hello"]);

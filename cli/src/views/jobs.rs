@@ -3,14 +3,16 @@
 use orch_api::JobListStub;
 use orch_api::region::JobRegion;
 
+use super::job_health::HealthColumns;
 use crate::output::{Table, or_none, time_nanos};
 
 /// A row for each job.
-pub(crate) fn table(jobs: &[JobListStub], with_namespace: bool) -> Table {
+pub(crate) fn table(jobs: &[JobListStub], with_namespace: bool, health: &HealthColumns) -> Table {
     let mut heading = vec!["ID", "Type", "Priority", "Status", "Submit Date"];
     if with_namespace {
         heading.insert(1, "Namespace");
     }
+    heading.extend(health.heading());
     let mut table = Table::new(heading);
     for job in jobs {
         let suffix = match (job.periodic, job.parameterized_job) {
@@ -28,6 +30,7 @@ pub(crate) fn table(jobs: &[JobListStub], with_namespace: bool) -> Table {
         if with_namespace {
             row.insert(1, job.namespace.clone());
         }
+        row.extend(health.cells(job));
         table.row(row);
     }
     table

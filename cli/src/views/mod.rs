@@ -4,6 +4,7 @@ pub(crate) mod allocations;
 pub(crate) mod autoscaling;
 pub(crate) mod deployments;
 pub(crate) mod fleet;
+pub(crate) mod job_health;
 pub(crate) mod jobs;
 pub(crate) mod nodes;
 pub(crate) mod placement;

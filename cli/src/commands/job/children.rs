@@ -7,6 +7,7 @@ use orch_model::Job;
 
 use crate::context::Context;
 use crate::output::{Pairs, Style, Table, or_none};
+use crate::views::job_health::HealthColumns;
 use crate::views::jobs;
 
 /// Reads the jobs that were created from `parent`.
@@ -17,7 +18,13 @@ pub(super) async fn read(context: &Context, parent: &str) -> anyhow::Result<Vec<
     Ok(children)
 }
 
-pub(super) fn sections(job: &Job, summary: &JobSummary, children: &[JobListStub], style: Style) -> String {
+pub(super) fn sections(
+    job: &Job,
+    summary: &JobSummary,
+    children: &[JobListStub],
+    health: &HealthColumns,
+    style: Style,
+) -> String {
     let mut text = String::new();
     if let Some(parameters) = &job.parameterized_job {
         let mut pairs = Pairs::new();
@@ -39,8 +46,10 @@ pub(super) fn sections(job: &Job, summary: &JobSummary, children: &[JobListStub]
     let list = if children.is_empty() {
         none.to_owned()
     } else {
-        let mut table = Table::new(["ID", "Status"]);
-        children.iter().for_each(|child| table.row([child.id.clone(), jobs::status(child)]));
+        let mut table = Table::new(["ID", "Status"].iter().chain(health.heading()));
+        children.iter().for_each(|child| {
+            table.row([child.id.clone(), jobs::status(child)].into_iter().chain(health.cells(child)))
+        });
         table.render(style)
     };
     text.push_str(&format!("\n{}\n{list}", style.bold(title)));

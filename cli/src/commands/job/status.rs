@@ -13,6 +13,7 @@ use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{DataFormat, Pairs, Table, Verbose, from_now, now, time_nanos};
+use crate::views::job_health::HealthColumns;
 use crate::views::{allocations, deployments, jobs, placement, reasons, sizes};
 use crate::{resolve, terminal};
 
@@ -72,7 +73,8 @@ async fn list(context: &Context, args: &JobStatusArgs) -> CommandResult {
     } else if jobs.is_empty() {
         terminal::line("No running jobs");
     } else {
-        terminal::out(jobs::table(&jobs, context.all_namespaces()).render(context.style));
+        let health = HealthColumns::read(context, None).await;
+        terminal::out(jobs::table(&jobs, context.all_namespaces(), &health).render(context.style));
     }
     Ok(SUCCESS)
 }
@@ -122,7 +124,8 @@ async fn detail(context: &Context, args: &JobStatusArgs, given: &str) -> Command
     }
     if job.is_template() {
         let children = children::read(&context, &found.id).await?;
-        terminal::out(children::sections(&job, &summary, &children, context.style));
+        let health = HealthColumns::read(&context, Some(&found.id)).await;
+        terminal::out(children::sections(&job, &summary, &children, &health, context.style));
     } else if !args.short {
         terminal::out(reasons.map(|reasons| reasons::dependencies(&reasons, context.style)).unwrap_or_default());
         terminal::out(sections(&context, args, &JobDetails { job, summary, deployment, evals, allocs }));

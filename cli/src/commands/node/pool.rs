@@ -138,7 +138,7 @@ pub(super) async fn run(context: &Context, command: NodePoolCommand) -> CommandR
         NodePoolCommand::Jobs(NodePoolMembersArgs { args, paging }) => {
             let pool = resolve::node_pool(context, &args.pool).await?;
             let (jobs, meta) = context.client.node_pool_jobs(&pool.name, &paging.options()).await?;
-            let table = || jobs::table(&jobs, context.all_namespaces()).render(context.style);
+            let table = || jobs::table(&jobs, context.all_namespaces(), &Default::default()).render(context.style);
             terminal::out(if args.format.is_requested() { args.format.render(&jobs)? } else { table() });
             announce_next_page(&meta);
         }
