@@ -230,6 +230,7 @@ fn commands_inspect_and_control_a_job_and_its_cluster() {
         (vec!["job", "status", "shown"], vec!["ID            = shown", "Allocations", short]),
         (vec!["alloc", "status", short], vec!["Task \"main\" is \"running\"", "Started", "Recent Events:"]),
         (vec!["alloc", "logs", short], vec!["hello"]),
+        (vec!["logs", "shown"], vec!["hello"]),
         (vec!["alloc", "fs", short, "alloc/logs"], vec!["main.stdout.0"]),
         (vec!["node", "drain", "-enable", "-dry-run", &alloc.node_id], vec!["no room", "there is no other node"]),
         (vec!["node", "status"], vec!["c1", "ready", " eligible"]),

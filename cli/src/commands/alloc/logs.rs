@@ -8,11 +8,11 @@ use super::follow::{Destination, Tail, copy, until_interrupted};
 use super::target;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::terminal;
+use crate::{resolve, terminal};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AllocLogsArgs {
-    /// ID of the allocation, or a unique prefix of it; with -job, ID of a job
+    /// ID of the allocation, or a unique prefix of it; or ID of a job
     allocation: String,
     /// Name of the task; needed if the allocation has several
     task: Option<String>,
@@ -53,7 +53,17 @@ pub(crate) async fn run(context: &Context, args: AllocLogsArgs) -> CommandResult
     if args.stderr && args.stdout && (!args.follow || tail != Tail::All) {
         bail!("-stderr and -stdout can be combined only with -f, and not with -tail, -n or -c");
     }
-    let (context, alloc) = target::allocation(context, &args.allocation, args.job, args.group.as_deref()).await?;
+    let find = |by_job| target::allocation(context, &args.allocation, by_job, args.group.as_deref());
+    let (context, alloc) = match find(args.job).await {
+        // The allocation comes first, because a job such as `db` also begins an ID.
+        Err(_)
+            if !args.job
+                && resolve::job(context, &args.allocation).await.is_ok_and(|job| job.id == args.allocation) =>
+        {
+            find(true).await?
+        }
+        found => found?,
+    };
     let task = target::task(&alloc, args.task.as_deref().or(args.named_task.as_deref()))?;
     let logs = TaskLogs { context: &context, alloc: &alloc, task: &task, tail, follow: args.follow };
     let is_both = args.follow && args.stderr == args.stdout && tail == Tail::All;
