@@ -85,7 +85,8 @@ fn conflict(stored: &Variable, check_index: Option<u64>) -> String {
     }
     match (check_index, stored.modify_index) {
         (Some(0), index) => format!(
-            "variable {path:?} exists already, with index {index}: use -check-index {index} to replace this version, or -force"
+            "variable {path:?} exists already, with index {index}: use -merge to keep its other items, or -check-index {index} \
+             or -force to replace all"
         ),
         (Some(given), 0) => format!("variable {path:?} does not exist, but -check-index is {given}"),
         (given, index) => format!(
