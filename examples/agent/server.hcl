@@ -8,7 +8,6 @@ bind_addr  = "10.0.0.11"
 ports {
   http = 4646
   rpc  = 4647
-  serf = 4648
 }
 
 server {
