@@ -349,6 +349,11 @@ impl EventLoop {
             self.stand_ins.remove(&id);
             self.fallbacks.remove(&id);
         }
+        let returns = self.allocs.get(&id).is_some_and(|entry| entry.removed);
+        if returns {
+            // A restore has brought it back. Its updates were dropped while it was removed.
+            self.repeat_update(id);
+        }
         match self.allocs.get_mut(&id) {
             Some(entry) => {
                 if entry.alloc.deployment_id != alloc.deployment_id {
@@ -363,7 +368,7 @@ impl EventLoop {
                     }
                     // They may have waited only for this update.
                     self.start_replacements(id);
-                } else if stop && self.waiting.contains(&id) {
+                } else if stop && self.waiting.contains(&id) || returns && entry.update.is_none() {
                     self.start(id);
                 }
             }
@@ -372,8 +377,10 @@ impl EventLoop {
                     AllocEntry { received_at: Some(Instant::now()), ..AllocEntry::new(Arc::clone(&alloc), false) };
                 self.allocs.insert(id, entry);
                 self.collection.hurry();
-                // Nothing runs or needs reporting if the servers know that it has ended. The sweep removes leftovers.
-                if !alloc.is_client_terminal() {
+                if self.has_collected(&alloc) {
+                    self.report_lost(id);
+                } else if !alloc.is_client_terminal() {
+                    // Nothing runs or needs reporting if the servers know that it has ended. The sweep removes leftovers.
                     self.start(id);
                 }
             }

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use orch_model::AllocId;
-use orch_model::allocation::{AllocUpdate, ClientStatus, TaskRunState};
+use orch_model::allocation::{AllocUpdate, ClientStatus, DesiredStatus, TaskRunState, TaskState};
 use orch_model::units::Usage;
+use orch_model::{AllocId, Allocation};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 use tracing::debug;
 
 use super::{AllocEntry, EventLoop, LoopChannels, traces};
+use crate::alloc::dir::AllocDir;
 use crate::metrics::{self, Queues};
 use crate::node_metrics::AllocFigures;
 use crate::session::ClientMessage;
@@ -41,6 +42,20 @@ impl GaugeTimer {
             return std::future::pending().await;
         }
         self.interval.tick().await;
+    }
+}
+
+impl AllocEntry {
+    /// Whether it is batch work that has ended only because the servers stopped or removed it.
+    fn is_interrupted_batch(&self) -> bool {
+        let ended = Allocation {
+            desired: DesiredStatus::Run,
+            client_status: self.status(),
+            tasks: self.tasks().clone(),
+            ..Allocation::clone(&self.alloc)
+        };
+        let was_stopped = self.removed || self.alloc.desired.is_stop();
+        was_stopped && ended.job.is_batch() && ended.client_status == ClientStatus::Complete && !ended.has_succeeded()
     }
 }
 
@@ -86,11 +101,45 @@ impl EventLoop {
     /// Reports allocations whose status the servers don't know, because the node was disconnected.
     pub(super) fn report_again(&mut self, unknown: &[AllocId]) {
         for id in unknown {
-            let update = self.allocs.get(id).filter(|entry| !entry.removed).and_then(|entry| entry.update.as_ref());
-            if let Some(update) = update.filter(|_| !self.outbox.contains(*id)) {
-                self.outbox.put(AllocUpdate { health: None, ..update.clone() });
+            if self.allocs.get(id).is_some_and(|entry| !entry.removed) {
+                self.repeat_update(*id);
             }
         }
+    }
+
+    /// Queues the last update of an allocation again, unless one is queued.
+    pub(super) fn repeat_update(&mut self, id: AllocId) {
+        let Some(entry) = self.allocs.get(&id).filter(|_| !self.outbox.contains(id)) else { return };
+        let Some(update) = &entry.update else {
+            // The states of its tasks went with its directory, before the agent restarted.
+            if entry.collected {
+                self.report_lost(id);
+            }
+            return;
+        };
+        // A restore forgets the stop, so the servers would take interrupted work for done.
+        let client_status = if entry.is_interrupted_batch() { ClientStatus::Lost } else { update.client_status };
+        self.outbox.put(AllocUpdate { client_status, health: None, ..update.clone() });
+    }
+
+    /// Whether an allocation that is new to this node has run here, and was collected before a restore brought it back.
+    pub(super) fn has_collected(&self, alloc: &Allocation) -> bool {
+        alloc.client_status == ClientStatus::Unknown
+            && !alloc.is_terminal()
+            && alloc.has_begun()
+            && !AllocDir::new(&self.context.config.alloc_dir, alloc.id).root().exists()
+    }
+
+    /// Has the servers replace an allocation of which nothing is left. Run again, it would be taken for older than its own
+    /// successors, and would not follow a volume that has moved.
+    pub(super) fn report_lost(&mut self, id: AllocId) {
+        let Some(entry) = self.allocs.get_mut(&id) else { return };
+        let tasks =
+            entry.alloc.tasks.iter().map(|task| TaskState { state: TaskRunState::Dead, ..task.clone() }).collect();
+        let update = AllocUpdate { id, client_status: ClientStatus::Lost, tasks, health: None, services: None };
+        entry.collected = true;
+        entry.update = Some(update.clone());
+        self.outbox.put(update);
     }
 
     /// Sends the next batch of updates, unless one is in flight. Returns when to call again, if it still collects them.

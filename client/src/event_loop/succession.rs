@@ -109,7 +109,16 @@ impl EventLoop {
             DiskHolder::Local(holder) => {
                 let is_going = |it: &AllocEntry| it.collected || it.removed && !self.kept_disks.contains(holder.id);
                 let is_free = self.allocs.get(&holder.id).is_some_and(|it| it.runner.is_none() && !is_going(it));
-                Some(if is_free { PreviousAlloc::Local(holder.id) } else { PreviousAlloc::Unavailable(holder.id) })
+                let is_trashed = || {
+                    self.allocs.get(&holder.id).is_some_and(is_going) && self.context.volumes.has_trashed_disk(alloc)
+                };
+                Some(if is_free {
+                    PreviousAlloc::Local(holder.id)
+                } else if is_trashed() {
+                    PreviousAlloc::Trashed
+                } else {
+                    PreviousAlloc::Unavailable(holder.id)
+                })
             }
             DiskHolder::Unknown(id) if alloc.has_migrating_disk() => Some(PreviousAlloc::Remote(id)),
             DiskHolder::Unknown(id) => Some(PreviousAlloc::Unavailable(id)),

@@ -126,3 +126,45 @@ async fn another_node_gets_the_disk_also_through_an_allocation_that_never_began(
     assert!(String::from_utf8_lossy(&chunks.concat()).contains("alloc/data/rows"));
     node.stop().await;
 }
+
+#[tokio::test]
+async fn an_allocation_that_a_second_restore_brings_back_reports_its_end() {
+    let (server, machine, node) = writing().await;
+    node.stop().await;
+    server.remove(alloc_id(1)).await;
+    let node = machine.start(&server).await;
+    machine.wait("the end of the removed allocation", async || machine.tasks().await.is_empty()).await;
+    server.put(Allocation { client_status: ClientStatus::Unknown, ..instance(1, None) }).await;
+    server.wait_status(alloc_id(1), ClientStatus::Complete).await;
+    server.put(instance(2, Some(1))).await;
+    server.wait_status(alloc_id(2), ClientStatus::Running).await;
+    assert_eq!(rows(&machine, 2), "rows");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_restored_allocation_of_which_nothing_is_left_is_lost_and_does_not_run_again() {
+    let (server, machine, node) = writing().await;
+    let tasks = server.state().last(alloc_id(1)).unwrap().tasks.clone();
+    server.put(Allocation { index: 1, client_status: ClientStatus::Unknown, tasks, ..instance(2, None) }).await;
+    server.wait_status(alloc_id(2), ClientStatus::Lost).await;
+    assert_eq!(machine.tasks().await.len(), 1);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn batch_work_whose_stop_a_restore_has_forgotten_does_not_count_as_done() {
+    let (server, machine) = (Server::start().await, Machine::new());
+    let node = machine.start(&server).await;
+    let work = alloc(1, &Job { r#type: "batch".into(), ..job("import", &[json!({})]) });
+    server.put(work.clone()).await;
+    server.wait_status(work.id, ClientStatus::Running).await;
+    server.modify(work.id, |alloc| alloc.desired = DesiredStatus::Stop).await;
+    server.wait_status(work.id, ClientStatus::Complete).await;
+    // A later update shows that the node has the acknowledgement of this one.
+    server.put(instance(2, None)).await;
+    server.wait_status(alloc_id(2), ClientStatus::Running).await;
+    server.disconnect().await;
+    server.wait_status(work.id, ClientStatus::Lost).await;
+    node.stop().await;
+}
