@@ -9,11 +9,6 @@ use crate::config::GcConfig;
 /// Terminal allocations this young are not collected for exceeding `max_allocs`: users may still want their logs.
 const MIN_AGE: Duration = Duration::from_secs(60);
 
-/// How long an allocation with a sticky or migrating disk is kept for its replacement.
-///
-/// Longer than the maximum rescheduling delay of one hour.
-const DATA_RETENTION: Duration = Duration::from_secs(2 * 3600);
-
 /// A terminal allocation that still has its directory. The servers know that it ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EndedAlloc {
@@ -21,12 +16,6 @@ pub(crate) struct EndedAlloc {
     pub(crate) ended_at: Timestamp,
     /// Whether a replacement may take over its data.
     pub(crate) keeps_data: bool,
-}
-
-impl EndedAlloc {
-    fn awaits_replacement(&self, now: Timestamp) -> bool {
-        self.keeps_data && now.since(self.ended_at).to_std() < DATA_RETENTION
-    }
 }
 
 /// Use of the file system that holds the allocation directories, in percent.
@@ -70,10 +59,12 @@ pub(crate) fn exceeded_threshold(fill: DiskFill, config: &GcConfig) -> Option<Gc
     }
 }
 
-/// Selects the allocations to collect now, oldest first. Those whose data a replacement may want come last.
+/// Selects the allocations to collect now, oldest first.
+///
+/// A disk that awaits its replacement stays for as long as the servers keep its allocation: it is the instance's only data.
 ///
 /// `directories` counts all allocations with a directory, running ones included. To get down to `max_allocs`, only
-/// allocations older than [`MIN_AGE`] are collected, and none that awaits its replacement. Above a threshold any may
+/// allocations older than [`MIN_AGE`] are collected. Above a threshold any may
 /// go, `parallel_destroys` per call: the caller measures what that freed before the next call.
 pub(crate) fn select(
     mut ended: Vec<EndedAlloc>,
@@ -82,10 +73,10 @@ pub(crate) fn select(
     config: &GcConfig,
     now: Timestamp,
 ) -> Vec<(AllocId, GcReason)> {
-    ended.sort_by_key(|alloc| (alloc.awaits_replacement(now), alloc.ended_at, alloc.id));
+    ended.retain(|alloc| !alloc.keeps_data);
+    ended.sort_by_key(|alloc| (alloc.ended_at, alloc.id));
     let surplus = directories.saturating_sub(config.max_allocs);
-    let is_dispensable =
-        |alloc: &&EndedAlloc| !alloc.awaits_replacement(now) && now.since(alloc.ended_at).to_std() >= MIN_AGE;
+    let is_dispensable = |alloc: &&EndedAlloc| now.since(alloc.ended_at).to_std() >= MIN_AGE;
     let mut selected: Vec<_> =
         ended.iter().take(surplus).take_while(is_dispensable).map(|alloc| (alloc.id, GcReason::Count)).collect();
     if let Some(reason) = exceeded_threshold(fill, config) {
@@ -134,16 +125,14 @@ mod tests {
     }
 
     #[test]
-    fn data_for_a_replacement_is_collected_last_and_only_for_disk_space() {
-        let now = Timestamp(100_000_000_000);
+    fn data_for_a_replacement_is_not_collected_even_on_a_full_disk() {
+        let now = Timestamp(100_000_000_000_000);
         let kept = EndedAlloc { keeps_data: true, ..ended(1, 0) };
         let all = vec![kept, ended(2, 10)];
         let config = GcConfig { max_allocs: 0, parallel_destroys: 2, ..GcConfig::default() };
         assert_eq!(select(all.clone(), 2, ROOMY, &config, now), [(id(2), GcReason::Count)]);
         let full = DiskFill { space: 81.0, ..ROOMY };
-        assert_eq!(select(all.clone(), 2, full, &config, now), [(id(2), GcReason::Count), (id(1), GcReason::Disk)]);
-        let much_later = Timestamp(100_000_000_000_000);
-        assert_eq!(select(all, 2, ROOMY, &config, much_later)[0], (id(1), GcReason::Count), "no replacement came");
+        assert_eq!(select(all, 2, full, &config, now), [(id(2), GcReason::Count)]);
     }
 
     #[test]
