@@ -54,9 +54,8 @@ impl Handle {
         match request_snapshot(&self.context, alloc).await {
             Ok(archive) => Ok(archive.boxed()),
             Err(DownloadError::NotEnded) => Err(RequestError::AllocNotEnded),
-            Err(DownloadError::Temporary(error) | DownloadError::Permanent(error)) => {
-                Err(unreadable(io::Error::other(error)))
-            }
+            Err(DownloadError::Temporary(error)) => Err(unreadable(io::Error::other(error))),
+            Err(DownloadError::Permanent(_)) => Err(RequestError::UnknownAlloc(alloc)),
         }
     }
 }

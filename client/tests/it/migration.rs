@@ -84,7 +84,7 @@ async fn a_migrating_disk_is_downloaded_once_the_previous_allocation_has_ended()
         .unwrap();
     far_node.stop().await;
 
-    // At first, the server responds that the previous allocation has not ended.
+    // At first, the server responds that the previous allocation has not ended, and then that its node is away.
     let requests = Arc::new(AtomicU32::new(0));
     let answer = move |uri: axum::http::Uri| {
         let (archive, requests) = (archive.clone(), Arc::clone(&requests));
@@ -92,6 +92,7 @@ async fn a_migrating_disk_is_downloaded_once_the_previous_allocation_has_ended()
             assert_eq!(uri.path(), format!("/v1/client/allocation/{}/snapshot", alloc_id(1)));
             match requests.fetch_add(1, Ordering::Relaxed) {
                 0 => (axum::http::StatusCode::CONFLICT, "it still runs").into_response(),
+                1 => (axum::http::StatusCode::SERVICE_UNAVAILABLE, "No path to node").into_response(),
                 _ => archive.into_response(),
             }
         }
@@ -104,6 +105,7 @@ async fn a_migrating_disk_is_downloaded_once_the_previous_allocation_has_ended()
     let update = server.state().last(alloc_id(2)).unwrap().clone();
     let has_event = update.tasks[0].events.iter().any(|event| event.kind.message().starts_with("Migrated the data"));
     assert!(has_event, "{update:#?}");
+    assert!(update.tasks[0].events.iter().any(|event| event.kind.message().contains("No path")), "{update:#?}");
     node.stop().await;
 }
 

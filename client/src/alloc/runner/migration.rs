@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
-use orch_failure::ErrorChain;
+use orch_failure::{Backoff, ErrorChain};
 use orch_model::AllocId;
 use orch_model::allocation::EventKind;
 use orch_node_api::Body;
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tokio_util::io::{StreamReader, SyncIoBridge};
@@ -23,12 +24,11 @@ use crate::alloc::dir::{AllocDir, snapshot};
 use crate::context::Context;
 use crate::session::tunnel;
 
-/// How long to wait for the previous allocation to end, before starting without its data.
-const END_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// Attempts to download the data.
-const ATTEMPTS: u32 = 5;
-/// Time between two attempts.
+/// How long to wait for data that still exists, before starting without it.
+const PATIENCE: Duration = Duration::from_secs(15 * 60);
+/// Time between two attempts. It grows after failures, because each attempt may copy much.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// The allocation whose data is taken over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,20 +62,26 @@ impl AllocRunner {
             return true;
         }
         self.report().await;
+        let (obstacle, mut obstacles) = watch::channel(String::new());
         let migration = Migration {
+            obstacle,
             context: Arc::clone(&self.context),
             dir: self.dir.clone(),
             tasks: self.machine.tasks().iter().map(|member| member.name.clone()).collect(),
         };
         let is_download = matches!(previous, PreviousAlloc::Remote(_));
-        let outcome = {
-            let mut desired = self.desired.clone();
+        let mut desired = self.desired.clone();
+        let mut running = std::pin::pin!(migration.run(previous));
+        let outcome = loop {
             tokio::select! {
                 () = detach.cancelled() => return false,
-                outcome = migration.run(previous) => Some(outcome),
+                outcome = &mut running => break Some(outcome),
                 // A move on this node goes on in its thread, and the next allocation must find the data in one place.
-                Ok(_) = desired.wait_for(|desired| desired.stop.is_some()), if is_download => None,
+                Ok(_) = desired.wait_for(|desired| desired.stop.is_some()), if is_download => break None,
+                Ok(()) = obstacles.changed() => {}
             }
+            self.note_setup(&obstacles.borrow_and_update());
+            self.report().await;
         };
         let message = match outcome {
             Some(Ok(message)) => message,
@@ -85,12 +91,16 @@ impl AllocRunner {
             }
             None => return true,
         };
+        self.note_setup(&message);
+        true
+    }
+
+    fn note_setup(&mut self, message: &str) {
         let now = self.context.clock.now();
         for index in 0..self.queues.len() {
-            let event = EventKind::TaskSetup(message.clone().into());
+            let event = EventKind::TaskSetup(message.into());
             self.machine.step(now, AllocInput::Task(index, TaskInput::Note(event)));
         }
-        true
     }
 }
 
@@ -99,6 +109,8 @@ struct Migration {
     context: Arc<Context>,
     dir: AllocDir,
     tasks: Vec<String>,
+    /// Why the last attempt has failed, as an event of the tasks.
+    obstacle: watch::Sender<String>,
 }
 
 impl Migration {
@@ -135,22 +147,21 @@ impl Migration {
     }
 
     async fn download_with_retries(&self, id: AllocId) -> Result<(), String> {
-        let end = Instant::now() + END_TIMEOUT;
-        let mut attempts = 0;
+        let end = Instant::now() + PATIENCE;
+        let mut backoff = Backoff::new(RETRY_DELAY, MAX_RETRY_DELAY);
         loop {
-            let error = match self.download(id).await {
+            let (error, delay) = match self.download(id).await {
                 Ok(()) => return Ok(()),
                 Err(DownloadError::Permanent(error)) => return Err(error),
-                Err(DownloadError::NotEnded) => "it has not ended".to_owned(),
-                Err(DownloadError::Temporary(error)) => {
-                    attempts += 1;
-                    error
-                }
+                Err(DownloadError::NotEnded) => ("it has not ended".to_owned(), RETRY_DELAY),
+                Err(DownloadError::Temporary(error)) => (error, backoff.next_delay()),
             };
-            if attempts >= ATTEMPTS || Instant::now() >= end {
+            if Instant::now() >= end {
                 return Err(error);
             }
-            tokio::time::sleep(RETRY_DELAY).await;
+            let event = format!("Waiting for the data of allocation {}: {error}", id.short());
+            self.obstacle.send_if_modified(|last| std::mem::replace(last, event) != *last);
+            tokio::time::sleep(delay).await;
         }
     }
 

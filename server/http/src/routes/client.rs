@@ -13,11 +13,14 @@ use orch_api::stats::NodeMetadataRequest;
 use orch_api::{AllocResourceUsage, HostStats, NodeMetadata};
 use orch_model::AllocId;
 use orch_model::allocation::ScheduleOverride;
+use orch_model::node::NodeStatus;
+use orch_state::State;
 
 use super::allocations::{self, LIFECYCLE};
 use super::forward::{Routed, for_alloc, for_node};
 use crate::call::Call;
-use crate::error::Error;
+use crate::control::Consistency;
+use crate::error::{Error, Kind};
 use crate::local::{LocalNode, RestartTarget};
 use crate::route::{Access, Capability, Level, Param, Route, text};
 use crate::{Body, Response, body, ids};
@@ -205,12 +208,27 @@ async fn release(call: Call, id: String) -> Result<Response, Error> {
 }
 
 async fn snapshot(call: Call, id: String) -> Result<Response, Error> {
-    on_node_of(call, &id, async |local, _, alloc| {
-        let mut response = Response::new(Body::from_stream(local.snapshot(alloc).await?));
-        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-tar"));
-        Ok(response)
-    })
-    .await
+    let alloc = ids::parse(&id, &format!("Unknown allocation {id:?}"))?;
+    let control = call.agent.control.clone();
+    match (for_alloc(call, alloc).await, control) {
+        (Ok(Routed::Local(local, _)), _) => {
+            let mut response = Response::new(Body::from_stream(local.snapshot(alloc).await?));
+            response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-tar"));
+            Ok(response)
+        }
+        (Ok(Routed::Forwarded(response)), _) => Ok(response),
+        (Err(error), Some(control)) => Err(unreachable_disk(&*control.view(Consistency::Stale).await?, alloc, error)),
+        (Err(error), None) => Err(error),
+    }
+}
+
+/// The error for a disk whose node was not reached. The successor waits for the disk after a 500, and starts empty after a 404.
+fn unreachable_disk(state: &State, alloc: AllocId, error: Error) -> Error {
+    match state.alloc(&alloc).and_then(|alloc| state.node(&alloc.node_id)).map(|node| node.status) {
+        Some(NodeStatus::Ready | NodeStatus::Initializing) => Error::new(Kind::Unavailable, error.to_string()),
+        Some(NodeStatus::Disconnected | NodeStatus::Down) => Error::not_found("No path to node"),
+        None => error,
+    }
 }
 
 async fn gc_alloc(call: Call, id: String) -> Result<Response, Error> {

@@ -208,7 +208,7 @@ impl LocalNode for FakeNode {
 
 /// Sends a request to another agent, over a connection that may switch protocols.
 pub async fn ask(agent: SocketAddr, request: Request) -> Result<Response, Error> {
-    let stream = tokio::net::TcpStream::connect(agent).await.unwrap();
+    let stream = tokio::net::TcpStream::connect(agent).await.map_err(|_| Error::not_found("No path to node"))?;
     let (mut sender, driver) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
     tokio::spawn(driver.with_upgrades());
     Ok(sender.send_request(request).await.unwrap().map(Body::new))

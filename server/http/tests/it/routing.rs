@@ -3,6 +3,9 @@ use std::sync::Arc;
 use http::Method;
 use http_body_util::BodyExt as _;
 use orch_http::Body;
+use orch_model::node::NodeStatus;
+use orch_state::Command;
+use orch_state::commands::{NodeTransition, NodeTransitions};
 use serde_json::json;
 use tower::ServiceExt as _;
 
@@ -154,4 +157,17 @@ async fn complete_responses_are_compressed_and_streams_are_not() {
         let (headers, body) = ask(small_or_streamed, "gzip").await;
         assert!(!headers.contains_key("content-encoding") && !body.starts_with(&[0x1f]), "{small_or_streamed}");
     }
+}
+
+#[tokio::test]
+async fn a_disk_that_is_not_reached_is_unavailable_until_its_node_is_down() {
+    let servers = small_cluster();
+    let node_id = orch_model::testing::node(1).build().id;
+    servers.agents.lock().insert(node_id, "127.0.0.1:0".parse().unwrap());
+    let router = router(Some(Arc::clone(&servers)), None);
+    let uri = format!("/v1/client/allocation/{}/snapshot", uuid(2));
+    assert_eq!(get(&router, &uri).await.status, 500);
+    let down = NodeTransition { node_id, epoch: 1, status: NodeStatus::Down, description: String::new(), left: false };
+    servers.write(Command::NodeTransitions(NodeTransitions { transitions: vec![down], seed: 4 }));
+    assert_eq!(get(&router, &uri).await.status, 404);
 }
