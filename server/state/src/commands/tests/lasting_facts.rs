@@ -84,6 +84,11 @@ fn a_launch_is_not_due_again_even_if_its_job_was_purged() {
     log.apply(deregister("report", true, 2));
     log.restore(&saved);
     assert_eq!(log.row("report").last_launch, log.state.now());
+
+    log.apply(deregister("report", true, 3));
+    log.register(Job::clone(saved.job(&key("report")).unwrap()), 4);
+    log.restore(&saved);
+    assert_eq!(log.row("report").last_launch, log.state.now(), "a new job of its name has not launched yet");
 }
 
 #[test]
@@ -146,12 +151,15 @@ fn the_backup_of_a_joined_region_is_refused() {
 fn a_batch_allocation_that_has_completed_stays_complete() {
     let mut log = Log::of_cluster(1, RULES);
     log.register(Job { r#type: "batch".into(), ..testing::job("import", 1) }, 1);
+    let unplaced = log.state.clone();
     log.place("import", 1, &[(1, 1)]);
     log.complete(eval_id(1));
     let saved = log.state.clone();
     log.report(1, ClientStatus::Complete);
     log.restore(&saved);
     assert_eq!((log.alloc(1).client_status, log.row("import").status), (ClientStatus::Complete, JobStatus::Dead));
+    log.restore(&unplaced);
+    assert_eq!(log.alloc(1).client_status, ClientStatus::Complete);
 }
 
 #[test]

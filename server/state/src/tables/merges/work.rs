@@ -20,7 +20,8 @@ pub(crate) fn jobs(tx: &mut Tx<'_>, present: &Present) {
         if present.keeps_facts && row.job.is_periodic() {
             let last_launch = present.state.job_row(key).map(|own| own.last_launch).unwrap_or_default();
             // A job that was stopped or purged has not missed the launches since: none is made up for.
-            let was_off = present.is_later && !present.state.periodic_jobs.contains(key);
+            let is_same_job = present.state.job(key).is_some_and(|own| own.create_index == row.job.create_index);
+            let was_off = present.is_later && !(is_same_job && present.state.periodic_jobs.contains(key));
             row.last_launch = row.last_launch.max(if was_off { tx.now } else { last_launch });
         }
         (key.clone(), Arc::new(row))
@@ -37,6 +38,7 @@ pub(crate) fn allocs(tx: &mut Tx<'_>, present: &Present) {
             tx.put_alloc(Allocation { client_status: done.client_status, tasks: done.tasks.clone(), ..saved });
         }
     }
+    keep_later_completions(tx, later);
     let has_ended = |row: &&Arc<JobRow>| match later.job_row(&row.job.key()) {
         Some(own) => own.status == JobStatus::Dead || own.job.stop,
         None => present.is_unbroken,
@@ -49,6 +51,17 @@ pub(crate) fn allocs(tx: &mut Tx<'_>, present: &Present) {
         stop(tx, &child);
     }
     keep_idempotency_tokens(tx, later);
+}
+
+/// Adds the batch allocations that were placed and have completed since the backup, if it has their version of the job.
+fn keep_later_completions(tx: &mut Tx<'_>, later: &State) {
+    for done in later.allocs().filter(|alloc| alloc.job.is_batch() && alloc.has_succeeded()) {
+        let job = tx.state.job(&done.job_key()).filter(|job| job.job_modify_index == done.job.job_modify_index);
+        if let Some(job) = job.filter(|_| tx.state.alloc(&done.id).is_none()).cloned() {
+            // The allocations that it names may be missing in the backup.
+            tx.put_alloc(Allocation { job, previous: None, next: None, ..Allocation::clone(done) });
+        }
+    }
 }
 
 /// Keeps the dispatched jobs that have ended since the backup if they have a token, or the same request would run again.
