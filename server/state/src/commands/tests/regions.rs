@@ -252,3 +252,22 @@ fn a_restore_remembers_the_rollouts_that_it_takes_back() {
     begin(&mut log, 100, "own a", 0, OnFailure::FailLocal);
     assert_eq!((stored(&log).own_phase(), version_in_job(&log)), (&RegionPhase::Superseded, "0"));
 }
+
+#[test]
+fn a_restore_is_undone_neither_by_a_late_order_nor_by_one_that_waited_in_the_backup() {
+    let mut log = federated();
+    log.apply(Command::RaiseVersion(RaiseVersion { version: RULES }));
+    begin(&mut log, 100, "a own", 1, OnFailure::FailLocal);
+    let saved = log.state.clone();
+    assert!(stored(&log).pending.is_some());
+    log.apply(Command::ChangeRollout(ChangeRollout::Withdraw { job: key("web") }));
+    log.now = 300;
+    log.restore(&saved);
+    assert_eq!(stored(&log).own_phase(), &RegionPhase::Superseded);
+
+    let saved = log.state.clone();
+    log.now = 500;
+    log.restore(&saved);
+    begin(&mut log, 400, "own a", 0, OnFailure::FailLocal);
+    assert_eq!((stored(&log).own_phase(), version_in_job(&log)), (&RegionPhase::Superseded, "0"));
+}

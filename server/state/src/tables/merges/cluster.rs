@@ -57,11 +57,17 @@ pub(crate) fn regions(tx: &mut Tx<'_>, present: &Present) {
     // The restore is the operator's last word here. If this region forgot a rollout, the others would send it again.
     for rollout in later.region_rollouts() {
         let saved = tx.state.region_rollout(&rollout.order.job);
-        if saved.is_none_or(|saved| saved.order.id < rollout.order.id) {
-            let mut rollout = RegionRollout::clone(rollout);
-            rollout.supersede();
-            rollout.overridden_at = Some(tx.now);
-            tx.put_region_rollout(rollout);
+        let is_current = |saved: &&Arc<RegionRollout>| {
+            let has_had_its_turn = saved.pending.is_some() && rollout.pending.is_none();
+            saved.order.id > rollout.order.id || saved.order.id == rollout.order.id && !has_had_its_turn
+        };
+        let current = saved.filter(is_current);
+        let mut restored = RegionRollout::clone(current.unwrap_or(rollout));
+        if current.is_none() {
+            restored.supersede();
         }
+        // Also against an order that has not arrived yet.
+        restored.overridden_at = Some(tx.now);
+        tx.put_region_rollout(restored);
     }
 }
