@@ -2,7 +2,7 @@
 
 use orch_model::acl::AclPolicy;
 use orch_model::ids::ClusterId;
-use orch_model::job::{JobStatus, ParameterizedJobConfig, PeriodicConfig};
+use orch_model::job::{JobStatus, ParameterizedJobConfig, PeriodicConfig, VolumeRequest};
 use orch_model::keyring::{RootKeyState, Sealed};
 use orch_model::region::RegionDescription;
 use orch_model::variable::VariableLock;
@@ -241,4 +241,30 @@ fn host_volumes_stay_as_they_are_with_their_nodes() {
     let nodes: Vec<_> = log.state.host_volumes().map(|volume| volume.node_id).collect();
     assert_eq!(nodes, [node_id(1), node_id(2)]);
     assert!(log.state.node(&node_id(2)).is_some());
+}
+
+#[test]
+fn the_user_of_a_volume_that_has_left_its_node_does_not_return_there() {
+    let mut log = Log::of_cluster(1, RULES);
+    let volume = HostVolume { node_id: node_id(1), ..testing::host_volume(1, "data") };
+    let mut description = testing::node(1).description();
+    description.host_volumes.entry("data".into()).or_default().id = Some(volume.id);
+    log.apply(register_node(1, description));
+    for state in [VolumeState::Pending, VolumeState::Ready] {
+        log.apply(Command::PutHostVolume(Box::new(PutHostVolume { volume: HostVolume { state, ..volume.clone() } })));
+    }
+    let mut job = testing::job("db", 1);
+    let request = VolumeRequest { r#type: "host".into(), source: "data".into(), ..VolumeRequest::default() };
+    job.task_groups[0].volumes.insert("data".into(), request);
+    log.register(job, 1);
+    log.place("db", 1, &[(1, 1)]);
+    log.complete(eval_id(1));
+    let saved = log.state.clone();
+    log.report(1, ClientStatus::Complete);
+    for step in [DeleteStep::Begin { force: false }, DeleteStep::Finish] {
+        log.apply(Command::DeleteHostVolume(DeleteHostVolume { id: volume.id, step }));
+    }
+    log.restore(&saved);
+    assert!(log.alloc(1).desired.is_stop());
+    assert_eq!(log.row("db").live_evals, 1);
 }

@@ -3,9 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use orch_model::allocation::{DesiredStatus, StopReason};
 use orch_model::csi::{Attachment, CsiVolume};
+use orch_model::evaluation::Trigger;
 use orch_model::namespace::NamespaceSpec;
-use orch_model::{HostVolume, Node};
+use orch_model::seed::Seed;
+use orch_model::{Allocation, HostVolume, Node};
 
 use super::Present;
 use super::work::held_locks;
@@ -50,8 +53,14 @@ pub(crate) fn namespaces(tx: &mut Tx<'_>, present: &Present) {
 pub(crate) fn host_volumes(tx: &mut Tx<'_>, present: &Present) {
     let Some(later) = present.later() else { return };
     let has_left = |saved: &&Arc<HostVolume>| later.host_volume(&saved.id).is_none_or(|it| it.node_id != saved.node_id);
-    for id in tx.state.host_volumes().filter(has_left).map(|saved| saved.id).collect::<Vec<_>>() {
-        tx.remove_volume(&id);
+    let left: Vec<_> = tx.state.host_volumes().filter(has_left).cloned().collect();
+    for user in tx.state.users_of_volumes(&left) {
+        if !user.is_terminal() && later.alloc(&user.id).is_none_or(|own| own.is_terminal()) {
+            replace(tx, &user);
+        }
+    }
+    for volume in left {
+        tx.remove_volume(&volume.id);
     }
     for volume in later.host_volumes() {
         tx.put_volume(HostVolume::clone(volume));
@@ -60,6 +69,13 @@ pub(crate) fn host_volumes(tx: &mut Tx<'_>, present: &Present) {
         // Also if the backup lacks the job: it finds its volume when it is run again.
         tx.state.volume_claims.insert(claim_key(claim), Arc::clone(claim));
     }
+}
+
+/// Replaces an allocation whose volume has moved or was deleted. Its node may be gone, or have another volume of that name.
+fn replace(tx: &mut Tx<'_>, alloc: &Allocation) {
+    let stop_reason = Some(StopReason::Lost);
+    tx.put_alloc_and_notify(Allocation { desired: DesiredStatus::Stop, stop_reason, ..alloc.clone() });
+    tx.add_evals([(alloc.job_key(), Trigger::AllocStop)], None, Seed::of(alloc.id.as_uuid(), tx.index.0).next_u64());
 }
 
 /// The present CSI volumes stay. One that was deregistered since returns, unless its disk has another ID by now.
