@@ -65,3 +65,17 @@ fn a_namespace_takes_its_usage_to_another_quota() {
     assert_eq!(rejected(&log.apply(delete())), None);
     assert_eq!(rejected(&log.apply(delete())), Some(RejectionKind::NotFound));
 }
+
+#[test]
+fn a_namespace_that_outlasts_a_restore_keeps_its_quota() {
+    let mut log = Log::of_cluster(1, RULES);
+    let saved = log.state.clone();
+    log.apply(quota(100));
+    log.apply(namespace("team", "small"));
+    let mut volume = testing::csi_volume("data", orch_model::csi::CsiAccess::SingleNodeWriter);
+    volume.key.namespace = "team".into();
+    log.apply(Command::ChangeCsiVolume(ChangeCsiVolume::Put(volume.into())));
+    log.restore(&saved);
+    assert_eq!(log.state.namespace(&"team".into()).unwrap().quota, "small");
+    assert!(log.state.quota("small").is_some());
+}

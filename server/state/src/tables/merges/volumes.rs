@@ -34,7 +34,7 @@ pub(crate) fn nodes(tx: &mut Tx<'_>, present: &Present) {
     }
 }
 
-/// A namespace that was created since the backup stays if it has a volume or a lock.
+/// A namespace that was created since the backup stays, with its quota, if it has a volume or a lock.
 pub(crate) fn namespaces(tx: &mut Tx<'_>, present: &Present) {
     let Some(later) = present.later() else { return };
     let of_host_volumes = later.host_volumes().map(|volume| &volume.namespace);
@@ -43,8 +43,10 @@ pub(crate) fn namespaces(tx: &mut Tx<'_>, present: &Present) {
     let needed: BTreeSet<_> = of_host_volumes.chain(of_csi_volumes).chain(of_locks).collect();
     for namespace in needed.into_iter().filter_map(|name| later.namespace(name)) {
         if tx.state.namespace(&namespace.name).is_none() {
-            let quota = tx.state.quota(&namespace.quota).map(|quota| quota.name.clone()).unwrap_or_default();
-            tx.put_namespace(NamespaceSpec { quota, ..NamespaceSpec::clone(namespace) });
+            if let Some(quota) = later.quota(&namespace.quota).filter(|quota| tx.state.quota(&quota.name).is_none()) {
+                tx.put_quota((**quota).clone());
+            }
+            tx.put_namespace(NamespaceSpec::clone(namespace));
         }
     }
 }
