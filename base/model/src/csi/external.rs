@@ -12,6 +12,8 @@ use crate::ids::Namespace;
 pub enum ExternalKind {
     Volume,
     Snapshot,
+    /// A volume that was deleted. Its ID is free again, but its snapshots and clones keep its owner.
+    DeletedVolume,
 }
 
 /// Identifies a volume or a snapshot in a storage system, under whichever IDs it is registered.
@@ -30,11 +32,17 @@ impl ExternalKey {
     pub fn snapshot(plugin_id: &str, id: &str) -> Self {
         Self { kind: ExternalKind::Snapshot, ..Self::volume(plugin_id, id) }
     }
+
+    /// The same ID as another kind of data.
+    pub fn with_kind(&self, kind: ExternalKind) -> Self {
+        Self { kind, ..self.clone() }
+    }
 }
 
 impl fmt::Display for ExternalKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
+            ExternalKind::DeletedVolume => write!(f, "deleted volume {:?}", self.id),
             ExternalKind::Volume => write!(f, "external volume {:?}", self.id),
             ExternalKind::Snapshot => write!(f, "snapshot {:?}", self.id),
         }

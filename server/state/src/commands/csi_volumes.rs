@@ -89,7 +89,7 @@ impl ChangeCsiVolume {
             Self::Deleted(_) => {
                 let old = stored?;
                 user_of(tx.state, key).or_else(|| attachment_of(tx.state, key)).map_or(Ok(()), Err)?;
-                tx.remove_csi_owner(&old.external_key());
+                tx.record_csi_deletion(&old);
                 tx.remove_csi_volume(key);
             }
             Self::ClaimSnapshot { plugin_id, topologies, .. } => {

@@ -1,10 +1,11 @@
 //! The table of the owners of external volumes and snapshots.
 //!
 //! A record ends only with the data: it outlasts a deregistration, its namespace, garbage collection and a restore.
+//! A deleted volume leaves a record for good, because the storage may have copies of it.
 
 use std::sync::Arc;
 
-use orch_model::csi::{ExternalKey, ExternalKind, Ownership};
+use orch_model::csi::{CsiVolume, ExternalKey, ExternalKind, Ownership};
 
 use super::SnapshotLoader;
 use crate::digest::DigestTag;
@@ -23,12 +24,29 @@ impl State {
         };
         self.csi_owners.get(key).cloned().or_else(first_registered)
     }
+
+    /// Whether an external volume was deleted, and none has had its ID since.
+    pub(crate) fn is_csi_deleted(&self, key: &ExternalKey) -> bool {
+        key.kind == ExternalKind::Volume
+            && !self.csi_owners.contains_key(key)
+            && self.csi_owners.contains_key(&key.with_kind(ExternalKind::DeletedVolume))
+    }
 }
 
 impl Tx<'_> {
     pub(crate) fn put_csi_owner(&mut self, owner: Arc<Ownership>) {
         self.digest.name(DigestTag::CsiOwner, &format!("{}@{}", owner.key, owner.namespace), &[]);
         self.state.csi_owners.insert(owner.key.clone(), owner);
+    }
+
+    /// Frees the external ID of a volume. Its first owner stays known, or a later one could inherit the copies.
+    pub(crate) fn record_csi_deletion(&mut self, volume: &CsiVolume) {
+        let external = volume.external_key();
+        let key = external.with_kind(ExternalKind::DeletedVolume);
+        if let Some(owner) = self.state.csi_owner(&external).filter(|_| !self.state.csi_owners.contains_key(&key)) {
+            self.put_csi_owner(Arc::new(Ownership { key, ..Ownership::clone(&owner) }));
+        }
+        self.remove_csi_owner(&external);
     }
 
     pub(crate) fn remove_csi_owner(&mut self, key: &ExternalKey) {

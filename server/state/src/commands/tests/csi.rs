@@ -381,3 +381,24 @@ fn after_a_restore_only_a_plugin_that_fences_keeps_unknown_writers_away() {
         assert_eq!(writer, fences.is_none().then(|| node_id(2)));
     }
 }
+
+#[test]
+fn a_restore_brings_back_a_deregistered_volume_but_none_that_was_deleted_or_handed_over() {
+    use ChangeCsiVolume::{Deleted, Forget, Put, Share};
+    let (own, other) = (media("default", "media"), media("other", "media"));
+    let forget = |volume: &CsiVolume| Forget { key: volume.key.clone(), force: false };
+    for (changes, owner) in [
+        (vec![forget(&own)], "default"),
+        (vec![Deleted(own.key.clone())], ""),
+        (vec![forget(&own), Share(other.clone()), forget(&other)], "other"),
+    ] {
+        let mut log = Log::with_writer();
+        log.add_namespace("other");
+        log.change_volume(Put(own.clone()));
+        let saved = log.state.clone();
+        changes.into_iter().for_each(|change| assert_eq!(log.change_volume(change), ""));
+        log.restore(&saved);
+        assert_eq!(log.owner(&own.external_key()), owner);
+        assert_eq!(log.state.csi_volume(&own.key).is_some(), owner == "default");
+    }
+}

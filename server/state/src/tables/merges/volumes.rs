@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use orch_model::allocation::{DesiredStatus, StopReason};
-use orch_model::csi::{Attachment, CsiVolume};
+use orch_model::csi::{Attachment, CsiVolume, ExternalKey};
 use orch_model::evaluation::Trigger;
 use orch_model::namespace::NamespaceSpec;
 use orch_model::seed::Seed;
@@ -80,14 +80,18 @@ fn replace(tx: &mut Tx<'_>, alloc: &Allocation) {
     tx.add_evals([(alloc.job_key(), Trigger::AllocStop)], None, Seed::of(alloc.id.as_uuid(), tx.index.0).next_u64());
 }
 
-/// The present CSI volumes stay. One that was deregistered since returns, unless its disk has another ID by now.
+/// The present CSI volumes stay. One that was deregistered since returns, unless its disk is deleted, or has another ID or
+/// owner by now.
 pub(crate) fn csi_volumes(tx: &mut Tx<'_>, present: &Present) {
     let Some(later) = present.later() else { return };
     let disks: BTreeSet<_> = later.csi_volumes().map(|volume| (&volume.plugin_id, &volume.external_id)).collect();
-    let is_renamed = |saved: &&Arc<CsiVolume>| {
-        later.csi_volume(&saved.key).is_none() && disks.contains(&(&saved.plugin_id, &saved.external_id))
+    let is_outdated = |saved: &&Arc<CsiVolume>| {
+        let disk = saved.external_key();
+        let is_renamed = disks.contains(&(&saved.plugin_id, &saved.external_id));
+        let is_foreign = later.csi_owners.get(&disk).is_some_and(|owner| owner.namespace != saved.key.namespace);
+        later.csi_volume(&saved.key).is_none() && (is_renamed || is_foreign || later.is_csi_deleted(&disk))
     };
-    for key in tx.state.csi_volumes().filter(is_renamed).map(|saved| saved.key.clone()).collect::<Vec<_>>() {
+    for key in tx.state.csi_volumes().filter(is_outdated).map(|saved| saved.key.clone()).collect::<Vec<_>>() {
         tx.remove_csi_volume(&key);
     }
     for volume in later.csi_volumes() {
@@ -97,6 +101,10 @@ pub(crate) fn csi_volumes(tx: &mut Tx<'_>, present: &Present) {
 
 /// External volumes and snapshots keep their present owners.
 pub(crate) fn csi_owners(tx: &mut Tx<'_>, present: &Present) {
+    let is_deleted = |key: &&ExternalKey| present.state.is_csi_deleted(key);
+    for key in tx.state.csi_owners.keys().filter(is_deleted).cloned().collect::<Vec<_>>() {
+        tx.remove_csi_owner(&key);
+    }
     for owner in present.state.csi_owners.values() {
         tx.put_csi_owner(Arc::clone(owner));
     }
