@@ -147,6 +147,7 @@ class Plugin:
             capacity_bytes=volume["bytes"],
             volume_context={"array": "one"},
             accessible_topology=topology,
+            content_source=volume.get("source"),
         )
 
     def Probe(self, _: Any) -> Any:
@@ -189,6 +190,7 @@ class Plugin:
             self.state["volumes"][volume_id] = {
                 "bytes": request.capacity_range.required_bytes,
                 "zone": wanted[0].segments["zone"] if wanted else "",
+                "source": {"snapshot" if source.snapshot.id else "volume": {"id": origin}} if origin else None,
                 "attached": [],
                 "staged": {},
                 "published": {},

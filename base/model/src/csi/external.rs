@@ -33,6 +33,15 @@ impl ExternalKey {
         Self { kind: ExternalKind::Snapshot, ..Self::volume(plugin_id, id) }
     }
 
+    /// The snapshot or the volume that data is copied from, if one of them is named.
+    pub fn source(plugin_id: &str, snapshot_id: &str, volume_id: &str) -> Option<Self> {
+        match (snapshot_id, volume_id) {
+            ("", "") => None,
+            ("", volume) => Some(Self::volume(plugin_id, volume)),
+            (snapshot, _) => Some(Self::snapshot(plugin_id, snapshot)),
+        }
+    }
+
     /// The same ID as another kind of data.
     pub fn with_kind(&self, kind: ExternalKind) -> Self {
         Self { kind, ..self.clone() }
@@ -71,10 +80,6 @@ impl CsiVolume {
 
     /// The snapshot or the volume that it was filled from.
     pub fn source(&self) -> Option<ExternalKey> {
-        match (self.snapshot_id.as_str(), self.clone_id.as_str()) {
-            ("", "") => None,
-            ("", clone) => Some(ExternalKey::volume(&self.plugin_id, clone)),
-            (snapshot, _) => Some(ExternalKey::snapshot(&self.plugin_id, snapshot)),
-        }
+        ExternalKey::source(&self.plugin_id, &self.snapshot_id, &self.clone_id)
     }
 }

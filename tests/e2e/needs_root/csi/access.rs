@@ -61,9 +61,24 @@ fn each_use_of_csi_needs_its_capability() {
     let [registered, cloned, restored] =
         ["external_id = \"vol-data\"", "clone_id = \"vol-data\"", "snapshot_id = \"snap-monday\""]
             .map(|extra| cluster.write_job(&storage::volume("copy", extra)).display().to_string());
+    // These two copies exist, but have no record.
+    let lost = cluster.write_job(&storage::volume("lost", "clone_id = \"vol-data\"")).display().to_string();
+    for (method, words) in [
+        ("CreateVolume", &["volume", "create", &lost][..]),
+        ("CreateSnapshot", &["volume", "snapshot", "create", "data", "lost"]),
+    ] {
+        storage.fail(method, "lost");
+        assert_eq!(run(manager, words).status, Some(1));
+        storage.fail(method, "");
+    }
+    let [namesake, unrecorded, of_other_kind] = ["", "external_id = \"vol-lost\"", "snapshot_id = \"vol-data\""]
+        .map(|extra| cluster.write_job(&storage::volume("lost", extra)).display().to_string());
     for words in [
         &["volume", "create", &volume][..],
         &["volume", "register", &registered],
+        &["volume", "create", &namesake],
+        &["volume", "register", &unrecorded],
+        &["volume", "create", &of_other_kind],
         &["volume", "create", &cloned],
         &["volume", "create", &restored],
         &["volume", "snapshot", "delete", "strict", "snap-monday"],
@@ -82,4 +97,10 @@ fn each_use_of_csi_needs_its_capability() {
     }
     run(manager, &["job", "stop", "-detach", "db"]);
     needs(&["volume", "delete", "-type=csi", "data"], &["csi-read-volume"], "csi-write-volume", true);
+    for words in
+        [["volume", "snapshot", "delete", "strict", "snap-lost"], ["volume", "snapshot", "create", "copy", "lost"]]
+    {
+        let refused = in_other(&tenant, &words);
+        assert!(refused.stderr.contains("belongs to another namespace"), "{words:?}: {refused:?}");
+    }
 }

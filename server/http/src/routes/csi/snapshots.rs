@@ -34,7 +34,14 @@ pub(super) async fn external_volumes(call: Call) -> Result<Response, Error> {
     let mut reply = ask_controller(&call, ControllerFeature::ListVolumes, "list volumes", &[], request).await?;
     let plugin = call.params.get("plugin_id");
     let view = call.agent.control()?.view(Consistency::Stale).await?;
-    reply.volumes.retain(|it| owners::is_visible(&call, &view, &[ExternalKey::volume(plugin, &it.id)]));
+    reply.volumes.retain(|it| {
+        owners::is_visible(
+            &call,
+            &view,
+            &ExternalKey::volume(plugin, &it.id),
+            owners::source_of_volume(plugin, it).as_ref(),
+        )
+    });
     let shape = |volume: ExternalVolume| CsiExternalVolume {
         external_id: volume.id,
         capacity_bytes: volume.capacity,
@@ -55,8 +62,12 @@ pub(super) async fn list(call: Call) -> Result<Response, Error> {
     let plugin = call.params.get("plugin_id");
     let view = call.agent.control()?.view(Consistency::Stale).await?;
     reply.snapshots.retain(|it| {
-        let keys = [ExternalKey::snapshot(plugin, &it.id), ExternalKey::volume(plugin, &it.source)];
-        owners::is_visible(&call, &view, &keys)
+        owners::is_visible(
+            &call,
+            &view,
+            &ExternalKey::snapshot(plugin, &it.id),
+            owners::source_of_snapshot(plugin, it).as_ref(),
+        )
     });
     let snapshots = reply.snapshots.into_iter().map(|it| shape(it, plugin)).collect();
     call.answer(&CsiSnapshots { snapshots, next_token: reply.next_token, ..CsiSnapshots::default() })
@@ -81,6 +92,8 @@ pub(super) async fn create(call: Call) -> Result<Response, Error> {
         let reply =
             ask_controller(&call, ControllerFeature::Snapshots, "create snapshots", topologies, request).await?;
         for snapshot in reply.snapshots {
+            let source = owners::source_of_snapshot(plugin_id, &snapshot);
+            owners::require_own_copy(&call, &key.namespace, Some(volume.external_key()), source).await?;
             if records_owners(&call).await? {
                 let key = VolumeKey::new(&key.namespace, &snapshot.id);
                 let claim = ChangeCsiVolume::ClaimSnapshot {

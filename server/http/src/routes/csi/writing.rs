@@ -283,6 +283,8 @@ async fn create(call: &Call, volume: &mut CsiVolume, secrets: &VolumeSecrets) ->
         ask_controller(call, ControllerFeature::CreateDelete, "create volumes", &topologies, request).await?;
     let created = reply.volumes.pop().filter(|created| !created.id.is_empty());
     let created = created.ok_or_else(|| Error::new(Kind::Unavailable, "the plugin has answered without a volume"))?;
+    let copied = owners::source_of_volume(&volume.plugin_id, &created);
+    owners::require_own_copy(call, &volume.key.namespace, volume.source(), copied).await?;
     (volume.external_id, volume.capacity) = (created.id, created.capacity);
     (volume.context, volume.topologies) = (created.context, created.topologies);
     // It is not deleted, because it may have existed under this name before.
