@@ -2,6 +2,7 @@
 //! round on. Owners, modes, times, links, holes and extended attributes are kept.
 
 mod attributes;
+mod budget;
 mod extents;
 mod input;
 mod manifest;

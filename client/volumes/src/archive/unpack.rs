@@ -10,6 +10,7 @@ use rustix::fs::{CWD, FileType, Mode};
 use tar::{Archive, Entry, EntryType};
 
 use super::attributes::Attributes;
+use super::budget::{self, Reservation};
 use super::input::InputState;
 use super::manifest::{self, Digest, Manifest, Stamps};
 use super::pack::{Writers, send_changes};
@@ -19,10 +20,6 @@ use super::{MAX_DEPTH, MAX_PATH_BYTES};
 use crate::error::{Error, cannot};
 
 const MAX_ENTRIES: usize = 5_000_000;
-/// Limit on what an import keeps in memory until its end: the paths and attributes of directories.
-const MAX_KEPT_BYTES: usize = 256 << 20;
-/// A move also keeps the paths of files.
-const MAX_KEPT_BYTES_OF_MOVE: usize = 512 << 20;
 /// Memory for a directory or an extended attribute, besides its text.
 const OVERHEAD_BYTES: usize = 200;
 
@@ -92,14 +89,15 @@ struct Unpacker<'a> {
     make_room: &'a dyn Fn(u64),
     seen: BTreeMap<PathBuf, Seen>,
     entries: usize,
-    kept_bytes: usize,
+    memory: Reservation<'static>,
     done: Unpacked,
 }
 
 impl<'a> Unpacker<'a> {
     fn new(root: &'a Path, copy: Option<&'a mut Manifest>, make_room: &'a dyn Fn(u64)) -> Self {
         let seen = BTreeMap::from([(PathBuf::new(), Seen::Directory(None))]);
-        Self { root, copy, make_room, seen, entries: 0, kept_bytes: 0, done: Unpacked::default() }
+        let memory = if copy.is_some() { budget::MOVES.reservation() } else { budget::IMPORTS.reservation() };
+        Self { root, copy, make_room, seen, entries: 0, memory, done: Unpacked::default() }
     }
 
     fn run(mut self, stream: &mut dyn Read) -> Result<Unpacked, Error> {
@@ -161,7 +159,7 @@ impl<'a> Unpacker<'a> {
         if self.entries > MAX_ENTRIES {
             return Err(Error::Invalid(format!("the volume has more than {MAX_ENTRIES} files")));
         }
-        self.kept_bytes += match &seen {
+        let bytes = match &seen {
             Seen::Other if self.copy.is_none() => return Ok(()),
             Seen::Other => path.capacity(),
             Seen::Directory(attributes) => {
@@ -170,13 +168,7 @@ impl<'a> Unpacker<'a> {
                 path.capacity() + OVERHEAD_BYTES + xattr_bytes
             }
         };
-        let limit = if self.copy.is_some() { MAX_KEPT_BYTES_OF_MOVE } else { MAX_KEPT_BYTES };
-        if self.kept_bytes > limit {
-            let mib = limit >> 20;
-            return Err(Error::Invalid(format!(
-                "the volume's paths and attributes of directories take more than {mib} MiB"
-            )));
-        }
+        self.memory.grow(bytes)?;
         self.seen.insert(path, seen);
         Ok(())
     }
