@@ -300,9 +300,9 @@ impl HostVolumes {
 
     /// `present_bytes` is the size that the volume has already.
     fn made(&self, order: VolumeOrder, usage: Use, present_bytes: u64) -> Result<StoredVolume, HostVolumeError> {
-        if order.plugin == LOOP && order.min_bytes > present_bytes {
-            // The plugin rounds the size up, and the file system needs blocks for the file's map.
-            self.make_room((order.min_bytes - present_bytes).saturating_add(2 << 20));
+        if let Some(bytes) = order.image_bytes()?.filter(|bytes| *bytes > present_bytes) {
+            // The file system needs blocks for the file's map.
+            self.make_room((bytes - present_bytes).saturating_add(2 << 20));
         }
         let Created { path, bytes } = self.plugins.create(&order, usage)?;
         let (name, namespace) = (order.name.clone(), order.namespace.clone());

@@ -36,15 +36,19 @@ pub(super) struct Image {
     home: PathBuf,
 }
 
+/// The size of the file for a capacity.
+pub(super) fn size_for(bytes: u64) -> Result<u64, Error> {
+    let size = bytes.checked_next_multiple_of(GRAIN).filter(|_| bytes >= MIN_BYTES);
+    size.ok_or_else(|| Error::Invalid("the plugin \"loop\" needs a capacity_min of at least 8MiB".into()))
+}
+
 impl Image {
     pub(super) fn at(home: PathBuf) -> Self {
         Self { file: home.with_added_extension("img"), home }
     }
 
     pub(super) fn create(&self, bytes: u64, permissions: DirPermissions, usage: Use) -> Result<Created, Error> {
-        let size = bytes.checked_next_multiple_of(GRAIN).filter(|_| bytes >= MIN_BYTES);
-        let size =
-            size.ok_or_else(|| Error::Invalid("the plugin \"loop\" needs a capacity_min of at least 8MiB".into()))?;
+        let size = size_for(bytes)?;
         if !self.file.exists() {
             let created = self.format(size).and_then(|()| self.mount());
             let created = created.and_then(|()| directory::create(&self.home.join(DATA), permissions));

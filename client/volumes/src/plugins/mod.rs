@@ -41,6 +41,15 @@ impl VolumeOrder {
     pub fn is_built_in(&self) -> bool {
         matches!(self.plugin.as_str(), MKDIR | LOOP)
     }
+
+    /// The size of its file, if it is for `loop`. Fails if that plugin would refuse the order.
+    pub fn image_bytes(&self) -> Result<Option<u64>, Error> {
+        if self.plugin != LOOP {
+            return Ok(None);
+        }
+        DirPermissions::parse(self)?;
+        image::size_for(self.min_bytes).map(Some)
+    }
 }
 
 /// A volume that a plugin has created.
