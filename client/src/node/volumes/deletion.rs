@@ -9,7 +9,7 @@ use orch_host::mounts;
 use orch_host::tree::FileId;
 use orch_model::{AllocId, Allocation, HostVolume, HostVolumeId};
 use orch_node_api::local::Disposal;
-use orch_volumes::plugins::{LOOP, VolumeOrder};
+use orch_volumes::plugins::{LOOP, MKDIR, VolumeOrder};
 use tracing::{info, warn};
 use uuid::Uuid;
 
@@ -26,17 +26,26 @@ impl HostVolumes {
         definition: Option<HostVolumeRequest>,
         disposal: Disposal,
     ) -> Result<DeletedVolumeData, HostVolumeError> {
-        let _turn = self.changing.lock();
+        let turn = self.changing.lock();
         let known = self.dynamic.lock().get(&id).cloned();
         if let Some(volume) = known {
             let volume = StoredVolume { definition: definition.or(volume.definition), ..volume };
-            let stays = !self.dispose(id, &volume, Origin::Deleted, disposal)?;
+            let dispose = |disposal| self.dispose(id, &volume, Origin::Deleted, disposal);
+            // Erasing a tree can take minutes, in which no other volume could change. So it is only renamed here.
+            let is_tree = order_of(id, &volume).is_some_and(|order| order.plugin == MKDIR);
+            let stays = if disposal == Disposal::Erase && is_tree && !self.trash.is_taken(id) {
+                // A full disk has no room for the entry's record.
+                !dispose(Disposal::Trash).or_else(|_| dispose(Disposal::Erase))?
+            } else {
+                !dispose(disposal)?
+            };
             info!(volume_id = %id, volume = volume.name, path = %volume.path.display(), "host volume deleted");
             self.forget(id);
             if stays {
                 return Ok(DeletedVolumeData { kept_path: volume.path.to_string_lossy().into(), trashed: None });
             }
         }
+        drop(turn);
         if disposal == Disposal::Erase {
             self.trash
                 .erase_all(|entry| entry.id == id || entry.record.origin == Origin::Moved(id), "deleted with -now");

@@ -134,6 +134,10 @@ impl Trash {
         self.entries.lock().values().filter(|entry| Some(entry.device) == device).map(|entry| entry.record.bytes).sum()
     }
 
+    pub(super) fn is_taken(&self, id: HostVolumeId) -> bool {
+        [&self.of_volumes, &self.of_allocs].iter().any(|home| home.join(id.to_string()).exists())
+    }
+
     /// Renames `data` into the trash. The entry has the ID `wanted`, unless that is taken.
     pub(super) fn put(
         &self,
@@ -142,8 +146,7 @@ impl Trash {
         volume: StoredVolume,
         origin: Origin,
     ) -> io::Result<Trashed> {
-        let is_taken = [&self.of_volumes, &self.of_allocs].iter().any(|home| home.join(wanted.to_string()).exists());
-        let id = if is_taken { HostVolumeId::from_uuid(Uuid::new_v4()) } else { wanted };
+        let id = if self.is_taken(wanted) { HostVolumeId::from_uuid(Uuid::new_v4()) } else { wanted };
         let home = if origin == Origin::StickyDisk { &self.of_allocs } else { &self.of_volumes };
         let dir = home.join(id.to_string());
         let record =
