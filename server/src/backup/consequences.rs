@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orch_model::job::JobStatus;
+use orch_model::job::{JobStatus, TaskGroup};
 use orch_model::region::RegionPhase;
 use orch_model::{Allocation, JobKey};
 use orch_scheduler::LaunchCalendar;
@@ -22,7 +22,10 @@ pub struct Consequence {
 pub(super) fn of(current: &State, backup: &State, restored: &State) -> Vec<Consequence> {
     let mut found = Findings { current, restored, all: BTreeSet::new() };
     found.launches();
+    found.interrupted_launches();
     found.sticky_disks();
+    found.revived_allocs();
+    found.jobs_from_before_tokens(backup);
     found.volumes(backup);
     found.regions();
     found.access();
@@ -58,6 +61,53 @@ impl Findings<'_> {
         }
     }
 
+    fn interrupted_launches(&mut self) {
+        let (current, restored) = (self.current, self.restored);
+        let running = current.jobs().filter(|row| !row.job.parent_id.is_empty() && row.status != JobStatus::Dead);
+        for key in running.map(|row| row.job.key()).filter(|key| restored.job(key).is_none()) {
+            self.add("launch", key, "was launched since the backup and is unfinished: it is stopped, and not repeated");
+        }
+    }
+
+    /// Allocations that ran in the backup, and were collected since.
+    fn revived_allocs(&mut self) {
+        let (current, restored) = (self.current, self.restored);
+        // A new cluster knows no node, and the tasks there go on.
+        let is_collected =
+            |alloc: &Allocation| current.alloc(&alloc.id).is_none() && current.node(&alloc.node_id).is_some();
+        for alloc in restored.allocs().filter(|alloc| !alloc.is_terminal() && is_collected(alloc)) {
+            let name = format!("{}/{}", alloc.job.namespace, alloc.name());
+            let has_its_disk = |other: &Arc<Allocation>| {
+                other.is_same_instance(alloc) && other.job.create_index == alloc.job.create_index
+            };
+            if alloc.has_sticky_disk() && !current.allocs_of_node(&alloc.node_id).any(has_its_disk) {
+                self.add("disk", &name, "was collected since, so it may start empty: see `orch volume trash list`");
+            }
+            if !alloc.job.is_batch() && alloc.task_group().is_some_and(TaskGroup::ends_on_success) {
+                self.add("launch", name, "is unfinished in the backup, and may run again");
+            }
+        }
+    }
+
+    /// `operator secure` has attached policies only to the jobs of its time.
+    fn jobs_from_before_tokens(&mut self, backup: &State) {
+        let (current, restored) = (self.current, self.restored);
+        if !current.meta().is_closed || backup.meta().is_closed {
+            return;
+        }
+        for job in restored.jobs().map(|row| &row.job).filter(|job| !job.stop) {
+            let returns = current.job(&job.key()).is_none_or(|own| own.job_modify_index != job.job_modify_index);
+            let mut tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
+            if returns && tasks.any(|task| !task.templates.is_empty() || !task.secrets.is_empty()) {
+                self.add(
+                    "policy",
+                    job.key(),
+                    "this job is from before `operator secure`, and may lack a policy for its variables",
+                );
+            }
+        }
+    }
+
     fn sticky_disks(&mut self) {
         let (current, restored) = (self.current, self.restored);
         let is_sticky = |alloc: &Allocation| {
@@ -85,6 +135,9 @@ impl Findings<'_> {
         }
         for volume in restored.csi_volumes().filter(|volume| current.csi_volume(&volume.key).is_none()) {
             self.add("volume", &volume.key, "is registered again; its disk does not return if it was deleted");
+        }
+        for volume in backup.csi_volumes().filter(|volume| restored.csi_volume(&volume.key).is_none()) {
+            self.add("volume", &volume.key, "does not return: its disk was deleted since, or has another ID or owner");
         }
         for volume in backup.host_volumes().filter(|volume| restored.host_volume(&volume.id).is_none()) {
             let has_namesake =

@@ -1,10 +1,12 @@
 use orch_model::ids::ClusterId;
 use orch_model::job::PeriodicConfig;
+use orch_model::seed::Seed;
 use orch_model::volume::VolumeState;
 use orch_model::{EvalId, HostVolume, Job, NodeId, RaftId, Timestamp, testing};
 use orch_scheduler::what_if::commit;
+use orch_scheduler::{Memo, Overlay, Request, schedule};
 use orch_state::commands::{
-    DeleteHostVolume, DeleteStep, FormCluster, LaunchJob, PutHostVolume, RegisterJob, RegisterNode,
+    ApplyPlans, DeleteHostVolume, DeleteStep, FormCluster, LaunchJob, PutHostVolume, RegisterJob, RegisterNode,
 };
 use orch_state::{Command, RULES, Reply, State};
 use uuid::Uuid;
@@ -60,7 +62,7 @@ fn a_volume_that_was_deleted_since_is_named_although_another_has_its_name() {
 }
 
 #[test]
-fn a_launch_is_named_only_where_it_would_run() {
+fn a_launch_is_named_only_where_it_would_run_or_is_interrupted() {
     let periodic = PeriodicConfig { specs: vec!["@hourly".into()], ..PeriodicConfig::default() };
     let job = Job { r#type: "batch".into(), periodic: Some(periodic), ..testing::job("report", 1) };
     let key = job.key();
@@ -69,6 +71,33 @@ fn a_launch_is_named_only_where_it_would_run() {
     let mut current = backup.clone();
     let launch = LaunchJob { job: key.clone(), at: Timestamp(HOUR), force: false, eval_id: eval_id() };
     commit(&mut current, Command::LaunchJob(launch));
-    assert_eq!(named(&current, &backup), Vec::<String>::new());
+    assert_eq!(named(&current, &backup), ["launch report/periodic-3600@default"]);
     assert_eq!(named(&cluster(2), &backup), [format!("launch {key}")]);
+}
+
+#[test]
+fn a_sticky_disk_that_was_collected_since_is_named() {
+    let mut current = cluster(1);
+    let description = testing::node(1).description().into();
+    commit(
+        &mut current,
+        Command::RegisterNode(RegisterNode { node_id: node_id(), description, server: RaftId(1), seed: 1 }),
+    );
+    let mut job = testing::job("db", 1);
+    job.task_groups[0].ephemeral_disk.get_or_insert_default().sticky = true;
+    let mut backup = current.clone();
+    commit(&mut backup, Command::RegisterJob(Box::new(RegisterJob::new(job, eval_id()))));
+    let eval = backup.evals().next().unwrap();
+    let request = Request {
+        state: &backup,
+        overlay: &Overlay::default(),
+        eval,
+        now: backup.now(),
+        seed: Seed::new(1),
+        memo: &mut Memo::new(),
+    };
+    let plans = vec![schedule(request).plan];
+    commit(&mut backup, Command::ApplyPlans(ApplyPlans { plans }));
+    assert_eq!(named(&current, &backup), ["disk default/db.web[0]"]);
+    assert_eq!(named(&backup, &backup), Vec::<String>::new());
 }
