@@ -79,8 +79,7 @@ pub(crate) fn unpack(dir: &AllocDir, tasks: &[String], archive: impl Read) -> Re
 fn write_archive(dir: &AllocDir, tasks: &[String], writer: DuplexStream) -> io::Result<()> {
     let mut archive = Builder::new(BufWriter::with_capacity(CHUNK, SyncIoBridge::new(writer)));
     archive.follow_symlinks(false);
-    let mut linked = FirstPaths::new();
-    let added = data_paths(tasks).try_for_each(|path| add(&mut archive, &mut linked, dir.root(), Path::new(&path)));
+    let added = add_trees(&mut archive, dir.root(), data_paths(tasks).map(PathBuf::from).collect());
     if added.is_err() {
         // Dropping the builder writes the end of the archive, and the reader would take it for complete.
         archive.get_mut().get_mut().shutdown()?;
@@ -89,17 +88,48 @@ fn write_archive(dir: &AllocDir, tasks: &[String], writer: DuplexStream) -> io::
     archive.into_inner()?.flush()
 }
 
-fn add(archive: &mut Builder<impl Write>, linked: &mut FirstPaths, root: &Path, path: &Path) -> io::Result<()> {
+/// Walks without recursion, because a task chooses the depth.
+fn add_trees(archive: &mut Builder<impl Write>, root: &Path, tops: Vec<PathBuf>) -> io::Result<()> {
+    let mut linked = FirstPaths::new();
+    for mut path in tops {
+        let mut open = Vec::from_iter(add(archive, &mut linked, root, &path)?);
+        while let Some(directory) = open.last_mut() {
+            let Some(entry) = directory.next() else {
+                open.pop();
+                path.pop();
+                continue;
+            };
+            path.push(entry?.file_name());
+            match add(archive, &mut linked, root, &path)? {
+                Some(entries) => open.push(entries),
+                None => drop(path.pop()),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Adds one file. Returns its entries if it is a directory.
+fn add(
+    archive: &mut Builder<impl Write>,
+    linked: &mut FirstPaths,
+    root: &Path,
+    path: &Path,
+) -> io::Result<Option<fs::ReadDir>> {
     let full = root.join(path);
     let metadata = match fs::symlink_metadata(&full) {
         Ok(metadata) => metadata,
         // Files can disappear while the directory is read.
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) if error.kind() == ErrorKind::InvalidFilename => {
+            warn!(path = %full.display(), "path is too long: leaving it out of the migrating disk");
+            return Ok(None);
+        }
         Err(error) => return Err(error),
     };
     let kind = metadata.file_type();
     if !(kind.is_dir() || kind.is_file() || kind.is_symlink()) {
-        return Ok(());
+        return Ok(None);
     }
     let mut records = if kind.is_symlink() { Vec::new() } else { xattr_records(&full)? };
     if kind.is_file() && metadata.nlink() > 1 {
@@ -108,12 +138,7 @@ fn add(archive: &mut Builder<impl Write>, linked: &mut FirstPaths, root: &Path, 
     }
     archive.append_pax_extensions(records.iter().map(|(key, value)| (key.as_str(), value.as_bytes())))?;
     archive.append_path_with_name(&full, path)?;
-    if kind.is_dir() {
-        for entry in fs::read_dir(&full)? {
-            add(archive, linked, root, &path.join(entry?.file_name()))?;
-        }
-    }
-    Ok(())
+    kind.is_dir().then(|| fs::read_dir(&full)).transpose()
 }
 
 fn xattr_records(path: &Path) -> io::Result<Vec<(String, String)>> {
@@ -322,5 +347,19 @@ mod tests {
         }
         assert!(!parent.path().join("escaped").exists() && !to.root().join("app/secrets/key").exists());
         to.remove().unwrap();
+    }
+
+    #[test]
+    fn a_deep_tree_is_packed_with_a_small_stack() {
+        let parent = tempfile::tempdir().unwrap();
+        let root = parent.path().to_owned();
+        fs::create_dir_all(root.join("d/".repeat(500))).unwrap();
+        let pack = move || {
+            let mut archive = Builder::new(Vec::new());
+            add_trees(&mut archive, &root, vec!["d".into()]).unwrap();
+            archive.into_inner().unwrap()
+        };
+        let packed = std::thread::Builder::new().stack_size(128 << 10).spawn(pack).unwrap().join().unwrap();
+        assert_eq!(Archive::new(packed.as_slice()).entries().unwrap().count(), 500);
     }
 }
