@@ -68,7 +68,7 @@ pub(crate) fn unpack(dir: &AllocDir, tasks: &[String], archive: impl Read) -> Re
     dir.create_shared(false)?;
     remove_dir(&incoming)?;
     fs::create_dir(&incoming).map_err(Error::io("create the directory", &incoming))?;
-    let unpacked = extract(archive, &incoming, tasks);
+    let unpacked = extract(archive, &incoming);
     let replaced = unpacked
         .map_err(Error::io("unpack the previous allocation's data to", &incoming))
         .and_then(|()| data_paths(tasks).try_for_each(|path| dir.replace(&path, &incoming.join(&path))));
@@ -197,8 +197,7 @@ fn link(incoming: &Path, first: &Path, path: &Path) -> io::Result<()> {
     fs::hard_link(first, path)
 }
 
-fn extract(archive: impl Read, incoming: &Path, tasks: &[String]) -> io::Result<()> {
-    let allowed: Vec<String> = data_paths(tasks).collect();
+fn extract(archive: impl Read, incoming: &Path) -> io::Result<()> {
     let mut archive = Archive::new(archive);
     archive.set_preserve_permissions(true);
     archive.set_preserve_ownerships(nix::unistd::Uid::effective().is_root());
@@ -209,7 +208,9 @@ fn extract(archive: impl Read, incoming: &Path, tasks: &[String]) -> io::Result<
         let mut entry = entry?;
         let path = entry.path()?.into_owned();
         let is_plain = path.components().all(|part| matches!(part, Component::Normal(_)));
-        if !is_plain || !allowed.iter().any(|prefix| path.starts_with(prefix)) {
+        // Of any task: the update may have removed one, to whose files the others can have hard links.
+        let is_data = path.starts_with("alloc/data") || path.iter().nth(1).is_some_and(|name| name == "local");
+        if !is_plain || !is_data {
             let message = format!("unexpected path in the archive: {}", path.display());
             return Err(io::Error::new(ErrorKind::InvalidData, message));
         }
@@ -361,5 +362,15 @@ mod tests {
         };
         let packed = std::thread::Builder::new().stack_size(128 << 10).spawn(pack).unwrap().join().unwrap();
         assert_eq!(Archive::new(packed.as_slice()).entries().unwrap().count(), 500);
+    }
+
+    #[test]
+    fn the_files_of_a_task_that_the_update_has_removed_are_dropped() {
+        let parent = tempfile::tempdir().unwrap();
+        let to = dir(parent.path(), 1);
+        let both = [&archive("side/local/rows", None)[..1024], &archive("app/local/rows", None)].concat();
+        unpack(&to, &["app".to_owned()], both.as_slice()).unwrap();
+        assert!(to.root().join("app/local/rows").exists() && !to.root().join("side").exists());
+        to.remove().unwrap();
     }
 }

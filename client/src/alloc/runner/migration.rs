@@ -22,6 +22,7 @@ use super::AllocRunner;
 use super::machine::{AllocInput, TaskInput};
 use crate::alloc::dir::{AllocDir, snapshot};
 use crate::context::Context;
+use crate::error::Error;
 use crate::session::tunnel;
 
 /// How long to wait for data that still exists, before starting without it.
@@ -178,6 +179,11 @@ impl Migration {
         let archive = SyncIoBridge::new(StreamReader::new(body));
         match spawn_blocking(move || snapshot::unpack(&dir, &tasks, archive)).await {
             Ok(Ok(())) => Ok(()),
+            Ok(Err(Error::Io { source, .. }))
+                if matches!(source.kind(), ErrorKind::InvalidData | ErrorKind::InvalidFilename) =>
+            {
+                Err(DownloadError::Permanent(ErrorChain(&source).to_string()))
+            }
             Ok(Err(error)) => Err(DownloadError::Temporary(ErrorChain(&error).to_string())),
             Err(error) => Err(DownloadError::Temporary(error.to_string())),
         }
