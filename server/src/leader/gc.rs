@@ -233,6 +233,10 @@ impl<'a> GcStep<'a> {
     /// Whether a successor still needs an allocation to find its data: one that has not begun, or one that its job may get
     /// until the job itself is collected. The node would discard a sticky disk together with the allocation.
     fn has_wanted_data(&self, alloc: &Allocation) -> bool {
+        if self.state.heir_of_disk(alloc).is_some() {
+            return true;
+        }
+        let Some(last) = self.state.end_of_succession(alloc) else { return false };
         let is_wanted = |job: &orch_model::Job| {
             let has_group = job.group(alloc.group_name()).is_some();
             let is_over = job.stop && self.is_old(alloc.modify_time, self.config.jobs);
@@ -240,16 +244,17 @@ impl<'a> GcStep<'a> {
         };
         let is_newer = |other: &Allocation| {
             let is_here = other.node_id == alloc.node_id || alloc.job.kind() != Some(JobType::System);
-            is_here && !other.canary && other.is_same_instance(alloc) && other.create_index > alloc.create_index
+            is_here && !other.canary && other.is_same_instance(alloc) && other.create_index > last.create_index
         };
         let key = alloc.job_key();
-        self.state.heir_of_disk(alloc).is_some()
-            || alloc.next.is_none()
-                && !alloc.canary
-                && self.state.has_data_on_node(alloc)
-                && self.state.node(&alloc.node_id).is_some_and(|node| node.status == NodeStatus::Ready)
-                && self.state.job(&key).is_some_and(|job| is_wanted(job))
-                && !self.state.allocs_of_job(&key).any(|other| is_newer(other))
+        !alloc.canary
+            && self.state.has_data_on_node(alloc)
+            && self
+                .state
+                .node(&self.state.source_of_disk(alloc).node_id)
+                .is_some_and(|node| node.status == NodeStatus::Ready)
+            && self.state.job(&key).is_some_and(|job| is_wanted(job))
+            && !self.state.allocs_of_job(&key).any(|other| is_newer(other))
     }
 
     /// Whether a failed allocation is the only record of why a job that is still wanted does not run.

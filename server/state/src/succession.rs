@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use orch_model::Allocation;
 use orch_model::allocation::{ClientStatus, DesiredStatus, EventKind, StopReason, TaskState};
+use orch_model::node::NodeStatus;
 use orch_model::quota::QuotaUsage;
 
 use crate::fits::{Demand, TakenOver, fits};
@@ -25,9 +26,43 @@ impl State {
 
     /// The successor that has yet to take over the sticky disk of an allocation. Those between them never began.
     pub fn heir_of_disk(&self, alloc: &Allocation) -> Option<&Arc<Allocation>> {
+        self.successors_without_disk(alloc).find(|next| !next.is_terminal())
+    }
+
+    /// The allocation that the next one of the instance will follow, unless a successor of `alloc` has begun.
+    pub fn end_of_succession<'a>(&'a self, alloc: &'a Allocation) -> Option<&'a Allocation> {
+        Some(self.successors_without_disk(alloc).last().map_or(alloc, Arc::as_ref)).filter(|last| last.next.is_none())
+    }
+
+    fn successors_without_disk<'s>(
+        &'s self,
+        alloc: &Allocation,
+    ) -> impl Iterator<Item = &'s Arc<Allocation>> + use<'s> {
         let next = |alloc: &Allocation| self.alloc(&alloc.next?).filter(|next| next.has_sticky_disk());
-        let successors = std::iter::successors(next(alloc), |alloc| next(alloc)).take(MAX_SUCCESSORS);
-        successors.take_while(|next| !next.has_begun()).find(|next| !next.is_terminal())
+        let successors = std::iter::successors(next(alloc), move |alloc| next(alloc)).take(MAX_SUCCESSORS);
+        successors.take_while(|next| !next.has_begun())
+    }
+
+    /// The allocation whose node can hand out the disk that `alloc` has, or should have got.
+    pub fn source_of_disk<'a>(&'a self, alloc: &'a Allocation) -> &'a Allocation {
+        let previous = |alloc: &&Allocation| {
+            self.alloc(&alloc.previous.filter(|_| self.is_lost_in_handover(alloc))?).map(Arc::as_ref)
+        };
+        std::iter::successors(Some(alloc), previous).take(MAX_SUCCESSORS).last().unwrap_or(alloc)
+    }
+
+    /// The successor whose node may ask for the disk of `alloc`.
+    pub fn receiver_of_disk(&self, alloc: &Allocation) -> Option<&Arc<Allocation>> {
+        let next = |alloc: &&Arc<Allocation>| self.alloc(&alloc.next.filter(|_| self.is_lost_in_handover(alloc))?);
+        std::iter::successors(self.alloc(&alloc.next?), next).take(MAX_SUCCESSORS).last()
+    }
+
+    /// Whether the node of an allocation went away while that waited for its disk.
+    fn is_lost_in_handover(&self, alloc: &Allocation) -> bool {
+        let is_away = self
+            .node(&alloc.node_id)
+            .is_none_or(|node| matches!(node.status, NodeStatus::Disconnected | NodeStatus::Down));
+        is_away && alloc.has_migrating_disk() && !alloc.has_begun()
     }
 
     /// The allocation that an update has stopped for `successor`, if it still runs and could go on in its place.

@@ -207,9 +207,19 @@ async fn release(call: Call, id: String) -> Result<Response, Error> {
     .await
 }
 
-async fn snapshot(call: Call, id: String) -> Result<Response, Error> {
-    let alloc = ids::parse(&id, &format!("Unknown allocation {id:?}"))?;
+async fn snapshot(mut call: Call, id: String) -> Result<Response, Error> {
+    let mut alloc = ids::parse(&id, &format!("Unknown allocation {id:?}"))?;
     let control = call.agent.control.clone();
+    if let Some(control) = &control {
+        let view = control.view(Consistency::Stale).await?;
+        if let Some(source) =
+            view.alloc(&alloc).map(|asked| view.source_of_disk(asked).id).filter(|source| *source != alloc)
+        {
+            alloc = source;
+            let uri = http::Uri::try_from(format!("/v1/client/allocation/{source}/snapshot"));
+            *call.request_mut().uri_mut() = uri.map_err(|error| Error::internal(error.to_string()))?;
+        }
+    }
     match (for_alloc(call, alloc).await, control) {
         (Ok(Routed::Local(local, _)), _) => {
             let mut response = Response::new(Body::from_stream(local.snapshot(alloc).await?));
