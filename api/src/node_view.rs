@@ -49,7 +49,6 @@ impl Node {
             last_alloc_update,
             create_index,
             eligible_since: _,
-            deleted_volumes: _,
             modify_index,
         } = node;
         Self {

@@ -308,7 +308,6 @@ impl NodeBuilder {
             last_missed_heartbeat: StateIndex(0),
             last_alloc_update: StateIndex(0),
             eligible_since: StateIndex::default(),
-            deleted_volumes: std::collections::BTreeSet::new(),
             create_index: StateIndex(0),
             modify_index: StateIndex(0),
         }

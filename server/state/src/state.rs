@@ -80,6 +80,7 @@ pub struct State {
     pub(crate) host_volumes_by_node: OrdMap<NodeId, OrdSet<HostVolumeId>>,
     pub(crate) volume_claims: OrdMap<ClaimKey, Arc<VolumeClaim>>,
     pub(crate) csi_volumes: OrdMap<VolumeKey, Arc<CsiVolume>>,
+    pub(crate) abandoned_volumes: OrdSet<HostVolumeId>,
     pub(crate) csi_owners: OrdMap<ExternalKey, Arc<Ownership>>,
     /// The allocations that ask for each CSI volume and have not ended on their node; derived.
     pub(crate) csi_users: OrdSet<(VolumeKey, AllocId)>,

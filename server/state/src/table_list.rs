@@ -275,4 +275,12 @@ tables! {
         restore: merge(csi_owners),
         gc: nothing,
     }
+    abandoned_volumes {
+        tables: [],
+        digest: [AbandonedVolume = 83],
+        records: [AbandonedVolume = 83 => load],
+        save: 24,
+        restore: merge(abandoned_volumes),
+        gc: nothing,
+    }
 }

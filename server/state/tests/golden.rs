@@ -123,7 +123,7 @@ fn check(state: &State, format: u16) {
     }
     if format >= 10 {
         assert_eq!(state.remembered_proposals(), 1);
-        assert_eq!(state.node(&node_id(11)).unwrap().deleted_volumes.len(), 1);
+        assert!(state.is_volume_abandoned(&testing::host_volume(980, "found").id));
         let plugin = &state.csi_volumes().next().unwrap().plugin_id;
         let has_owner = |id| state.csi_owner(&ExternalKey::snapshot(plugin, id)).is_some();
         assert_eq!(["kept", "deleted"].map(has_owner), [true, false]);

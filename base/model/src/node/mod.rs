@@ -1,6 +1,6 @@
 //! Nodes: the description that the client sends, and the status that the servers keep.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -69,9 +69,6 @@ pub struct Node {
     /// Index from which on it has taken new allocations without a break.
     #[serde(default, skip_serializing_if = "StateIndex::is_zero")]
     pub eligible_since: StateIndex,
-    /// Host volumes that it still lists, and that were deleted while it could not be told.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub deleted_volumes: BTreeSet<HostVolumeId>,
     pub create_index: StateIndex,
     pub modify_index: StateIndex,
 }
@@ -99,7 +96,6 @@ impl Node {
             last_missed_heartbeat: StateIndex::default(),
             last_alloc_update: StateIndex::default(),
             eligible_since: StateIndex::default(),
-            deleted_volumes: BTreeSet::new(),
             create_index: StateIndex::default(),
             modify_index: StateIndex::default(),
         }

@@ -72,7 +72,7 @@ impl Task for AdoptForgottenVolumes {
         let mut deleted = Vec::new();
         for node in state.nodes().filter(|node| node.status == NodeStatus::Ready) {
             for volume in node.described.dynamic_volumes().filter(|id| state.host_volume(id).is_none()) {
-                if node.deleted_volumes.contains(&volume) {
+                if state.is_volume_abandoned(&volume) {
                     deleted.push((volume, node.id));
                 } else {
                     forgotten.entry(volume).or_default().push(node.id);

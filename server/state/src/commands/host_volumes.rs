@@ -1,10 +1,8 @@
 //! Creating, updating and deleting dynamic host volumes, and deleting claims on them.
 
-use std::sync::Arc;
-
 use orch_model::ids::VolumeClaimId;
 use orch_model::volume::{Mobility, VolumeState};
-use orch_model::{HostVolume, HostVolumeId, Node};
+use orch_model::{HostVolume, HostVolumeId};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
@@ -145,14 +143,7 @@ impl DeleteHostVolume {
             DeleteStep::Finish => tx.remove_volume(&self.id),
             DeleteStep::Abandon => {
                 tx.remove_volume(&self.id);
-                for id in volume.mobility.leftovers.iter().chain([&volume.node_id]) {
-                    let lists = |node: &&Arc<Node>| node.described.dynamic_volumes().any(|listed| listed == self.id);
-                    let Some(mut node) = tx.state.node(id).filter(lists).map(|node| Node::clone(node)) else {
-                        continue;
-                    };
-                    node.deleted_volumes.insert(self.id);
-                    tx.put_node(node);
-                }
+                tx.abandon_volume(self.id);
             }
             DeleteStep::Abort => tx.cancel_volume_deletion(&volume),
         }

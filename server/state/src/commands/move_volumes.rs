@@ -93,7 +93,7 @@ impl State {
         let HostVolume { id, name, namespace, node_id, .. } = volume;
         let is_reported = self.node(node_id).is_some_and(|node| {
             let listed = node.described.host_volumes.get(name);
-            listed.is_some_and(|listed| listed.id == Some(*id)) && !node.deleted_volumes.contains(id)
+            listed.is_some_and(|listed| listed.id == Some(*id)) && !self.is_volume_abandoned(id)
         });
         if !is_reported || self.host_volume(id).is_some() {
             Some(format!("volume {id} is listed already, or was deleted"))

@@ -52,7 +52,7 @@ impl RegisterNode {
         };
         let class = ComputedClass::of(&self.description);
         let changed = old.as_ref().is_none_or(|old| old.computed_class != class);
-        describe(tx, &mut node, &self.description);
+        node.described = storable(tx, &self.description);
         node.computed_class = class;
         node.session = SessionRef { server: self.server, epoch };
         if node.status != NodeStatus::Ready {
@@ -110,16 +110,11 @@ impl DescribeNode {
             return refusal;
         }
         let mut node = (*old).clone();
-        describe(tx, &mut node, &self.description);
+        node.described = storable(tx, &self.description);
         node.computed_class = ComputedClass::of(&self.description);
         tx.put_node(node);
         Reply::Done
     }
-}
-
-fn describe(tx: &Tx<'_>, node: &mut Node, description: &Arc<NodeDescription>) {
-    node.described = storable(tx, description);
-    node.deleted_volumes.retain(|id| description.dynamic_volumes().any(|listed| listed == *id));
 }
 
 /// The description without what older servers would drop.

@@ -104,6 +104,7 @@ impl State {
 impl Tx<'_> {
     /// Writes a volume. If it is ready, its node is reported as having room for blocked evaluations.
     pub(crate) fn put_volume(&mut self, mut volume: HostVolume) {
+        self.state.abandoned_volumes.remove(&volume.id);
         volume.modify_index = self.index;
         volume.modify_time = self.now;
         match self.state.host_volumes.get(&volume.id) {

@@ -16,6 +16,7 @@ use crate::state::State;
 use crate::tx::Tx;
 use crate::usage::UsageView;
 
+pub(crate) mod abandoned_volumes;
 pub(crate) mod acl;
 pub(crate) mod allocs;
 pub(crate) mod attachments;

@@ -312,6 +312,9 @@ fn a_volume_that_was_deleted_without_its_node_is_not_listed_again_also_after_a_r
     assert!(log.state.host_volume(&data.id).is_none());
     report(&mut log, Some(&data));
     assert_eq!(adopt(&mut log, &data), Some(RejectionKind::Conflict));
-    report(&mut log, None);
-    assert!(log.state.node(&node_id(1)).unwrap().deleted_volumes.is_empty());
+    log.apply(Command::PurgeNode(PurgeNode { node_id: node_id(1), seed: 1 }));
+    log.register_node(1);
+    assert!(log.state.is_volume_abandoned(&data.id));
+    make(&mut log, &data);
+    assert!(!log.state.is_volume_abandoned(&data.id), "it was restored from the trash");
 }

@@ -16,20 +16,13 @@ use crate::tables::host_volumes::claim_key;
 use crate::tx::Tx;
 
 /// A node that has joined since the backup stays if it has a volume. A missing node would count as switched off.
-///
-/// Volumes that were deleted without their node stay deleted.
 pub(crate) fn nodes(tx: &mut Tx<'_>, present: &Present) {
     let Some(later) = present.later() else { return };
     for node in later.nodes() {
         let has_volume = later.host_volumes_of_node(&node.id).next().is_some();
         let has_attachment = later.attachments_on(node.id).next().is_some();
-        let has_deleted = !node.deleted_volumes.is_empty();
-        match tx.state.node(&node.id).cloned() {
-            None if has_volume || has_attachment || has_deleted => tx.put_node(Node::clone(node)),
-            Some(saved) if has_deleted => {
-                tx.put_node(Node { deleted_volumes: node.deleted_volumes.clone(), ..Node::clone(&saved) });
-            }
-            Some(_) | None => {}
+        if tx.state.node(&node.id).is_none() && (has_volume || has_attachment) {
+            tx.put_node(Node::clone(node));
         }
     }
 }
@@ -70,6 +63,15 @@ pub(crate) fn host_volumes(tx: &mut Tx<'_>, present: &Present) {
     for claim in later.volume_claims() {
         // Also if the backup lacks the job: it finds its volume when it is run again.
         tx.state.volume_claims.insert(claim_key(claim), Arc::clone(claim));
+    }
+}
+
+/// Volumes that were deleted without their node stay deleted.
+pub(crate) fn abandoned_volumes(tx: &mut Tx<'_>, present: &Present) {
+    for id in &present.state.abandoned_volumes {
+        if tx.state.host_volume(id).is_none() {
+            tx.abandon_volume(*id);
+        }
     }
 }
 
