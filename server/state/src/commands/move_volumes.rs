@@ -82,9 +82,20 @@ fn adopt(tx: &mut Tx<'_>, volume: &HostVolume) -> Reply {
     if let Some(why) = tx.state.adoption_obstacle(volume) {
         return Reply::conflict(why);
     }
+    let outdated =
+        tx.state.host_volumes_of_node(&volume.node_id).find(|other| other.name == volume.name).map(|other| other.id);
+    outdated.iter().for_each(|id| tx.remove_volume(id));
     let mobility = Mobility { migrate: volume.mobility.migrate, ..Mobility::default() };
     tx.rehome_volume(HostVolume { deleting: false, mobility, ..volume.clone() }, volume.node_id);
     Reply::Done
+}
+
+/// Whether the record of a volume that its node no longer has yields its name. Another tenant could not delete it. Within one
+/// namespace it stays, or its jobs would start on other data without a word.
+fn gives_way(stored: &HostVolume, reported: &HostVolume) -> bool {
+    stored.namespace != reported.namespace
+        && stored.state == VolumeState::Unavailable
+        && stored.mobility.moving.is_none()
 }
 
 impl State {
@@ -100,7 +111,8 @@ impl State {
         } else if self.namespace(namespace).is_none() {
             Some(format!("its namespace does not exist: create it with `orch namespace apply {namespace}`"))
         } else {
-            let namesake = self.host_volumes_of_node(node_id).find(|other| other.name == *name)?;
+            let namesake =
+                self.host_volumes_of_node(node_id).find(|other| other.name == *name && !gives_way(other, volume))?;
             Some(format!("the servers have another volume {name} for that node: delete {}", namesake.id))
         }
     }

@@ -318,3 +318,19 @@ fn a_volume_that_was_deleted_without_its_node_is_not_listed_again_also_after_a_r
     make(&mut log, &data);
     assert!(!log.state.is_volume_abandoned(&data.id), "it was restored from the trash");
 }
+
+#[test]
+fn the_outdated_record_of_one_namespace_does_not_hide_the_volume_of_another() {
+    for (namespace, expected) in [("default", Some(RejectionKind::Conflict)), ("other", None)] {
+        let mut log = Log::of_cluster(1, crate::RULES);
+        let other = orch_model::namespace::NamespaceSpec::named(&"other".into());
+        log.apply(Command::PutNamespace(PutNamespace { namespace: other.into() }));
+        let old = volume(1, "data", 1, AccessMode::SingleNodeWriter);
+        make(&mut log, &old);
+        report(&mut log, Some(&old));
+        let new = HostVolume { namespace: namespace.into(), ..volume(2, "data", 1, AccessMode::SingleNodeWriter) };
+        report(&mut log, Some(&new));
+        assert_eq!(adopt(&mut log, &new), expected);
+        assert_eq!(log.state.host_volumes().count(), 1);
+    }
+}
