@@ -1,6 +1,6 @@
 //! Data about restoring a backup: its parts while they arrive, and the record of past restores.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::sync::Arc;
 
@@ -44,6 +44,9 @@ pub struct Restored {
     pub id: Uuid,
     /// Other clusters whose backups were restored here. Their clients belong to this cluster now.
     pub clusters: BTreeSet<ClusterId>,
+    /// The index of the newest restored backup of each of them. Since rules 10.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub known_until: BTreeMap<ClusterId, orch_model::StateIndex>,
     /// Nodes that may have mounted a CSI volume after the backup was made, and have not said otherwise.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unconfirmed: BTreeSet<orch_model::NodeId>,

@@ -86,7 +86,12 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
     let former = [&own.restored, &saved.restored].into_iter().flatten().flat_map(|restored| restored.clusters.clone());
     let clusters = former.chain(saved.cluster_id).filter(|id| Some(*id) != own.cluster_id).collect();
     let mut unconfirmed = backup.nodes_without_fence();
+    let mut known_until = own.restored.as_ref().map(|restored| restored.known_until.clone()).unwrap_or_default();
     if tx.rules >= RULES_WITH_LASTING_FACTS {
+        if let Some(cluster) = saved.cluster_id.filter(|_| present.is_other_cluster) {
+            let index = known_until.entry(cluster).or_default();
+            *index = saved.last_index.max(*index);
+        }
         unconfirmed
             .extend(present.state.unconfirmed_nodes().map(|node| node.id).filter(|id| backup.node(id).is_some()));
     }
@@ -96,7 +101,7 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         last_index: tx.index,
         purged_epoch: epoch,
         checkpoint: None,
-        restored: Some(Restored { id, clusters, unconfirmed }),
+        restored: Some(Restored { id, clusters, known_until, unconfirmed }),
         ..saved.clone()
     };
     *tx.state = State { meta: Arc::new(meta), restore: None, ..backup.clone() };

@@ -268,3 +268,17 @@ fn the_user_of_a_volume_that_has_left_its_node_does_not_return_there() {
     assert!(log.alloc(1).desired.is_stop());
     assert_eq!(log.row("db").live_evals, 1);
 }
+
+#[test]
+fn a_new_cluster_keeps_the_facts_of_the_newer_backup_in_either_order() {
+    let mut lost = Log::of_cluster(1, RULES);
+    lost.change_access(ChangeAcl::Bootstrap { token: testing::acl_token(1), reset: None });
+    let older = lost.state.clone();
+    lost.change_access(ChangeAcl::CreateToken(testing::acl_token(2)));
+    lost.change_access(ChangeAcl::DeleteTokens { accessors: vec![testing::acl_token(1).accessor] });
+    for backups in [[&older, &lost.state], [&lost.state, &older]] {
+        let mut log = Log::of_cluster(2, RULES);
+        backups.into_iter().for_each(|saved| log.restore(saved));
+        assert_eq!(log.token_names(), ["token 2"]);
+    }
+}

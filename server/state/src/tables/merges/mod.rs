@@ -39,8 +39,11 @@ impl Present {
         let keeps_facts = rules >= RULES_WITH_LASTING_FACTS;
         let is_other_cluster = backup.meta.cluster_id != state.meta.cluster_id;
         let is_taken_over = backup.meta.cluster_id.is_some_and(|id| state.has_taken_over(&id.to_string()));
-        // The last server of a cluster that has lost its quorum can be behind the backup.
-        let is_behind = state.last_index() < backup.last_index();
+        // The last server of a cluster that has lost its quorum can be behind the backup. So can a new cluster that has
+        // restored an older one first, although its own indexes are higher.
+        let known_until =
+            state.meta.restored.as_ref().and_then(|restored| restored.known_until.get(&backup.meta.cluster_id?));
+        let is_behind = known_until.copied().unwrap_or(state.last_index()) < backup.last_index();
         let is_later = keeps_facts && (!is_other_cluster || is_taken_over) && !is_behind;
         let is_unbroken = is_later && !is_other_cluster && backup.meta.index_base == state.meta.index_base;
         // Without any token, the next local caller could create the first one.
