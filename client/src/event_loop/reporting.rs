@@ -117,8 +117,11 @@ impl EventLoop {
             }
             return;
         };
-        // A restore forgets the stop, so the servers would take interrupted work for done.
-        let client_status = if entry.is_interrupted_batch() { ClientStatus::Lost } else { update.client_status };
+        // The servers have acknowledged its end, so a restore has made them forget it. They would take interrupted work for
+        // done, and would leave a service down for a failure that has been dealt with.
+        let is_past_failure = update.client_status == ClientStatus::Failed && !entry.alloc.job.is_batch();
+        let client_status =
+            if is_past_failure || entry.is_interrupted_batch() { ClientStatus::Lost } else { update.client_status };
         self.outbox.put(AllocUpdate { client_status, health: None, ..update.clone() });
     }
 

@@ -153,18 +153,22 @@ async fn a_restored_allocation_of_which_nothing_is_left_is_lost_and_does_not_run
 }
 
 #[tokio::test]
-async fn batch_work_whose_stop_a_restore_has_forgotten_does_not_count_as_done() {
+async fn stopped_batch_work_and_a_failed_service_whose_end_a_restore_has_forgotten_are_lost() {
     let (server, machine) = (Server::start().await, Machine::new());
     let node = machine.start(&server).await;
     let work = alloc(1, &Job { r#type: "batch".into(), ..job("import", &[json!({})]) });
-    server.put(work.clone()).await;
+    let service = alloc(2, &job("web", &[json!({"start_error": "broken"})]));
+    server.put_all(vec![work.clone(), service.clone()]).await;
     server.wait_status(work.id, ClientStatus::Running).await;
     server.modify(work.id, |alloc| alloc.desired = DesiredStatus::Stop).await;
     server.wait_status(work.id, ClientStatus::Complete).await;
-    // A later update shows that the node has the acknowledgement of this one.
-    server.put(instance(2, None)).await;
-    server.wait_status(alloc_id(2), ClientStatus::Running).await;
+    server.wait_status(service.id, ClientStatus::Failed).await;
+    // A later update shows that the node has the acknowledgement of these.
+    server.put(instance(3, None)).await;
+    server.wait_status(alloc_id(3), ClientStatus::Running).await;
     server.disconnect().await;
-    server.wait_status(work.id, ClientStatus::Lost).await;
+    for id in [work.id, service.id] {
+        server.wait_status(id, ClientStatus::Lost).await;
+    }
     node.stop().await;
 }
