@@ -143,6 +143,10 @@ fn reset_nodes(tx: &mut Tx<'_>, epoch: u64) {
     for node in nodes {
         let mut node = (*node).clone();
         node.session = SessionRef { epoch, ..SessionRef::default() };
+        if let Some(drain) = node.drain.as_mut().filter(|_| tx.rules >= RULES_WITH_LASTING_FACTS) {
+            // A deadline that has passed since the backup would stop all tasks at once.
+            drain.force_at = drain.deadline.from(tx.now);
+        }
         if node.status != NodeStatus::Down {
             // Not `disconnected`: some groups replace the allocations of disconnected nodes at once.
             node.status = NodeStatus::Initializing;

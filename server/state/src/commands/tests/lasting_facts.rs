@@ -4,6 +4,7 @@ use orch_model::acl::AclPolicy;
 use orch_model::ids::ClusterId;
 use orch_model::job::{JobStatus, ParameterizedJobConfig, PeriodicConfig, VolumeRequest};
 use orch_model::keyring::{RootKeyState, Sealed};
+use orch_model::node::{DrainDeadline, Eligibility};
 use orch_model::region::RegionDescription;
 use orch_model::variable::VariableLock;
 use orch_model::volume::VolumeState;
@@ -281,4 +282,25 @@ fn a_new_cluster_keeps_the_facts_of_the_newer_backup_in_either_order() {
         backups.into_iter().for_each(|saved| log.restore(saved));
         assert_eq!(log.token_names(), ["token 2"]);
     }
+}
+
+#[test]
+fn a_cancelled_drain_stays_cancelled_and_gets_its_time_again_in_a_new_cluster() {
+    let set = |drain| {
+        Command::SetDrain(SetDrain { node_id: node_id(1), drain, mark_eligible: true, meta: Default::default() })
+    };
+    let minute = Nanos::from_secs(60);
+    let mut log = Log::of_cluster(1, RULES);
+    log.apply(set(Some(DrainRequest { deadline: DrainDeadline::After(minute), ignore_system_jobs: false })));
+    let saved = log.state.clone();
+    log.apply(set(None));
+    log.restore(&saved);
+    let node = log.state.node(&node_id(1)).unwrap();
+    assert_eq!((node.drain, node.eligibility), (None, Eligibility::Eligible));
+
+    let mut new_cluster = Log::of_cluster(2, RULES);
+    new_cluster.now = 3600;
+    new_cluster.restore(&saved);
+    let drain = new_cluster.state.node(&node_id(1)).unwrap().drain.unwrap();
+    assert_eq!(drain.force_at, Some(new_cluster.state.now().plus(minute)));
 }

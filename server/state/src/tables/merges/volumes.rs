@@ -16,13 +16,20 @@ use crate::tables::host_volumes::claim_key;
 use crate::tx::Tx;
 
 /// A node that has joined since the backup stays if it has a volume. A missing node would count as switched off.
+///
+/// A drain that has ended since does not return.
 pub(crate) fn nodes(tx: &mut Tx<'_>, present: &Present) {
     let Some(later) = present.later() else { return };
     for node in later.nodes() {
         let has_volume = later.host_volumes_of_node(&node.id).next().is_some();
         let has_attachment = later.attachments_on(node.id).next().is_some();
-        if tx.state.node(&node.id).is_none() && (has_volume || has_attachment) {
-            tx.put_node(Node::clone(node));
+        match tx.state.node(&node.id).cloned() {
+            None if has_volume || has_attachment => tx.put_node(Node::clone(node)),
+            Some(saved) if saved.drain.is_some() => {
+                let Node { drain, last_drain, eligibility, .. } = Node::clone(node);
+                tx.put_node(Node { drain, last_drain, eligibility, ..Node::clone(&saved) });
+            }
+            Some(_) | None => {}
         }
     }
 }
