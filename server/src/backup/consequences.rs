@@ -80,7 +80,13 @@ impl Findings<'_> {
             let has_its_disk = |other: &Arc<Allocation>| {
                 other.is_same_instance(alloc) && other.job.create_index == alloc.job.create_index
             };
-            if alloc.has_sticky_disk() && !current.allocs_of_node(&alloc.node_id).any(has_its_disk) {
+            let runs_on = |other: &Arc<Allocation>| {
+                has_its_disk(other) && !other.is_terminal() && restored.alloc(&other.id).is_some()
+            };
+            if alloc.has_sticky_disk()
+                && !current.allocs_of_job(&alloc.job_key()).any(runs_on)
+                && !current.allocs_of_node(&alloc.node_id).any(has_its_disk)
+            {
                 self.add("disk", &name, "was collected since, so it may start empty: see `orch volume trash list`");
             }
             if !alloc.job.is_batch() && alloc.task_group().is_some_and(TaskGroup::ends_on_success) {

@@ -304,3 +304,23 @@ fn a_cancelled_drain_stays_cancelled_and_gets_its_time_again_in_a_new_cluster() 
     let drain = new_cluster.state.node(&node_id(1)).unwrap().drain.unwrap();
     assert_eq!(drain.force_at, Some(new_cluster.state.now().plus(minute)));
 }
+
+#[test]
+fn an_instance_that_has_moved_stays_if_it_has_a_sticky_disk_or_must_run_once() {
+    for (sticky, replace, stays) in [(true, true, true), (false, false, true), (false, true, false)] {
+        let mut job = testing::job("db", 1);
+        job.task_groups[0].ephemeral_disk.get_or_insert_default().sticky = sticky;
+        job.task_groups[0].disconnect.get_or_insert_default().replace = Some(replace);
+        let mut log = Log::of_cluster(1, RULES);
+        log.register(job, 1);
+        log.place("db", 1, &[(1, 1)]);
+        let saved = log.state.clone();
+        log.report(1, ClientStatus::Complete);
+        log.register_node(2);
+        log.place("db", 2, &[(2, 2)]);
+        log.report(2, ClientStatus::Running);
+        log.restore(&saved);
+        assert_eq!([log.state.alloc(&alloc_id(2)).is_some(), log.state.node(&node_id(2)).is_some()], [stays; 2]);
+        assert_eq!(log.alloc(1).desired.is_stop(), stays);
+    }
+}

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, DesiredStatus, StopReason};
-use orch_model::job::JobStatus;
+use orch_model::job::{JobStatus, JobType, TaskGroup};
 use orch_model::variable::Variable;
 use orch_model::{Allocation, Job, JobKey};
 
@@ -38,7 +38,7 @@ pub(crate) fn allocs(tx: &mut Tx<'_>, present: &Present) {
             tx.put_alloc(Allocation { client_status: done.client_status, tasks: done.tasks.clone(), ..saved });
         }
     }
-    keep_later_completions(tx, later);
+    keep_later_allocs(tx, later);
     let has_ended = |row: &&Arc<JobRow>| match later.job_row(&row.job.key()) {
         Some(own) => own.status == JobStatus::Dead || own.job.stop,
         None => present.is_unbroken,
@@ -48,20 +48,53 @@ pub(crate) fn allocs(tx: &mut Tx<'_>, present: &Present) {
     };
     let ended = tx.state.jobs().filter(is_open_child).filter(has_ended);
     for child in ended.map(|row| Arc::clone(&row.job)).collect::<Vec<_>>() {
-        stop(tx, &child);
+        tx.put_stopped_version(&child);
+        stop_allocs(tx, &child, StopReason::NotNeeded, &|_| true);
     }
     keep_idempotency_tokens(tx, later);
 }
 
-/// Adds the batch allocations that were placed and have completed since the backup, if it has their version of the job.
-fn keep_later_completions(tx: &mut Tx<'_>, later: &State) {
-    for done in later.allocs().filter(|alloc| alloc.job.is_batch() && alloc.has_succeeded()) {
-        let job = tx.state.job(&done.job_key()).filter(|job| job.job_modify_index == done.job.job_modify_index);
-        if let Some(job) = job.filter(|_| tx.state.alloc(&done.id).is_none()).cloned() {
-            // The allocations that it names may be missing in the backup.
-            tx.put_alloc(Allocation { job, previous: None, next: None, ..Allocation::clone(done) });
+/// Adds allocations that were placed since the backup, if it has their version of the job: batch work that has completed, and
+/// instances of services that cannot simply start elsewhere.
+fn keep_later_allocs(tx: &mut Tx<'_>, later: &State) {
+    for alloc in later
+        .allocs()
+        .filter(|alloc| if alloc.job.is_batch() { alloc.has_succeeded() } else { is_irreplaceable(alloc) })
+    {
+        let job = tx.state.job(&alloc.job_key()).filter(|job| job.job_modify_index == alloc.job.job_modify_index);
+        let Some(job) = job.filter(|_| tx.state.alloc(&alloc.id).is_none()).cloned() else { continue };
+        if alloc.is_terminal() || !tx.state.allocs_of_node(&alloc.node_id).any(|saved| collides(alloc, saved)) {
+            let has_ended = |saved: &Allocation| later.alloc(&saved.id).is_none_or(|own| own.is_terminal());
+            if !alloc.is_terminal() {
+                // Before the allocation, whose resources count only on a known node.
+                if let Some(node) = later.node(&alloc.node_id).filter(|node| tx.state.node(&node.id).is_none()) {
+                    tx.put_node((**node).clone());
+                }
+                // With this reason, no later allocation follows their outdated disks.
+                stop_allocs(tx, &job, StopReason::Reconnected, &|saved| {
+                    saved.is_same_instance(alloc) && has_ended(saved)
+                });
+            }
+            // The records that it names may be missing in the backup.
+            let deployment_id = alloc.deployment_id.filter(|id| tx.state.deployment(id).is_some());
+            tx.put_alloc(Allocation { job, previous: None, next: None, deployment_id, ..Allocation::clone(alloc) });
         }
     }
+}
+
+/// Whether a running allocation has the newest data of its instance, or forbids a second copy while its node is silent.
+fn is_irreplaceable(alloc: &Allocation) -> bool {
+    let runs_once = alloc.keeps_node() || alloc.task_group().and_then(TaskGroup::stopped_after_loss).is_some();
+    let is_running = !alloc.is_terminal() && alloc.has_run() && !alloc.canary;
+    alloc.job.kind() == Some(JobType::Service) && is_running && (runs_once || alloc.has_sticky_disk())
+}
+
+/// Whether an allocation of the backup holds a port, core or device that `alloc` has got since.
+fn collides(alloc: &Allocation, saved: &Allocation) -> bool {
+    let has_port = alloc.ports.iter().any(|port| saved.ports.iter().any(|held| held.value == port.value));
+    let has_core = alloc.cores.iter().any(|core| saved.cores.contains(core));
+    let has_device = alloc.devices.iter().any(|device| saved.devices.iter().any(|held| held.is_same_device(device)));
+    saved.holds_resources() && (has_port || has_core || has_device)
 }
 
 /// Keeps the dispatched jobs that have ended since the backup if they have a token, or the same request would run again.
@@ -80,11 +113,15 @@ fn keep_idempotency_tokens(tx: &mut Tx<'_>, later: &State) {
 }
 
 /// Stops the allocations at once: their nodes would start them again before an evaluation has run.
-fn stop(tx: &mut Tx<'_>, job: &Job) {
-    tx.put_stopped_version(job);
-    let live = tx.state.allocs_of_job(&job.key()).filter(|alloc| !alloc.is_terminal()).cloned().collect::<Vec<_>>();
+fn stop_allocs(tx: &mut Tx<'_>, job: &Job, reason: StopReason, which: &dyn Fn(&Allocation) -> bool) {
+    let live = tx
+        .state
+        .allocs_of_job(&job.key())
+        .filter(|alloc| !alloc.is_terminal() && which(alloc))
+        .cloned()
+        .collect::<Vec<_>>();
     for alloc in live {
-        let stop_reason = Some(StopReason::NotNeeded);
+        let stop_reason = Some(reason);
         tx.put_alloc_and_notify(Allocation { desired: DesiredStatus::Stop, stop_reason, ..Allocation::clone(&alloc) });
     }
 }
