@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use orch_model::job::{JobStatus, TaskGroup};
+use orch_model::node::NodeStatus;
 use orch_model::region::RegionPhase;
 use orch_model::{Allocation, JobKey};
 use orch_scheduler::LaunchCalendar;
@@ -12,7 +13,7 @@ use orch_state::State;
 /// One thing that a restore would touch.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Consequence {
-    /// `launch`, `disk`, `volume`, `region` or a kind of record of access control.
+    /// `launch`, `disk`, `volume`, `node`, `region` or a kind of record of access control.
     pub kind: &'static str,
     pub name: String,
     pub effect: String,
@@ -25,6 +26,7 @@ pub(super) fn of(current: &State, backup: &State, restored: &State) -> Vec<Conse
     found.interrupted_launches();
     found.sticky_disks();
     found.revived_allocs();
+    found.silent_nodes();
     found.jobs_from_before_tokens(backup);
     found.volumes(backup);
     found.regions();
@@ -95,6 +97,23 @@ impl Findings<'_> {
         }
     }
 
+    fn silent_nodes(&mut self) {
+        let (current, restored) = (self.current, self.restored);
+        for node in current.nodes().filter(|node| node.status == NodeStatus::Disconnected) {
+            for alloc in current
+                .allocs_of_node(&node.id)
+                .filter(|alloc| !alloc.is_terminal() && restored.alloc(&alloc.id).is_none())
+            {
+                let effect = format!(
+                    "cannot be told to stop {}/{}, which may run twice until it returns",
+                    alloc.job.namespace,
+                    alloc.name()
+                );
+                self.add("node", &node.described.name, effect);
+            }
+        }
+    }
+
     /// `operator secure` has attached policies only to the jobs of its time.
     fn jobs_from_before_tokens(&mut self, backup: &State) {
         let (current, restored) = (self.current, self.restored);
@@ -122,10 +141,16 @@ impl Findings<'_> {
         };
         let stops = |alloc: &Allocation| restored.alloc(&alloc.id).is_none_or(|saved| saved.is_terminal());
         for alloc in current.allocs().filter(|alloc| !alloc.is_terminal() && is_sticky(alloc) && stops(alloc)) {
-            let node = current.node(&alloc.node_id).map_or("", |node| &node.described.name);
-            let effect = format!(
-                "its allocation stops. The data goes to the trash of node {node:?}, unless the instance starts there again"
-            );
+            let Some(described) = current.node(&alloc.node_id).map(|node| &node.described) else { continue };
+            let node = &described.name;
+            // Clients of 0.3.0 report 0.2.0, too, and those of 0.1.0 no version.
+            let effect = if described.attributes.get("orch.version").is_none_or(|version| version.starts_with("0.2.")) {
+                format!("its allocation stops, and node {node:?} erases the data: upgrade that node first")
+            } else {
+                format!(
+                    "its allocation stops. The data goes to the trash of node {node:?}, unless the instance starts there again"
+                )
+            };
             self.add("disk", format!("{}/{}", alloc.job.namespace, alloc.name()), effect);
         }
     }

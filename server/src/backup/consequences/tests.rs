@@ -1,12 +1,14 @@
 use orch_model::ids::ClusterId;
 use orch_model::job::PeriodicConfig;
+use orch_model::node::NodeStatus;
 use orch_model::seed::Seed;
 use orch_model::volume::VolumeState;
 use orch_model::{EvalId, HostVolume, Job, NodeId, RaftId, Timestamp, testing};
 use orch_scheduler::what_if::commit;
 use orch_scheduler::{Memo, Overlay, Request, schedule};
 use orch_state::commands::{
-    ApplyPlans, DeleteHostVolume, DeleteStep, FormCluster, LaunchJob, PutHostVolume, RegisterJob, RegisterNode,
+    ApplyPlans, DeleteHostVolume, DeleteStep, FormCluster, LaunchJob, NodeTransition, NodeTransitions, PutHostVolume,
+    RegisterJob, RegisterNode,
 };
 use orch_state::{Command, RULES, Reply, State};
 use uuid::Uuid;
@@ -76,7 +78,7 @@ fn a_launch_is_named_only_where_it_would_run_or_is_interrupted() {
 }
 
 #[test]
-fn a_sticky_disk_that_was_collected_since_is_named() {
+fn a_sticky_disk_is_named_if_it_was_collected_or_its_node_is_old_or_silent() {
     let mut current = cluster(1);
     let description = testing::node(1).description().into();
     commit(
@@ -100,4 +102,20 @@ fn a_sticky_disk_that_was_collected_since_is_named() {
     commit(&mut backup, Command::ApplyPlans(ApplyPlans { plans }));
     assert_eq!(named(&current, &backup), ["disk default/db.web[0]"]);
     assert_eq!(named(&backup, &backup), Vec::<String>::new());
+
+    let (mut running, empty) = (backup, current);
+    let epoch = running.node(&node_id()).unwrap().session.epoch;
+    let silence = NodeTransition {
+        node_id: node_id(),
+        epoch,
+        status: NodeStatus::Disconnected,
+        description: String::new(),
+        left: false,
+    };
+    commit(&mut running, Command::NodeTransitions(NodeTransitions { transitions: vec![silence], seed: 2 }));
+    let found = preview(&running, &empty, Timestamp(HOUR)).unwrap().consequences;
+    assert!(
+        found[0].effect.contains("upgrade that node first") && found[1].effect.contains("may run twice"),
+        "{found:?}"
+    );
 }
