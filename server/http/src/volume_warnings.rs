@@ -12,7 +12,11 @@ pub(crate) fn of_job(state: &State, job: &Job) -> Vec<String> {
     let mut warnings = BTreeSet::new();
     for group in &job.task_groups {
         for ask in group.host_volumes(&job.namespace, 0).filter(|ask| !ask.read_only) {
-            let found = [namesakes(state, job, &ask), second_writer(state, job, group, &ask)];
+            let found = [
+                namesakes(state, job, group, &ask),
+                second_writer(state, job, group, &ask),
+                blocked_migration(job, group, &ask),
+            ];
             let place = |text| format!("group {:?} > volume {:?}: {text}", group.name, ask.source);
             warnings.extend(found.into_iter().flatten().map(place));
         }
@@ -37,18 +41,46 @@ fn nodes_with<'a>(state: &'a State, name: &str) -> impl Iterator<Item = &'a Node
     usage.rows_with_volume(name).iter().filter_map(move |row| usage.at(*row)?.node.as_deref())
 }
 
-fn namesakes(state: &State, job: &Job, ask: &VolumeAsk) -> Option<String> {
+fn namesakes(state: &State, job: &Job, group: &TaskGroup, ask: &VolumeAsk) -> Option<String> {
     if ask.sticky || matches!(job.kind(), Some(JobType::System | JobType::Sysbatch)) {
         return None;
     }
     let volumes = nodes_with(state, &ask.source).flat_map(|node| state.host_volumes_of_node(&node.id));
     let count = volumes.filter(|volume| volume.name == ask.source && volume.namespace == ask.namespace).count();
+    // `per_alloc` excludes `sticky`.
+    let advice = if is_shared(job, group, ask) {
+        "set `sticky = true` to bind it to the first"
+    } else {
+        "keep only one of them"
+    };
     (count > 1).then(|| {
         format!(
             "{count} nodes have a volume of this name, each with data of its own, and an instance that cannot stay on \
-             its node starts on another: set `sticky = true` to bind it to the first"
+             its node starts on another: {advice}"
         )
     })
+}
+
+/// Whether all instances of a group ask for the same volume.
+fn is_shared(job: &Job, group: &TaskGroup, ask: &VolumeAsk) -> bool {
+    group.host_volumes(&job.namespace, 1).any(|other| other.source == ask.source)
+}
+
+/// The old version of a service runs until its migration has completed, so the two cannot take turns as the single writer.
+fn blocked_migration(job: &Job, group: &TaskGroup, ask: &VolumeAsk) -> Option<String> {
+    if job.is_batch() || group.ends_on_success() {
+        return None;
+    }
+    let is_rival = |other: VolumeAsk| {
+        other.source == ask.source && !other.read_only && (ask.is_single_writer() || other.is_single_writer())
+    };
+    let mut awaited = group.depends_on.iter().filter(|it| it.job.is_empty()).filter_map(|it| job.group(&it.group));
+    let migration = awaited.find(|other| other.host_volumes(&job.namespace, 0).any(is_rival))?;
+    Some(format!(
+        "in an update, group {:?} waits for this volume while the old version waits for that group: use `single-node-writer`, or a \
+         `prestart` task",
+        migration.name
+    ))
 }
 
 /// The servers count the writers only of dynamic volumes.
@@ -74,8 +106,8 @@ fn second_writer(state: &State, job: &Job, group: &TaskGroup, ask: &VolumeAsk) -
         ));
     }
     let has_canaries = group.update.as_ref().is_some_and(|update| update.canary() > 0);
-    let is_shared = group.host_volumes(&job.namespace, 1).any(|other| other.source == ask.source);
-    let has_several = job.kind() == Some(JobType::Service) && has_canaries || group.count > 1 && is_shared;
+    let has_several =
+        job.kind() == Some(JobType::Service) && has_canaries || group.count > 1 && is_shared(job, group, ask);
     (ask.is_single_writer() && has_several).then(|| {
         "with `single-node-single-writer`, a second allocation on the same node waits until the first has ended"
             .to_owned()
