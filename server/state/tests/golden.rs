@@ -127,7 +127,7 @@ fn check(state: &State, format: u16) {
         let plugin = &state.csi_volumes().next().unwrap().plugin_id;
         let has_owner = |id| state.csi_owner(&ExternalKey::snapshot(plugin, id)).is_some();
         assert_eq!(["kept", "deleted"].map(has_owner), [true, false]);
-        assert_eq!(state.last_local_change(&key("far")), Some(Timestamp(180_000_000_000)));
+        assert_eq!(state.last_local_change(&key("far")), Some(Timestamp(181_000_000_000)));
     }
     check_keyring(state, format);
     check_acl(state, format);
