@@ -45,6 +45,11 @@ fn acknowledged_writes_survive_the_loss_of_the_leader_and_of_all_servers() {
 
     cluster.servers[leader].start();
     cluster.wait_all_up_to_date();
+    // The end of its deployment changes the job, which must not fall between the two reads.
+    wait_for("the job is stable", SOON, || {
+        ensure!(cluster.api().get("/v1/job/steady")?["Stable"] == true);
+        Ok(())
+    });
     let before = jobs_and_allocs(&cluster.api());
     for server in &mut cluster.servers {
         server.kill();
