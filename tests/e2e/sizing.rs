@@ -60,13 +60,13 @@ fn usage_on_a_node_becomes_recommendations_that_outlast_restarts() {
 }
 
 #[test]
-fn an_invalid_policy_of_a_task_is_refused_with_its_line() {
+fn an_invalid_policy_of_a_task_is_accepted_with_a_warning() {
     let cluster = Cluster::builder().servers(1).start();
     let file = cluster.write_job(&EXAMPLE.replace("percentile = 50", "percentile = 150"));
     let output = cluster.cli().command(["job", "run", "-detach"]).arg(file).output().unwrap();
-    let line = 1 + EXAMPLE.lines().position(|line| line.contains("percentile = 50")).unwrap();
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && error.contains(&format!(":{line}:")) && error.contains("up to 100"), "{error}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{output:?}");
+    assert!(printed.contains("has no effect") && printed.contains("up to 100"), "{output:?}");
 }
 
 mod needs_root {
