@@ -1,34 +1,21 @@
-//! A real cluster under faults: servers and clients are killed, paused, cut off and replaced in turn, while jobs are
-//! registered.
-//!
-//! After each fault the same task processes must still run. At the end, no acknowledged job may be missing.
+//! The machines of the cluster, and the faults that strike them.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::Ipv4Addr;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::ensure;
 use nix::sys::signal::Signal;
-use serde_json::json;
 
+use super::RECOVERY_TIMEOUT;
 use crate::agent::{Agent, RPC_PORT, Role};
-use crate::api::{Api, text};
 use crate::cluster::Cluster;
 use crate::lan::{Lan, Machine};
 use crate::wait::wait_for;
-use crate::writer::JobWriter;
-use crate::{jobs, processes, report};
 
 const SERVERS: usize = 3;
-const CLIENTS: usize = 5;
-
-/// Number of instances of the service that must not be disturbed.
-const INSTANCES: usize = 10;
-
-/// Time that the cluster has to recover. Generous, for machines under load.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const CLIENTS: usize = 5;
 
 /// Longer than the servers wait for the heartbeat of a node: a process that was paused for so long must do no harm
 /// afterwards.
@@ -37,15 +24,8 @@ const LONG_PAUSE: Duration = Duration::from_secs(14);
 /// Shorter than that: no node may be marked down.
 const SHORT_PAUSE: Duration = Duration::from_secs(4);
 
-/// Time between two registrations at one server: some are in flight during each fault, and there are few enough to list
-/// them at the end.
-const WRITE_INTERVAL: Duration = Duration::from_millis(60);
-
-/// Time after which a writer gives up a registration and sends the next.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(12);
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fault {
+pub(super) enum Fault {
     KillLeader,
     PauseLeader,
     /// The leader loses its connections to the other servers.
@@ -62,7 +42,7 @@ enum Fault {
 }
 
 impl Fault {
-    fn is_restart(self) -> bool {
+    pub(super) fn is_restart(self) -> bool {
         matches!(
             self,
             Self::KillLeader | Self::KillFollower | Self::ReplaceFollower | Self::KillAllServers | Self::KillClient
@@ -70,7 +50,7 @@ impl Fault {
     }
 }
 
-const FAULTS: [Fault; 10] = [
+pub(super) const FAULTS: [Fault; 10] = [
     Fault::PauseLeader,
     Fault::KillClient,
     Fault::IsolateLeader,
@@ -83,76 +63,16 @@ const FAULTS: [Fault; 10] = [
     Fault::KillFollower,
 ];
 
-/// Runs a cluster through `faults` faults.
-///
-/// Moves the calling thread into a [`Lan`], which needs root.
-///
-/// # Panics
-///
-/// If a write is lost, a task is disturbed, or the cluster does not recover.
-pub fn run(faults: usize) {
-    let lan = Lan::enter().expect("creating a network namespace needs root");
-    let mut site = Site::start(&lan);
-    let cluster = &site.cluster;
-    cluster.run_job(&jobs::shell("steady", INSTANCES, "exec sleep 100000", ""));
-    replace_half(&cluster.api());
-    let allocs = cluster.api().wait_running("steady", INSTANCES, RECOVERY_TIMEOUT);
-    let pids = || allocs.iter().flat_map(|alloc| processes::of_alloc(&alloc.id)).map(|process| process.pid);
-    let before: BTreeSet<i32> = pids().collect();
-    assert_eq!(before.len(), INSTANCES);
-
-    let writer = JobWriter::default();
-    let apis: Vec<Api> = cluster.servers.iter().map(|server| server.api().with_timeout(WRITE_TIMEOUT)).collect();
-    let mut totals: BTreeMap<Fault, (usize, Duration)> = BTreeMap::new();
-    std::thread::scope(|scope| {
-        // With one writer for all, the count would depend on which server it happens to use when a fault strikes.
-        for api in &apis {
-            scope.spawn(|| writer.run(std::slice::from_ref(api), WRITE_INTERVAL));
-        }
-        let _stop = writer.stop_on_drop();
-        for (number, fault) in FAULTS.into_iter().cycle().take(faults).enumerate() {
-            let (begun, acknowledged) = (Instant::now(), writer.count());
-            site.inject(fault, number);
-            let (count, time) = totals.entry(fault).or_default();
-            *count += writer.count() - acknowledged;
-            *time += begun.elapsed();
-
-            let cluster = &site.cluster;
-            cluster.wait_all_up_to_date();
-            cluster.api().wait_nodes(CLIENTS, RECOVERY_TIMEOUT);
-            let running = cluster.api().wait_running("steady", INSTANCES, RECOVERY_TIMEOUT);
-            assert_eq!(running, allocs, "fault {number}, {fault:?}, moved or restarted a task");
-            assert_eq!(pids().collect::<BTreeSet<_>>(), before, "fault {number}, {fault:?}, ended a process");
-        }
-    });
-    // A restart is over too soon for a rate.
-    for (fault, (count, time)) in totals.into_iter().filter(|(fault, _)| !fault.is_restart()) {
-        let rate = count as f64 / time.as_secs_f64();
-        report::line(format!("registrations acknowledged during {fault:?}: {rate:.1}/s"));
-    }
-    report::line(format!("{} registrations were acknowledged during {faults} faults", writer.count()));
-    writer.assert_nothing_lost(&site.cluster);
-    assert_scaling_is_exact(&site.cluster);
-}
-
-/// Replaces half of the allocations. When a client restarts, it must restore replacements like any other allocation.
-fn replace_half(api: &Api) {
-    for alloc in api.wait_running("steady", INSTANCES, RECOVERY_TIMEOUT).iter().step_by(2) {
-        let stopped = api.put(&format!("/v1/allocation/{}/stop", alloc.id), &json!({}));
-        api.wait_eval(&text(&stopped.expect("the healthy cluster accepts writes")["EvalID"]), RECOVERY_TIMEOUT);
-    }
-}
-
 /// A cluster with a machine for each agent. On loopback, all connections come from one address, so that no filter can
 /// tell them apart.
-struct Site {
-    cluster: Cluster,
+pub(super) struct Site {
+    pub(super) cluster: Cluster,
     servers: Vec<Machine>,
     clients: Vec<Machine>,
 }
 
 impl Site {
-    fn start(lan: &Lan) -> Self {
+    pub(super) fn start(lan: &Lan) -> Self {
         let mut machines = (2..).map(|number| lan.machine(number).expect("root can create a machine"));
         let servers: Vec<Machine> = machines.by_ref().take(SERVERS).collect();
         let clients: Vec<Machine> = machines.take(CLIENTS).collect();
@@ -175,7 +95,7 @@ impl Site {
         Self { cluster, servers, clients }
     }
 
-    fn inject(&mut self, fault: Fault, number: usize) {
+    pub(super) fn inject(&mut self, fault: Fault, number: usize) {
         let leader = self.cluster.wait_leader();
         let cycle = number / FAULTS.len();
         let follower = (leader + 1 + cycle % (SERVERS - 1)) % SERVERS;
@@ -249,19 +169,4 @@ fn pause(agent: &Agent, meanwhile: impl FnOnce()) {
     agent.signal(Signal::SIGSTOP);
     meanwhile();
     agent.signal(Signal::SIGCONT);
-}
-
-/// Scales the service down, and checks that as many processes are left as instances.
-#[track_caller]
-fn assert_scaling_is_exact(cluster: &Cluster) {
-    let count = INSTANCES / 2;
-    let scaled = json!({ "Target": { "Group": "main" }, "Count": count });
-    cluster.api().put("/v1/job/steady/scale", &scaled).expect("the healthy cluster accepts writes");
-    let allocs = cluster.api().wait_running("steady", count, RECOVERY_TIMEOUT);
-    wait_for("each instance has one process", RECOVERY_TIMEOUT, || {
-        let mut processes = processes::of_directory(cluster.dir());
-        processes.retain(|process| process.command == "sleep 100000");
-        ensure!(processes.len() == count, "{} processes for {} allocations", processes.len(), allocs.len());
-        Ok(())
-    });
 }
