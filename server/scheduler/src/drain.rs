@@ -21,7 +21,7 @@ const PLUGIN_GRACE: Nanos = Nanos::from_secs(60);
 pub struct DrainStep {
     /// Allocations that may stop once their replacement has been placed.
     pub migrate: Vec<AllocId>,
-    /// Allocations that must stop now, because a deadline has passed.
+    /// Allocations that must stop now, because a deadline has passed or their replacement has taken over.
     pub stop: Vec<AllocId>,
     /// Nodes that are empty, with the start time of their drain.
     pub complete: Vec<(NodeId, Timestamp)>,
@@ -94,6 +94,7 @@ impl DrainStep {
                 continue;
             }
             match alloc.job.kind() {
+                Some(JobType::Service) if is_relieved(state, alloc, drain.started_at, now) => self.stop.push(alloc.id),
                 _ if alloc.transition.migrate => {}
                 Some(JobType::Service) | None => {
                     groups.entry((alloc.job_key(), alloc.group_name().to_owned())).or_default().push(Arc::clone(alloc));
@@ -103,6 +104,22 @@ impl DrainStep {
             }
         }
     }
+}
+
+/// Whether a migrating allocation that has run on beside its replacement can stop.
+fn is_relieved(state: &State, alloc: &Allocation, drain_started: Timestamp, now: Timestamp) -> bool {
+    if !alloc.transition.migrate {
+        return false;
+    }
+    let replacements = state.replacements_of(alloc);
+    if !state.moves_with_overlap(alloc) {
+        // A user has taken the drain over, and an ordinary one waits only for the placement.
+        return !replacements.is_empty();
+    }
+    let migrate = alloc.task_group().and_then(|group| group.migrate.clone()).unwrap_or_default();
+    let health = MigrationHealth { migrate: &migrate, drain_started, now };
+    // Past `healthy_deadline` an allocation is settled without being ready.
+    replacements.iter().any(|new| new.is_ready() && health.is_settled(new))
 }
 
 /// Whether a replacement on another node has yet to copy an ephemeral disk from this one.

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use orch_model::job::TaskGroup;
 use orch_model::node::NodeDescription;
 use orch_model::seed::Seed;
 use orch_model::{Allocation, Node, NodeId};
 use orch_state::State;
 
 use crate::every_node::runs_on_every_node;
-use crate::simulation::{Scenario, Simulation, simulate};
+use crate::simulation::{Scenario, Simulation, simulate, simulate_shrinking};
 
 /// The most drains that one search for spare nodes simulates.
 const MAX_TRIALS: usize = 5;
@@ -50,6 +51,7 @@ pub enum StayReason {
     Ineligible,
     Data,
     BatchWork,
+    ExclusiveService,
     Deployment,
     NoRoom,
 }
@@ -63,6 +65,7 @@ impl fmt::Display for StayReason {
             Self::Ineligible => "was made ineligible",
             Self::Data => "holds a volume or a sticky disk",
             Self::BatchWork => "runs batch work",
+            Self::ExclusiveService => "runs a service whose instance cannot move without an interruption",
             Self::Deployment => "runs a job that is being deployed",
             Self::NoRoom => "has work that fits nowhere else",
         })
@@ -129,6 +132,8 @@ fn binding(state: &State, node: &Node) -> Option<StayReason> {
             Some(StayReason::Data)
         } else if alloc.job.is_batch() {
             Some(StayReason::BatchWork)
+        } else if alloc.task_group().is_some_and(TaskGroup::has_services) && !alloc.can_run_beside_successor() {
+            Some(StayReason::ExclusiveService)
         } else {
             state.active_deployment(&alloc.job_key()).map(|_| StayReason::Deployment)
         }
@@ -136,6 +141,6 @@ fn binding(state: &State, node: &Node) -> Option<StayReason> {
 }
 
 fn can_drain(state: &State, drained: BTreeSet<NodeId>, seed: Seed) -> bool {
-    let outcome = simulate(state, Scenario { drained, ..Scenario::default() }, seed);
+    let outcome = simulate_shrinking(state, drained, seed);
     outcome.is_ok_and(|outcome| outcome.groups.values().all(|effect| effect.stranded == 0 && effect.evicted == 0))
 }

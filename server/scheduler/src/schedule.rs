@@ -78,6 +78,7 @@ pub(crate) fn decide(request: Request<'_>, diagnoses: Option<&mut Diagnoses>) ->
         nodes: &nodes,
         node_status: &node_status,
         disconnected: &disconnected,
+        moves_with_overlap: &|alloc| state.moves_with_overlap(alloc),
         waits_until: &waits_until,
         reschedule_eval: (eval.trigger == Trigger::AllocReschedule).then_some(eval.id),
         now,

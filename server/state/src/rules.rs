@@ -164,3 +164,6 @@ pub const RULES_WITH_CSI_OWNERS: u16 = 10;
 
 /// An allocation that the autoscaler stops finishes its open requests.
 pub(crate) const RULES_WITH_FINISHED_REQUESTS: u16 = 10;
+
+/// The drain of a shrinking pool starts the replacement of a service's instance before it stops that instance.
+pub(crate) const RULES_WITH_OVERLAPPING_MOVES: u16 = 10;

@@ -33,6 +33,14 @@ impl Allocation {
             && self.group_name() == other.group_name()
     }
 
+    /// Whether another allocation of its instance can run at the same time: it has no data to pass on, and its group does
+    /// not ask for a single run with `stop_on_client_after`.
+    pub fn can_run_beside_successor(&self) -> bool {
+        self.task_group().is_some_and(|group| !group.has_sticky_disk() && group.offline_limit().is_none())
+            && self.host_volumes().all(|ask| ask.read_only)
+            && self.csi_volumes().all(|ask| !ask.usage.is_exclusive())
+    }
+
     /// Whether a task [has begun](TaskState::has_begun), as last reported.
     pub fn has_begun(&self) -> bool {
         self.tasks.iter().any(TaskState::has_begun)

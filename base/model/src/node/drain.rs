@@ -70,6 +70,22 @@ pub struct DrainRecord {
     pub meta: BTreeMap<String, String>,
 }
 
+impl DrainRecord {
+    const BY_AUTOSCALER: (&str, &str) = ("drained_by", "orch-autoscaler");
+
+    /// The `meta` of a drain by which the autoscaler shrinks a pool.
+    pub fn autoscaler_meta() -> BTreeMap<String, String> {
+        let (key, value) = Self::BY_AUTOSCALER;
+        BTreeMap::from([(key.to_owned(), value.to_owned())])
+    }
+
+    /// Whether the autoscaler has begun it, and it was not cancelled.
+    pub fn shrinks_pool(&self) -> bool {
+        let (key, value) = Self::BY_AUTOSCALER;
+        self.status != DrainStatus::Canceled && self.meta.get(key).is_some_and(|by| by == value)
+    }
+}
+
 /// Status of a drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]

@@ -60,7 +60,9 @@ impl Group<'_> {
         }
         let is_moving = staying.is_empty() || staying.iter().any(|alloc| alloc.transition.migrate);
         let leave = format!("{allocations} {} a node that is drained", verb(number, "leaves", "leave"));
+        let overlaps = staying.iter().any(|alloc| self.state.moves_with_overlap(alloc));
         let held = match (self.job.kind(), staying.first().filter(|_| !is_moving)) {
+            _ if overlaps => Some(reason(format!("{leave} when a replacement is ready, because the pool shrinks"))),
             (_, None) | (Some(JobType::System), _) => None,
             (Some(JobType::Batch | JobType::Sysbatch), _) => Some(reason(format!("{leave} when the work is done"))),
             (Some(JobType::Service) | None, Some(first)) => Some(self.wait_for_health(&leave, first, until)),

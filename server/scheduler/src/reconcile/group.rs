@@ -345,6 +345,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
                 decisions.placements.push(PlacementRequest {
                     version: self.version_after(alloc),
                     reschedules: self.reschedule_history(alloc),
+                    stop_previous: (!(self.input.moves_with_overlap)(alloc)).then_some(StopReason::Migrating),
                     ..self.strategy.replacement(alloc, StopReason::Migrating)
                 });
             }

@@ -57,6 +57,8 @@ pub struct ReconcileInput<'s, 'a> {
     pub node_status: &'s dyn Fn(&NodeId) -> Option<NodeStatus>,
     /// Since when a node is disconnected, and whether it has been given up; `None` if it is connected.
     pub disconnected: &'s dyn Fn(&NodeId) -> Option<(Timestamp, bool)>,
+    /// Whether a migrating allocation runs on beside its replacement, until its drain stops it.
+    pub moves_with_overlap: &'s dyn Fn(&Allocation) -> bool,
     /// When another pending evaluation with this trigger will run; `None` if it does not wait.
     pub waits_until: &'s dyn Fn(&EvalId, Trigger) -> Option<Timestamp>,
     /// The current evaluation, if failed allocations have waited for it.

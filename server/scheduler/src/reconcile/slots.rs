@@ -20,7 +20,7 @@ pub(super) struct Slot<'a> {
     pub(super) instance: u32,
     /// `None` if the instance is vacant.
     pub(super) holder: Option<SlotHolder<'a>>,
-    /// Disconnected allocations of this instance, beside the holder.
+    /// Allocations of this instance beside the holder: disconnected ones, and migrating ones that run until it is ready.
     pub(super) duplicates: SmallVec<[&'a Arc<Allocation>; 1]>,
     /// The predecessor of a new allocation.
     pub(super) replaces: Option<&'a Arc<Allocation>>,
@@ -328,6 +328,18 @@ impl<'a> SlotCandidates<'a> {
         }
     }
 
+    /// Takes out the migrating allocations that run on beside a later one. Without that, one needs a replacement again.
+    fn take_overlapped(&mut self, group: &GroupReconciler<'_, 'a>) -> Vec<&'a Arc<Allocation>> {
+        let awaited = self.disconnected.iter().filter(|(_, replaced)| !replaced).map(|(alloc, _)| *alloc);
+        let holders = self.live.iter().chain(&self.failed).map(|member| member.alloc).chain(awaited);
+        let newest = holders.map(|alloc| alloc.create_index).max();
+        let is_overlapped =
+            |alloc: &Allocation| Some(alloc.create_index) < newest && (group.input.moves_with_overlap)(alloc);
+        let overlapped = self.live.iter().map(|member| member.alloc).filter(|alloc| is_overlapped(alloc)).collect();
+        self.live.retain(|member| !is_overlapped(member.alloc));
+        overlapped
+    }
+
     fn into_slot(
         mut self,
         instance: u32,
@@ -336,6 +348,7 @@ impl<'a> SlotCandidates<'a> {
         decisions: &mut GroupDecisions<'a>,
     ) -> Slot<'a> {
         let mut slot = Slot::vacant(instance);
+        let overlapped = self.take_overlapped(group);
         if let Some(finished) = self.finished {
             slot.holder = Some(SlotHolder::Finished(finished));
         } else if let Some(kept) = survivor::choose(group.group, &self.live) {
@@ -357,6 +370,7 @@ impl<'a> SlotCandidates<'a> {
             // A promoted canary ends the allocation beside it. All others had been replaced while they were away.
             let was_replaced = loser.alloc.next.is_some() || loser.update == RequiredUpdate::Current;
             let reason = match (was_replaced, loser.alloc.is_held()) {
+                (true, _) if (group.input.moves_with_overlap)(loser.alloc) => StopReason::Migrating,
                 (true, _) => StopReason::Reconnected,
                 // Only this reason lets its client wait for the end of the hold.
                 (false, true) => StopReason::Updated,
@@ -364,7 +378,7 @@ impl<'a> SlotCandidates<'a> {
             };
             stops.push(stop(group.input, loser.alloc, reason));
         }
-        for (duplicate, _) in self.disconnected {
+        for duplicate in self.disconnected.into_iter().map(|(alloc, _)| alloc).chain(overlapped) {
             decisions.updates.ignore += 1;
             decisions.occupants.push(duplicate);
             slot.duplicates.push(duplicate);

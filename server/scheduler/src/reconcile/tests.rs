@@ -45,6 +45,7 @@ fn reconcile_with<'a>(
         nodes: &[],
         node_status: &node_status,
         disconnected: &|_: &NodeId| None,
+        moves_with_overlap: &|_| false,
         waits_until: &|_: &EvalId, _: Trigger| None,
         reschedule_eval: None,
         now: Timestamp(9),

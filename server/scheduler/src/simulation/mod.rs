@@ -10,7 +10,7 @@ use orch_model::allocation::{AllocUpdate, ClientStatus};
 use orch_model::diff::same_spec;
 use orch_model::evaluation::EvalStatus;
 use orch_model::ids::RaftId;
-use orch_model::node::{DrainDeadline, NodeDescription, NodeStatus};
+use orch_model::node::{DrainDeadline, DrainRecord, NodeDescription, NodeStatus};
 use orch_model::seed::Seed;
 use orch_model::{AllocId, EvalId, Job, JobKey, Node, NodeId, StateIndex};
 use orch_state::commands::{
@@ -55,10 +55,28 @@ pub struct Simulation {
 
 /// Plays a scenario. Fails if the state rejects one of its jobs or nodes.
 pub fn simulate(state: &State, scenario: Scenario, seed: Seed) -> Result<Simulation, Rejection> {
+    play(state, scenario, &BTreeMap::new(), seed)
+}
+
+/// Plays the drains of a shrinking pool, whose replacements need room and quota beside their predecessors.
+pub(crate) fn simulate_shrinking(
+    state: &State,
+    drained: BTreeSet<NodeId>,
+    seed: Seed,
+) -> Result<Simulation, Rejection> {
+    play(state, Scenario { drained, ..Scenario::default() }, &DrainRecord::autoscaler_meta(), seed)
+}
+
+fn play(
+    state: &State,
+    scenario: Scenario,
+    drain_meta: &BTreeMap<String, String>,
+    seed: Seed,
+) -> Result<Simulation, Rejection> {
     let mut run = SimulationRun { state: state.clone(), seed, memo: Memo::new(), effects: Effects::new(state) };
     let added = run.add(&scenario.added)?;
     run.lose(&scenario.lost);
-    run.drain(&scenario.drained);
+    run.drain(&scenario.drained, drain_meta);
     scenario.jobs.into_iter().try_for_each(|job| run.register(job))?;
     run.settle(state.last_index(), !scenario.added.is_empty());
     let groups = run.effects.finish(&run.state, scenario.lost.iter().chain(&scenario.drained));
@@ -107,11 +125,11 @@ impl SimulationRun<'_> {
         commit(&mut self.state, Command::NodeTransitions(command));
     }
 
-    fn drain(&mut self, nodes: &BTreeSet<NodeId>) {
+    fn drain(&mut self, nodes: &BTreeSet<NodeId>, meta: &BTreeMap<String, String>) {
         let drain = Some(DrainRequest { deadline: DrainDeadline::Never, ignore_system_jobs: false });
         let mut migrate = Vec::new();
         for &node_id in nodes {
-            let set = SetDrain { node_id, drain, mark_eligible: false, meta: BTreeMap::new() };
+            let set = SetDrain { node_id, drain, mark_eligible: false, meta: meta.clone() };
             commit(&mut self.state, Command::SetDrain(set));
             // A drain lets batch work finish.
             let allocs = self.state.allocs_of_node(&node_id).filter(|alloc| !alloc.job.is_batch());

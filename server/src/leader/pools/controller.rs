@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_api::scaling::{PoolScaling, PoolSizeRequest, PoolSizeRequestNode};
-use orch_model::node::{DrainDeadline, DrainStatus, Eligibility, NodeDescription, NodeStatus};
+use orch_model::node::{DrainDeadline, DrainRecord, Eligibility, NodeDescription, NodeStatus};
 use orch_model::seed::Seed;
 use orch_model::{JobVersionKey, Nanos, Node, NodeId, Timestamp};
 use orch_scheduler::pool_size::{SpareNodes, StayReason, lacking_nodes, spare_nodes};
@@ -15,9 +15,6 @@ use orch_state::commands::{DrainRequest, PurgeNode, SetDrain};
 use orch_state::{Command, State};
 
 use crate::config::PoolLimits;
-
-/// The entry in the metadata of a drain that marks it as ours.
-const DRAINED_BY: (&str, &str) = ("drained_by", "orch-autoscaler");
 
 /// Pause after a request that has failed.
 const RETRY_DELAY: Nanos = Nanos::from_secs(10);
@@ -42,7 +39,7 @@ impl PoolAction {
     /// The commands that carry it out; none for a request.
     pub fn commands(&self, mut seed: Seed) -> Vec<Command> {
         let set = |node_id: NodeId, drain: Option<DrainRequest>| {
-            let meta = BTreeMap::from([(DRAINED_BY.0.to_owned(), DRAINED_BY.1.to_owned())]);
+            let meta = DrainRecord::autoscaler_meta();
             Command::SetDrain(SetDrain { node_id, drain, mark_eligible: drain.is_none(), meta })
         };
         // Without a deadline: saving a node is no reason to stop work that cannot move.
@@ -312,10 +309,8 @@ impl PoolController {
 
 /// Whether we drain a node or have drained it, and no user has taken it back since.
 fn is_leaving(state: &State, node: &Node) -> bool {
-    let (key, value) = DRAINED_BY;
-    let drain = node.last_drain.as_ref().filter(|drain| drain.status != DrainStatus::Canceled);
     node.eligibility == Eligibility::Ineligible
-        && drain.is_some_and(|drain| drain.meta.get(key).is_some_and(|by| by == value))
+        && node.last_drain.as_ref().is_some_and(DrainRecord::shrinks_pool)
         && (node.drain.is_some() || state.allocs_of_node(&node.id).all(|alloc| alloc.is_terminal()))
 }
 

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use orch_api::scaling::PoolSizeRequest;
 use orch_model::allocation::{AllocUpdate, ClientStatus};
 use orch_model::evaluation::EvalStatus;
-use orch_model::node::{NodeDescription, NodeStatus, NodeVolume};
+use orch_model::job::Service;
+use orch_model::node::{DrainDeadline, NodeDescription, NodeStatus, NodeVolume};
 use orch_model::testing::{job, node};
 use orch_model::{EvalId, Job, Nanos, NodeId, RaftId, Timestamp};
 use orch_scheduler::what_if::commit;
 use orch_scheduler::{DrainStep, Memo, Overlay, Request, schedule};
 use orch_state::commands::{
-    ApplyPlans, CompleteDrain, FormCluster, MigrateAllocs, NodeTransition, NodeTransitions, RegisterJob, RegisterNode,
-    UpdateAllocs,
+    ApplyPlans, CompleteDrain, DrainRequest, FormCluster, MigrateAllocs, NodeTransition, NodeTransitions, RegisterJob,
+    RegisterNode, SetDrain, UpdateAllocs,
 };
 use orch_state::{Entry, RULES, State, apply};
 
@@ -36,6 +37,8 @@ struct Pool {
     answer: Result<(), String>,
     /// Whether clients start and stop what they should.
     obeys: bool,
+    /// The status that pending allocations get.
+    start: ClientStatus,
 }
 
 impl Pool {
@@ -45,7 +48,15 @@ impl Pool {
         let command = Command::FormCluster(FormCluster { cluster_id: Default::default(), version: RULES });
         apply(&mut state, 1, &Entry::new(RULES, now, command));
         let controller = PoolController::new("default".into(), LIMITS);
-        let mut pool = Self { state, controller, now, seed: Seed::new(1), answer: Ok(()), obeys: true };
+        let mut pool = Self {
+            state,
+            controller,
+            now,
+            seed: Seed::new(1),
+            answer: Ok(()),
+            obeys: true,
+            start: ClientStatus::Running,
+        };
         (1..=nodes).for_each(|number| pool.join(number, |_| {}));
         pool
     }
@@ -76,6 +87,10 @@ impl Pool {
     fn apply(&mut self, command: Command) {
         let index = self.state.last_index().0 + 1;
         apply(&mut self.state, index, &Entry::new(RULES, self.now, command));
+        self.react();
+    }
+
+    fn react(&mut self) {
         for _ in 0..4 {
             let open =
                 self.state.evals().filter(|eval| matches!(eval.status, EvalStatus::Pending | EvalStatus::Blocked));
@@ -88,8 +103,11 @@ impl Pool {
             }
             let alive = self.state.allocs().filter(|alloc| self.obeys && !alloc.is_client_terminal());
             let updates = alive.map(|alloc| {
-                let client_status =
-                    if alloc.desired.is_stop() { ClientStatus::Complete } else { ClientStatus::Running };
+                let client_status = match alloc.client_status {
+                    _ if alloc.desired.is_stop() => ClientStatus::Complete,
+                    ClientStatus::Pending => self.start,
+                    status => status,
+                };
                 (
                     alloc.node_id,
                     AllocUpdate { id: alloc.id, client_status, tasks: Arc::default(), health: None, services: None },
@@ -123,6 +141,15 @@ impl Pool {
             action.commands(Seed::new(self.seed.next_u64())).into_iter().for_each(|command| self.apply(command));
         }
         log
+    }
+
+    /// Node and status of the allocations that should run.
+    fn wanted(&self) -> Vec<String> {
+        let wanted = self.state.allocs().filter(|alloc| !alloc.desired.is_stop());
+        let name = |node| &self.state.node(node).unwrap().described.name;
+        let mut wanted: Vec<_> = wanted.map(|it| format!("{} {:?}", name(&it.node_id), it.client_status)).collect();
+        wanted.sort();
+        wanted
     }
 
     fn describe(&self, action: &PoolAction) -> String {
@@ -201,13 +228,17 @@ fn a_spare_node_is_drained_given_up_and_purged_also_by_the_next_leader() {
 
 /// Two nodes with one allocation each.
 fn half_empty(change: impl Fn(&mut NodeDescription)) -> Pool {
+    half_empty_with(web, change)
+}
+
+fn half_empty_with(job: impl Fn(i64) -> Job, change: impl Fn(&mut NodeDescription)) -> Pool {
     let mut pool = Pool::of(0);
     for number in 1..=2 {
         pool.join(number, &change);
         if number == 1 {
             pool.run(Job { id: "filler".into(), ..web(1) });
         }
-        pool.run(web(number.into()));
+        pool.run(job(number.into()));
     }
     pool.run(Job { id: "filler".into(), ..web(0) });
     pool
@@ -294,4 +325,73 @@ fn an_empty_pool_tries_one_node_for_a_job_that_did_not_fit_its_last_ones() {
     assert_eq!(pool.pass(100), ["size 1"]);
     pool.join(2, |_| {});
     become_empty(&mut pool);
+}
+
+fn service(count: i64) -> Job {
+    let mut job = web(count);
+    job.task_groups[0].services = vec![Service { name: "web".into(), ..Service::default() }];
+    job
+}
+
+/// A pool that drains its second node, while the replacement of that node's instance starts.
+fn moving_a_service() -> Pool {
+    let mut pool = half_empty_with(service, |_| {});
+    pool.start = ClientStatus::Pending;
+    assert_eq!(pool.pass(700), ["size 2", "drain node-2"]);
+    pool.react();
+    assert_eq!(pool.wanted(), ["node-1 Pending", "node-1 Running", "node-2 Running"]);
+    pool
+}
+
+#[test]
+fn the_instance_of_a_service_runs_until_its_replacement_is_ready() {
+    let mut pool = moving_a_service();
+    pool.start = ClientStatus::Running;
+    pool.react();
+    assert_eq!(pool.wanted(), ["node-1 Running"; 2]);
+    assert_eq!(pool.pass(10), ["size 1 -node-2"]);
+}
+
+#[test]
+fn the_instance_of_a_service_stays_if_its_replacement_is_never_ready() {
+    for start in [ClientStatus::Pending, ClientStatus::Failed] {
+        let mut pool = moving_a_service();
+        pool.start = start;
+        pool.react();
+        assert_eq!(pool.pass(280), ["keep node-2"]);
+        assert_eq!(pool.wanted(), ["node-1 Running", "node-2 Running"], "{start:?}");
+        assert!(pool.state.allocs().all(|alloc| alloc.is_terminal() || alloc.next.is_none()));
+    }
+}
+
+#[test]
+fn a_decrease_stops_both_allocations_of_a_moving_instance() {
+    let mut pool = moving_a_service();
+    pool.run(service(1));
+    assert_eq!(pool.wanted(), ["node-1 Running"]);
+}
+
+#[test]
+fn the_drain_of_a_user_does_not_wait_for_a_ready_replacement() {
+    let mut pool = moving_a_service();
+    let drain = Some(DrainRequest { deadline: DrainDeadline::Never, ignore_system_jobs: false });
+    pool.apply(Command::SetDrain(SetDrain {
+        node_id: node(2).build().id,
+        drain,
+        mark_eligible: false,
+        meta: [].into(),
+    }));
+    assert_eq!(pool.wanted(), ["node-1 Pending", "node-1 Running"]);
+}
+
+#[test]
+fn a_node_stays_for_a_service_whose_replacement_needs_its_disk() {
+    let with_disk = |count| {
+        let mut job = service(count);
+        job.task_groups[0].ephemeral_disk.get_or_insert_default().migrate = true;
+        job
+    };
+    let mut pool = half_empty_with(with_disk, |_| {});
+    assert_eq!(pool.pass(1000), NOTHING);
+    assert!(pool.controller.status().activity.contains("cannot move without an interruption"));
 }

@@ -1,16 +1,20 @@
 //! Draining nodes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use orch_model::allocation::{DesiredStatus, StopReason};
+use orch_model::allocation::{ClientStatus, DesiredStatus, StopReason};
 use orch_model::evaluation::Trigger;
+use orch_model::job::{JobType, TaskGroup};
 use orch_model::node::{Drain, DrainDeadline, DrainRecord, DrainStatus, Eligibility};
+use orch_model::seed::Seed;
 use orch_model::{AllocId, Allocation, JobKey, Node, NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
 use super::register_node::event;
-use crate::rules::RULES_WITH_FLEETS;
+use crate::rules::{RULES_WITH_FLEETS, RULES_WITH_OVERLAPPING_MOVES};
+use crate::state::State;
 use crate::tx::Tx;
 
 /// Start or cancel the drain of a node.
@@ -68,6 +72,7 @@ impl SetDrain {
                 record.meta.extend(self.meta.clone());
             }
             node.note(event(tx, "Drain", "Node drain canceled"));
+            end_overlaps(tx, &node.id);
             keep_waiting_allocs(tx, &node.id);
         }
         if self.mark_eligible {
@@ -76,9 +81,63 @@ impl SetDrain {
     }
 }
 
+impl State {
+    /// Whether an allocation that is marked for migration runs on until its replacement is ready.
+    ///
+    /// No user has chosen the moment at which a pool shrinks, so its drains must not cost a service an instance.
+    pub fn moves_with_overlap(&self, alloc: &Allocation) -> bool {
+        let shrinks_pool =
+            |node: &Arc<Node>| node.drain.is_some() && node.last_drain.as_ref().is_some_and(DrainRecord::shrinks_pool);
+        alloc.transition.migrate
+            && self.rules() >= RULES_WITH_OVERLAPPING_MOVES
+            && self.node(&alloc.node_id).is_some_and(shrinks_pool)
+            && alloc.job.kind() == Some(JobType::Service)
+            && alloc.task_group().is_some_and(TaskGroup::has_services)
+            && !alloc.canary
+            && alloc.can_run_beside_successor()
+    }
+
+    /// The later allocations of the same instance that should run, or have failed and wait to be rescheduled.
+    pub fn replacements_of(&self, alloc: &Allocation) -> Vec<&Arc<Allocation>> {
+        let replaces = |other: &&Arc<Allocation>| {
+            let is_wanted =
+                !other.desired.is_stop() && (!other.is_terminal() || other.client_status == ClientStatus::Failed);
+            other.create_index > alloc.create_index && other.is_same_instance(alloc) && is_wanted && !other.canary
+        };
+        self.allocs_of_job(&alloc.job_key()).filter(replaces).collect()
+    }
+}
+
+/// Leaves one allocation of each instance that [runs twice](State::moves_with_overlap): the replacement only if it is ready.
+fn end_overlaps(tx: &mut Tx<'_>, node: &NodeId) {
+    let stopped = |alloc: &Allocation, reason| Allocation {
+        desired: DesiredStatus::Stop,
+        stop_reason: Some(reason),
+        ..alloc.clone()
+    };
+    let overlaps = |alloc: &&Arc<Allocation>| !alloc.is_terminal() && tx.state.moves_with_overlap(alloc);
+    let leaving: Vec<_> = tx.state.allocs_of_node(node).filter(overlaps).cloned().collect();
+    let mut jobs = BTreeMap::new();
+    for alloc in leaving {
+        let replacements: Vec<_> = tx.state.replacements_of(&alloc).into_iter().cloned().collect();
+        if replacements.iter().any(|replacement| replacement.is_ready()) {
+            tx.put_alloc_and_notify(stopped(&alloc, StopReason::Migrating));
+        } else {
+            for replacement in replacements {
+                tx.put_alloc_and_notify(stopped(&replacement, StopReason::NotNeeded));
+            }
+            tx.put_alloc(Allocation { next: None, ..(*alloc).clone() });
+        }
+        tx.invalidate_plans(&alloc.job_key());
+        // The job may have a newer version than the allocation that stays.
+        jobs.insert(alloc.job_key(), Trigger::NodeDrain);
+    }
+    tx.add_evals(jobs, None, Seed::of(node.as_uuid(), tx.index.0).next_u64());
+}
+
 /// Keeps the allocations of a node that were marked for migration but have no replacement yet.
 fn keep_waiting_allocs(tx: &mut Tx<'_>, node: &NodeId) {
-    let waits = |alloc: &&std::sync::Arc<Allocation>| alloc.transition.migrate && !alloc.is_terminal();
+    let waits = |alloc: &&Arc<Allocation>| alloc.transition.migrate && !alloc.is_terminal();
     let waiting: Vec<_> = tx.state.allocs_of_node(node).filter(waits).cloned().collect();
     for alloc in waiting {
         let mut alloc = (*alloc).clone();
@@ -94,7 +153,7 @@ fn keep_waiting_allocs(tx: &mut Tx<'_>, node: &NodeId) {
 pub struct MigrateAllocs {
     /// Allocations that stop once a replacement has been placed.
     pub migrate: Vec<AllocId>,
-    /// Allocations that stop at once, because the deadline of the drain has passed.
+    /// Allocations that stop at once, because the deadline of the drain has passed or their replacement is ready.
     pub stop: Vec<AllocId>,
     /// Seed for the IDs of new evaluations.
     pub seed: u64,
