@@ -35,7 +35,7 @@ impl ServiceName {
 }
 
 /// The group that offers a service. Several groups of a namespace can offer services of one name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ServiceOwner {
     pub job: String,
     pub group: String,
@@ -147,8 +147,8 @@ pub struct ServiceTraffic {
     pub busy: Nanos,
     /// Requests that wait for an instance now.
     pub held: u32,
-    /// Allocations with open requests at the end of the period.
-    pub busy_allocs: Vec<AllocId>,
+    /// Allocations with open requests at the end of the period, and the number of those.
+    pub busy_allocs: BTreeMap<AllocId, u32>,
     /// Results of all instances but canaries, and the proxy's own refusals.
     pub outcomes: Outcomes,
     /// Results of canaries, by the version of their job.
@@ -166,8 +166,10 @@ impl ServiceTraffic {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Outcomes {
-    /// Attempts without a response, or whose response is an error or broke off.
+    /// Attempts without a response, or whose response is an error, broke off or stalled before its announced length.
     pub errors: u64,
+    /// Responses of unknown length that have stalled. They are no errors, because a sound stream pauses too.
+    pub stalls: u64,
     /// All attempts by the time until their result, in logarithmic buckets.
     latencies: BTreeMap<u8, u64>,
 }
@@ -180,6 +182,7 @@ impl Outcomes {
 
     pub fn add(&mut self, other: &Self) {
         self.errors = self.errors.saturating_add(other.errors);
+        self.stalls = self.stalls.saturating_add(other.stalls);
         for (bucket, attempts) in &other.latencies {
             let sum = self.latencies.entry(*bucket).or_default();
             *sum = sum.saturating_add(*attempts);

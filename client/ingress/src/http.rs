@@ -22,7 +22,7 @@ use crate::body::is_grpc;
 use crate::connect::{CONNECT_TIMEOUT, Failure};
 use crate::http1::InstanceRequest;
 use crate::request::{Connection, HttpConnection, Outgoing, Pending, remove_hop_by_hop};
-use crate::response::{Content, Reply, ResponseBody, is_server_error, refusal};
+use crate::response::{Content, Reply, ResponseBody, body_kind, is_server_error, refusal};
 use crate::steps::Steps;
 use crate::table::{Route, Service, Table};
 use crate::tls::CertificateStore;
@@ -166,8 +166,11 @@ impl Proxy {
                 if request.body.has_failed() || request.body.is_too_large() {
                     // A request whose body has broken off is the client's fault.
                     exchange.metered.excuse();
-                } else if matches!(&attempt, Attempt::Answered(reply) if !is_server_error(reply)) {
+                } else if let Attempt::Answered(reply) = &attempt
+                    && !is_server_error(reply)
+                {
                     exchange.metered.answered();
+                    exchange.metered.watch_body(|| body_kind(reply));
                 } else {
                     exchange.metered.failed();
                 }

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+pub(crate) use self::request::BodyKind;
 pub use self::request::{MeteredInstance, MeteredRequest};
 
 mod request;
@@ -56,7 +57,7 @@ impl Counts {
         let is_idle = self.traffic.requests == 0 && self.traffic.busy == Nanos::ZERO;
         let next = (!is_idle).then(|| self.held_only())?;
         self.open_by_alloc.retain(|_, open| *open > 0);
-        let busy_allocs = self.open_by_alloc.keys().copied().collect();
+        let busy_allocs = self.open_by_alloc.clone();
         Some(ServiceTraffic { period, busy_allocs, ..std::mem::replace(&mut self.traffic, next) })
     }
 

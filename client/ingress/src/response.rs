@@ -4,12 +4,14 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use ::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use ::http::{HeaderMap, Response, StatusCode};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
 use crate::http1::InstanceBody;
+use crate::meter::BodyKind;
 use crate::traffic::Exchange;
 
 /// The body of a response, with the record of its request, which is complete after the last byte.
@@ -59,6 +61,17 @@ pub(crate) fn is_server_error(reply: &Reply) -> bool {
     reply.status().is_server_error() || matches!(reply.body(), Content::Passed(_)) && has_grpc_error(reply.headers())
 }
 
+pub(crate) fn body_kind(reply: &Reply) -> BodyKind {
+    let headers = reply.headers();
+    if headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream")) {
+        BodyKind::Stream
+    } else if headers.contains_key(CONTENT_LENGTH) {
+        BodyKind::Sized
+    } else {
+        BodyKind::Unsized
+    }
+}
+
 /// Whether `grpc-status` corresponds to an HTTP status from 500: `UNKNOWN`, `DEADLINE_EXCEEDED`, `UNIMPLEMENTED`, `INTERNAL`,
 /// `UNAVAILABLE` or `DATA_LOSS`.
 fn has_grpc_error(fields: &HeaderMap) -> bool {
@@ -75,12 +88,18 @@ impl Body for ResponseBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
-        let frame = match &mut self.content {
-            Content::Own(bytes) if bytes.is_empty() => None,
-            Content::Own(bytes) => Some(Ok(Frame::data(std::mem::take(bytes)))),
-            Content::Http1(body) => ready!(Pin::new(body).poll_frame(context)),
-            Content::Passed(incoming) => ready!(Pin::new(incoming).poll_frame(context).map_err(io::Error::other)),
+        let polled = match &mut self.content {
+            Content::Own(bytes) if bytes.is_empty() => Poll::Ready(None),
+            Content::Own(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
+            Content::Http1(body) => Pin::new(body).poll_frame(context),
+            Content::Passed(incoming) => Pin::new(incoming).poll_frame(context).map_err(io::Error::other),
         };
+        match &mut self.exchange {
+            Some(exchange) if polled.is_pending() => exchange.metered.body_pending(context),
+            Some(exchange) => exchange.metered.body_advanced(),
+            None => {}
+        }
+        let frame = ready!(polled);
         if let (Some(exchange), Some(frame)) = (&mut self.exchange, &frame) {
             match frame {
                 Ok(frame) if frame.trailers_ref().is_some_and(has_grpc_error) => exchange.metered.failed(),

@@ -60,8 +60,10 @@ impl EventLoop {
             let id = other.alloc.id;
             // After a reconnect, the replacement can arrive before the stop of the lost allocation.
             let may_end = other.removed || other.alloc.is_terminal() || self.desired.is_outdated(id);
+            // An increase must not wait for the requests of the instance that a decrease has removed.
+            let is_finishing = || other.alloc.transition.finishes_requests && other.alloc.can_run_beside_successor();
             // It stops only when its own successor is ready. A canary runs beside it.
-            let runs_on = || !other.removed && (other.is_held() || self.stand_ins.contains_key(&id));
+            let runs_on = || !other.removed && (is_finishing() || other.is_held() || self.stand_ins.contains_key(&id));
             // Servers count the ports of lost and purged allocations as free.
             other.runner.is_some()
                 && may_end

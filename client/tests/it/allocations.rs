@@ -125,6 +125,30 @@ async fn a_replacement_starts_once_the_previous_allocation_has_ended() {
 }
 
 #[tokio::test]
+async fn an_instance_starts_beside_its_namesake_that_finishes_its_requests() {
+    let (server, machine) = (Server::start().await, Machine::new());
+    let node = machine.start(&server).await;
+    let job: Job = job("web", &[json!({})]);
+    let removed = alloc(1, &job);
+    let mut added = alloc(2, &job);
+    added.index = removed.index;
+    server.put(removed).await;
+    server.wait_status(alloc_id(1), ClientStatus::Running).await;
+    server
+        .modify(alloc_id(1), |old| {
+            old.desired = DesiredStatus::Stop;
+            old.transition.finishes_requests = true;
+        })
+        .await;
+    server.put(added).await;
+    server.wait_status(alloc_id(2), ClientStatus::Running).await;
+    assert_eq!(server.state().last(alloc_id(1)).unwrap().client_status, ClientStatus::Running);
+    server.modify(alloc_id(1), |old| old.transition.finishes_requests = false).await;
+    server.wait_status(alloc_id(1), ClientStatus::Complete).await;
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_full_disk_is_noticed_at_the_configured_interval() {
     let (server, machine) = (Server::start().await, Machine::new());
     let mut config = machine.config(&[server.address.to_string()]);

@@ -272,12 +272,13 @@ impl Autoscaler {
         }
         self.reports.proxies.insert((report.node, kind), now);
         self.reports.any_proxy = now;
+        self.finishing.record(now, (report.node, kind), services);
         for traffic in services {
-            self.finishing.record(now, traffic);
+            let finishing = self.finishing.requests_in(traffic);
             let readers = self.readers.get(&traffic.service).into_iter().flatten();
             for key in readers.filter(|key| traffic.counts_for(key.job.job_id.as_str(), &key.group)) {
                 let Some((managed, (row, group))) = self.groups.get_mut(key).zip(find(state, key)) else { continue };
-                managed.controller.traffic.record(now, (report.node, kind), traffic);
+                managed.controller.traffic.record(now, (report.node, kind), traffic, finishing);
                 let need = managed.controller.urgent_need(now, count_of(group)).filter(|_| !managed.is_proposing);
                 let Some(need) = need else { continue };
                 let decision = managed.controller.react(now, &GroupStatus::of(state, row, group, self.job_limit), need);

@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use orch_model::scaling::{
-    AutoscalingStatus, HISTORY, HistoryPoint, Policy, Query, ScalingEvent, Source, Strategy, TrafficMetric,
+    AutoscalingStatus, HISTORY, HistoryPoint, Policy, Query, READING_INTERVAL, ScalingEvent, Source, Strategy,
+    TrafficMetric,
 };
 use orch_model::{Nanos, Timestamp};
 use orch_state::State;
@@ -174,7 +175,17 @@ impl Controller {
         if group.rollout == Rollout::Running {
             return Err("a deployment is running".to_owned());
         }
+        if self.omits_open_requests(now) {
+            return Err("removed instances finish their requests, whose callers may come back".to_owned());
+        }
         self.pace.decrease(now, &self.policy, group.count, wanted)
+    }
+
+    /// Whether the newest readings lack the requests of removed instances. Each decrease would then justify the next.
+    fn omits_open_requests(&self, now: Timestamp) -> bool {
+        let mut queries = self.policy.checks.iter().filter_map(|check| check.query());
+        self.traffic.last_finishing.is_some_and(|last| now.since(last) <= Nanos(2 * READING_INTERVAL.0))
+            && queries.any(|query| matches!(query, Query::Traffic { metric: TrafficMetric::Concurrency, .. }))
     }
 
     /// Fails with the reason while the policy does not act.

@@ -32,8 +32,8 @@ pub(crate) struct GroupStatus<'s> {
     /// Allocations that run, or whose node is cut off.
     pub(crate) allocs: Vec<&'s Allocation>,
     pub(crate) ready: u32,
-    /// The canaries among the `ready` instances. They run beside the count.
-    pub(crate) canaries: u32,
+    /// The `ready` instances that run beside the count: canaries, and those that wait for their replacement in a drain.
+    pub(crate) extra: u32,
     /// Set while an instance makes its first attempt to start: how long that may take.
     pub(crate) start_time: Option<Nanos>,
     pub(crate) rollout: Rollout,
@@ -80,13 +80,14 @@ impl<'s> GroupStatus<'s> {
         };
         let is_foreign =
             |event: &&ScalingEvent| event.meta.contains_key(POLICY_ID) && !event.meta.contains_key(ScalingEvent::CAUSE);
+        let is_extra = |alloc: &Allocation| alloc.canary || alloc.next.is_some() && state.moves_with_overlap(alloc);
         let others: i64 = job.task_groups.iter().filter(|other| other.name != group.name).map(|it| it.count).sum();
         let limit = if job_limit > 0 { u32::try_from((job_limit - others).max(0)).ok() } else { None };
         Self {
             count: count_of(group),
             limit: limit.unwrap_or(u32::MAX),
             ready: u32::try_from(allocs.iter().filter(|alloc| alloc.is_ready()).count()).unwrap_or(u32::MAX),
-            canaries: u32::try_from(allocs.iter().filter(|alloc| alloc.canary && alloc.is_ready()).count())
+            extra: u32::try_from(allocs.iter().filter(|alloc| is_extra(alloc) && alloc.is_ready()).count())
                 .unwrap_or(u32::MAX),
             allocs,
             start_time: start_time(state, row, group),

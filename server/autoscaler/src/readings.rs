@@ -35,7 +35,7 @@ impl Reading {
 
     /// A value that describes so many instances. Counting canaries would add their number to the count at each evaluation.
     const fn of(time: Timestamp, value: f64, measured: u32, group: &GroupStatus<'_>) -> Self {
-        let instances = measured.saturating_sub(group.canaries);
+        let instances = measured.saturating_sub(group.extra);
         Self { time, value, instances, missing: group.count.saturating_sub(instances) }
     }
 }
@@ -94,7 +94,7 @@ impl Sample<'_> {
             Query::Traffic { metric, per_instance: false } => Reading::of_ready(now, self.totals.of(metric), group),
             // The total includes all requests, however many instances are ready.
             Query::Traffic { metric, per_instance: true } => {
-                let instances = group.ready.saturating_sub(group.canaries).max(1);
+                let instances = group.ready.saturating_sub(group.extra).max(1);
                 Reading { time: now, value: self.totals.of(metric) / f64::from(instances), instances, missing: 0 }
             }
         };

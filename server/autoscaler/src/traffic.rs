@@ -21,6 +21,8 @@ pub(crate) struct GroupTraffic {
     outcomes: Outcomes,
     /// When a request was last open.
     pub(crate) last_active: Timestamp,
+    /// When a removed instance last had an open request.
+    pub(crate) last_finishing: Option<Timestamp>,
 }
 
 /// The reports of one proxy about one service.
@@ -81,17 +83,22 @@ fn seconds(duration: Nanos) -> f64 {
 }
 
 impl GroupTraffic {
-    pub(crate) fn record(&mut self, now: Timestamp, proxy: ProxyId, report: &ServiceTraffic) {
+    /// `finishing` of the open requests are those of removed instances. They are no load on the others, and are left out.
+    pub(crate) fn record(&mut self, now: Timestamp, proxy: ProxyId, report: &ServiceTraffic, finishing: u32) {
+        if finishing > 0 {
+            self.last_finishing = Some(now);
+        }
         let stream = self.streams.entry((proxy, report.service.name.clone())).or_default();
         if now.since(stream.heard) > CURRENT {
             (stream.newest, stream.previous) = Default::default();
         }
         (stream.heard, stream.held, self.last_active) = (now, report.held, now);
         if report.period > Nanos::ZERO {
-            let rates = Rates::over(report.period, report.requests, report.busy);
+            let busy = Nanos(report.busy.0.saturating_sub(report.period.0.saturating_mul(finishing.into())).max(0));
+            let rates = Rates::over(report.period, report.requests, busy);
             stream.previous = std::mem::replace(&mut stream.newest, rates);
             stream.period = Nanos(stream.period.0.saturating_add(report.period.0));
-            stream.busy = Nanos(stream.busy.0.saturating_add(report.busy.0));
+            stream.busy = Nanos(stream.busy.0.saturating_add(busy.0));
             stream.requests = stream.requests.saturating_add(report.requests);
         }
         report.canaries.values().chain([&report.outcomes]).for_each(|outcomes| self.outcomes.add(outcomes));

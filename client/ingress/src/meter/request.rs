@@ -3,14 +3,33 @@
 //! An attempt is an error unless it is answered or excused. So no path can forget an outcome, not even a future that is dropped
 //! because its caller has given up.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Context;
+use std::time::Duration;
 
 use orch_model::AllocId;
 use orch_model::load::{Outcomes, ServiceTraffic};
 use orch_model::service::ServiceRegistration;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep};
 
 use super::{Meter, Metered};
+
+/// Silence of an instance within a body after which the response has stalled.
+const STALL_TIME: Duration = Duration::from_secs(10);
+/// The same if the caller gives up. A download that is cancelled while it flows has shorter pauses.
+const ABANDONED_STALL_TIME: Duration = Duration::from_millis(250);
+
+/// Says whether the instance may pause within the body of a response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BodyKind {
+    /// Its length is announced, so a stall is an error.
+    Sized,
+    /// A document or a stream. Only a comparison with other versions shows whether its stalls are normal.
+    Unsized,
+    /// Known to pause.
+    Stream,
+}
 
 /// An instance of a metered group.
 #[derive(Debug, PartialEq)]
@@ -44,6 +63,9 @@ struct CountedRequest {
     /// The version of the last instance, if that is a canary.
     canary: Option<u64>,
     alloc: Option<AllocId>,
+    body: BodyKind,
+    /// Runs for [`STALL_TIME`] while the next part of the body is awaited.
+    silence: Option<Pin<Box<Sleep>>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -52,7 +74,7 @@ enum Phase {
     Held(Instant),
     /// It has waited for a response since then.
     Sent(Instant),
-    /// A good response has begun, and may still break off.
+    /// A good response has begun, and may still break off or stall.
     Answered,
     /// Nothing is left to record.
     Settled,
@@ -92,6 +114,26 @@ impl MeteredRequest {
         }
     }
 
+    /// The response has a body that may stall. `kind` is only called if the request is metered.
+    pub(crate) fn watch_body(&mut self, kind: impl FnOnce() -> BodyKind) {
+        if let Some(request) = &mut self.0 {
+            request.body = kind();
+        }
+    }
+
+    /// The caller waits for more of the body, and the instance has sent none. Wakes the task when that becomes a stall.
+    pub(crate) fn body_pending(&mut self, context: &mut Context<'_>) {
+        let Some(request) = self.0.as_mut().filter(|request| request.body != BodyKind::Stream) else { return };
+        if request.silence.get_or_insert_with(|| Box::pin(sleep(STALL_TIME))).as_mut().poll(context).is_ready() {
+            request.stall();
+        }
+    }
+
+    /// The instance has sent more of the body, or its end.
+    pub(crate) fn body_advanced(&mut self) {
+        self.0.iter_mut().for_each(|request| request.silence = None);
+    }
+
     /// The attempt has failed, before or after its response began.
     pub(crate) fn failed(&mut self) {
         self.0.iter_mut().for_each(|request| request.fail());
@@ -124,7 +166,14 @@ impl CountedRequest {
         counts.advance();
         counts.open += 1;
         counts.traffic.requests += 1;
-        Self { meter: Arc::clone(meter), phase: Phase::Settled, canary: None, alloc: None }
+        Self {
+            meter: Arc::clone(meter),
+            phase: Phase::Settled,
+            canary: None,
+            alloc: None,
+            body: BodyKind::Stream,
+            silence: None,
+        }
     }
 
     /// Sets the instance that works on the request.
@@ -153,6 +202,19 @@ impl CountedRequest {
         self.settle();
     }
 
+    /// Only the first stall of a response counts.
+    fn stall(&mut self) {
+        match std::mem::replace(&mut self.body, BodyKind::Stream) {
+            BodyKind::Sized => self.fail(),
+            BodyKind::Unsized => outcomes(&mut self.meter.counts.lock().traffic, self.canary).stalls += 1,
+            BodyKind::Stream => {}
+        }
+    }
+
+    fn silent_for(&self) -> Duration {
+        self.silence.as_ref().map_or(Duration::ZERO, |timer| (timer.deadline() - STALL_TIME).elapsed())
+    }
+
     fn settle(&mut self) {
         if let Phase::Held(_) = std::mem::replace(&mut self.phase, Phase::Settled) {
             self.meter.counts.lock().traffic.held -= 1;
@@ -164,6 +226,7 @@ impl Drop for CountedRequest {
     fn drop(&mut self) {
         match self.phase {
             Phase::Held(_) | Phase::Sent(_) => self.fail(),
+            Phase::Answered if self.silent_for() >= ABANDONED_STALL_TIME => self.stall(),
             Phase::Answered | Phase::Settled => {}
         }
         self.assign(None);
@@ -215,9 +278,37 @@ mod tests {
         let mut request = MeteredRequest::default();
         request.attempt(MeteredInstance::of(&instance, &meters.services()[&ServiceName::default()]).as_ref());
         request.answered();
-        assert_eq!(meters.next_report().await[0].busy_allocs, [AllocId::default()]);
-        tokio::time::advance(std::time::Duration::from_millis(1)).await;
+        assert_eq!(meters.next_report().await[0].busy_allocs, [(AllocId::default(), 1)].into());
+        tokio::time::advance(Duration::from_millis(1)).await;
         drop(request);
-        assert_eq!(meters.next_report().await[0].busy_allocs, []);
+        assert_eq!(meters.next_report().await[0].busy_allocs, [].into());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_that_its_caller_leaves_has_stalled_only_if_the_instance_was_silent() {
+        for (kind, silent_ms, has_resumed, expected) in [
+            (BodyKind::Sized, 2000, false, (1, 0)),
+            (BodyKind::Sized, 2000, true, (0, 0)),
+            (BodyKind::Sized, 10, false, (0, 0)),
+            (BodyKind::Unsized, 2000, false, (0, 1)),
+            (BodyKind::Stream, 2000, false, (0, 0)),
+        ] {
+            let mut meters = Meters::default();
+            meters.configure(vec![MeteredService::default()]);
+            let mut request = MeteredRequest::default();
+            request.attempt(
+                MeteredInstance::of(&Default::default(), &meters.services()[&ServiceName::default()]).as_ref(),
+            );
+            request.answered();
+            request.watch_body(|| kind);
+            request.body_pending(&mut Context::from_waker(std::task::Waker::noop()));
+            tokio::time::advance(Duration::from_millis(silent_ms)).await;
+            if has_resumed {
+                request.body_advanced();
+            }
+            drop(request);
+            let outcomes = &meters.next_report().await[0].outcomes;
+            assert_eq!((outcomes.errors, outcomes.stalls), expected, "{kind:?}, {silent_ms} ms, {has_resumed}");
+        }
     }
 }

@@ -16,6 +16,8 @@ struct Bench {
     state: State,
     group: GroupStatus<'static>,
     second: i64,
+    /// The open requests that are those of removed instances.
+    finishing: u32,
 }
 
 impl Bench {
@@ -32,7 +34,7 @@ impl Bench {
                 limit: u32::MAX,
                 allocs,
                 ready: count,
-                canaries: 0,
+                extra: 0,
                 start_time: None,
                 rollout,
                 has_passed_gate: false,
@@ -40,6 +42,7 @@ impl Bench {
                 foreign_event: None,
             },
             second: 0,
+            finishing: 0,
         }
     }
 
@@ -73,7 +76,7 @@ impl Bench {
                 let held = if self.group.ready == 0 { round_up(concurrency) } else { 0 };
                 let traffic =
                     ServiceTraffic { period: Nanos::from_secs(1), requests: 1, busy, held, ..Default::default() };
-                self.controller.traffic.record(now, proxy, &traffic);
+                self.controller.traffic.record(now, proxy, &traffic, self.finishing);
             }
             let need = self.controller.urgent_need(now, self.group.count);
             let decision = need.and_then(|need| self.controller.react(now, &self.group, need));
@@ -270,7 +273,7 @@ fn each_query_of_traffic_has_its_reading() {
     let (period, busy) = (Nanos::from_secs(5), Nanos::from_secs(15));
     let mut traffic = ServiceTraffic { period, requests: 100, busy, held: 7, ..Default::default() };
     (0..100).for_each(|n| traffic.outcomes.record(std::time::Duration::from_micros(16_384), n < 10));
-    bench.controller.traffic.record(at(5), (NodeId::from_uuid(uuid::Uuid::nil()), ProxyKind::Ingress), &traffic);
+    bench.controller.traffic.record(at(5), (NodeId::from_uuid(uuid::Uuid::nil()), ProxyKind::Ingress), &traffic, 0);
     bench.controller.sample(&bench.state, at(5), &bench.group, &bench.reports);
     let history = bench.controller.status("web", &bench.group).history;
     assert_eq!(history[0].readings, [20.0, 5.0, 3.0, 7.0, 2.0, 16.384].map(Some));
@@ -358,7 +361,7 @@ fn a_waiting_canary_does_not_raise_the_count() {
         let mut bench =
             Bench::new(1, 9, 2, json!({"check": {"load": external("target-value", json!({"target": 100}))}}));
         bench.group.ready = 3;
-        bench.group.canaries = 1;
+        bench.group.extra = 1;
         assert_eq!(bench.answer(10, &[Ok(vec![value])]), expected);
     }
 }
@@ -386,4 +389,14 @@ fn a_threshold_that_blocks_another_says_so() {
     assert_eq!(bench.answer(60, &[Ok(vec![5.0; 9]), Ok(vec![5.0; 9])]), 2);
     let summary = &bench.controller.summary;
     assert!(summary.contains(r#""high" reads 5, and wants no change, which blocks check "low""#), "{summary}");
+}
+
+#[test]
+fn requests_of_removed_instances_cause_no_increase_and_put_off_a_decrease() {
+    let mut bench = Bench::new(1, 9, 2, concurrency(5.0));
+    bench.finishing = 30;
+    assert_eq!(bench.hold(900, Some(32.0)), 2);
+    assert!(bench.controller.summary.contains("finish their requests"), "{}", bench.controller.summary);
+    bench.finishing = 0;
+    assert_eq!(bench.hold(20, Some(2.0)), 1);
 }

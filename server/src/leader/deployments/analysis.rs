@@ -16,6 +16,9 @@ const EARLY_MARGIN: f64 = 3.0;
 /// The same at the end of a step, for errors that the old version has, too.
 const FINAL_MARGIN: f64 = 2.0;
 
+/// How many times the old version's share of stalls is normal. A stall is counted later than its request, so shares are rough.
+const STALL_FACTOR: f64 = 2.0;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     BeginStep(usize),
@@ -86,6 +89,19 @@ impl CanaryJudge {
             .then(|| Verdict::Fail(format!("the canaries got {requests} of {needed} requests in {deadline}")))
     }
 
+    /// Sound streams stall too, so only an old version with far fewer stalls shows that they are a fault.
+    fn excess_of_stalls(&self, settings: &CanaryAnalysis, total: f64) -> Option<String> {
+        let stalls = self.canaries.stalls;
+        let usual = float(self.others.stalls) / float(self.others.attempts().max(1));
+        // The rule of three: a share below 3 in n may not have shown in n requests.
+        let unseen = 3.0 / float(self.others.attempts().max(1));
+        let allowed = STALL_FACTOR * usual + unseen + settings.error_tolerance().unwrap_or_default();
+        (allowed < 1.0 && exceeds(stalls, total, allowed, EARLY_MARGIN, allowed)).then(|| {
+            let requests = self.canaries.attempts().max(stalls);
+            format!("{stalls} of {requests} responses stalled, against {:.1}% of the old version", 100.0 * usual)
+        })
+    }
+
     /// Before the end of a step, only a result that chance does not explain is a failure.
     fn failure(&self, settings: &CanaryAnalysis, needed: u64, is_over: bool) -> Option<String> {
         let (errors, requests) = (self.canaries.errors, self.canaries.attempts());
@@ -99,6 +115,9 @@ impl CanaryJudge {
             return Some(format!(
                 "{errors} of {requests} failed ({rate:.1}%), against {usual:.1}% of the old version and a max_error_rate of {limit}"
             ));
+        }
+        if let Some(figures) = self.excess_of_stalls(settings, total) {
+            return Some(figures);
         }
         let limit = settings.max_latency_p95?;
         let margin = if is_over { 0.0 } else { EARLY_MARGIN };
@@ -192,5 +211,20 @@ mod tests {
     #[test]
     fn errors_that_the_old_version_has_too_do_not_count() {
         assert_eq!(verdict(1, 60, outcomes(100, 24, 0), outcomes(100, 20, 0), false), Some(Verdict::Promote));
+    }
+
+    #[test]
+    fn stalls_fail_a_canary_only_if_the_old_version_has_far_fewer() {
+        let stalling = |requests, stalls| {
+            let mut outcomes = outcomes(requests, 0, 0);
+            outcomes.stalls = stalls;
+            outcomes
+        };
+        let beside = |old| verdict(1, 60, stalling(100, 30), old, false);
+        assert!(
+            figures(beside(stalling(900, 0))).ends_with("30 of 100 responses stalled, against 0.0% of the old version")
+        );
+        assert_eq!(beside(stalling(900, 200)), Some(Verdict::Promote));
+        assert_eq!(beside(stalling(0, 0)), Some(Verdict::Promote));
     }
 }

@@ -30,14 +30,19 @@ impl ReleaseAllocs {
 }
 
 impl JobRow {
+    /// The last change of a group, if the autoscaler has made it: no user has scaled, updated or stopped the job since.
+    pub fn last_autoscaling(&self, group: &str) -> Option<&ScalingEvent> {
+        let event = self.scaling.get(group)?.iter().find(|event| event.count.is_some())?;
+        let is_last = !self.job.stop && event.create_index > self.job.job_modify_index;
+        (is_last && event.meta.contains_key(ScalingEvent::CAUSE)).then_some(event)
+    }
+
     /// Whether the last change of a group is a decrease by the autoscaler, at which requests may have been open.
     pub fn was_scaled_in(&self, group: &str) -> bool {
-        let mut events = self.scaling.get(group).into_iter().flatten();
-        let Some(event) = events.find(|event| event.count.is_some()) else { return false };
-        !self.job.stop
-            && event.create_index > self.job.job_modify_index
-            && event.count < Some(event.previous_count)
-            && event.meta.get(ScalingEvent::CAUSE).is_some_and(|cause| cause != ScalingEvent::IDLE)
+        self.last_autoscaling(group).is_some_and(|event| {
+            event.count < Some(event.previous_count)
+                && event.meta.get(ScalingEvent::CAUSE).is_some_and(|cause| cause != ScalingEvent::IDLE)
+        })
     }
 }
 

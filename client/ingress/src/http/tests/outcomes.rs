@@ -54,6 +54,31 @@ async fn a_request_whose_caller_gives_up_is_an_error() {
 }
 
 #[tokio::test]
+async fn a_response_that_stalls_after_its_head_counts_once_while_its_caller_waits() {
+    for (header, expected) in [
+        ("content-length: 100", (1, 1, 0)),
+        ("transfer-encoding: chunked", (1, 0, 1)),
+        ("content-type: text/event-stream", (1, 0, 0)),
+    ] {
+        let stalling = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (proxy, mut meters) = metered_proxy(stalling.local_addr().unwrap()).await;
+        let mut caller = TcpStream::connect(proxy.address).await.unwrap();
+        caller.write_all(GET.as_bytes()).await.unwrap();
+        let (mut connection, _) = stalling.accept().await.unwrap();
+        connection.read_u8().await.unwrap();
+        connection.write_all(format!("HTTP/1.1 200 OK\r\n{header}\r\n\r\n").as_bytes()).await.unwrap();
+        caller.read_u8().await.unwrap();
+        tokio::time::pause();
+        let mut outcomes = Outcomes::default();
+        for _ in 0..30 {
+            meters.next_report().await.iter().for_each(|traffic| outcomes.add(&traffic.outcomes));
+        }
+        tokio::time::resume();
+        assert_eq!((outcomes.attempts(), outcomes.errors, outcomes.stalls), expected, "{header}");
+    }
+}
+
+#[tokio::test]
 async fn a_websocket_is_a_success_while_it_is_open() {
     let head = "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
     let (proxy, mut meters) = metered_proxy(instance(head).await).await;
