@@ -80,8 +80,6 @@ pub(crate) struct GroupTask {
 #[derive(Debug, Clone, Copy)]
 struct GroupDelay {
     since: Timestamp,
-    /// Whether any task was running. Otherwise there is nothing to wait for.
-    applies: bool,
     over: bool,
 }
 
@@ -307,12 +305,14 @@ impl AllocMachine {
         only_sidecars.then_some(KillReason::MainDead)
     }
 
-    /// Whether the group's shutdown delay is over. The first call starts it.
+    /// Whether the group's shutdown delay is over. The first call starts it, and it ends early once no task runs.
     fn may_kill(&mut self, now: Timestamp, reason: &KillReason) -> bool {
-        let is_running = |member: &GroupTask| !member.is_poststop() && member.machine.running().is_some();
-        let applies = *reason != KillReason::Shutdown && self.tasks.iter().any(is_running);
-        let delay = self.delay.get_or_insert(GroupDelay { since: now, applies, over: false });
-        delay.over |= !delay.applies || delay.since.plus(self.shutdown_delay) <= now;
+        // A restart of the agent does not cut the delay of a requested stop short.
+        let is_requested = matches!(reason, KillReason::Requested | KillReason::Replaced);
+        let may_run = |task: &TaskMachine| task.running().is_some() || is_requested && task.may_have_survived();
+        let has_work = self.tasks.iter().any(|member| !member.is_poststop() && may_run(&member.machine));
+        let delay = self.delay.get_or_insert(GroupDelay { since: now, over: *reason == KillReason::Shutdown });
+        delay.over |= !has_work || delay.since.plus(self.shutdown_delay) <= now;
         delay.over
     }
 

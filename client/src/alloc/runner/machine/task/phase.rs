@@ -1,5 +1,7 @@
 //! Questions about the phase of a task.
 
+use orch_model::allocation::EventKind;
+
 use super::{AfterExit, TaskMachine, TaskPhase};
 
 impl TaskMachine {
@@ -16,6 +18,12 @@ impl TaskMachine {
     /// Whether the task has not been recovered yet after a restart of the agent, so that it is unknown whether it runs.
     pub(crate) fn is_recovering(&self) -> bool {
         matches!(self.phase, TaskPhase::Restoring { .. }) || self.phase == TaskPhase::Waiting && self.handle.is_some()
+    }
+
+    /// Whether the task [is being recovered](Self::is_recovering), and neither a reboot nor a kill has come before.
+    pub(crate) fn may_have_survived(&self) -> bool {
+        let mut of_run = self.state.events.iter().rev().take_while(|event| event.kind != EventKind::Started);
+        self.is_recovering() && !self.rebooted && !of_run.any(|event| matches!(event.kind, EventKind::Killing { .. }))
     }
 
     /// Whether the task was killed while it is being prepared or started.

@@ -278,6 +278,25 @@ fn tasks_to_stop_after_an_agent_restart_are_recovered_and_stopped_in_order() {
 }
 
 #[test]
+fn the_groups_shutdown_delay_outlasts_an_agent_restart_unless_its_tasks_are_lost() {
+    let restarted = |lost: &[&str]| {
+        let before = Simulation::started(JobType::Service, "a:main");
+        let mut sim = Simulation::restore(JobType::Service, "a:main", &before.stored());
+        sim.lost = lost.iter().map(|name| (*name).to_owned()).collect();
+        sim.alloc.set_shutdown_delay(Nanos::from_secs(10));
+        sim.step(AllocInput::Stop(KillReason::Requested));
+        sim.step(AllocInput::Start);
+        sim
+    };
+    let mut sim = restarted(&[]);
+    sim.advance(9);
+    assert_eq!(sim.log(), "~a");
+    sim.advance(1);
+    assert_eq!(sim.log(), "-a");
+    assert!(restarted(&["a"]).alloc.is_done());
+}
+
+#[test]
 fn a_lost_main_task_restarts_only_after_its_sidecar() {
     let group = "side:pre+ a:main";
     let before = Simulation::started(JobType::Service, group);
