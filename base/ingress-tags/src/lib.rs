@@ -69,11 +69,16 @@ pub struct Router {
 }
 
 impl Router {
-    /// Whether both are one route, as two instances of a service declare it.
+    /// Whether both are one route, as two instances of one group declare it.
     pub fn is_version_of(&self, other: &Self) -> bool {
-        let has_same_rule =
-            (&self.rule_text, self.is_tls, &self.entry_points) == (&other.rule_text, other.is_tls, &other.entry_points);
-        self.kind == other.kind && (self.name == other.name || has_same_rule)
+        self.kind == other.kind && self.name == other.name || self.has_rule_of(other)
+    }
+
+    /// Whether both take the same requests.
+    pub fn has_rule_of(&self, other: &Self) -> bool {
+        self.kind == other.kind
+            && (&self.rule_text, self.is_tls, &self.entry_points)
+                == (&other.rule_text, other.is_tls, &other.entry_points)
     }
 
     /// A route without settings.

@@ -1,7 +1,8 @@
 //! The routes of one service, from the tags of its instances.
 //!
 //! Tags differ between versions, and between instances if they have variables. The newest working instance that declares a
-//! route defines it, and all that declare it get its requests.
+//! route defines it, and all that declare it get its requests. The name of a router counts only within its group, so groups
+//! share a route only by its rule.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,13 +10,16 @@ use std::sync::Arc;
 
 use orch_ingress_tags::{Action, Declared, ForwardAuth, Middlewares, Operator, Router};
 use orch_model::load::ServiceOwner;
-use orch_model::service::{ServiceRegistration, usable};
+use orch_model::service::ServiceRegistration;
 use tokio::time::Instant;
 
+use self::group::ServiceGroup;
 use crate::Config;
 use crate::backend::Backend;
 use crate::meter::Metered;
 use crate::table::{EntryPoints, Route, RouteName, Service};
+
+mod group;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ServiceKey {
@@ -27,12 +31,7 @@ pub(crate) struct ServiceKey {
 
 #[derive(Debug, Default)]
 pub(crate) struct KnownService {
-    /// The instances that should get requests.
-    used: Vec<ServiceRegistration>,
-    /// The tags of instances that define routes, newest first. They stay while no instance works.
-    defining: Vec<Definition>,
-    /// The tags in the jobs of groups that sleep or wake up.
-    sleeping: Vec<Definition>,
+    groups: BTreeMap<ServiceOwner, ServiceGroup>,
     /// By set of tags.
     declarations: BTreeMap<Vec<String>, Declaration>,
     /// By instance and address.
@@ -48,17 +47,10 @@ pub(crate) struct KnownService {
     metered: Vec<Metered>,
 }
 
-/// A set of tags, with the group that has it.
-#[derive(Debug, PartialEq, Eq)]
-struct Definition {
-    tags: Vec<String>,
-    owner: ServiceOwner,
-}
-
-impl Definition {
-    fn belongs_to(&self, metered: &Metered) -> bool {
-        metered.service.covers(&self.owner.job, &self.owner.group)
-    }
+/// A route with the groups that declare it, each with its own version of the router.
+struct SharedRoute {
+    route: DeclaredRoute,
+    groups: Vec<(ServiceOwner, Arc<Router>)>,
 }
 
 #[derive(Debug)]
@@ -87,49 +79,52 @@ impl KnownService {
 
     /// While a group sleeps, the tags in its job define its routes. Takes effect with [`Self::update_routes`].
     pub(crate) fn set_metered(&mut self, metered: Vec<Metered>) {
-        self.sleeping.clear();
-        for group in &metered {
-            let Some(asleep) = &group.service.on_demand else { continue };
-            if self.is_gone {
-                // The tags of its last instance may be those of an earlier version.
-                self.defining.retain(|definition| !definition.belongs_to(group));
+        for sleeper in &metered {
+            let Some(asleep) = &sleeper.service.on_demand else { continue };
+            if !self.groups.keys().any(|owner| sleeper.service.covers(&owner.job, &owner.group)) {
+                self.groups.insert(sleeper.service.owner.clone().unwrap_or_default(), ServiceGroup::default());
             }
-            if self.defining.iter().any(|definition| definition.belongs_to(group)) {
-                continue;
-            }
-            // Only an instance has a port.
-            let tags = asleep.tags.iter().filter(|tag| !tag.contains(".server.port=${")).cloned().collect();
-            self.sleeping.push(Definition { tags, owner: group.service.owner.clone().unwrap_or_default() });
             self.create_index.get_or_insert(asleep.job_create_index);
         }
-        if let Some(first) = self.sleeping.first().filter(|_| self.defining.is_empty()) {
-            self.middlewares = orch_ingress_tags::middlewares_in(&first.tags);
+        for (owner, group) in &mut self.groups {
+            let own = metered.iter().filter(|it| it.service.covers(&owner.job, &owner.group));
+            group.set_on_demand(&own.filter_map(|it| it.service.on_demand.as_ref()).collect::<Vec<_>>());
         }
+        self.groups.retain(|_, group| group.is_defined());
         self.metered = metered;
     }
 
     /// Takes effect with [`Self::update_routes`].
-    pub(crate) fn set_instances(&mut self, instances: Vec<ServiceRegistration>) {
+    pub(crate) fn set_instances(&mut self, instances: Vec<ServiceRegistration>, now: Instant) {
         self.is_gone = instances.is_empty();
         // By jobs: allocations are replaced, so that a proxy that starts later would decide otherwise.
         self.create_index = self.create_index.or(instances.iter().map(|instance| instance.job_create_index).min());
-        self.used = usable(&instances).cloned().collect();
-        let is_undefined = self.defining.is_empty() && self.sleeping.is_empty();
-        let candidates = if self.used.is_empty() && is_undefined { &instances } else { &self.used };
-        // Canaries must be promoted first.
-        let has_promoted = candidates.iter().any(|instance| !instance.canary);
-        let mut defining: Vec<_> = candidates.iter().filter(|instance| !instance.canary || !has_promoted).collect();
-        defining.sort_by_key(|it| Reverse((it.job_create_index, it.job_version, it.create_index)));
-        defining.dedup_by(|one, other| {
-            (&one.tags, &one.job_id, &one.task_group) == (&other.tags, &other.job_id, &other.task_group)
-        });
-        if let Some(newest) = defining.first() {
-            self.middlewares = orch_ingress_tags::middlewares_in(&newest.tags);
-            self.defining = defining
-                .iter()
-                .map(|instance| Definition { tags: instance.tags.clone(), owner: ServiceOwner::of(instance) })
-                .collect();
+        let mut by_group: BTreeMap<_, _> = self.groups.keys().map(|owner| (owner.clone(), Vec::new())).collect();
+        for instance in instances {
+            by_group.entry(ServiceOwner::of(&instance)).or_default().push(instance);
         }
+        for (owner, instances) in by_group {
+            self.groups.entry(owner).or_default().set_instances(&instances, now);
+        }
+    }
+
+    /// When the routes of a group without instances end.
+    pub(crate) fn next_expiry(&self) -> Option<Instant> {
+        self.groups.values().filter_map(|group| group.expires).min()
+    }
+
+    /// Forgets the groups that have been without instances for too long, and reads the middlewares of the others.
+    pub(crate) fn update_groups(&mut self, now: Instant) {
+        self.groups.retain(|_, group| group.expires.is_none_or(|at| now < at));
+        let newest = self.ranked_groups().into_iter().rev().filter_map(|(_, group)| group.definitions().first());
+        self.middlewares = newest.flat_map(|tags| orch_ingress_tags::middlewares_in(tags)).collect();
+    }
+
+    /// Highest rank first.
+    fn ranked_groups(&self) -> Vec<(&ServiceOwner, &ServiceGroup)> {
+        let mut groups: Vec<_> = self.groups.iter().collect();
+        groups.sort_by_cached_key(|(_, group)| Reverse(group.rank()));
+        groups
     }
 
     /// Has the tags read again, because middlewares that they may name have changed.
@@ -139,63 +134,94 @@ impl KnownService {
 
     pub(crate) fn update_routes(&mut self, key: &ServiceKey, config: &Config, operator: &Operator, now: Instant) {
         let mut known = std::mem::take(&mut self.declarations);
-        let defining = self.defining.iter().chain(&self.sleeping).map(|definition| &definition.tags);
-        for tags in defining.clone().chain(self.used.iter().map(|instance| &instance.tags)) {
-            if !self.declarations.contains_key(tags) {
-                self.declarations
-                    .insert(tags.clone(), known.remove(tags).unwrap_or_else(|| declare(key, tags, config, operator)));
-            }
-        }
         self.warnings.clear();
-        let mut declared: Vec<DeclaredRoute> = Vec::new();
-        for Declaration { routes, warnings } in defining.map(|tags| &self.declarations[tags]) {
-            self.warnings.extend(warnings.iter().cloned());
-            let is_new =
-                |route: &&DeclaredRoute| declared.iter().all(|newer| !newer.router.is_version_of(&route.router));
-            declared.extend(routes.iter().filter(is_new).cloned().collect::<Vec<_>>());
+        for group in self.groups.values() {
+            for tags in group.definitions().iter().chain(group.used.iter().map(|instance| &instance.tags)) {
+                if !self.declarations.contains_key(tags) {
+                    let declaration = known.remove(tags).unwrap_or_else(|| declare(key, tags, config, operator));
+                    self.declarations.insert(tags.clone(), declaration);
+                }
+            }
+            self.warnings
+                .extend(group.definitions().iter().flat_map(|tags| &self.declarations[tags].warnings).cloned());
         }
-        let former = std::mem::take(&mut self.backends);
-        let backends: Vec<_> = declared.iter().map(|route| self.backends_of(&route.router, &former, config)).collect();
-        self.idle_since = backends.iter().all(Vec::is_empty).then(|| self.idle_since.unwrap_or(now));
-        let (idle_since, create_index) = (self.idle_since, self.create_index.unwrap_or(0));
-        let route = |(DeclaredRoute { router, name, entry_points }, backends)| {
+        let former_backends = std::mem::take(&mut self.backends);
+        let mut idle_routes = std::mem::take(&mut self.routes);
+        idle_routes.retain(|route| route.service.backends.is_empty());
+        let has_working_group = self.groups.values().any(|group| !group.used.is_empty());
+        for shared in self.shared_routes() {
+            let backends = self.backends_of(&shared, &former_backends, config);
+            let awaited = self.awaited_at(&shared).cloned();
+            let DeclaredRoute { router, name, entry_points } = shared.route;
+            let idle_since = backends.is_empty().then(|| {
+                let former = idle_routes.iter().find(|former| former.router.has_rule_of(&router));
+                former.and_then(|former| former.service.idle_since).unwrap_or(now)
+            });
+            let is_down = shared.groups.iter().all(|(owner, _)| self.groups[owner].used.is_empty());
             let service = Arc::new(Service {
                 target: router.target.clone(),
                 backends,
                 idle_since,
-                create_index,
-                awaited: self.awaited_at(&router).cloned(),
+                create_index: self.create_index.unwrap_or(0),
+                is_last_resort: is_down && has_working_group && !awaited.as_ref().is_some_and(Metered::is_on_demand),
+                awaited,
             });
-            Route { router, name, service, entry_points }
-        };
-        self.routes = declared.into_iter().zip(backends).map(route).collect();
+            self.routes.push(Route { router, name, service, entry_points });
+        }
+        self.idle_since = self.backends.is_empty().then(|| self.idle_since.unwrap_or(now));
+    }
+
+    /// The newest version of each route of each group. Those with one rule are merged.
+    fn shared_routes(&self) -> Vec<SharedRoute> {
+        let mut shared: Vec<SharedRoute> = Vec::new();
+        for (owner, group) in self.ranked_groups() {
+            let mut own: Vec<&DeclaredRoute> = Vec::new();
+            for tags in group.definitions() {
+                let is_new =
+                    |route: &&DeclaredRoute| own.iter().all(|newer| !newer.router.is_version_of(&route.router));
+                own.extend(self.declarations[tags].routes.iter().filter(is_new).collect::<Vec<_>>());
+            }
+            // Two routers of one group stay apart: they may differ in their priority.
+            let of_others = shared.len();
+            for route in own {
+                let member = (owner.clone(), Arc::clone(&route.router));
+                let mut is_new = true;
+                for same in shared[..of_others].iter_mut().filter(|it| it.route.router.has_rule_of(&route.router)) {
+                    is_new = false;
+                    if same.groups.last().is_none_or(|(last, _)| last != owner) {
+                        same.groups.push(member.clone());
+                    }
+                }
+                if is_new {
+                    shared.push(SharedRoute { route: route.clone(), groups: vec![member] });
+                }
+            }
+        }
+        shared
     }
 
     /// The metered group that the requests of a route wait for.
-    fn awaited_at(&self, router: &Router) -> Option<&Metered> {
-        if self.metered.is_empty() {
-            return None;
-        }
-        let declares = |definition: &&Definition| {
-            self.declarations[&definition.tags].routes.iter().any(|route| route.router.is_version_of(router))
-        };
-        let declaring = self.defining.iter().chain(&self.sleeping).filter(declares);
-        Metered::awaited(
-            declaring.filter_map(|definition| self.metered.iter().find(|group| definition.belongs_to(group))),
-        )
+    fn awaited_at(&self, shared: &SharedRoute) -> Option<&Metered> {
+        let meter_of =
+            |owner: &ServiceOwner| self.metered.iter().find(|it| it.service.covers(&owner.job, &owner.group));
+        Metered::awaited(shared.groups.iter().filter_map(|(owner, _)| meter_of(owner)))
     }
 
     /// The instances that declare a route. Those that are `known` keep their state.
     fn backends_of(
         &mut self,
-        router: &Router,
+        shared: &SharedRoute,
         known: &BTreeMap<(String, String), Arc<Backend>>,
         config: &Config,
     ) -> Vec<Arc<Backend>> {
         let mut backends = Vec::new();
-        for instance in &self.used {
+        let instances =
+            shared.groups.iter().flat_map(|(owner, router)| self.groups[owner].used.iter().map(move |it| (it, router)));
+        // The failing instances of one group are no fallback while another group has a ready one.
+        let has_ready = instances.clone().any(|(instance, _)| instance.status.is_ready());
+        for (instance, router) in instances.filter(|(instance, _)| instance.status.is_ready() || !has_ready) {
             let versions = self.declarations[&instance.tags].routes.iter().filter(|it| it.router.is_version_of(router));
-            let Some(own) = versions.max_by_key(|it| it.router.name == router.name) else { continue };
+            let Some(own) = versions.max_by_key(|it| it.router.name == shared.route.router.name) else { continue };
             let address =
                 match config.addresses.address_of(&instance.address, own.router.target.port.unwrap_or(instance.port)) {
                     Ok(address) => address.to_string(),
@@ -248,7 +274,8 @@ fn declare(key: &ServiceKey, tags: &[String], config: &Config, operator: &Operat
             warnings.push(format!("the route {:?} is not served here: none of its entry points has TLS", router.name));
         }
         let (namespace, service) = (key.namespace.clone(), key.name.clone());
-        let name = Arc::new(RouteName { namespace, service, route: router.name.clone() });
+        let name =
+            Arc::new(RouteName { namespace, service, route: router.name.clone(), rule: router.rule_text.clone() });
         routes.push(DeclaredRoute { router: Arc::new(router), name, entry_points });
     }
     Declaration { routes, warnings }

@@ -58,12 +58,14 @@ impl EntryPoints {
     }
 }
 
-/// Identifies a route in logs and metrics.
+/// Identifies a route in logs, metrics and limits.
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct RouteName {
     pub(crate) namespace: String,
     pub(crate) service: String,
     pub(crate) route: String,
+    /// Keeps the rate limits of jobs apart whose services and routers have the same names.
+    pub(crate) rule: String,
 }
 
 /// A service with the instances that should get requests.
@@ -74,6 +76,9 @@ pub(crate) struct Service {
     /// Since when there is none.
     pub(crate) idle_since: Option<Instant>,
     pub(crate) create_index: u64,
+    /// Whether its route only gets requests that no other takes, because only other groups of the service work. The
+    /// catalogue does not say whether its own group is being replaced or was stopped.
+    pub(crate) is_last_resort: bool,
     /// The metered group that requests wait for while there is no instance.
     pub(crate) awaited: Option<Metered>,
 }
@@ -99,7 +104,9 @@ impl Table {
     pub(crate) fn new(mut routes: Vec<Route>) -> Self {
         // Routes with TLS first: one without must not get encrypted requests past their middlewares. Of equal rules, the
         // older service keeps its own.
-        routes.sort_by_key(|route| (!route.router.is_tls, Reverse(route.router.priority), route.service.create_index));
+        routes.sort_by_key(|Route { router, service, .. }| {
+            (service.is_last_resort, !router.is_tls, Reverse(router.priority), service.create_index)
+        });
         let mut table = Self::default();
         for (position, Route { router, name, .. }) in routes.iter().enumerate() {
             for host in router.rule.hosts().into_iter().filter(|host| *host != "*") {
