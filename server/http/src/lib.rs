@@ -23,6 +23,7 @@ mod audit;
 mod autoscaling;
 mod body;
 mod call;
+mod canary_warnings;
 mod connection;
 mod cross_site;
 mod csi_admission;

@@ -344,6 +344,7 @@ fn examine(call: &Call, job: &mut Job, view: &View) -> Report {
             job,
             call.agent.info.admission.metric_sources.as_deref(),
         ));
+        report.warnings.extend(crate::canary_warnings::of_job(view, job));
         report.warnings.extend(crate::volume_warnings::of_job(view, job));
         report.warnings.extend(crate::route_claims::warnings(view, job, &call.acl()));
         report.warnings.extend(crate::csi_admission::warnings(view, job));
