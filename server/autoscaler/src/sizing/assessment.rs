@@ -10,6 +10,7 @@ use orch_model::{Job, Nanos, Timestamp};
 use orch_state::RecommendationRow;
 use orch_state::commands::ChangeRecommendations;
 
+use super::LargestNode;
 use crate::group::POLICY_ID;
 
 /// How long a task is measured before it is called oversized.
@@ -47,6 +48,8 @@ pub struct Assessment<'s> {
     pub(super) memory_limit: u32,
     /// Nodes that run the task and have not answered.
     pub(super) silent_nodes: usize,
+    /// Only known for a task with a policy.
+    pub(super) largest_node: Option<LargestNode>,
     pub stored: Option<&'s RecommendationRow>,
     pub(super) now: Timestamp,
 }
@@ -145,7 +148,8 @@ impl Assessment<'_> {
     }
 
     fn follow(&self, policy: &SizingPolicy) -> (Verdict, String) {
-        let (value, reason) = self.wanted(policy);
+        let (value, mut reason) = self.wanted(policy);
+        reason.extend(self.shortfall(value).map(|shortfall| format!("; {shortfall}")));
         let is_allowed = |amount: u32| amount == value || (policy.min..=policy.max).contains(&amount);
         let stored = self.stored.filter(|row| is_allowed(row.recommendation.value));
         let keep = if stored.is_some() { Verdict::Keep } else { Verdict::Withdraw };
@@ -174,6 +178,14 @@ impl Assessment<'_> {
         }
         let decision = format!("Recommends {value} {unit}: {reason}");
         (Verdict::Recommend { value, reason }, decision)
+    }
+
+    /// Why no node could run the task with `value`. The value is not capped: less would not be enough.
+    fn shortfall(&self, value: u32) -> Option<String> {
+        let largest = self.largest_node.filter(|_| value > self.reserved)?;
+        let mut group = self.job.group(self.group)?.clone();
+        self.resource.reserve(group.tasks.iter_mut().find(|task| task.name == self.task.name)?, value);
+        largest.shortfall(&group)
     }
 
     /// Why the data does not justify `value` yet.

@@ -9,7 +9,7 @@ use orch_model::sizing::{JobHistory, OomKill, Resource};
 use orch_model::{Allocation, Job, Nanos, NodeId, Timestamp};
 use orch_state::State;
 
-use super::Assessment;
+use super::{Assessment, LargestNode};
 
 /// The known usage of a job's tasks.
 #[derive(Debug)]
@@ -103,6 +103,7 @@ impl<'s> Evidence<'s> {
                     oom_kill: history.and_then(|history| history.oom_kill).filter(|_| resource == Resource::Memory),
                     memory_limit: task.memory_limit(self.state.oversubscribes_memory(&job.node_pool)),
                     silent_nodes,
+                    largest_node: resource.policy_of(task).and_then(|_| LargestNode::find(self.state, job, resource)),
                     stored: rows.iter().find(|row| row.recommendation.target() == (&group.name, &task.name, resource)),
                     now: self.now,
                 });

@@ -7,7 +7,7 @@ use orch_state::commands::ChangeRecommendations;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::Assessment;
+use super::{Assessment, LargestNode};
 
 const HOUR: Nanos = Nanos::from_secs(3600);
 
@@ -42,6 +42,7 @@ impl SizedTask {
             oom_kill: None,
             memory_limit: 1000,
             silent_nodes: 0,
+            largest_node: None,
             stored: self.stored.as_ref(),
             now: Timestamp(1),
         };
@@ -173,4 +174,15 @@ proptest! {
             last = value;
         }
     }
+}
+
+#[test]
+fn a_recommendation_says_that_no_node_is_large_enough() {
+    let task = SizedTask::new(json!({}));
+    let decision = |capacity| {
+        let largest = LargestNode { resource: Resource::Memory, capacity };
+        task.assess(&[2000], |it| it.largest_node = Some(largest)).decision().unwrap()
+    };
+    assert!(decision(2048).ends_with("then needs 2300 MiB, but the largest node of its pool has 2048"));
+    assert!(decision(2300).ends_with("plus 15%"));
 }

@@ -6,6 +6,7 @@ use orch_api::sizing::{
     Recommendation, RecommendationApplyRequest, RecommendationApplyResponse, RecommendationRequest, ResizeFailure,
     ResizedJob,
 };
+use orch_autoscaler::sizing::LargestNode;
 use orch_model::{Job, JobKey, StateIndex};
 use orch_state::commands::{ChangeRecommendations, RegisterJob};
 use orch_state::{Command, State, Submission};
@@ -165,7 +166,7 @@ async fn apply(mut call: Call) -> Result<Response, Error> {
         index = change(&call, ChangeRecommendations::Dismiss { job, ids: ids(&chosen) }).await?;
     }
     for (key, chosen) in applied {
-        match resize(&call, view.job(&key).ok_or_else(jobs::not_found)?, &chosen).await {
+        match resize(&call, &view, view.job(&key).ok_or_else(jobs::not_found)?, &chosen).await {
             Ok(resized) => {
                 index = StateIndex(resized.eval_create_index);
                 response.updated_jobs.push(resized);
@@ -199,11 +200,15 @@ fn ids(recommendations: &[&Recommendation]) -> Vec<String> {
 }
 
 /// Registers the job with new resources, which also removes the recommendations.
-async fn resize(call: &Call, stored: &Job, chosen: &[&Recommendation]) -> Result<ResizedJob, Error> {
+async fn resize(call: &Call, state: &State, stored: &Job, chosen: &[&Recommendation]) -> Result<ResizedJob, Error> {
     let mut job = Job { version_tag: None, ..stored.clone() };
     chosen.iter().for_each(|recommendation| recommendation.apply_to(&mut job));
     jobs::permit_use_of_nodes(&call.acl(), &job)?;
-    let report = jobs::admit(call, &mut job).await?;
+    let mut report = jobs::admit(call, &mut job).await?;
+    let shortfall =
+        |it: &&Recommendation| LargestNode::find(state, &job, it.resource)?.shortfall(job.group(&it.group)?);
+    let shortfalls: BTreeSet<_> = chosen.iter().filter_map(shortfall).collect();
+    report.warnings.extend(shortfalls.iter().map(|it| format!("the new version waits for a larger node: {it}")));
     let command = RegisterJob {
         enforce_index: Some(stored.job_modify_index),
         // The autoscaler changes counts without a new version.

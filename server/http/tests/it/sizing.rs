@@ -129,3 +129,13 @@ async fn applying_needs_submit_job_in_the_namespace_of_the_recommendation() {
         assert_eq!(found, expected, "{policy} in {namespace}");
     }
 }
+
+#[tokio::test]
+async fn applying_more_than_any_node_has_is_warned_of() {
+    let router = router(Some(small_cluster()), None);
+    for (value, is_warned) in [(64, false), (9_000_000, true)] {
+        let memory = submit(&router, json!({ "Resource": "MemoryMB", "Value": value })).await.json();
+        let answer = put(&router, APPLY, &json!({ "Apply": [memory["ID"]] }).to_string()).await;
+        assert_eq!(answer.body.contains("waits for a larger node"), is_warned, "{}", answer.body);
+    }
+}
