@@ -58,3 +58,15 @@ fn logs_are_searched_after_garbage_collection_and_go_with_a_purge_that_their_nod
     wait_kept(2, &|| Ok(()));
     assert_eq!(warnings(), before);
 }
+
+#[test]
+fn each_missing_log_is_listed_when_all_nodes_of_a_job_are_gone() {
+    let mut cluster = Cluster::builder().servers(1).clients(1).start();
+    cluster.run_job(&jobs::shell("left", 2, "echo started; exec sleep 100000", ""));
+    cluster.api().wait_running("left", 2, SOON);
+    cluster.cli().ok(["job", "stop", "left"]);
+    cluster.clients[0].terminate();
+    let logs = cluster.cli().run(["job", "logs", "left"]);
+    assert_eq!(logs.stderr.matches("orch: allocation ").count(), 2, "{logs:?}");
+    assert!(logs.stderr.contains("no log of job \"left\" can be read"), "{logs:?}");
+}

@@ -95,7 +95,12 @@ async fn show(context: &Context, args: &JobLogsArgs) -> anyhow::Result<()> {
     // The log of one allocation can be read from older nodes too, and its errors say why there is no output.
     if past.lines.is_empty() && !needs_merged_log && (!args.follow || !past.errors.is_empty()) {
         drop(log);
-        return show_one(&context, &job, args).await;
+        let shown = show_one(&context, &job, args).await;
+        if shown.is_ok() || past.errors.is_empty() {
+            return shown;
+        }
+        LogPrinter::new(args.timestamps).print_past(&past);
+        return shown.with_context(|| format!("no log of job {job:?} can be read"));
     }
     print(past, log, args).await
 }
