@@ -277,6 +277,8 @@ pub struct S3Settings {
     pub endpoint: Option<String>,
     /// `None` trusts the CAs of the system.
     pub ca_file: Option<PathBuf>,
+    /// Whether uploads have a checksum header. Object Lock requires one, and some compatible services refuse it.
+    pub sends_checksum: bool,
     pub access_key_id: String,
     pub secret_access_key: Secret<String>,
     pub session_token: Option<Secret<String>>,

@@ -61,11 +61,22 @@ fn s3(merged: &mut MergedSettings, host: &Host) -> Option<S3Settings> {
         );
         return None;
     };
+    // Keys of the environment belong to the service that the environment names.
+    let env_endpoint = env("AWS_ENDPOINT_URL_S3").or_else(|| env("AWS_ENDPOINT_URL")).filter(|url| {
+        text("endpoint").is_none() && text("access_key_id").is_none() && crate::addresses::is_plain_url(url)
+    });
+    // Not for Amazon, where a bucket in us-east-1 has always worked beside this variable.
+    let default_region = env("AWS_DEFAULT_REGION").filter(|_| env_endpoint.is_some());
+    let endpoint = text("endpoint").or(env_endpoint);
     let settings = S3Settings {
         bucket: text("bucket").unwrap_or_default(),
         prefix: text("prefix").unwrap_or_default().trim_matches('/').to_owned(),
-        region: text("region").or_else(|| env("AWS_REGION")).unwrap_or_else(|| "us-east-1".to_owned()),
-        endpoint: text("endpoint"),
+        region: text("region")
+            .or_else(|| env("AWS_REGION"))
+            .or(default_region)
+            .unwrap_or_else(|| "us-east-1".to_owned()),
+        sends_checksum: merged.bool("server.backup.s3.checksum").unwrap_or(endpoint.is_none()),
+        endpoint,
         ca_file: text("ca_file").map(PathBuf::from),
         access_key_id,
         secret_access_key: Secret::new(secret),
@@ -143,6 +154,26 @@ mod tests {
             assert!(!format!("{agent:?}").contains("hunter2"));
             let settings = bucket(agent);
             assert_eq!((settings.access_key_id.as_str(), settings.session_token.is_some()), (id, has_token));
+        }
+    }
+
+    #[test]
+    fn the_service_of_the_environment_goes_with_its_keys_and_gets_checksums_only_on_request() {
+        let mut host = host();
+        let url = "https://s3.example.org";
+        let variables =
+            [("ACCESS_KEY_ID", "e"), ("SECRET_ACCESS_KEY", "s"), ("ENDPOINT_URL", url), ("DEFAULT_REGION", "lab")];
+        host.env.extend(variables.map(|(name, value)| (format!("AWS_{name}"), value.to_owned())));
+        for (more, expected) in [
+            ("", (Some(url), "lab", false)),
+            ("checksum = true", (Some(url), "lab", true)),
+            (KEYS, (None, "us-east-1", true)),
+        ] {
+            let file = tempfile::Builder::new().suffix(".hcl").tempfile().unwrap();
+            std::fs::write(&file, block(&format!("s3 {{\nbucket = \"b\"\n{more}\n}}"))).unwrap();
+            let sources = Sources { files: vec![file.path().into()], ..Sources::default() };
+            let settings = bucket(crate::load(&sources, &host).unwrap());
+            assert_eq!((settings.endpoint.as_deref(), settings.region.as_str(), settings.sends_checksum), expected);
         }
     }
 }

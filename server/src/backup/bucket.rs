@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::StreamExt as _;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path as Key;
 use object_store::{Certificate, ClientOptions, ObjectStoreExt as _, RetryConfig};
@@ -41,8 +41,17 @@ pub(super) struct Bucket {
 
 impl Bucket {
     pub(super) fn open(settings: &S3Settings, scratch_dir: &Path) -> Result<Self, String> {
-        let S3Settings { bucket, prefix, region, endpoint, ca_file, access_key_id, secret_access_key, session_token } =
-            settings;
+        let S3Settings {
+            bucket,
+            prefix,
+            region,
+            endpoint,
+            ca_file,
+            sends_checksum,
+            access_key_id,
+            secret_access_key,
+            session_token,
+        } = settings;
         let mut options = ClientOptions::new()
             .with_allow_http(true)
             .with_connect_timeout(CONNECT_TIMEOUT)
@@ -67,6 +76,9 @@ impl Bucket {
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
         if let Some(token) = session_token {
             builder = builder.with_token(token.reveal());
+        }
+        if *sends_checksum {
+            builder = builder.with_checksum_algorithm(Checksum::SHA256);
         }
         builder = match endpoint {
             Some(endpoint) => builder.with_endpoint(endpoint),
@@ -163,8 +175,45 @@ fn cause(error: &(dyn std::error::Error + 'static)) -> String {
     let text = ErrorChain(error).to_string();
     let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>"));
     let shown = match code {
+        Some((code, _)) if text.to_ascii_lowercase().contains("content-md5") => {
+            format!("the service answered {code}: a bucket with Object Lock needs `checksum = true`")
+        }
         Some((code, _)) => format!("the service answered {code}"),
         None => text.split('<').next().unwrap_or_default().to_owned(),
     };
     shown.chars().filter(|c| !c.is_control()).take(MAX_MESSAGE).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::{HeaderMap, StatusCode};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_locked_bucket_takes_a_backup_with_a_checksum() {
+        let locked = async |headers: HeaderMap| match headers.get("x-amz-checksum-sha256") {
+            Some(_) => Ok([("etag", "1")]),
+            None => Err((StatusCode::BAD_REQUEST, "<Code>InvalidRequest</Code><Message>No Content-MD5</Message>")),
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(locked)).into_future());
+        let put = async |sends_checksum| {
+            let settings = S3Settings {
+                bucket: "locked".into(),
+                prefix: String::new(),
+                region: "here".into(),
+                endpoint: Some(endpoint.clone()),
+                ca_file: None,
+                sends_checksum,
+                access_key_id: "id".into(),
+                secret_access_key: orch_model::ids::Secret::new("secret".into()),
+                session_token: None,
+            };
+            Bucket::open(&settings, &std::env::temp_dir()).unwrap().put("a", tempfile::tempfile().unwrap()).await
+        };
+        assert!(put(false).await.unwrap_err().ends_with("needs `checksum = true`"));
+        put(true).await.unwrap();
+    }
 }

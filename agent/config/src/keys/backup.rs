@@ -20,7 +20,16 @@ const S3: &[Key] = &[
     supported("bucket", Kind::Text, "Bucket for the backups; required"),
     supported("prefix", Kind::Text, "Folder in the bucket, of at most 512 bytes; default: none"),
     supported("region", Kind::Text, "Region of the bucket; default `AWS_REGION`, or else `us-east-1`"),
-    supported("endpoint", Kind::Text, "URL of a compatible service; default: Amazon's"),
+    supported(
+        "endpoint",
+        Kind::Text,
+        "URL of a compatible service; default: `AWS_ENDPOINT_URL` if the access key is the environment's, or else Amazon's",
+    ),
+    supported(
+        "checksum",
+        Kind::Bool,
+        "Send a SHA-256 header with each upload, as Object Lock requires; default: only without an endpoint",
+    ),
     supported("ca_file", Kind::Text, "File with the CAs of the service's certificate; default: those of the system"),
     supported("access_key_id", Kind::Text, "ID of the access key; default `AWS_ACCESS_KEY_ID`"),
     supported("secret_access_key", Kind::Text, "Its secret; default `AWS_SECRET_ACCESS_KEY`"),
