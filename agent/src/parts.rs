@@ -369,6 +369,8 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
             }
         }
     });
+    let cors =
+        config.http.response_headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("access-control-allow-origin"));
     AgentInfo {
         name: config.name.clone(),
         region: config.region.clone(),
@@ -398,6 +400,7 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
         allowed_hosts: AllowedHosts {
             own_names: config.http.own_names.clone(),
             configured: config.http.allowed_hosts.clone(),
+            cors_origin: cors.map(|(_, origin)| origin.clone()),
         },
         response_headers: headers.collect(),
         ui: config.http.ui.clone(),

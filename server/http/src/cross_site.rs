@@ -31,6 +31,8 @@ pub struct AllowedHosts {
     pub own_names: Vec<String>,
     /// Hosts from the configuration, with a port unless it is the default. Their pages may write.
     pub configured: Vec<String>,
+    /// The configured `Access-Control-Allow-Origin`. If it names one origin, the pages of that origin may write.
+    pub cors_origin: Option<String>,
 }
 
 impl AllowedHosts {
@@ -74,6 +76,10 @@ impl AllowedHosts {
             (Some(_), _) => true,
             (None, Some(origin)) => !host.is_some_and(|host| authority(origin).eq_ignore_ascii_case(host)),
         };
+        // `*` and `null` stand for any site.
+        if origin.is_some_and(|origin| origin.contains("://") && self.cors_origin.as_deref() == Some(origin)) {
+            return None;
+        }
         // Links and images are requested without an `Origin` header.
         let origin = authority(origin.unwrap_or(ANOTHER)).to_owned();
         let is_allowed =
@@ -124,7 +130,7 @@ mod tests {
 
     fn allowed() -> AllowedHosts {
         let configured = vec!["orch.example.org".into(), "ui.example.org:8443".into()];
-        AllowedHosts { own_names: vec!["box".into()], configured }
+        AllowedHosts { own_names: vec!["box".into()], configured, cors_origin: None }
     }
 
     #[test]
@@ -188,7 +194,7 @@ mod tests {
     #[test]
     fn null_origins_and_cross_site_requests_cannot_be_allowed() {
         let configured = ["null", "", ANOTHER].map(str::to_owned).to_vec();
-        let allowed = AllowedHosts { own_names: Vec::new(), configured };
+        let allowed = AllowedHosts { own_names: Vec::new(), configured, cors_origin: Some("null".into()) };
         for headers in [[("host", "a"), ("origin", "null")], [("host", "a"), ("sec-fetch-site", "cross-site")]] {
             let error = allowed.check(&mut request(&headers), true).unwrap_err().to_string();
             assert!(error.contains("may not change anything") && !error.contains("http_allowed_hosts"), "{error}");
@@ -203,5 +209,19 @@ mod tests {
         incoming.extensions_mut().insert(OverLoopback);
         let error = allowed().check(&mut incoming, true).unwrap_err().to_string();
         assert!(error.contains("add \"a\" to `http_allowed_hosts`"), "{error}");
+    }
+
+    #[test]
+    fn only_the_one_origin_that_may_read_responses_may_write() {
+        for (header, origin, accepted) in [
+            ("https://portal.example", "https://portal.example", true),
+            ("https://portal.example", "http://portal.example", false),
+            ("https://portal.example", "https://portal.example.org", false),
+            ("*", "https://portal.example", false),
+        ] {
+            let allowed = AllowedHosts { cors_origin: Some(header.into()), ..allowed() };
+            let mut incoming = request(&[("host", "a"), ("origin", origin), ("sec-fetch-site", "cross-site")]);
+            assert_eq!(allowed.check(&mut incoming, true).is_ok(), accepted, "{origin} with {header}");
+        }
     }
 }

@@ -69,7 +69,11 @@ pub(super) const SECTIONS: &[Section] = &[
             ignored("syslog_facility", Kind::Text, SYSLOG),
             redundant("disable_update_check", Kind::Bool),
             redundant("disable_anonymous_signature", Kind::Bool),
-            supported("http_api_response_headers", Kind::Map, "Headers to add to each response of the HTTP API"),
+            supported(
+                "http_api_response_headers",
+                Kind::Map,
+                "Headers to add to each response of the HTTP API. Pages of a single origin in `Access-Control-Allow-Origin` may also write",
+            ),
             supported(
                 "http_allowed_hosts",
                 Kind::List,
