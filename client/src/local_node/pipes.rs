@@ -16,18 +16,22 @@ const CHUNK_BYTES: usize = 256 << 10;
 const QUEUE: usize = 4;
 
 /// Time for which a reader may take nothing. Tasks may be paused meanwhile.
-const READER_STALL: Duration = Duration::from_secs(60);
+pub(super) const READER_STALL: Duration = Duration::from_secs(60);
+/// The same while no task is paused. An export to S3 takes nothing while it uploads a part.
+pub(super) const SLOW_READER_STALL: Duration = Duration::from_secs(600);
 /// Time for which a sender may be silent, as while it compares a large file.
 const SENDER_STALL: Duration = Duration::from_secs(600);
 
-/// Streams what `write` writes. Its failure is the last item.
+/// Streams what `write` writes. Its failure is the last item. A write fails if the reader takes nothing for `stall`.
 pub(super) fn written_by(
+    stall: Duration,
     write: impl FnOnce(&mut dyn Write) -> Result<(), RequestError> + Send + 'static,
 ) -> ByteStream {
     let (sender, receiver) = mpsc::channel(QUEUE);
     let runtime = tokio::runtime::Handle::current();
-    let writing =
-        tokio::task::spawn_blocking(move || write(&mut BufWriter::with_capacity(CHUNK_BYTES, Sink(sender, runtime))));
+    let writing = tokio::task::spawn_blocking(move || {
+        write(&mut BufWriter::with_capacity(CHUNK_BYTES, Sink { sender, runtime, stall }))
+    });
     let failure = async { writing.await.map_err(RequestError::from).flatten().err().map(|error| Err(error.into())) };
     let chunks = tokio_stream::wrappers::ReceiverStream::new(receiver).map(Ok);
     Box::pin(chunks.chain(stream::once(failure).filter_map(std::future::ready)))
@@ -55,11 +59,15 @@ pub(super) async fn read_by<T: Send + 'static>(
     }
 }
 
-struct Sink(mpsc::Sender<Bytes>, tokio::runtime::Handle);
+struct Sink {
+    sender: mpsc::Sender<Bytes>,
+    runtime: tokio::runtime::Handle,
+    stall: Duration,
+}
 
 impl Write for Sink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let sent = self.1.block_on(self.0.send_timeout(Bytes::copy_from_slice(bytes), READER_STALL));
+        let sent = self.runtime.block_on(self.sender.send_timeout(Bytes::copy_from_slice(bytes), self.stall));
         sent.map(|()| bytes.len()).map_err(|_| io::Error::other("the receiver has gone, or takes nothing"))
     }
 

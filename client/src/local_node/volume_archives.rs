@@ -30,7 +30,8 @@ impl Handle {
             }
             InUse::Pause | InUse::Live => None,
         };
-        Ok(pipes::written_by(move |out| {
+        let stall = if paused.is_some() { pipes::READER_STALL } else { pipes::SLOW_READER_STALL };
+        Ok(pipes::written_by(stall, move |out| {
             let _closed = closed;
             let resumed = || orch_volumes::Error::Failed("a paused task has gone on or ended".into());
             let is_consistent = || paused.as_ref().is_none_or(PausedTasks::has_held).then_some(()).ok_or_else(resumed);

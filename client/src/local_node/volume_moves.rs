@@ -38,7 +38,7 @@ impl Handle {
         let (volumes, checked) = (Arc::clone(&self.context.volumes), volume.clone());
         blocking(move || Ok(volumes.require_sole_owner(id, &checked)?)).await?;
         let writers = if round.is_last { Writers::Stopped } else { Writers::Running };
-        Ok(pipes::written_by(move |out| {
+        Ok(pipes::written_by(pipes::READER_STALL, move |out| {
             Ok(archive::send_changes(&volume.path, &Stamps::decode(&known), writers, out)
                 .map_err(HostVolumeError::from)?)
         }))

@@ -49,7 +49,7 @@ pub(super) async fn export(context: &Context, args: VolumeExportArgs) -> Command
     let start = async || {
         let archive = context.client.export_host_volume(&found.id, in_use.unwrap_or_default()).await?;
         let broken = |error| {
-            anyhow::Error::new(error).context("the export broke off and is not complete: a paused task or an agent may have been stopped, or a file is unreadable or beyond the limits of archives; the log of the volume's node says more")
+            anyhow::Error::new(error).context("the export broke off and is not complete: a paused task or an agent may have been stopped, the destination is too slow, or a file is unreadable or beyond the limits of archives; the log of the volume's node says more")
         };
         anyhow::Ok(archive.map_err(broken).boxed())
     };

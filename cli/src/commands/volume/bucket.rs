@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::BytesMut;
 use futures::{StreamExt as _, TryStreamExt as _};
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::path::Path as Key;
 use object_store::{ClientOptions, MultipartUpload, ObjectStoreExt as _, RetryConfig};
 use orch_api::client::Archive;
@@ -17,12 +17,18 @@ use crate::env::aws_env;
 
 /// S3 takes 10,000 parts. They grow by this after each thousand, which is enough for 850 GiB.
 const PART_BYTES: usize = 16 << 20;
-const STALL: Duration = Duration::from_secs(120);
+/// Where parts may not grow. It is enough for 625 GiB.
+const EQUAL_PART_BYTES: usize = 64 << 20;
+/// Time without an answer, which includes the sending of a part. The volume's node waits longer, so that a slow upload
+/// ends with an error that names the bucket.
+const STALL: Duration = Duration::from_secs(9 * 60);
 
 pub(super) struct Object {
     client: AmazonS3,
     key: Key,
     url: String,
+    /// `None` for Amazon.
+    endpoint: Option<String>,
 }
 
 impl Object {
@@ -53,14 +59,20 @@ impl Object {
         if let Some(token) = aws_env("SESSION_TOKEN") {
             builder = builder.with_token(token);
         }
-        builder = match aws_env("ENDPOINT_URL_S3").or_else(|| aws_env("ENDPOINT_URL")) {
+        let endpoint = aws_env("ENDPOINT_URL_S3").or_else(|| aws_env("ENDPOINT_URL"));
+        // Object Lock requires the header, and some compatible services refuse it.
+        let calculation = aws_env("REQUEST_CHECKSUM_CALCULATION");
+        if calculation.map_or(endpoint.is_none(), |when| when.eq_ignore_ascii_case("when_supported")) {
+            builder = builder.with_checksum_algorithm(Checksum::SHA256);
+        }
+        builder = match &endpoint {
             Some(endpoint) => builder.with_endpoint(endpoint),
             // Amazon's wildcard certificate covers one DNS label, so bucket names with dots go into the path.
             None => builder.with_virtual_hosted_style_request(!bucket.contains('.')),
         };
         let unusable = || format!("cannot use {url}");
         let (client, key) = (builder.build().with_context(unusable)?, Key::parse(key).with_context(unusable)?);
-        Ok(Some(Self { client, key, url: url.to_owned() }))
+        Ok(Some(Self { client, key, url: url.to_owned(), endpoint }))
     }
 
     pub(super) async fn read(&self) -> anyhow::Result<Archive<io::Error>> {
@@ -91,7 +103,7 @@ impl Object {
         while let Some(chunk) = archive.try_next().await? {
             buffer.extend_from_slice(&chunk);
             bytes += chunk.len() as u64;
-            let part_bytes = PART_BYTES * (1 + parts / 1000);
+            let part_bytes = part_bytes(self.endpoint.as_deref(), parts);
             if buffer.len() > part_bytes {
                 upload.put_part(buffer.split_to(part_bytes).freeze().into()).await.map_err(failed)?;
                 parts += 1;
@@ -106,10 +118,21 @@ impl Object {
     }
 }
 
+/// The size of the part that follows `parts` others.
+fn part_bytes(endpoint: Option<&str>, parts: usize) -> usize {
+    // R2 refuses parts of different sizes, and only after the last one.
+    let is_r2 = endpoint.is_some_and(|url| url.contains(".r2.cloudflarestorage.com"));
+    if is_r2 { EQUAL_PART_BYTES } else { PART_BYTES * (1 + parts / 1000) }
+}
+
 /// Without the XML of the service, except its code: the other elements can repeat the session token.
 fn cause(error: &object_store::Error) -> String {
     let text = ErrorChain(error).to_string();
     match text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")) {
+        Some((code, _)) if text.to_ascii_lowercase().contains("content-md5") => format!(
+            "the service answered {}: a bucket with Object Lock needs AWS_REQUEST_CHECKSUM_CALCULATION=when_supported",
+            code.escape_debug()
+        ),
         Some((code, _)) => format!("the service answered {}", code.escape_debug()),
         None => text.split('<').next().unwrap_or_default().to_owned(),
     }
@@ -125,5 +148,12 @@ mod tests {
             let error = Object::at(Path::new(url)).err().unwrap();
             assert!(error.to_string().contains("is not the name of a bucket"), "{url}: {error}");
         }
+    }
+
+    #[test]
+    fn parts_grow_except_for_r2() {
+        let r2 = Some("https://account.eu.r2.cloudflarestorage.com");
+        assert_eq!(part_bytes(r2, 9_999), part_bytes(r2, 0));
+        assert!((0..10_000).map(|parts| part_bytes(None, parts)).sum::<usize>() > 850 << 30);
     }
 }
