@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bollard::models::ImageInspect;
 use bollard::query_parameters::{ImportImageOptions, RemoveImageOptions};
 use futures::StreamExt;
 use orch_driver::{DownloadGuard, Error, FetchFrom, TaskDirs, TaskId, TaskSpec};
@@ -33,8 +34,8 @@ struct ImageStore {
     config: Arc<Config>,
     pulls: Pulls,
     uses: Mutex<BTreeMap<String, ImageUse>>,
-    /// Images that were loaded from a task's archive. They can be loaded again, so they may be removed.
-    loaded: Mutex<BTreeSet<String>>,
+    /// Images that this agent has pulled, or loaded from a task's archive. They can be fetched again, so they may be removed.
+    fetched: Mutex<BTreeSet<String>>,
     /// Whether the node has no server. Its registries are then taken to be out of reach, too.
     is_cut_off: watch::Sender<bool>,
 }
@@ -72,7 +73,7 @@ impl Images {
             config,
             pulls: Pulls::default(),
             uses: Mutex::default(),
-            loaded: Mutex::default(),
+            fetched: Mutex::default(),
             is_cut_off: watch::Sender::new(false),
         }))
     }
@@ -149,9 +150,9 @@ impl Images {
             let source = task.load.as_ref().map_or_else(String::new, |archive| format!(" in {archive}"));
             Error::StartFailed { message: format!("there is no image {reference}{source}"), recoverable: false }
         })?;
-        // An image that existed before may have been built on this node, so it is not marked as loaded.
+        // An image that existed before may have been built on this node, so it is not marked as fetched.
         if task.load.is_some() && existing.as_ref() != Some(&image) {
-            self.0.loaded().insert(image.clone());
+            self.0.fetched().insert(image.clone());
         }
         Ok(self.acquire(image, &spec.id))
     }
@@ -222,7 +223,16 @@ impl Images {
             idle: config.pull_activity_timeout,
         };
         let pulled = self.0.pulls.pull(&self.0.engine, image, timeouts, &spec.progress).await;
-        pulled.map_err(|message| Error::StartFailed { message, recoverable: true })
+        let local = self.find(reference, "").await.ok().flatten();
+        let Err(mut message) = pulled else {
+            self.0.fetched().extend(local);
+            return Ok(());
+        };
+        // A restart goes on with the local image.
+        if local.is_some() && self.is_mutable(reference) && !task.force_pull && spec.id.run == 0 {
+            message.push_str("; the node has it, but `latest` is always pulled: give a local image another tag");
+        }
+        Err(Error::StartFailed { message, recoverable: true })
     }
 
     /// Loads an archive into the engine: from `local/`, where artifacts are downloaded to, else from the task's
@@ -262,29 +272,39 @@ async fn within(directory: &Path, path: PathBuf) -> Result<PathBuf, String> {
 }
 
 impl ImageStore {
-    fn loaded(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.loaded.lock()
+    fn fetched(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.fetched.lock()
     }
 
     /// Removes an unused image, unless it was built on this node and could not be pulled again.
     async fn remove(&self, image: &str) {
         let Ok(docker) = self.engine.client() else { return };
         let has_registry = match docker.inspect_image(image).await {
-            Ok(found) => found.repo_digests.is_some_and(|digests| !digests.is_empty()),
+            Ok(found) => is_from_registry(&found),
             Err(error) => return debug!(image, error = engine::describe(&error), "keeping an unused image"),
         };
-        if !has_registry && !self.loaded().contains(image) {
+        if !has_registry && !self.fetched().contains(image) {
             return debug!(image, "keeping an unused image that is in no registry");
         }
         // By ID and without force, the engine refuses to remove an image with several names or other containers.
         match docker.remove_image(image, None::<RemoveImageOptions>, None).await {
             Ok(_) => {
-                self.loaded().remove(image);
+                self.fetched().remove(image);
                 info!(image, "removed an unused image");
             }
             Err(error) => debug!(image, error = engine::describe(&error), "keeping an unused image"),
         }
     }
+}
+
+/// Whether the engine's description proves that a registry has had the image.
+fn is_from_registry(image: &ImageInspect) -> bool {
+    let mut pulls = image.identity.iter().flat_map(|identity| identity.pull.iter().flatten());
+    // Images that were built here have digests too: their own ID in containerd's store, and below `localhost/` in Podman.
+    let is_proof = |digest: &String| {
+        !digest.starts_with("localhost/") && image.id.as_ref().is_some_and(|id| !digest.ends_with(id))
+    };
+    pulls.next().is_some() || image.repo_digests.iter().flatten().any(is_proof)
 }
 
 /// Removes an unused image after the configured delay.
@@ -308,4 +328,25 @@ fn unreachable_engine(error: &bollard::errors::Error) -> Error {
 
 fn failed(operation: String, error: &bollard::errors::Error) -> Error {
     Error::StartFailed { message: format!("{operation} failed: {}", engine::describe(error)), recoverable: true }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_digest_that_the_engine_gives_every_image_does_not_prove_a_registry() {
+        for (mut image, expected) in [
+            (json!({}), false),
+            (json!({"RepoDigests": ["app@sha256:1"]}), false),
+            (json!({"RepoDigests": ["localhost/app@sha256:2"]}), false),
+            (json!({"RepoDigests": ["localhost:5000/app@sha256:2"]}), true),
+            (json!({"RepoDigests": ["app@sha256:1"], "Identity": {"Pull": [{"Repository": "app"}]}}), true),
+        ] {
+            image["Id"] = json!("sha256:1");
+            assert_eq!(is_from_registry(&serde_json::from_value(image.clone()).unwrap()), expected, "{image}");
+        }
+    }
 }

@@ -72,7 +72,14 @@ async fn answer(
     let path: Vec<_> = uri.path().split('/').skip(1).skip_while(is_version).collect();
     requests.lock().push(format!("{method} {}", path.join("/")));
     let (status, body) = match (method.as_str(), &path[..]) {
-        // Pulls and the version hang.
+        // An image in containerd's store, whose digest is its ID.
+        ("POST", ["images", "create"]) if uri.query().is_some_and(|query| query.contains("=containerd")) => {
+            (StatusCode::OK, json!({"status": "Status: Downloaded newer image"}))
+        }
+        ("GET", ["images", name, "json"]) if name.starts_with("containerd") => {
+            (StatusCode::OK, json!({"Id": name, "RepoDigests": [format!("app@{name}")]}))
+        }
+        // Other pulls and the version hang.
         ("POST", ["images", "create"]) | ("GET", ["version"]) => std::future::pending().await,
         ("GET", ["images", name, "json"]) => (StatusCode::OK, json!({"Id": name, "RepoDigests": ["app@sha256:1"]})),
         ("GET", ["containers", "json"]) | ("DELETE", ["images", _]) => (StatusCode::OK, json!([])),

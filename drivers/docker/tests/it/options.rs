@@ -105,3 +105,23 @@ async fn an_engine_with_tls_is_reached_only_with_the_right_files() {
         assert_eq!(listed.is_ok(), expected, "{scheme} {ca} {cert} {key}: {listed:?}");
     }
 }
+
+#[tokio::test]
+async fn of_the_images_in_containerd_only_a_pulled_one_is_removed() {
+    let engine = MockEngine::start();
+    let driver = driver(&engine.endpoint(), json!({"gc": {"image_delay": "0s"}, "container_exists_attempts": 1}));
+    start_error(&engine, &driver, json!({"image": "containerd:built"})).await;
+    start_error(&engine, &driver, json!({"image": "containerd:pulled", "force_pull": true})).await;
+    eventually("the removal", async || (engine.count("DELETE images/containerd:pulled") == 1).then_some(())).await;
+    assert_eq!(engine.count("DELETE images/containerd:built"), 0);
+}
+
+#[tokio::test]
+async fn a_failed_pull_of_latest_says_why_the_local_image_is_not_used() {
+    let engine = MockEngine::start();
+    let driver = driver(&engine.endpoint(), json!({"image_pull_timeout": "10ms"}));
+    for force_pull in [false, true] {
+        let error = start_error(&engine, &driver, json!({"image": "app", "force_pull": force_pull})).await;
+        assert_eq!(error.contains("; the node has it, but `latest` is always pulled"), !force_pull, "{error}");
+    }
+}

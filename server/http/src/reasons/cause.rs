@@ -174,11 +174,13 @@ fn awaited(event: &EventKind, alloc: &Allocation) -> Option<String> {
 /// Shortens the Docker driver's error for a pull, if the registry lacks the image.
 fn missing_image(message: &str) -> Option<String> {
     let (image, answer) = message.split_once("Failed to pull ")?.1.split_once(": ")?;
+    let (answer, advice) = answer.split_at(answer.find("; the node has it").unwrap_or(answer.len()));
     // Registries do not tell a missing repository from a private one.
     if answer.contains("repository does not exist") {
-        return Some(format!("image {image} not found, or it needs credentials"));
+        return Some(format!("image {image} not found, or it needs credentials{advice}"));
     }
-    (answer.contains("manifest unknown") || answer.ends_with(": not found")).then(|| format!("image {image} not found"))
+    (answer.contains("manifest unknown") || answer.ends_with(": not found"))
+        .then(|| format!("image {image} not found{advice}"))
 }
 
 /// The running prestart task whose end the main tasks wait for.
@@ -303,6 +305,7 @@ mod tests {
                 "pull access denied for bb, repository does not exist or may require 'docker login'",
                 "image bb:2 not found, or it needs credentials",
             ),
+            ("bb: not found; the node has it, but", "image bb:2 not found; the node has it, but"),
             ("connection refused", "Failed to pull bb:2: connection refused"),
         ] {
             assert_eq!(
