@@ -18,6 +18,7 @@ use tonic::{Code, Status, Streaming};
 
 pub(crate) const BASE: &str = "hashicorp.nomad.plugins.base.proto.BasePlugin";
 pub(crate) const DRIVER: &str = "hashicorp.nomad.plugins.drivers.proto.Driver";
+pub(crate) const STDIO: &str = "plugin.GRPCStdio";
 
 /// Time for a call that does not wait for a task.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);

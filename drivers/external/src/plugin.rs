@@ -1,6 +1,7 @@
 //! A plugin across its processes: the present connection, and what the plugin says about itself.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -10,9 +11,9 @@ use orch_supervisor::{Handle, TaskEntry};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::{Code, Status};
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
-use crate::connection::{BASE, Connection, DRIVER, cause, excerpt, next};
+use crate::connection::{BASE, Connection, DRIVER, STDIO, cause, excerpt, next};
 use crate::messages::{self as m, Empty, fingerprint::value::Value, set_config};
 use crate::process::{self, NodeFacts, PluginProgram};
 use crate::schema;
@@ -127,8 +128,19 @@ impl Plugin {
             false = is_closed => "its process has ended".to_owned(),
             Err(status) = fingerprints => format!("Fingerprint: {}", cause(&status)),
             never = async { events.await; std::future::pending().await } => never,
+            never = drain_output(&connection, &self.program) => match never {},
         }
     }
+}
+
+/// Logs what a plugin in Go prints. Its library redirects that into pipes, which block the plugin unless this call empties them.
+async fn drain_output(connection: &Connection, program: &PluginProgram) -> Infallible {
+    if let Ok(mut all) = connection.watch(STDIO, "StreamStdio", Empty {}).await {
+        while let Ok(Some(m::PluginOutput { data })) = next(&mut all).await {
+            debug!(plugin = program.name(), output = ?String::from_utf8_lossy(&data), "driver plugin output");
+        }
+    }
+    std::future::pending().await
 }
 
 async fn connect(
@@ -137,7 +149,12 @@ async fn connect(
     supervisor: &Handle,
 ) -> Result<(TaskEntry, Connection, Description), String> {
     let (entry, connection) = program.ensure_running(supervisor).await?;
-    let description = configure(&connection, program, node).await.inspect_err(|_| process::kill(&entry))?;
+    // The pipes may have filled up while no agent ran.
+    let configured = tokio::select! {
+        configured = configure(&connection, program, node) => configured,
+        never = drain_output(&connection, program) => match never {},
+    };
+    let description = configured.inspect_err(|_| process::kill(&entry))?;
     Ok((entry, connection, description))
 }
 

@@ -186,3 +186,31 @@ async fn a_program_that_is_no_usable_plugin_is_refused_with_the_cause() {
     }
     node.node.close().await;
 }
+
+#[tokio::test]
+async fn a_plugin_that_blocks_until_its_output_is_read_becomes_healthy() {
+    const PRINTS: &str = r#"
+import queue
+pipe = queue.Queue(1)
+def stream(_request, context):
+    while context.is_active():
+        yield m.PluginOutput(data=pipe.get())
+def printing(request, context):
+    for _ in range(100):
+        pipe.put(b"x" * 1024)
+    yield from fingerprint(request, context)
+DRIVER["Fingerprint"] = handler(printing, is_stream=True)
+server = grpc.server(ThreadPoolExecutor(max_workers=1000), [
+    grpc.method_handlers_generic_handler("plugin.GRPCStdio", {"StreamStdio": handler(stream, is_stream=True)}),"#;
+    let mut node = PluginNode::example();
+    let root = node.node.root.path();
+    let changed = std::fs::read_to_string(&node.program.path)
+        .unwrap()
+        .replace("server = grpc.server(ThreadPoolExecutor(max_workers=1000), [", PRINTS)
+        .replace("Path(__file__)", &format!("Path({:?})", node.program.path.to_str().unwrap()));
+    assert!(changed.contains(PRINTS));
+    std::fs::write(root.join("plugin.py"), changed).unwrap();
+    node.program.path = testing::install_script(root, "prints", r#"exec python3 "${0%/*}/plugin.py""#);
+    testing::wait_healthy(&node.load().await.unwrap()).await;
+    node.node.close().await;
+}
