@@ -88,6 +88,8 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
     }
     config.telemetry = telemetry(merged, *dev);
     config.host_env = host.env.clone();
+    // With it, a task would believe that systemd supervises it.
+    config.host_env.remove("NOTIFY_SOCKET");
     options(merged, &mut config);
     artifacts_and_templates::build(merged, &mut config);
     edge::build(merged, &mut config);
@@ -349,5 +351,21 @@ fn options(merged: &mut MergedSettings, config: &mut Config) {
                 .warnings
                 .push(format!("`client.options` has {key}, which is not a known option and has no effect")),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Sources;
+    use crate::tests::{SERVER, host};
+
+    #[test]
+    fn tasks_do_not_inherit_the_socket_of_the_service_manager() {
+        let mut host = host();
+        host.env = ["LANG", "NOTIFY_SOCKET"].map(|name| (name.to_owned(), "x".to_owned())).into();
+        let file = tempfile::Builder::new().suffix(".hcl").tempfile().unwrap();
+        std::fs::write(&file, format!("{SERVER}client {{ enabled = true }}")).unwrap();
+        let agent = crate::load(&Sources { files: vec![file.path().into()], ..Sources::default() }, &host).unwrap();
+        assert_eq!(agent.client.unwrap().host_env.into_keys().collect::<Vec<_>>(), ["LANG"]);
     }
 }

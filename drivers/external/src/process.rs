@@ -114,6 +114,8 @@ impl PluginProgram {
         let own = [COOKIE, ("PLUGIN_PROTOCOL_VERSIONS", "2"), ("TMPDIR", &dir), ("PLUGIN_UNIX_SOCKET_DIR", socket_dir)];
         let inherited =
             std::env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)));
+        // With it, a program believes that systemd supervises it.
+        let inherited = inherited.filter(|(key, _)| key != "NOTIFY_SOCKET");
         let env: BTreeMap<_, _> = inherited.chain(own.map(|(key, value)| (key.to_owned(), value.to_owned()))).collect();
         let logs = LogSpec {
             dir: self.dir.clone(),
