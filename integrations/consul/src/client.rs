@@ -12,6 +12,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+/// A burst of requests opens more connections than it uses, and idle ones count against Consul's limit for an address.
+const MAX_IDLE: usize = 16;
+
 /// The longest message of Consul that is repeated.
 const MAX_MESSAGE: usize = 400;
 
@@ -74,8 +77,10 @@ impl ConsulClient {
     pub fn open(settings: ConsulSettings) -> Result<Self, InvalidSettings> {
         let ConsulSettings { address, tls, timeout, .. } = &settings;
         let endpoint = match address.strip_prefix("unix://") {
-            Some(path) => orch_http_client::connect_with("http://localhost", tls, *timeout, |it| it.unix_socket(path))?,
-            None => orch_http_client::connect(address, tls, *timeout)?,
+            Some(path) => orch_http_client::connect_with("http://localhost", tls, *timeout, |it| {
+                it.pool_max_idle_per_host(MAX_IDLE).unix_socket(path)
+            })?,
+            None => orch_http_client::connect_with(address, tls, *timeout, |it| it.pool_max_idle_per_host(MAX_IDLE))?,
         };
         Ok(Self { endpoint: Arc::new(endpoint), settings: Arc::new(settings) })
     }

@@ -12,7 +12,7 @@ use orch_http_client::cause;
 use orch_model::kv::{KeyQuery, KeyValues};
 use parking_lot::Mutex;
 use serde_json::Value;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
@@ -25,9 +25,40 @@ const PAUSE: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: usize = 8 << 20;
 
+/// Each request holds a connection. By default Consul takes 200 from one address, and registrations need some too.
+const MAX_BLOCKING: usize = 128;
+const MAX_IMMEDIATE: usize = 16;
+/// Between two reads of a key for which no blocking query is left.
+const POLL: Duration = Duration::from_secs(5);
+
 /// The running queries of a node.
 #[derive(Default)]
-pub struct KeyWatches(Mutex<BTreeMap<(KeyQuery, String), Weak<KeyWatch>>>);
+pub struct KeyWatches {
+    running: Mutex<BTreeMap<(KeyQuery, String), Weak<KeyWatch>>>,
+    permits: Arc<RequestPermits>,
+}
+
+/// Bounds the open requests for keys.
+struct RequestPermits {
+    blocking: Semaphore,
+    immediate: Semaphore,
+}
+
+impl Default for RequestPermits {
+    fn default() -> Self {
+        Self { blocking: Semaphore::new(MAX_BLOCKING), immediate: Semaphore::new(MAX_IMMEDIATE) }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReadMode {
+    /// The leader answers when the keys are newer than this index.
+    Blocking(u64),
+    /// The leader answers at once.
+    Immediate,
+    /// Any server answers at once.
+    Stale,
+}
 
 /// A query that runs until it is dropped.
 #[derive(Debug)]
@@ -47,12 +78,12 @@ impl std::fmt::Debug for KeyWatches {
 impl KeyWatches {
     /// Joins or starts a query. With an empty token it is anonymous.
     pub fn follow(&self, client: &ConsulClient, query: &KeyQuery, token: &Token) -> Arc<KeyWatch> {
-        let mut running = self.0.lock();
+        let mut running = self.running.lock();
         running.retain(|_, watch| watch.strong_count() > 0);
         let slot = running.entry((query.clone(), token.reveal().clone())).or_default();
         let watch = slot.upgrade().unwrap_or_else(|| {
             let ((sender, values), mut task) = (watch::channel(None), JoinSet::new());
-            task.spawn(repeat(client.clone(), query.clone(), token.clone(), sender));
+            task.spawn(repeat(client.clone(), query.clone(), token.clone(), Arc::clone(&self.permits), sender));
             Arc::new(KeyWatch { values, _task: task })
         });
         *slot = Arc::downgrade(&watch);
@@ -60,10 +91,32 @@ impl KeyWatches {
     }
 }
 
-async fn repeat(client: ConsulClient, query: KeyQuery, token: Token, sender: watch::Sender<Option<Arc<KeyValues>>>) {
+async fn repeat(
+    client: ConsulClient,
+    query: KeyQuery,
+    token: Token,
+    permits: Arc<RequestPermits>,
+    sender: watch::Sender<Option<Arc<KeyValues>>>,
+) {
     let (mut index, mut retries) = (0, None);
     loop {
-        let pause = match read(&client, &query, &token, index).await {
+        let blocking = if index > 0 { tokio::time::timeout(POLL, permits.blocking.acquire()).await.ok() } else { None };
+        // Tasks start without Consul's leader. Only the first value may be stale, so that a file never goes back.
+        let may_be_stale = retries.is_some() && sender.borrow().is_none();
+        let (mode, permit) = match blocking {
+            Some(permit) => (ReadMode::Blocking(index), permit),
+            None if may_be_stale => (ReadMode::Stale, permits.immediate.acquire().await),
+            None => (ReadMode::Immediate, permits.immediate.acquire().await),
+        };
+        let answer = read(&client, &query, &token, mode).await;
+        drop(permit);
+        let pause = match answer {
+            // A poll without news wakes no template.
+            Ok((values, _))
+                if mode == ReadMode::Immediate && index > 0 && sender.borrow().as_deref() == Some(&values) =>
+            {
+                PAUSE
+            }
             Ok((values, newest)) => {
                 if retries.take().is_some() {
                     info!(key = query.name, "consul key is available again");
@@ -86,17 +139,22 @@ async fn repeat(client: ConsulClient, query: KeyQuery, token: Token, sender: wat
     }
 }
 
-/// The keys once they are newer than `index`, with their index.
+/// The keys, with their index.
 async fn read(
     client: &ConsulClient,
     query: &KeyQuery,
     token: &Token,
-    index: u64,
+    mode: ReadMode,
 ) -> Result<(KeyValues, u64), ConsulError> {
     let path: Vec<_> = ["kv"].into_iter().chain(query.name.split('/')).collect();
     let datacenter: String = form_urlencoded::byte_serialize(query.datacenter.as_bytes()).collect();
     let recurse = if query.is_folder { "&recurse" } else { "" };
-    let parameters = format!("index={index}&wait={}s&dc={datacenter}{recurse}", WAIT.as_secs());
+    let mode = match mode {
+        ReadMode::Blocking(index) => format!("&index={index}&wait={}s", WAIT.as_secs()),
+        ReadMode::Immediate => String::new(),
+        ReadMode::Stale => "&stale".to_owned(),
+    };
+    let parameters = format!("dc={datacenter}{recurse}{mode}");
     let request = client.request(Method::GET, &path, Some(&parameters), Some(token)).timeout(WAIT + WAIT / 4);
     let mut response = request.send().await.map_err(|error| client.unreachable(cause(&error)))?;
     let newest = response.headers().get("x-consul-index").and_then(|index| index.to_str().ok()?.parse().ok());
@@ -125,6 +183,8 @@ fn decode(body: &[u8]) -> Option<KeyValues> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use super::*;
     use crate::{ConsulDouble, ConsulSettings};
 
@@ -146,5 +206,63 @@ mod tests {
             values.changed().await.unwrap();
         }
         assert_eq!(values.borrow().as_ref().unwrap()["a b"], b"1");
+    }
+
+    async fn client_of(consul: axum::Router) -> ConsulClient {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(axum::serve(listener, consul).into_future());
+        ConsulClient::open(ConsulSettings { address, timeout: WAIT, ..Default::default() }).unwrap()
+    }
+
+    /// An answer that differs from all earlier ones. The first value is 0.
+    fn next_value(answers: &AtomicUsize) -> ([(&'static str, &'static str); 1], String) {
+        let value = BASE64_STANDARD.encode(answers.fetch_add(1, Ordering::Relaxed).to_string());
+        ([("x-consul-index", "1")], format!(r#"[{{"Key": "a", "Value": "{value}"}}]"#))
+    }
+
+    #[tokio::test]
+    async fn without_a_leader_only_the_first_value_is_read() {
+        static ANSWERS: AtomicUsize = AtomicUsize::new(0);
+        let leaderless = async |uri: http::Uri| {
+            uri.query()
+                .unwrap()
+                .contains("stale")
+                .then(|| next_value(&ANSWERS))
+                .ok_or(StatusCode::INTERNAL_SERVER_ERROR)
+        };
+        let client = client_of(axum::Router::new().fallback(leaderless)).await;
+        let watch = KeyWatches::default().follow(&client, &KeyQuery::key("a"), &Token::default());
+        let mut values = watch.values.clone();
+        // A failure, the stale value, and two more failures.
+        for _ in 0..4 {
+            values.changed().await.unwrap();
+        }
+        assert_eq!(values.borrow().as_ref().unwrap()["a"], b"0");
+    }
+
+    #[tokio::test]
+    async fn a_key_beyond_the_blocking_queries_is_polled() {
+        static ANSWERS: AtomicUsize = AtomicUsize::new(0);
+        static BLOCKED: Semaphore = Semaphore::const_new(0);
+        let consul = async |uri: http::Uri| {
+            if uri.query().unwrap().contains("index=1") {
+                BLOCKED.add_permits(1);
+                std::future::pending::<()>().await;
+            }
+            next_value(&ANSWERS)
+        };
+        let client = client_of(axum::Router::new().fallback(consul)).await;
+        let watches = KeyWatches::default();
+        let follow = |number: usize| watches.follow(&client, &KeyQuery::key(&number.to_string()), &Token::default());
+        let _blocking: Vec<_> = (0..MAX_BLOCKING).map(follow).collect();
+        let all_blocked = BLOCKED.acquire_many(MAX_BLOCKING.try_into().unwrap());
+        tokio::time::timeout(WAIT, all_blocked).await.unwrap().unwrap().forget();
+        let polled = follow(MAX_BLOCKING);
+        let mut values = polled.values.clone();
+        for _ in 0..2 {
+            tokio::time::timeout(WAIT, values.changed()).await.unwrap().unwrap();
+        }
+        assert_eq!(BLOCKED.available_permits(), 0);
     }
 }
