@@ -196,6 +196,14 @@ browse("a browser without shared workers follows the cluster too", async (page) 
   await row(page, "late").getByText("stopped").waitFor();
 });
 
+browse("a tab whose shared worker never answers follows the cluster too", async (page) => {
+  await page.addInitScript(() => Reflect.set(globalThis, "SharedWorker", class { port = new MessageChannel().port1; }));
+  await page.goto("jobs");
+  await row(page, "late").getByText("stopped").waitFor();
+  await orch(["job", "stop", "-detach", "-purge", "late"]);
+  await row(page, "late").waitFor({ state: "detached" });
+});
+
 browse("the examples of the demo are a failure and a periodic job", async (page) => {
   for (const name of ["broken", "clock"]) await orch(["job", "run", "-detach", fileURLToPath(new URL(`../../../examples/${name}.hcl`, import.meta.url))]);
   await orch(["job", "periodic", "force", "-detach", "clock"]);

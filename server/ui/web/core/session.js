@@ -5,6 +5,8 @@ import { asset, region, settings } from "./address.js";
 /** @import {Change, FromHub, ToHub} from "./hub.js" */
 
 const REMEMBERED = "orch.token";
+/** Long enough for a slow link, because a tab with its own hub does not share the token of the others. */
+const WORKER_TIMEOUT_MS = 10_000;
 
 /** The tab's own storage, which ends with it; `null` where the browser forbids it. */
 export const tabStorage = (() => {
@@ -35,25 +37,47 @@ function receive(message) {
   if (message.changes || message.gap) for (const listener of listeners) listener(message.changes ?? null);
 }
 
-/** @returns {MessagePort} */
-function connect() {
-  if ("SharedWorker" in globalThis) {
-    const url = asset("worker.js");
-    // The policy makes only this one address, whatever it is asked for.
-    const policy = /** @type {any} */ (globalThis).trustedTypes?.createPolicy("orch", { createScriptURL: () => url });
-    return new SharedWorker(policy?.createScriptURL("") ?? url, { type: "module" }).port;
-  }
-  const { port1, port2 } = new MessageChannel();
-  void import("./hub.js").then(({ Hub }) => new Hub().add(port2));
-  return port1;
-}
-
-const hub = connect();
-hub.onmessage = (/** @type {MessageEvent<FromHub>} */ { data }) => receive(data);
+/** @type {MessagePort} */
+let hub;
 /** @type {(message: ToHub) => void} */
 const send = (message) => hub.postMessage(message);
 
-send({ base: settings.base, visible: !document.hidden, region: region.value, token: token.value || undefined });
+/** @param {MessagePort} port */
+function join(port) {
+  hub = port;
+  hub.onmessage = (/** @type {MessageEvent<FromHub>} */ { data }) => receive(data);
+  send({ base: settings.base, visible: !document.hidden, region: region.value, token: token.value || undefined });
+}
+
+function joinOwnHub() {
+  const { port1, port2 } = new MessageChannel();
+  void import("./hub.js").then(({ Hub }) => new Hub().add(port2));
+  join(port1);
+}
+
+function joinSharedHub() {
+  const url = asset("worker.js");
+  // The policy makes only this one address, whatever it is asked for.
+  const policy = /** @type {any} */ (globalThis).trustedTypes?.createPolicy("orch", { createScriptURL: () => url });
+  const worker = new SharedWorker(policy?.createScriptURL("") ?? url, { type: "module" });
+  join(worker.port);
+  // With cookies blocked, a browser creates the worker and never starts it.
+  const giveUp = () => {
+    if (isTokenKnown.value || hub !== worker.port) return;
+    send({ leaves: true });
+    hub.close();
+    joinOwnHub();
+  };
+  worker.onerror = giveUp;
+  setTimeout(giveUp, WORKER_TIMEOUT_MS);
+}
+
+try {
+  joinSharedHub();
+} catch {
+  // The browser has no shared workers, or forbids them.
+  joinOwnHub();
+}
 region.subscribe((name) => send({ region: name }));
 document.addEventListener("visibilitychange", () => {
   send({ visible: !document.hidden });
