@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use axum::body::HttpBody as _;
 use axum::extract::State;
 use axum::response::IntoResponse as _;
 use axum::{Extension, Router};
@@ -161,6 +162,10 @@ async fn respond(state: &RouterState, request: Request) -> Response {
     .instrument(span)
     .await;
     let mut response = gzip::compress(response, gzip_accepted).await;
+    if response.body().size_hint().exact().is_none() {
+        // Otherwise nginx holds events and logs back until its buffer is full.
+        response.headers_mut().insert("x-accel-buffering", header::HeaderValue::from_static("no"));
+    }
     for (name, value) in &state.shared.agent.info.response_headers {
         response.headers_mut().insert(name.clone(), value.clone());
     }

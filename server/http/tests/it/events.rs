@@ -193,3 +193,12 @@ async fn a_stream_ends_when_its_server_stays_without_a_leader() {
     *servers.knows_leader.lock() = false;
     assert_eq!(stream.frame().await.unwrap().unwrap_err().to_string(), "No cluster leader");
 }
+
+#[tokio::test]
+async fn only_a_stream_tells_a_proxy_not_to_buffer() {
+    let router = router(Some(small_cluster()), None);
+    for (path, expected) in [("/v1/event/stream", true), ("/v1/jobs", false)] {
+        let response = router.clone().oneshot(http::Request::get(path).body(Body::empty()).unwrap()).await.unwrap();
+        assert_eq!(response.headers().get("x-accel-buffering").is_some_and(|value| value == "no"), expected, "{path}");
+    }
+}
