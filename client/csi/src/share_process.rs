@@ -16,17 +16,25 @@ use serde::{Deserialize, Serialize};
 pub const CHILD: &str = "__share";
 
 /// Options that the program `mount` would turn into flags, or keep for itself.
-const FLAGS: [(&str, MsFlags); 13] = [
+const FLAGS: [(&str, MsFlags); 21] = [
     ("ro", MsFlags::MS_RDONLY),
     ("noexec", MsFlags::MS_NOEXEC),
     ("noatime", MsFlags::MS_NOATIME),
     ("nodiratime", MsFlags::MS_NODIRATIME),
     ("relatime", MsFlags::MS_RELATIME),
+    ("strictatime", MsFlags::MS_STRICTATIME),
     ("sync", MsFlags::MS_SYNCHRONOUS),
     ("nosuid", MsFlags::MS_NOSUID),
     ("nodev", MsFlags::MS_NODEV),
     ("rw", MsFlags::empty()),
     ("async", MsFlags::empty()),
+    ("exec", MsFlags::empty()),
+    ("atime", MsFlags::empty()),
+    ("diratime", MsFlags::empty()),
+    ("norelatime", MsFlags::empty()),
+    ("auto", MsFlags::empty()),
+    ("noauto", MsFlags::empty()),
+    ("nouser", MsFlags::empty()),
     ("defaults", MsFlags::empty()),
     ("nofail", MsFlags::empty()),
     ("_netdev", MsFlags::empty()),
@@ -128,6 +136,8 @@ fn arguments(protocol: Protocol, address: IpAddr, options: &[String]) -> (MsFlag
     for option in options {
         match FLAGS.iter().find(|(name, _)| name == option) {
             Some((_, flag)) => flags |= *flag,
+            // Notes for other programs, such as `x-systemd.automount`.
+            None if option.starts_with("x-") => {}
             None => data.push(option.clone()),
         }
     }
@@ -161,5 +171,13 @@ mod tests {
             (MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_RDONLY, "addr=10.0.0.7,vers=4.1")
         );
         assert_eq!(arguments(Protocol::Smb, [10, 0, 0, 7].into(), &[]).1, "ip=10.0.0.7");
+    }
+
+    #[test]
+    fn options_of_an_fstab_do_not_reach_the_file_system() {
+        let options = ["noauto", "exec", "strictatime", "x-systemd.automount", "nolock"].map(str::to_owned);
+        let (flags, data) = arguments(Protocol::Nfs, [10, 0, 0, 7].into(), &options);
+        assert!(flags.contains(MsFlags::MS_STRICTATIME));
+        assert_eq!(data, "addr=10.0.0.7,nolock");
     }
 }
