@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use http::header::CONTENT_TYPE;
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use orch_failure::Backoff;
 use orch_http_client::{Endpoint, InvalidSettings, TlsSettings, cause};
+use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -23,6 +24,9 @@ const LINGER: Duration = Duration::from_millis(200);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_RETRY: Duration = Duration::from_millis(500);
 const LONGEST_RETRY: Duration = Duration::from_secs(30);
+/// The longest pause that a collector can ask for.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
+const MAX_ANSWER_BYTES: usize = 64 << 10;
 
 /// Time that a stopping agent gives to its last spans.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,6 +47,8 @@ pub struct Exporter {
     /// The spans that are being sent.
     batch: Vec<Span>,
     outages: OutageLog,
+    /// Whether the collector has rejected a part of the last batch.
+    is_rejecting: bool,
 }
 
 impl Exporter {
@@ -64,7 +70,7 @@ impl Exporter {
             endpoint.headers.insert(header, value);
         }
         endpoint.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        Ok(Self { endpoint, resource, spans, batch: Vec::new(), outages: OutageLog::new(SINK) })
+        Ok(Self { endpoint, resource, spans, batch: Vec::new(), outages: OutageLog::new(SINK), is_rejecting: false })
     }
 
     /// Exports until `shutdown`, and then for a moment what is left.
@@ -92,18 +98,77 @@ impl Exporter {
         let body = otlp::encode(&self.resource, &self.batch);
         let mut backoff = Backoff::new(FIRST_RETRY, LONGEST_RETRY);
         loop {
+            let mut pause = backoff.next_delay();
             let Endpoint { http, url, headers } = &self.endpoint;
             match http.post(url.clone()).headers(headers.clone()).body(body.clone()).send().await {
-                Ok(response) if response.status().is_success() => return self.outages.succeeded(),
+                Ok(mut response) if response.status().is_success() => {
+                    let mut answer = Vec::new();
+                    while answer.len() < MAX_ANSWER_BYTES
+                        && let Ok(Some(chunk)) = response.chunk().await
+                    {
+                        answer.extend(chunk);
+                    }
+                    self.outages.succeeded();
+                    return self.count_rejected(&answer);
+                }
                 Ok(response) => {
                     self.outages.failed(&format_args!("the collector answered {}", response.status()));
                     if !RETRYABLE.contains(&response.status()) {
                         return count_dropped(SINK, self.batch.len());
                     }
+                    pause = pause.max(retry_after(response.headers()).unwrap_or_default());
                 }
                 Err(error) => self.outages.failed(&cause(&error)),
             }
-            sleep(backoff.next_delay()).await;
+            sleep(pause).await;
+        }
+    }
+
+    /// OTLP forbids sending rejected spans again.
+    fn count_rejected(&mut self, answer: &[u8]) {
+        let rejected = rejected_spans(answer);
+        let was_rejecting = std::mem::replace(&mut self.is_rejecting, rejected.is_some());
+        let Some((spans, error)) = rejected else { return };
+        count_dropped(SINK, spans.min(self.batch.len()));
+        if !was_rejecting {
+            tracing::warn!(sink = SINK, spans, ?error, "collector rejects spans");
+        }
+    }
+}
+
+/// The number of spans that a successful answer rejects, and the collector's reason.
+fn rejected_spans(answer: &[u8]) -> Option<(usize, String)> {
+    let answer: Value = serde_json::from_slice(answer).ok()?;
+    let partial = &answer["partialSuccess"];
+    // The JSON of Protobuf has a 64-bit integer as a string or as a number.
+    let spans = partial["rejectedSpans"].to_string().trim_matches('"').parse().ok().filter(|spans| *spans > 0)?;
+    Some((spans, partial["errorMessage"].as_str().unwrap_or_default().to_owned()))
+}
+
+/// The pause that a collector asks for in seconds.
+fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let seconds = headers.get(RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
+    Some(Duration::from_secs(seconds).min(MAX_RETRY_AFTER))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_successful_answer_may_reject_spans() {
+        for (count, expected) in [("\"2\"", Some(2)), ("2", Some(2)), ("0", None)] {
+            let answer = format!(r#"{{"partialSuccess": {{"rejectedSpans": {count}, "errorMessage": "old"}}}}"#);
+            assert_eq!(rejected_spans(answer.as_bytes()), expected.map(|spans| (spans, "old".to_owned())));
+        }
+        assert_eq!([rejected_spans(b""), rejected_spans(br#"{"partialSuccess": {}}"#)], [None, None]);
+    }
+
+    #[test]
+    fn a_collector_chooses_the_pause_up_to_a_limit() {
+        for (value, seconds) in [("60", Some(60)), ("99999", Some(300)), ("soon", None)] {
+            let headers = HeaderMap::from_iter([(RETRY_AFTER, HeaderValue::from_static(value))]);
+            assert_eq!(retry_after(&headers), seconds.map(Duration::from_secs));
         }
     }
 }
