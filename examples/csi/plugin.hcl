@@ -1,5 +1,6 @@
 # A CSI plugin to try on one machine: the tests' own, whose volumes are directories. It needs root, and
 # `pip install grpcio grpcio-tools`. In production, the plugin is a container from the maker of your storage.
+# Run this in the repository, or in share/doc/orch of a package:
 #
 #   orch job run -var repository=$PWD -var python=$(which python3) examples/csi/plugin.hcl
 variable "repository" {
