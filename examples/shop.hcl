@@ -9,6 +9,7 @@
 # A new version gets a tenth of the requests until it is promoted:
 #
 #   orch job run -detach -var version=2 examples/shop.hcl
+#   orch job why shop        # repeat until the canaries are healthy and wait for the promotion
 #   orch job promote shop
 variable "version" {
   type    = string
