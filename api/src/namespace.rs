@@ -8,6 +8,8 @@ use orch_model::StateIndex;
 use orch_model::namespace::{NamespaceSpec, Permitted};
 use orch_model::node_pool::NodePool as NodePoolSpec;
 
+use crate::json::Blob;
+
 /// A namespace.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct Namespace {
@@ -31,6 +33,9 @@ pub struct Namespace {
     pub required_extra_claims: BTreeMap<String, String>,
     /// Claims that `extra_claims` of an `identity` block can ask for.
     pub optional_extra_claims: BTreeMap<String, String>,
+    /// Changes with its content. Servers set it, and ignore it in a request.
+    #[json(omit_empty)]
+    pub hash: Option<Blob>,
     /// Index of its creation.
     pub create_index: u64,
     /// Index of its last change.
@@ -75,6 +80,9 @@ pub struct NodePool {
     /// How long its nodes are kept while they are down; absent for the servers' `node_gc_threshold`.
     #[json(rename = "NodeGCThreshold", omit_empty)]
     pub node_gc_threshold: Option<Nanos>,
+    /// Changes with its content. Servers set it, and ignore it in a request.
+    #[json(omit_empty)]
+    pub hash: Option<Blob>,
     /// Index of its creation.
     pub create_index: u64,
     /// Index of its last change.
@@ -129,6 +137,7 @@ impl Namespace {
             quota: spec.quota.clone(),
             required_extra_claims: spec.required_claims.clone(),
             optional_extra_claims: spec.optional_claims.clone(),
+            hash: None,
             create_index: spec.create_index.0,
             modify_index: spec.modify_index.0,
             ..Self::default()
@@ -186,6 +195,7 @@ impl NodePool {
             meta: meta.clone(),
             scheduler_configuration: has_settings.then_some(settings),
             node_gc_threshold: *node_gc_threshold,
+            hash: None,
             create_index: create_index.0,
             modify_index: modify_index.0,
         }

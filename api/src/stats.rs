@@ -35,6 +35,9 @@ pub struct ResourceUsage {
     pub cpu_stats: CpuStats,
     /// Disks and network.
     pub io_stats: IoStats,
+    /// Always empty, because devices are not measured. Clients of Nomad expect the field.
+    #[json(never_null)]
+    pub device_stats: Vec<serde_json::Value>,
 }
 
 /// I/O since the start, in bytes; 0 if the host does not measure it.
@@ -108,6 +111,8 @@ pub struct HostStats {
     pub disk_stats: Vec<HostDiskStats>,
     /// The disk that holds the allocation directories.
     pub alloc_dir_stats: HostDiskStats,
+    /// Always empty, because devices are not measured. Clients of Nomad expect the field.
+    pub device_stats: Vec<serde_json::Value>,
     /// Seconds since the machine started.
     pub uptime: u64,
     /// Time of the measurement, in nanoseconds since the epoch.

@@ -133,6 +133,7 @@ impl TaskMeter {
                     .map(str::to_owned)
                     .to_vec(),
             },
+            device_stats: Vec::new(),
             io_stats: IoStats {
                 read_bytes: stats.io_read_bytes,
                 write_bytes: stats.io_write_bytes,

@@ -74,6 +74,7 @@ impl HostMeter {
             cpu,
             disk_stats: disks(),
             alloc_dir_stats: filesystem(&self.alloc_dir).map(disk_stats).unwrap_or_default(),
+            device_stats: Vec::new(),
             uptime: sysinfo::System::uptime().unwrap_or(0),
             timestamp: self.clock.now().0,
         }

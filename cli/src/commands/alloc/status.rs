@@ -291,7 +291,7 @@ fn device_table(devices: &[AllocatedDeviceResource]) -> Table {
 
 /// Memory, CPU and I/O usage of a task.
 fn usage_tables(task: &str, usage: &ResourceUsage, style: Style) -> String {
-    let ResourceUsage { memory_stats: memory, cpu_stats: cpu, io_stats: io } = usage;
+    let ResourceUsage { memory_stats: memory, cpu_stats: cpu, io_stats: io, device_stats: _ } = usage;
     let mut memory_table = Table::new(["Usage", "Max Usage", "RSS", "Cache", "Swap", "Kernel", "OOM Kills"]);
     let sizes = [memory.usage, memory.max_usage, memory.rss, memory.cache, memory.swap, memory.kernel_usage].map(size);
     memory_table.row(sizes.into_iter().chain([memory.oom_kills.to_string()]));

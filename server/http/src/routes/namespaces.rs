@@ -34,7 +34,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn all(call: Call) -> Result<Response, Error> {
     query::list(&call, &SCOPES, |view, read| {
-        let mut namespaces = collect_namespaces(view);
+        let mut namespaces: Vec<_> = collect_namespaces(view).into_iter().map(with_hash).collect();
         let acl = &read.visible.acl;
         namespaces.retain(|it| it.name.starts_with(&read.prefix) && acl.knows_namespace(&it.name));
         page(
@@ -60,7 +60,7 @@ pub(crate) fn collect_namespaces(view: &View) -> Vec<Namespace> {
 async fn read_namespace(call: Call, name: String) -> Result<Response, Error> {
     query::object(&call, &SCOPES, |view| {
         let namespace = collect_namespaces(view).into_iter().find(|namespace| namespace.name == name);
-        namespace.ok_or_else(|| Error::not_found(format!("Namespace not found: {name:?}")))
+        namespace.map(with_hash).ok_or_else(|| Error::not_found(format!("Namespace not found: {name:?}")))
     })
     .await
 }
@@ -78,4 +78,9 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
     }
     let namespace = given.to_model().map_err(Error::invalid)?;
     call.write_plain(Command::PutNamespace(commands::PutNamespace { namespace: namespace.into() })).await
+}
+
+fn with_hash(namespace: Namespace) -> Namespace {
+    let content = Namespace { create_index: 0, modify_index: 0, ..namespace.clone() };
+    Namespace { hash: super::acl::hash(&content).ok(), ..namespace }
 }

@@ -65,7 +65,7 @@ async fn scaling(call: Call, name: String) -> Result<Response, Error> {
 
 async fn all(call: Call) -> Result<Response, Error> {
     query::list(&call, &SCOPES, |view, read| {
-        let mut pools = collect_pools(view);
+        let mut pools: Vec<_> = collect_pools(view).into_iter().map(with_hash).collect();
         let acl = &read.visible.acl;
         pools.retain(|pool| {
             pool.name.starts_with(&read.prefix) && acl.allows_node_pool(&pool.name, NodePoolCapability::Read)
@@ -97,7 +97,7 @@ pub(crate) fn collect_pools(view: &View) -> Vec<NodePool> {
 
 fn find(view: &View, name: &str) -> Result<NodePool, Error> {
     let pool = collect_pools(view).into_iter().find(|pool| pool.name == name);
-    pool.ok_or_else(|| Error::not_found("node pool not found"))
+    pool.map(with_hash).ok_or_else(|| Error::not_found("node pool not found"))
 }
 
 async fn read_pool(call: Call, name: String) -> Result<Response, Error> {
@@ -134,4 +134,9 @@ async fn nodes_of(call: Call, name: String) -> Result<Response, Error> {
 
 async fn jobs_of(call: Call, name: String) -> Result<Response, Error> {
     jobs::list_where(&call, &|job| job.node_pool == name).await
+}
+
+fn with_hash(pool: NodePool) -> NodePool {
+    let content = NodePool { create_index: 0, modify_index: 0, ..pool.clone() };
+    NodePool { hash: super::acl::hash(&content).ok(), ..pool }
 }

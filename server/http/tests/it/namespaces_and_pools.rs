@@ -90,3 +90,17 @@ async fn a_node_pool_is_created_shown_and_deleted() {
     assert_eq!(send(&router, Method::DELETE, "/v1/node/pool/gpu", "").await.status, 200);
     assert_eq!(get(&router, "/v1/node/pool/gpu").await.body, "node pool not found");
 }
+
+#[tokio::test]
+async fn the_hash_of_a_namespace_or_pool_changes_only_with_its_content() {
+    let router = router(Some(small_cluster()), None);
+    for path in ["/v1/namespace/team", "/v1/node/pool/team"] {
+        let hash_with = async |description: &str| {
+            put(&router, path, &json!({"Name": "team", "Description": description}).to_string()).await;
+            get(&router, path).await.json()["Hash"].as_str().unwrap().to_owned()
+        };
+        let first = hash_with("a").await;
+        assert_ne!(hash_with("b").await, first);
+        assert_eq!(hash_with("a").await, first);
+    }
+}
