@@ -2,12 +2,18 @@
 
 use orch_model::diff::{DiffType, FieldDiff, JobDiff, ObjectDiff, TaskDiff, TaskGroupDiff};
 
+use super::diff_names::in_job_file_terms;
+use crate::env::is_called_nomad;
 use crate::output::{Style, printable};
 
-/// Renders `diff`. Unchanged parts are shown only if `verbose`.
+/// Renders `diff`. If `verbose`, and for scripts that call `nomad`, it keeps unchanged fields and the names of the API.
 pub(super) fn render(diff: &JobDiff, verbose: bool, style: Style) -> String {
     let mut renderer = DiffRenderer { style, verbose, lines: String::new() };
-    renderer.job(diff);
+    if verbose || is_called_nomad() {
+        renderer.job(diff);
+    } else {
+        renderer.job(&in_job_file_terms(diff.clone()));
+    }
     renderer.lines
 }
 
@@ -154,6 +160,8 @@ mod tests {
         }
 
 "#;
-        assert_eq!(render(&diff, false, Style::Plain), expected);
+        assert_eq!(render(&diff, true, Style::Plain), expected);
+        let short = render(&diff, false, Style::Plain);
+        assert!(short.contains("+/- count: ") && short.contains("+/- config {") && !short.contains("args"), "{short}");
     }
 }

@@ -114,7 +114,7 @@ mod tests {
         let changed =
             JobDiff { r#type: DiffType::Edited, id: "web".into(), fields: vec![priority], ..JobDiff::default() };
         let expected = "Version     = 1\nStable      = false\nSubmit Date =\nDiff        =\n\
-            +/- Job: \"web\"\n+/- Priority: \"50\" => \"60\"\n";
+            +/- Job: \"web\"\n+/- priority: \"50\" => \"60\"\n";
         assert_eq!(version(&job(1), Some(&changed), false, Style::Plain).unwrap(), expected);
         let plain = version(&job(0), None, false, Style::Plain).unwrap();
         assert_eq!(plain, "Version     = 0\nStable      = true\nSubmit Date =\n");

@@ -5,6 +5,7 @@ pub(crate) mod allocs;
 mod children;
 mod deployments;
 mod diff;
+mod diff_names;
 mod dispatch;
 mod eval;
 pub(crate) mod file;
