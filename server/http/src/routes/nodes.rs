@@ -112,10 +112,13 @@ async fn purge(call: Call, id: String) -> Result<Response, Error> {
 }
 
 async fn allocations_of(call: Call, id: String) -> Result<Response, Error> {
-    let id: NodeId = ids::parse(&id, MISSING)?;
-    query::list(&call, &[Scope::Node(Table::Allocs, id)], |view, read| {
+    // A text that is no ID names an unknown node, whose list is empty.
+    let id: Option<NodeId> = id.parse().ok();
+    let scope = id.map_or(Scope::Table(Table::Nodes), |id| Scope::Node(Table::Allocs, id));
+    query::list(&call, &[scope], |view, read| {
         let readable = read.visible.with(&[Capability::ReadJob]);
-        let allocs = view.allocs_of_node(&id).filter(|alloc| readable.includes(&alloc.job.namespace));
+        let allocs = id.iter().flat_map(|id| view.allocs_of_node(id));
+        let allocs = allocs.filter(|alloc| readable.includes(&alloc.job.namespace));
         Ok(Page::whole(allocs.map(|alloc| allocations::full(view, alloc)).collect()))
     })
     .await

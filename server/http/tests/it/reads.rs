@@ -280,3 +280,9 @@ async fn allocations_can_be_limited_to_a_node_or_a_job() {
         assert_eq!(ids, expected.iter().map(|number| uuid(*number).to_string()).collect::<Vec<_>>(), "{query}");
     }
 }
+
+#[tokio::test]
+async fn a_text_that_is_no_id_of_a_node_has_no_allocations() {
+    let answer = get(&router(Some(small_cluster()), None), "/v1/node/none/allocations").await;
+    assert_eq!((answer.status.as_u16(), answer.body.trim()), (200, "[]"));
+}
