@@ -66,7 +66,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::put(
             "/v1/acl/token/{accessor_id}",
             Access::Management,
-            "Update name, type, policies and roles of a token",
+            "Update name, type, policies and roles of a token; creates an unknown one that has a `SecretID` and no `CreateIndex`",
             update,
         ).at_home(Home::OfToken)
         .takes::<AclToken>()
@@ -182,10 +182,14 @@ async fn create(mut call: Call) -> Result<Response, Error> {
     if view.acl_token(&id).is_some() {
         return write_update(&call, &view, id, given).await;
     }
+    write_new(&call, &view, id, &given).await
+}
+
+async fn write_new(call: &Call, view: &View, id: AclTokenId, given: &AclToken) -> Result<Response, Error> {
     let created = now();
-    let expires = expiry(&call, &given, created)?;
+    let expires = expiry(call, given, created)?;
     let token = NewToken { id, secret: id_or_new(given.secret_id.reveal(), "SecretID")?, created, expires };
-    write(&call, commands::ChangeAcl::CreateToken(token.seal(&call, definition(&view, &given)?)?), id).await
+    write(call, commands::ChangeAcl::CreateToken(token.seal(call, definition(view, given)?)?), id).await
 }
 
 async fn update(mut call: Call, id: String) -> Result<Response, Error> {
@@ -196,6 +200,11 @@ async fn update(mut call: Call, id: String) -> Result<Response, Error> {
     }
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
     let id = id.parse().map_err(|_| Error::not_found(MISSING))?;
+    // A token that was read from a cluster has an index. Writing it back must not undo its deletion.
+    let is_upload = !given.secret_id.reveal().is_empty() && given.create_index == 0;
+    if is_upload && view.acl_token(&id).is_none() {
+        return write_new(&call, &view, id, &given).await;
+    }
     write_update(&call, &view, id, given).await
 }
 

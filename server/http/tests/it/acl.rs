@@ -214,3 +214,17 @@ async fn the_agent_decides_who_gets_the_first_token_and_how_long_tokens_may_last
     let refused = ask(&router, "PUT", "/v1/acl/identity/client-introduction-token", manager, "").await.body;
     assert!(refused.contains("TTL is 9s: `client_introduction` permits at most 8s"), "{refused}");
 }
+
+#[tokio::test]
+async fn a_token_is_uploaded_with_its_own_ids_but_no_update_brings_a_deleted_one_back() {
+    let servers = small_cluster();
+    let (_, manager) = new_token(&servers, &[], None);
+    let router = router(&servers);
+    let path = "/v1/acl/token/11111111-2222-4333-8444-555555555555";
+    let secret = "66666666-7777-4888-9999-000000000000";
+    assert_eq!(ask(&router, "PUT", path, &manager, r#"{"Type":"management"}"#).await.status, 404);
+    let made = ask(&router, "PUT", path, &manager, format!(r#"{{"Type":"management","SecretID":"{secret}"}}"#)).await;
+    assert_eq!(made.status, 200, "{}", made.body);
+    assert_eq!(ask(&router, "DELETE", path, secret, "").await.status, 200);
+    assert_eq!(ask(&router, "PUT", path, &manager, made.body).await.status, 404);
+}
