@@ -200,6 +200,9 @@ pub struct SchedulerSetResponse {
     pub updated: bool,
     /// The index of the write.
     pub index: u64,
+    /// Names a setting that has no effect.
+    #[json(omit_empty)]
+    pub warnings: String,
 }
 
 impl SchedulerConfiguration {

@@ -195,7 +195,7 @@ impl AuthMethod {
     /// Validates what does not depend on other records.
     pub fn check(&self) -> Result<(), String> {
         check_name("auth method", &self.name, is_plain, "letters, digits and -")?;
-        let AuthMethodConfig { public_keys, jwks_url, discovery_url, client_id, redirect_uris, .. } = &self.config;
+        let AuthMethodConfig { public_keys, jwks_url, discovery_url, client_id, .. } = &self.config;
         let sources = [!public_keys.is_empty(), !jwks_url.is_empty(), !discovery_url.is_empty()];
         let sources = sources.into_iter().filter(|is_set| *is_set).count();
         match self.kind {
@@ -206,9 +206,6 @@ impl AuthMethod {
                 Err("an OIDC auth method needs OIDCDiscoveryURL".into())
             }
             AuthMethodKind::Oidc if client_id.is_empty() => Err("an OIDC auth method needs OIDCClientID".into()),
-            AuthMethodKind::Oidc if redirect_uris.is_empty() => {
-                Err("an OIDC auth method needs AllowedRedirectURIs, such as http://localhost:4649/oidc/callback".into())
-            }
             AuthMethodKind::Jwt | AuthMethodKind::Oidc => Ok(()),
         }
     }

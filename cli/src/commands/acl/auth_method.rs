@@ -158,6 +158,12 @@ pub(super) async fn run(context: &Context, command: AuthMethodCommand) -> Comman
             (client.put_acl_auth_method(&method).await?, format)
         }
     };
+    if method.r#type == "OIDC" && method.config.allowed_redirect_uris.is_empty() {
+        terminal::err(
+            "Warning: every login is refused until the method has AllowedRedirectURIs, such as \
+             http://localhost:4649/oidc/callback",
+        );
+    }
     terminal::out(if format.is_requested() { format.render(&method)? } else { detail(&method)? });
     Ok(SUCCESS)
 }

@@ -147,6 +147,9 @@ async fn put(call: Call, name: String) -> Result<Response, Error> {
     };
     method.check().map_err(Error::invalid)?;
     let name = method.name.clone();
+    if method.kind == AuthMethodKind::Oidc && method.config.redirect_uris.is_empty() {
+        tracing::warn!(auth_method = name, "OIDC auth method has no AllowedRedirectURIs: every login is refused");
+    }
     let index = change(&call, ChangeLogin::PutMethod(Box::new(method))).await?.index;
     let view = control.view(Consistency::Stale).await?;
     call.written(&shape(view.auth_method(&name).ok_or_else(|| Error::not_found(MISSING))?)?, index)

@@ -138,7 +138,6 @@ async fn set_scheduler_configuration(mut call: Call) -> Result<Response, Error> 
         given = shown.take();
     }
     let wanted: SchedulerConfiguration = body::decode(given)?;
-    refuse_unsupported(&wanted)?;
     let mut config = wanted.to_model().map_err(|error| Error::invalid(error.to_string()))?;
     let rules = call.agent.control()?.view(Consistency::Stale).await?.rules();
     if rules < RULES_WITH_PREEMPTION {
@@ -157,19 +156,20 @@ async fn set_scheduler_configuration(mut call: Call) -> Result<Response, Error> 
         }
         Err(error) => return Err(error),
     };
-    call.written(&SchedulerSetResponse { updated, index: index.0 }, index)
+    let warnings = ignored_setting(&wanted).unwrap_or_default();
+    if !warnings.is_empty() {
+        // Clients of Nomad do not show the field.
+        tracing::warn!(warnings, "ignoring a scheduler setting");
+    }
+    call.written(&SchedulerSetResponse { updated, index: index.0, warnings }, index)
 }
 
-/// Rejects settings without effect, except for the values that `GET` returns.
-fn refuse_unsupported(wanted: &SchedulerConfiguration) -> Result<(), Error> {
+/// The warning for a setting without effect, unless it has the value that `GET` returns.
+fn ignored_setting(wanted: &SchedulerConfiguration) -> Option<String> {
     let limit = wanted.node_limit_for_feasibility_checks;
     let shown = SchedulerConfiguration::of(&SchedulerConfig::default()).node_limit_for_feasibility_checks;
-    if limit != 0 && limit != shown {
-        return Err(Error::invalid(format!(
-            "NodeLimitForFeasibilityChecks: the scheduler checks every node, so {limit} would have no effect: leave it out"
-        )));
-    }
-    Ok(())
+    (limit != 0 && limit != shown)
+        .then(|| format!("NodeLimitForFeasibilityChecks: {limit} is ignored, because the scheduler checks every node"))
 }
 
 async fn brake(call: Call) -> Result<Response, Error> {

@@ -165,3 +165,18 @@ async fn an_anonymous_caller_sends_only_small_bodies_whatever_its_policy_allows(
         assert_eq!(ask(&router, "PUT", "/v1/jobs", token, body(padding)).await.status, 200);
     }
 }
+
+#[tokio::test]
+async fn an_oidc_method_without_redirect_uris_is_stored_and_refuses_every_login() {
+    let servers = Servers::new();
+    let router = router(&servers);
+    let (_, management) = new_token(&servers, &[], None);
+    let config = json!({"OIDCDiscoveryURL": "https://localhost", "OIDCClientID": "orch"});
+    let method =
+        json!({"Name": "sso", "Type": "OIDC", "TokenLocality": "local", "MaxTokenTTL": "1h", "Config": config});
+    let created = ask(&router, "PUT", "/v1/acl/auth-method", &management, method.to_string()).await;
+    assert_eq!(created.status, StatusCode::OK, "{}", created.body);
+    let login = json!({"AuthMethodName": "sso", "RedirectURI": "http://localhost/back", "ClientNonce": "once"});
+    let refused = ask(&router, "PUT", "/v1/acl/oidc/auth-url", "", login.to_string()).await;
+    assert_eq!(refused.body, "unauthorized redirect URI: http://localhost/back");
+}

@@ -40,15 +40,16 @@ async fn servers_join_by_address_and_failures_are_reported() {
 }
 
 #[tokio::test]
-async fn scheduler_settings_without_effect_are_refused_by_name() {
+async fn scheduler_settings_without_effect_are_taken_with_a_warning() {
     let router = router(Some(small_cluster()), None);
     let path = "/v1/operator/scheduler/configuration";
     let shown = get(&router, path).await.json()["SchedulerConfig"].clone();
     assert_eq!(put(&router, path, &shown.to_string()).await.json()["Updated"], true);
     assert_eq!(put(&router, path, r#"{"SchedulerAlgorithm":"spread"}"#).await.json()["Updated"], true);
     let limit = json!({ "NodeLimitForFeasibilityChecks": 7 }).to_string();
-    let refused = put(&router, path, &limit).await;
-    assert!(refused.status == 400 && refused.body.starts_with("NodeLimitForFeasibilityChecks"), "{}", refused.body);
+    let taken = put(&router, path, &limit).await.json();
+    assert_eq!(taken["Updated"], true);
+    assert!(taken["Warnings"].as_str().unwrap().starts_with("NodeLimitForFeasibilityChecks: 7 is ignored"));
     // Before the first change, system jobs may preempt others; a change that leaves the types out turns all off.
     assert_eq!(shown["PreemptionConfig"]["SystemSchedulerEnabled"], true);
     let preemption = || async { get(&router, path).await.json()["SchedulerConfig"]["PreemptionConfig"].clone() };
