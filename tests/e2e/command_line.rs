@@ -251,6 +251,8 @@ fn commands_inspect_and_control_a_job_and_its_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let backup = directory.path().join("state.snap").display().to_string();
     assert_eq!(cli.ok(["operator", "snapshot", "save", &backup]), format!("State file written to {backup}\n"));
+    let summary: serde_json::Value = cli.ok(["operator", "snapshot", "inspect", "-json", &backup]).parse().unwrap();
+    assert!(summary["Meta"]["Index"].is_u64() && summary["Meta"]["Index"] == summary["Meta"]["index"], "{summary}");
     let contents = cli.ok(["operator", "snapshot", "inspect", &backup]);
     assert!(contents.contains("Cluster ID") && contents.contains("Alloc"), "{contents}");
     let missing = cli.run(["job", "status", "nothing-like-it"]);

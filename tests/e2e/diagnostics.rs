@@ -30,6 +30,8 @@ fn profiles_and_facts_of_the_machine_need_enable_debug() {
     let made = cluster.cli().ok(["operator", "debug", "-duration=1s", "-pprof-duration=1s", &output]);
     let archive = std::path::Path::new(made.split_whitespace().last().unwrap());
     assert!(archive.join(format!("client/{node}/cpu.pprof")).exists());
+    let index: Vec<String> = serde_json::from_slice(&fs::read(archive.join("index.json")).unwrap()).unwrap();
+    assert!(index.contains(&format!("client/{node}/cpu.pprof")), "{index:?}");
     assert!(fs::read_to_string(archive.join("errors.txt")).unwrap().contains("enable_debug"), "of the server");
 }
 

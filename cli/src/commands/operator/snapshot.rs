@@ -162,9 +162,21 @@ fn write(file: &Path, content: &[u8]) -> std::io::Result<()> {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct SnapshotSummary {
-    meta: Manifest,
+    meta: SnapshotMeta,
     size: u64,
     stats: Vec<RecordStats>,
+}
+
+/// The manifest, and those of its values that Nomad has too, under Nomad's names.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SnapshotMeta {
+    #[serde(flatten)]
+    manifest: Manifest,
+    index: u64,
+    size: u64,
+    /// Of the archive's format.
+    version: u32,
 }
 
 /// Number and size of the records of one kind.
@@ -174,20 +186,23 @@ struct RecordStats {
     name: String,
     count: u64,
     size: u64,
+    /// Nomad's name for `size`.
+    sum: u64,
 }
 
 fn inspect(file: &Path) -> anyhow::Result<SnapshotSummary> {
     let archive = File::open(file)?;
     let size = archive.metadata()?.len();
-    let (meta, state) = backup::read(BufReader::new(archive), &std::env::temp_dir())?;
+    let (manifest, state) = backup::read(BufReader::new(archive), &std::env::temp_dir())?;
+    let meta = SnapshotMeta { index: manifest.index.0, size, version: manifest.format, manifest };
     let kinds = backup::contents(state)?;
-    let stats = kinds.into_iter().map(|(name, (count, size))| RecordStats { name, count, size }).collect();
+    let stats = kinds.into_iter().map(|(name, (count, size))| RecordStats { name, count, size, sum: size }).collect();
     Ok(SnapshotSummary { meta, size, stats })
 }
 
 impl SnapshotSummary {
     fn render(&self, context: &Context) -> String {
-        let Manifest { format, version, rules, index, cluster_id, time, needs_key } = &self.meta;
+        let Manifest { format, version, rules, index, cluster_id, time, needs_key } = &self.meta.manifest;
         let time = jiff::Timestamp::from_nanosecond(i128::from(time.0)).map(|time| time.to_string());
         let mut pairs = Pairs::new();
         pairs
@@ -202,7 +217,7 @@ impl SnapshotSummary {
             pairs.add("Secrets", format!("lost without {key}.key of a server"));
         }
         let mut table = Table::new(["Type", "Count", "Size"]);
-        for RecordStats { name, count, size } in &self.stats {
+        for RecordStats { name, count, size, sum: _ } in &self.stats {
             table.row([name.clone(), count.to_string(), size.to_string()]);
         }
         format!("{}\n{}", pairs.render(), table.render(context.style))

@@ -1,6 +1,7 @@
 //! Writes answers of the API and logs of agents into a directory. A failed request is noted, and ends nothing else.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
@@ -77,11 +78,18 @@ pub(super) struct Capture<'a> {
     directory: &'a Path,
     is_stale: bool,
     failures: RefCell<Vec<String>>,
+    files: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Capture<'a> {
     pub(super) fn new(client: &Client, directory: &'a Path, is_stale: bool) -> Self {
-        Self { client: client.in_namespace("*"), directory, is_stale, failures: RefCell::default() }
+        Self {
+            client: client.in_namespace("*"),
+            directory,
+            is_stale,
+            failures: RefCell::default(),
+            files: RefCell::default(),
+        }
     }
 
     pub(super) async fn cluster(&self) -> anyhow::Result<()> {
@@ -139,10 +147,11 @@ impl<'a> Capture<'a> {
         }
     }
 
-    /// Writes the list of failed requests, and returns their number.
+    /// Writes the lists of failed requests and of files. Returns the number of failures.
     pub(super) fn finish(self) -> anyhow::Result<usize> {
         let failures = self.failures.take();
         self.write("errors.txt", &redact::text(&failures.concat()))?;
+        self.write("index.json", &to_json(&self.files.take())?)?;
         Ok(failures.len())
     }
 
@@ -193,6 +202,8 @@ impl<'a> Capture<'a> {
     fn create(&self, name: &str) -> anyhow::Result<File> {
         let path = self.directory.join(name);
         let created = fs::create_dir_all(path.parent().unwrap_or(self.directory)).and_then(|()| File::create(&path));
-        created.with_context(|| format!("cannot create {}", path.display()))
+        let file = created.with_context(|| format!("cannot create {}", path.display()))?;
+        self.files.borrow_mut().insert(name.to_owned());
+        Ok(file)
     }
 }
