@@ -32,6 +32,8 @@ pub(super) struct Group<'s> {
     pub(super) drains: &'s Drains,
     /// The latest deployment, if it is one of the current version.
     pub(super) deployment: Option<&'s Deployment>,
+    /// Whether that deployment has failed only because its allocations were ready too late.
+    pub(super) has_recovered: bool,
     pub(super) unplaced: Option<&'s Unplaced>,
     /// The nodes that cannot take the unplaced allocations.
     pub(super) excluded: Vec<ExcludedNodes>,
@@ -294,6 +296,11 @@ impl Group<'_> {
         let id = deployment.id;
         match deployment.status {
             DeploymentStatus::Paused => reasons.push(Weight::Stuck, pause_reason(deployment)),
+            DeploymentStatus::Failed if self.has_recovered => {
+                let text = format!("Deployment {id}: {}; its allocations are ready now", deployment.description());
+                let command = command("job retry", &self.job.namespace, &[self.job.id.as_str()]);
+                reasons.push(Weight::Stuck, Reason { text, command, ..Reason::default() });
+            }
             DeploymentStatus::Failed => {
                 let text = format!("Deployment {id}: {}", deployment.description());
                 let command = command("deployment status", &self.job.namespace, &[&short_id(&id)]);

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_api::why::{ExcludedNodes, JobHealth, JobReasons, NamedNode, Reason};
+use orch_model::deployment::DeploymentReason;
 use orch_model::evaluation::{EvalStatus, Explanation, Unplaced};
 use orch_model::job::{JobStatus, TaskGroup};
-use orch_model::{Allocation, Job, Node, Timestamp};
+use orch_model::{Allocation, Deployment, Job, Node, Timestamp};
 use orch_scheduler::dependencies::Targets;
 use orch_state::{JobRow, State};
 
@@ -36,6 +37,7 @@ pub(crate) fn explain_job<'s>(
         return JobReasons { summary, groups: Vec::new(), health: Some(health), cause: None, failing_deployment: None };
     }
     let deployment = state.latest_deployment(&job.key()).filter(|latest| latest.job == job.version_key());
+    let has_recovered = unplaced.is_empty() && deployment.is_some_and(|latest| has_recovered(state, latest));
     let mut targets = Targets::new(state);
     let mut allocs = allocs_by_group(state, job);
     let unplaced: BTreeMap<_, _> = unplaced.iter().map(|unplaced| (unplaced.group.as_str(), unplaced)).collect();
@@ -49,7 +51,8 @@ pub(crate) fn explain_job<'s>(
         });
         let (allocs, deployment) = (allocs.remove(spec.name.as_str()).unwrap_or_default(), deployment.map(Arc::as_ref));
         let (tally, excluded) = (Tally::of(job, &allocs), excluded.unwrap_or_default());
-        Group { state, job, spec, allocs, tally, drains, deployment, unplaced, excluded, standing, now }.explain()
+        Group { state, job, spec, allocs, tally, drains, deployment, has_recovered, unplaced, excluded, standing, now }
+            .explain()
     };
     let groups: Vec<_> = job.task_groups.iter().map(explain).collect();
     let first = groups.iter().filter(|group| !group.report.reasons.is_empty()).min_by_key(|group| group.weight);
@@ -70,6 +73,17 @@ pub(crate) fn explain_job<'s>(
         health: worst_health(job, &groups.iter().map(|group| group.health).collect::<Vec<_>>()),
         groups: groups.into_iter().map(|group| group.report).collect(),
     }
+}
+
+/// Whether a deployment has failed for the health of its allocations, which are all ready by now.
+fn has_recovered(state: &State, deployment: &Deployment) -> bool {
+    if !matches!(deployment.reason, DeploymentReason::ProgressDeadline(_) | DeploymentReason::UnhealthyAllocs(_)) {
+        return false;
+    }
+    let own = state.allocs_of_job(deployment.job_key()).filter(|alloc| alloc.deployment_id == Some(deployment.id));
+    let mut wanted =
+        own.filter(|alloc| alloc.next.is_none() && !alloc.desired.is_stop() && !alloc.has_succeeded()).peekable();
+    wanted.peek().is_some() && wanted.all(|alloc| alloc.is_ready())
 }
 
 /// A service at 0 is not complete, though its migration is.

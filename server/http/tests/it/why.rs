@@ -13,7 +13,8 @@ use orch_model::plan::{Placement, Plan, Stop};
 use orch_model::{Deployment, DeploymentId, Job, Nanos, RaftId, StateIndex, Timestamp, testing};
 use orch_state::Command;
 use orch_state::commands::{
-    DrainRequest, NodeTransition, NodeTransitions, PutEvals, RegisterNode, SetDrain, SetJobStability, UpdateAllocs,
+    ChangeDeployment, DeploymentChange, DeploymentFailure, DrainRequest, NodeTransition, NodeTransitions, PutEvals,
+    RegisterNode, SetDrain, SetJobStability, UpdateAllocs,
 };
 use serde_json::{Value, json};
 
@@ -97,8 +98,8 @@ async fn a_service_is_failing_after_its_failed_allocations_are_collected() {
     assert_eq!((&why["Health"], &why["Summary"]["Command"]), (&json!("failing"), &json!("orch job eval web")));
 }
 
-#[tokio::test]
-async fn an_allocation_that_recovers_after_its_deadline_must_be_replaced() {
+/// The job `late`, whose allocation runs, but was not healthy in time.
+fn late_deployment() -> (Arc<Servers>, DeploymentId) {
     let servers = Servers::new();
     let key = servers.register(job("late"), 1000).key();
     let plan = servers.plan(&key, 1000);
@@ -109,6 +110,28 @@ async fn an_allocation_that_recovers_after_its_deadline_must_be_replaced() {
     let deployment = Some(Deployment::new(id, plan.job.clone(), StateIndex(0), 50, groups.into()));
     servers.commit(Plan { placements: vec![Placement { deployment: Some(id), ..placement(1) }], deployment, ..plan });
     servers.report(1, ClientStatus::Running, Some(false));
+    (servers, id)
+}
+
+#[tokio::test]
+async fn a_retry_is_advised_if_a_deployment_has_failed_only_by_its_deadline() {
+    for (failure, status, command) in [
+        (DeploymentFailure::ProgressDeadline, ClientStatus::Running, "orch job retry late"),
+        (DeploymentFailure::ProgressDeadline, ClientStatus::Pending, "orch deployment status 00000000"),
+        (DeploymentFailure::ByUser, ClientStatus::Running, "orch deployment status 00000000"),
+    ] {
+        let (servers, id) = late_deployment();
+        servers.report(1, status, Some(false));
+        let change = DeploymentChange::Fail(failure);
+        servers.write(Command::ChangeDeployment(ChangeDeployment { id, change, eval_id: eval_id(7) }));
+        let why = get(&router(Some(servers), None), "/v1/orch/job/late/why").await.json();
+        assert_eq!(why["Summary"]["Command"], command, "{why}");
+    }
+}
+
+#[tokio::test]
+async fn an_allocation_that_recovers_after_its_deadline_must_be_replaced() {
+    let (servers, _) = late_deployment();
     let why = get(&router(Some(servers), None), "/v1/orch/job/late/why").await.json();
     assert_eq!(
         (&why["Health"], &why["Summary"]["Command"]),
