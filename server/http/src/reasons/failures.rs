@@ -11,6 +11,7 @@ use orch_scheduler::reconcile::reschedule_due;
 
 use super::cause::{Problem, ProblemKind, problem_of};
 use super::group::Group;
+use super::warm_up::is_warming_up;
 use super::{count, verb};
 
 /// Different problems of a group that are named.
@@ -50,6 +51,8 @@ impl Group<'_> {
         let mut troubled = Vec::new();
         for alloc in self.allocs.iter().filter(|it| it.next.is_none() && !it.desired.is_stop()) {
             let problem = problem_of(alloc, self.now).map(|problem| problem.with_volume_command(self.state, alloc));
+            let problem =
+                problem.filter(|problem| problem.kind != ProblemKind::Check || !is_warming_up(alloc, self.now));
             troubled.extend(self.outlook(alloc, problem.as_ref()).map(|next| (alloc, problem, next)));
         }
         troubled.sort_by_key(|(alloc, ..)| std::cmp::Reverse(alloc.create_index));

@@ -24,6 +24,7 @@ mod tally;
 mod volume_moves;
 mod volume_notices;
 mod volumes;
+mod warm_up;
 
 pub(crate) use alloc::explain_alloc;
 pub(crate) use drain::drains;
