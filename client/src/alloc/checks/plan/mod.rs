@@ -241,6 +241,8 @@ impl Planner<'_> {
                 let method = if check.method.is_empty() { "GET".to_owned() } else { check.method.to_ascii_uppercase() };
                 format!("check {method} {}", check.path)
             }
+            // The default name only repeats the service. Arguments may be secret.
+            "script" | "exec" if check.name.starts_with("service: ") => format!("check {}", check.command),
             "script" | "exec" => format!("check {:?}", check.name),
             other => format!("{other} check"),
         }

@@ -195,3 +195,17 @@ fn a_command_has_the_variables_of_its_own_task() {
     let probe = &*planned.services[0].checks[0].probe;
     assert!(matches!(probe, Probe::Script { task: 1, command, .. } if command == &["1"]), "{probe:?}");
 }
+
+#[test]
+fn a_check_without_a_name_of_its_own_is_called_by_its_command() {
+    for (name, label) in [("service: \"db\" check", "check pg_isready"), ("ready", "check \"ready\"")] {
+        let check = ServiceCheck {
+            name: name.into(),
+            r#type: "script".into(),
+            command: "pg_isready".into(),
+            ..ServiceCheck::default()
+        };
+        let service = Service { checks: vec![check], ..Service::default() };
+        assert_eq!(plan_twins(&service, &|_| ServiceVariables::default(), None).services[0].checks[0].label, label);
+    }
+}
