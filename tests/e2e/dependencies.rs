@@ -32,6 +32,7 @@ fn a_migration_precedes_its_rollout_and_a_graph_outlives_its_leader() {
     let run = cli.ok(["job", "run", &file]);
     assert!(run.contains("Waiting for group \"migrate\" to complete"), "{run}");
     wait_for_allocs(&api, "ledger", &["migrate@0:complete", "web@0:running", "web@0:running"]);
+    assert_eq!(api.get("/v1/jobs/statuses?counts=true").unwrap()[0]["Wanted"], 2, "without the migration");
 
     cli.ok(["system", "gc"]);
     cli.ok(["job", "scale", "ledger", "web", "1"]);

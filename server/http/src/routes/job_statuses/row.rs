@@ -54,10 +54,12 @@ impl<'s> ListedJob<'s> {
             // No instance is missing, so the group has shrunk since.
             counts.lost = 0;
         }
+        // A migration that has completed is not missing from its service.
+        let is_done = |stage: &str| !self.row.job.is_batch() && matches!(stage, "completed" | "unneeded");
         JobStatusRow {
             health: self.health(),
             cause: Some(unwell.map(|reasons| reasons.summary.text.clone()).unwrap_or_default()),
-            wanted: Some(groups().map(|group| group.desired).sum()),
+            wanted: Some(groups().filter(|group| !is_done(&group.stage)).map(|group| group.desired).sum()),
             counts: Some(counts),
             images: Some(images(&self.row.job)),
             restarts: Some(self.restarts(state, now)),

@@ -35,12 +35,13 @@ function nextStep(job, reason) {
 /** @param {{job: Job, why: Why}} props */
 function Summary({ job, why: { Summary, Cause, Health, Groups: groups } }) {
   const running = (groups ?? []).reduce((sum, it) => sum + it.Running, 0);
+  const serving = (groups ?? []).filter((it) => it.Running).length;
   const isAllWell = Health === "healthy" && /^Group .*: \d+ of \d+ allocations? runs?$/.test(Summary.Text);
-  const title = isAllWell ? `${count(running, "allocation runs", "allocations run")} in ${groups?.length} groups` : withShortIds(Summary.Text);
+  const title = isAllWell ? `${count(running, "allocation runs", "allocations run")} in ${count(serving, "group", "groups")}` : withShortIds(Summary.Text);
   const tone = toneOf(Health ?? "");
   const command = Summary.Command || Cause?.Command;
   // After a failed deployment, only a new version replaces allocations.
-  const isFailedDeployment = !!command?.includes("deployment status");
+  const isFailedDeployment = !!command?.includes("deployment status") || Summary.Text.endsWith("its allocations are ready now");
   // An evaluation would leave skipped groups as they are. The graph offers the retry that runs them.
   const canEvaluate = !isTemplate(job) && !command?.includes("alloc stop") && !groups?.some(needsRetry);
   const retry = isFailedDeployment || Summary.Text.includes("its deployment has failed")
@@ -184,7 +185,8 @@ function look({ ClientStatus, DeploymentStatus, JobVersion }, job) {
 
 /** @param {{job: Job, why: Why, group: Group, allocations?: Allocation[], isLarge: boolean}} props A large job has counts in place of cells. */
 function GroupCard({ job, why, group, allocations, isLarge }) {
-  const { Desired = 0, Running = 0, Unplaced = 0, Counts, Reasons } = why.Groups?.find((it) => it.Name === group.Name) ?? {};
+  const { Desired = 0, Running = 0, Unplaced = 0, Counts, Reasons, Stage } = why.Groups?.find((it) => it.Name === group.Name) ?? {};
+  const isDone = Stage === "completed" || Stage === "unneeded";
   const own = (allocations ?? []).filter((it) => it.TaskGroup === group.Name).sort(byName);
   /** @type {Map<string, [classes: string, amount: number]>} */
   const legend = new Map();
@@ -210,7 +212,7 @@ function GroupCard({ job, why, group, allocations, isLarge }) {
     <div class="job-group">
       <h3><a href=${groupLink(job, group.Name)}>${group.Name}</a></h3>
       <span class="muted">${group.Tasks.map((task) => `${task.Name} (${program(task) || task.Driver})`).join(", ")}</span>
-      ${Desired > 0 && html`<${Bar} value=${Running} max=${Desired} tone="good">${number(Running)} / ${number(Desired)} running<//>`}
+      ${Desired > 0 && !isDone && html`<${Bar} value=${Running} max=${Desired} tone="good">${number(Running)} / ${number(Desired)} running<//>`}
       ${!job.Stop && !job.ParentID && html`<${Action} small label="Scale ${group.Name}" onClick=${() => scale(job, group)}>Scale<//>`}
     </div>
     ${cells.length > 0 && html`<div class="job-cells">${cells}</div>`}
