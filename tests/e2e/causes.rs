@@ -182,3 +182,13 @@ fn the_causes_of_a_failed_deployment_and_of_a_failed_launch_outlast_garbage_coll
     });
     causes_are_known().unwrap();
 }
+
+#[test]
+fn job_run_says_in_a_sentence_why_there_is_no_node() {
+    let cluster = Cluster::empty();
+    let dev = cluster.dev();
+    let elsewhere = "constraint {\n attribute = \"${attr.kernel.name}\"\n value = \"plan9\"\n}";
+    let file = cluster.write_job(&jobs::shell("web", 1, "true", elsewhere));
+    let run = dev.cli().run(["job".as_ref(), "run".as_ref(), file.as_os_str()]);
+    assert!(run.status == Some(2) && run.stdout.contains("1 allocation has no node: "), "{run:?}");
+}

@@ -15,7 +15,7 @@ use crate::exit::{CommandResult, FAILURE, NOT_PLACED, SUCCESS};
 use crate::output::Verbose;
 use crate::retry;
 use crate::terminal;
-use crate::views::placement;
+use crate::views::{placement, reasons};
 
 /// Time to wait until the placed allocations run.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,10 +58,21 @@ async fn follow(context: &Context, id: &str, until: Until, verbose: Verbose) -> 
         if let Some(next) = next {
             return deployment(context, &next.id, WAIT, verbose).await;
         }
+        if code == NOT_PLACED {
+            explain_unplaced(context, &eval).await;
+        }
         if eval.next_eval.is_empty() || eval.wait_until.0.0 > 0 {
             return Ok(code);
         }
         id = eval.next_eval;
+    }
+}
+
+/// Prints the sentence of `job why`. Servers of older releases have none.
+async fn explain_unplaced(context: &Context, eval: &Evaluation) {
+    let Ok(why) = context.client.job_reasons(&eval.job_id).await else { return };
+    if why.groups.iter().any(|group| group.unplaced > 0) {
+        steps(&format!("{}\n{}", reasons::sentence(&why.summary), reasons::next_step(&why.summary.command)));
     }
 }
 
