@@ -13,7 +13,7 @@ use crate::terminal;
 /// The variables below this path have a job file in their item `template`.
 const TEMPLATES: &str = "nomad/job-templates/";
 
-/// Works with a development agent.
+/// A container, because the packages switch `raw_exec` off.
 const EXAMPLE: &str = r#"# An example job. Run it with `orch job run example.nomad.hcl`.
 job "example" {
   type = "service"
@@ -23,8 +23,10 @@ job "example" {
     count = 1
 
     network {
-      # A free port of the node. Tasks read its number from NOMAD_PORT_http.
-      port "http" {}
+      # A free port of the node, which leads to port 8080 of the container. `orch alloc status` shows it.
+      port "http" {
+        to = 8080
+      }
     }
 
     # Restarts of a task that exits.
@@ -36,12 +38,16 @@ job "example" {
     }
 
     task "server" {
-      # Runs any program of the node, without isolation.
-      driver = "raw_exec"
+      # The node needs Docker. `orch job init -short` writes a job without a container.
+      driver = "docker"
 
       config {
-        command = "/bin/sh"
-        args    = ["-c", "while true; do echo \"this is $NOMAD_ALLOC_NAME\"; sleep 10; done"]
+        image = "busybox:1"
+        args  = ["sh", "-c", "cd /local; echo hello > index.html; exec httpd -f -v -p 8080"]
+        ports = ["http"]
+
+        # Lets a signal end the server, which would ignore it as the container's first process.
+        init = true
       }
 
       resources {
@@ -53,6 +59,7 @@ job "example" {
 }
 "#;
 
+/// Works with a development agent on a machine without Docker.
 const SHORT: &str = r#"job "example" {
   group "web" {
     task "server" {
@@ -130,7 +137,7 @@ pub(crate) struct JobInitArgs {
     /// File to write; it must not exist
     #[arg(default_value = "example.nomad.hcl")]
     file: PathBuf,
-    /// Write a minimal example without comments
+    /// Write a minimal example without comments, and with a command of the node instead of a container
     #[arg(long)]
     short: bool,
     /// Write an example of two groups that an upstream connects
