@@ -124,7 +124,8 @@ pub enum ConsensusError {
     NoLeader,
     /// The proposal may or may not have been committed.
     #[error(
-        "the outcome is unknown: the leader was lost during the write; check whether it took effect before repeating it"
+        "the outcome is unknown: the leader was lost during the write, or this server lags behind; \
+         check whether the write took effect before repeating it"
     )]
     OutcomeUnknown,
     /// The command was applied, and the state rejected it.

@@ -94,7 +94,8 @@ impl RaftNode {
         awaited: Option<&AwaitedResult<'_>>,
         deadline: Instant,
     ) -> Result<Committed, ConsensusError> {
-        if !self.store().wait_index(result.index, deadline).await {
+        let is_visible = self.store().wait_index(result.index, deadline).await;
+        if !is_visible {
             debug!(raft.index = result.index.0, "a committed entry is not applied on this server yet");
         }
         // If this entry is a repetition, the first one has been applied here before it.
@@ -102,6 +103,8 @@ impl RaftNode {
         match result.reply {
             Some(Reply::Rejected(rejection)) => Err(ConsensusError::Rejected(rejection)),
             Some(Reply::Repeated | Reply::Expired) => Err(ConsensusError::OutcomeUnknown),
+            // Callers read what they have written from this server's state, and would answer with an older record.
+            Some(_) if !is_visible => Err(ConsensusError::OutcomeUnknown),
             Some(reply) => Ok(Committed { index: result.index, reply }),
             None => Err(ConsensusError::Internal(
                 "applying the command failed: the log of the leader names the entry".into(),

@@ -8,7 +8,7 @@ use openraft::alias::VoteOf;
 use openraft::testing::blank_ent;
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{ServerState, StorageError};
-use orch_model::{RaftId, testing};
+use orch_model::{RaftId, StateIndex, testing};
 use orch_state::commands::{RaiseVersion, RegisterNode, RestoreState};
 use orch_state::forwarded::ForwardedProposal;
 use orch_state::{Command, RULES, Reply};
@@ -21,7 +21,7 @@ use super::log_store::LogStore;
 use super::node::RaftNode;
 use super::snapshots::Snapshots;
 use super::state_machine::StateMachine;
-use super::types::{Member, TypeConfig};
+use super::types::{EntryResult, Member, TypeConfig};
 use super::{Consensus, ConsensusError};
 use crate::config::RaftOptions;
 use crate::data_dir::Identity;
@@ -107,6 +107,19 @@ async fn a_repetition_gets_the_result_of_the_first_attempt() {
     let committed = node.wait_until_visible(repeated, Some(&awaited), deadline).await.unwrap();
     assert!(matches!(committed.reply, Reply::Session { .. }), "{committed:?}");
     assert_eq!((committed.index, Some(committed.reply)), (lost.index, lost.reply));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_does_not_succeed_before_this_server_has_applied_it() {
+    let dir = TempDir::new().unwrap();
+    let (node, term) = single_server(&dir).await;
+    let applied =
+        node.propose_in_term(term, Command::RaiseVersion(RaiseVersion { version: RULES })).await.unwrap().index;
+    let answered =
+        |index| node.wait_until_visible(EntryResult { index, reply: Some(Reply::Done) }, None, Instant::now());
+    answered(applied).await.unwrap();
+    assert!(matches!(answered(StateIndex(applied.0 + 1)).await, Err(ConsensusError::OutcomeUnknown)));
     node.stop().await;
 }
 
