@@ -37,6 +37,7 @@ mod servers;
 mod services;
 mod simulation;
 mod sizing;
+mod tenants;
 mod ui;
 mod usage;
 mod variable_use;

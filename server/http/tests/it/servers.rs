@@ -39,6 +39,7 @@ use orch_state::{Command, Committed, Entry, RULES, Rejection, Reply, State, appl
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tower::ServiceExt as _;
 use uuid::Uuid;
 
 use super::fake_node::ask;
@@ -62,6 +63,8 @@ pub struct Servers {
     asked: Mutex<Vec<String>>,
     /// Where the agents of nodes are; one that is not here is answered for.
     pub agents: Mutex<BTreeMap<NodeId, SocketAddr>>,
+    /// Answers in place of all nodes, without sockets.
+    pub all_nodes: Mutex<Option<axum::Router>>,
     /// What the operator of the server has put on its disk.
     pub bootstrap_files: Mutex<AclBootstrapFiles>,
 }
@@ -103,12 +106,17 @@ impl Servers {
             woken: Mutex::new(0),
             asked: Mutex::default(),
             agents: Mutex::default(),
+            all_nodes: Mutex::default(),
             bootstrap_files: Mutex::default(),
         }
     }
 
     pub fn state(&self) -> Arc<State> {
         self.state.borrow().clone()
+    }
+
+    pub fn set_state(&self, state: Arc<State>) {
+        self.state.send_replace(state);
     }
 
     fn apply(&self, command: Command) -> Result<Committed, Rejection> {
@@ -431,6 +439,10 @@ impl Forwarding for Servers {
     async fn node_http(&self, node: NodeId, request: Request) -> Result<Response, Error> {
         if self.state().node(&node).is_none() {
             return Err(Error::not_found("No path to node"));
+        }
+        let all_nodes = self.all_nodes.lock().clone();
+        if let Some(router) = all_nodes {
+            return Ok(router.oneshot(request).await.unwrap());
         }
         let agent = self.agents.lock().get(&node).copied();
         match agent {
