@@ -2,5 +2,5 @@
 
 #[test]
 fn acknowledged_writes_and_running_tasks_survive_every_fault() {
-    orch_tests::chaos::run(10);
+    orch_tests::chaos::run(orch_tests::chaos::CYCLE);
 }

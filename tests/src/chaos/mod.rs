@@ -1,9 +1,13 @@
-//! A real cluster under faults: servers and clients are killed, paused, cut off and replaced in turn, while jobs are
-//! registered.
+//! A real cluster under faults: servers and clients are killed, paused, cut off and replaced in turn, while users write
+//! and read through all agents.
 //!
-//! After each fault the same task processes must still run. At the end, no acknowledged job may be missing.
+//! After each fault the same task processes must still run. At the end, no acknowledged job may be missing, and the
+//! history of variables, locks and jobs must be linearizable.
 
+mod history;
+mod models;
 mod site;
+mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -12,12 +16,16 @@ use anyhow::ensure;
 use serde_json::json;
 
 use self::site::{CLIENTS, FAULTS, Fault, Site};
+use self::workload::Workload;
 use crate::api::{Api, text};
 use crate::cluster::Cluster;
 use crate::lan::Lan;
 use crate::wait::wait_for;
 use crate::writer::JobWriter;
 use crate::{jobs, processes, report};
+
+/// Number of faults after which each kind has struck once.
+pub const CYCLE: usize = FAULTS.len();
 
 /// Number of instances of the service that must not be disturbed.
 const INSTANCES: usize = 10;
@@ -26,11 +34,11 @@ const INSTANCES: usize = 10;
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time between two registrations at one server: some are in flight during each fault, and there are few enough to list
-/// them at the end.
-const WRITE_INTERVAL: Duration = Duration::from_millis(60);
+/// them at the end. A debug build of the harness comes with debug agents, which list far more slowly.
+const WRITE_INTERVAL: Duration = Duration::from_millis(if cfg!(debug_assertions) { 1000 } else { 60 });
 
-/// Time after which a writer gives up a registration and sends the next.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(12);
+/// Time after which a user gives up a request and sends the next.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Runs a cluster through `faults` faults.
 ///
@@ -38,7 +46,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(12);
 ///
 /// # Panics
 ///
-/// If a write is lost, a task is disturbed, or the cluster does not recover.
+/// If a write is lost, the history is not linearizable, a task is disturbed, or the cluster does not recover.
 pub fn run(faults: usize) {
     let lan = Lan::enter().expect("creating a network namespace needs root");
     let mut site = Site::start(&lan);
@@ -51,7 +59,8 @@ pub fn run(faults: usize) {
     assert_eq!(before.len(), INSTANCES);
 
     let writer = JobWriter::default();
-    let apis: Vec<Api> = cluster.servers.iter().map(|server| server.api().with_timeout(WRITE_TIMEOUT)).collect();
+    let workload = Workload::new(cluster);
+    let apis: Vec<Api> = cluster.servers.iter().map(|server| server.api().with_timeout(REQUEST_TIMEOUT)).collect();
     let mut totals: BTreeMap<Fault, (usize, Duration)> = BTreeMap::new();
     std::thread::scope(|scope| {
         // With one writer for all, the count would depend on which server it happens to use when a fault strikes.
@@ -59,6 +68,7 @@ pub fn run(faults: usize) {
             scope.spawn(|| writer.run(std::slice::from_ref(api), WRITE_INTERVAL));
         }
         let _stop = writer.stop_on_drop();
+        let _stop_users = workload.start(scope);
         for (number, fault) in FAULTS.into_iter().cycle().take(faults).enumerate() {
             let (begun, acknowledged) = (Instant::now(), writer.count());
             site.inject(fault, number);
@@ -72,6 +82,7 @@ pub fn run(faults: usize) {
             let running = cluster.api().wait_running("steady", INSTANCES, RECOVERY_TIMEOUT);
             assert_eq!(running, allocs, "fault {number}, {fault:?}, moved or restarted a task");
             assert_eq!(pids().collect::<BTreeSet<_>>(), before, "fault {number}, {fault:?}, ended a process");
+            report::line(format!("fault {number}, {fault:?}: recovered at {:.1?}", workload.elapsed()));
         }
     });
     // A restart is over too soon for a rate.
@@ -80,6 +91,7 @@ pub fn run(faults: usize) {
         report::line(format!("registrations acknowledged during {fault:?}: {rate:.1}/s"));
     }
     report::line(format!("{} registrations were acknowledged during {faults} faults", writer.count()));
+    workload.assert_linearizable(&site.cluster);
     writer.assert_nothing_lost(&site.cluster);
     assert_scaling_is_exact(&site.cluster);
 }

@@ -24,12 +24,23 @@ const LONG_PAUSE: Duration = Duration::from_secs(14);
 /// Shorter than that: no node may be marked down.
 const SHORT_PAUSE: Duration = Duration::from_secs(4);
 
+/// Time for which a leader commits the writes of a follower that gets no answers. The follower must not have given
+/// them up when the next leader is elected.
+const UNANSWERED: Duration = Duration::from_millis(1500);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
     KillLeader,
     PauseLeader,
     /// The leader loses its connections to the other servers.
     IsolateLeader,
+    /// The leader's packets to the other servers are lost, but theirs arrive.
+    MuteLeader,
+    /// The packets of the other servers to the leader are lost, but its own arrive.
+    DeafenLeader,
+    /// The leader's packets to one follower are lost, and then the leader loses its power. The follower cannot know
+    /// which of its forwarded writes were committed.
+    LoseFollowerThenPower,
     KillFollower,
     PauseFollower,
     /// A follower restarts with an empty data directory.
@@ -50,15 +61,18 @@ impl Fault {
     }
 }
 
-pub(super) const FAULTS: [Fault; 10] = [
+pub(super) const FAULTS: [Fault; 13] = [
     Fault::PauseLeader,
     Fault::KillClient,
     Fault::IsolateLeader,
     Fault::KillLeader,
+    Fault::MuteLeader,
     Fault::PauseClient,
+    Fault::LoseFollowerThenPower,
     Fault::ReplaceFollower,
     Fault::CutClientFromLeader,
     Fault::KillAllServers,
+    Fault::DeafenLeader,
     Fault::PauseFollower,
     Fault::KillFollower,
 ];
@@ -99,7 +113,9 @@ impl Site {
         let leader = self.cluster.wait_leader();
         let cycle = number / FAULTS.len();
         let follower = (leader + 1 + cycle % (SERVERS - 1)) % SERVERS;
-        let others: Vec<usize> = (0..SERVERS).filter(|other| *other != leader).collect();
+        let others = || (0..SERVERS).filter(|other| *other != leader).map(|other| &self.servers[other]);
+        let outbound = || others().map(|to| Direction { from: &self.servers[leader], to });
+        let inbound = || outbound().map(Direction::reversed);
         let client = (number + cycle) % CLIENTS;
         match fault {
             Fault::KillLeader => self.restart(&[leader]),
@@ -108,20 +124,46 @@ impl Site {
             Fault::PauseLeader => pause(&self.cluster.servers[leader], || self.outlast(leader, follower)),
             Fault::PauseFollower => pause(&self.cluster.servers[follower], || sleep(LONG_PAUSE)),
             Fault::PauseClient => pause(&self.cluster.clients[client], || sleep(SHORT_PAUSE)),
-            Fault::ReplaceFollower => {
-                let server = &mut self.cluster.servers[follower];
-                server.kill();
-                let data = server.data_dir();
-                fs::remove_dir_all(&data).unwrap_or_else(|error| panic!("removing {}: {error}", data.display()));
-                self.servers[follower].within(|| server.start());
-            }
+            Fault::ReplaceFollower => self.replace(follower),
             Fault::KillClient => {
                 self.cluster.clients[client].kill();
                 self.clients[client].within(|| self.cluster.clients[client].start());
             }
-            Fault::IsolateLeader => self.cut(&self.servers[leader], &others, || self.outlast(leader, follower)),
-            Fault::CutClientFromLeader => self.cut(&self.clients[client], &[leader], || sleep(LONG_PAUSE)),
+            Fault::IsolateLeader => cut(outbound().chain(inbound()), || self.outlast(leader, follower)),
+            Fault::MuteLeader => cut(outbound(), || self.wait_successor(leader, follower)),
+            Fault::DeafenLeader => cut(inbound(), || self.wait_successor(leader, follower)),
+            Fault::LoseFollowerThenPower => self.lose_follower_then_power(leader, follower),
+            Fault::CutClientFromLeader => {
+                let upstream = Direction { from: &self.clients[client], to: &self.servers[leader] };
+                cut([upstream, upstream.reversed()], || sleep(LONG_PAUSE));
+            }
         }
+    }
+
+    fn replace(&mut self, follower: usize) {
+        // A cluster with variables admits no server without a token.
+        let token =
+            self.cluster.cli().ok(["node", "join-token", "-server", "-name", &self.cluster.servers[follower].name]);
+        let server = &mut self.cluster.servers[follower];
+        server.kill();
+        let data = server.data_dir();
+        fs::remove_dir_all(&data).unwrap_or_else(|error| panic!("removing {}: {error}", data.display()));
+        server.wrap(&format!("env ORCH_JOIN_TOKEN={}", token.trim()));
+        self.servers[follower].within(|| server.start());
+    }
+
+    /// Unlike a real loss of power, this keeps data that the leader has written but not synced.
+    fn lose_follower_then_power(&mut self, leader: usize, follower: usize) {
+        let machine = &self.servers[leader];
+        cut([Direction { from: machine, to: &self.servers[follower] }], || {
+            sleep(UNANSWERED);
+            // First, because a machine without power does not close its connections.
+            machine.unplug().expect("root can unplug a machine");
+            self.cluster.servers[leader].kill();
+        });
+        self.wait_successor(leader, follower);
+        machine.plug_in().expect("root can plug in a machine");
+        machine.within(|| self.cluster.servers[leader].start());
     }
 
     /// Kills these servers, then starts all of them again.
@@ -137,31 +179,48 @@ impl Site {
         }
     }
 
-    /// Drops all packets between `one` and these servers while `meanwhile` runs.
-    fn cut(&self, one: &Machine, servers: &[usize], meanwhile: impl FnOnce()) {
-        let filter = |action: char| {
-            for other in servers.iter().map(|server| &self.servers[*server]) {
-                // At the receiver, because a sender would be told of its own filter.
-                for (from, to) in [(one, other), (other, one)] {
-                    let rule = format!("iptables -w -{action} INPUT -s {} -j DROP", from.ip);
-                    to.shell(&rule).expect("root can filter packets");
-                }
-            }
-        };
-        filter('A');
-        meanwhile();
-        filter('D');
-    }
-
     /// Lets a long pause pass, and checks that `follower` has got another leader than `leader`.
     fn outlast(&self, leader: usize, follower: usize) {
         sleep(LONG_PAUSE);
+        self.wait_successor(leader, follower);
+    }
+
+    /// Waits until `follower` has another leader than `leader`.
+    fn wait_successor(&self, leader: usize, follower: usize) {
         wait_for("the other servers have elected a leader", RECOVERY_TIMEOUT, || {
             let elected = self.cluster.servers[follower].api().leader()?;
             ensure!(elected != format!("{}:{RPC_PORT}", self.servers[leader].ip), "{elected} still leads");
             Ok(())
         });
     }
+}
+
+/// One direction between two machines.
+#[derive(Clone, Copy)]
+struct Direction<'a> {
+    from: &'a Machine,
+    to: &'a Machine,
+}
+
+impl Direction<'_> {
+    fn reversed(self) -> Self {
+        Self { from: self.to, to: self.from }
+    }
+}
+
+/// Drops all packets in `directions` while `meanwhile` runs.
+fn cut<'a>(directions: impl IntoIterator<Item = Direction<'a>>, meanwhile: impl FnOnce()) {
+    let directions: Vec<_> = directions.into_iter().collect();
+    let filter = |action: char| {
+        for Direction { from, to } in &directions {
+            // At the receiver, because a sender would be told of its own filter.
+            let rule = format!("iptables -w -{action} INPUT -s {} -j DROP", from.ip);
+            to.shell(&rule).expect("root can filter packets");
+        }
+    };
+    filter('A');
+    meanwhile();
+    filter('D');
 }
 
 /// Stops the agent's process while `meanwhile` runs.
