@@ -151,6 +151,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-relay", &["orch-catalog", "orch-dns", "orch-ingress", "orch-model"]),
     // Knows namespaces, addresses and ports, not allocations.
     ("orch-network", &[]),
+    // Decisions of a node without I/O, which the simulation shares with the client.
+    ("orch-client-rules", &["orch-model"]),
     (
         "orch-client",
         &[
@@ -163,6 +165,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-node-api",
             "orch-api",
             "orch-artifact",
+            "orch-client-rules",
             "orch-csi",
             "orch-volumes",
             "orch-devices",
@@ -245,8 +248,8 @@ const ALLOWED_DEV_DEPENDENCIES: &[(&str, &str)] = &[
     ("orch-oidc", "orch-identity"),
 ];
 
-/// Crates that may depend on all others: the agent, the binary and the end-to-end tests.
-const UNRESTRICTED: [&str; 3] = ["orch-agent", "orch", "orch-tests"];
+/// Crates that may depend on all others: the agent, the binary, the end-to-end tests and the simulation.
+const UNRESTRICTED: [&str; 4] = ["orch-agent", "orch", "orch-tests", "orch-simulation"];
 
 /// External dependencies that a crate must not have: it is deterministic, or works without an async runtime or web framework.
 const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
@@ -257,6 +260,7 @@ const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-identity", &["tokio", "openraft"]),
     ("orch-scheduler", &["tokio", "openraft", "rand"]),
     ("orch-autoscaler", &["tokio", "openraft", "rand"]),
+    ("orch-client-rules", &["tokio", "rand"]),
     ("orch-api", &["axum"]),
 ];
 

@@ -10,7 +10,6 @@ pub(crate) mod checks;
 pub(crate) mod dir;
 pub(crate) mod disk_watch;
 pub(crate) mod hooks;
-pub(crate) mod lineage;
 pub(crate) mod load;
 mod pacing;
 pub(crate) mod ports;
@@ -24,4 +23,13 @@ pub(crate) mod writer_leases;
 /// The type of an allocation's job. An unknown type counts as a service.
 pub(crate) fn job_type(alloc: &Allocation) -> JobType {
     alloc.job.kind().unwrap_or(JobType::Service)
+}
+
+pub(crate) fn task_names(alloc: &Allocation) -> Vec<String> {
+    alloc.task_group().into_iter().flat_map(|group| &group.tasks).map(|task| task.name.clone()).collect()
+}
+
+/// Whether the directory of an allocation has files that a successor would take over. Reads directories.
+pub(crate) fn has_data(alloc_dir: &std::path::Path, alloc: &Allocation) -> bool {
+    dir::AllocDir::new(alloc_dir, alloc.id).has_data(&task_names(alloc))
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
+use orch_client_rules::succession::has_heir;
 use orch_model::allocation::{AllocUpdate, ClientStatus, StopReason};
 use orch_model::job::JobType;
 use orch_model::{AllocId, Timestamp};
@@ -166,7 +167,7 @@ impl EventLoop {
         let fallbacks: BTreeSet<AllocId> =
             on_trial.filter_map(|entry| Some(self.last_healthy(&entry.alloc)?.id)).collect();
         let ended = self.allocs.iter().filter(|(id, entry)| {
-            let is_needed = fallbacks.contains(id) || self.stand_ins.contains_key(id) || self.has_heir(entry);
+            let is_needed = fallbacks.contains(id) || self.stand_ins.contains_key(id) || has_heir(self, &entry.alloc);
             let has_ended = entry.runner.is_none() && entry.status().is_terminal() && !is_needed;
             has_ended && !entry.collected && !entry.removed && !self.outbox.contains(**id)
         });

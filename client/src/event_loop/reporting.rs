@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use orch_model::allocation::{AllocUpdate, ClientStatus, DesiredStatus, TaskRunState, TaskState};
+use orch_client_rules::reports;
+use orch_model::allocation::{AllocUpdate, ClientStatus, TaskRunState, TaskState};
 use orch_model::units::Usage;
 use orch_model::{AllocId, Allocation};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
@@ -42,20 +43,6 @@ impl GaugeTimer {
             return std::future::pending().await;
         }
         self.interval.tick().await;
-    }
-}
-
-impl AllocEntry {
-    /// Whether it is batch work that has ended only because the servers stopped or removed it.
-    fn is_interrupted_batch(&self) -> bool {
-        let ended = Allocation {
-            desired: DesiredStatus::Run,
-            client_status: self.status(),
-            tasks: self.tasks().clone(),
-            ..Allocation::clone(&self.alloc)
-        };
-        let was_stopped = self.removed || self.alloc.desired.is_stop();
-        was_stopped && ended.job.is_batch() && ended.client_status == ClientStatus::Complete && !ended.has_succeeded()
     }
 }
 
@@ -117,20 +104,13 @@ impl EventLoop {
             }
             return;
         };
-        // The servers have acknowledged its end, so a restore has made them forget it. They would take interrupted work for
-        // done, and would leave a service down for a failure that has been dealt with.
-        let is_past_failure = update.client_status == ClientStatus::Failed && !entry.alloc.job.is_batch();
-        let client_status =
-            if is_past_failure || entry.is_interrupted_batch() { ClientStatus::Lost } else { update.client_status };
+        let client_status = reports::repeated_status(entry.local());
         self.outbox.put(AllocUpdate { client_status, health: None, ..update.clone() });
     }
 
     /// Whether an allocation that is new to this node has run here, and was collected before a restore brought it back.
     pub(super) fn has_collected(&self, alloc: &Allocation) -> bool {
-        alloc.client_status == ClientStatus::Unknown
-            && !alloc.is_terminal()
-            && alloc.has_begun()
-            && !AllocDir::new(&self.context.config.alloc_dir, alloc.id).root().exists()
+        reports::was_collected(alloc) && !AllocDir::new(&self.context.config.alloc_dir, alloc.id).root().exists()
     }
 
     /// Has the servers replace an allocation of which nothing is left. Run again, it would be taken for older than its own
@@ -146,8 +126,6 @@ impl EventLoop {
     }
 
     /// Sends the next batch of updates, unless one is in flight. Returns when to call again, if it still collects them.
-    ///
-    /// If the servers have given up an allocation, only its end is reported, never that it still runs.
     pub(super) fn send_updates(&mut self) -> Option<Instant> {
         if !self.desired.is_in_sync() {
             return None;
@@ -158,10 +136,7 @@ impl EventLoop {
         }
         let (allocs, stand_ins) = (&self.allocs, &self.stand_ins);
         let may_send = |update: &AllocUpdate| {
-            let is_given_up = allocs.get(&update.id).is_some_and(|entry| {
-                let alloc = &entry.alloc;
-                alloc.is_client_terminal() || alloc.is_terminal() && alloc.client_status == ClientStatus::Unknown
-            });
+            let is_given_up = allocs.get(&update.id).is_some_and(|entry| reports::is_given_up(&entry.alloc));
             !is_given_up || update.client_status.is_terminal() || stand_ins.contains_key(&update.id)
         };
         if let Some(batch) = self.outbox.next_batch(now, may_send)

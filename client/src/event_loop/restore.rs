@@ -5,25 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use orch_client_rules::offline::{SHORT_HOLD, restart_delay};
 use orch_driver::{Driver, TaskHandle, TaskId};
 use orch_failure::ErrorChain;
 use orch_model::allocation::TaskRunState;
-use orch_model::job::JobType;
 use orch_model::{AllocId, Allocation};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use super::EventLoop;
+use crate::alloc::dir;
 use crate::alloc::runner::destroy;
-use crate::alloc::{dir, job_type};
 use crate::state::StoredTask;
 
 /// How long a driver may take to list its tasks.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How long after a reboot even those allocations wait for a server that no other node may take over. With a link, it
-/// answers sooner, and tasks get current values instead of being restarted for them.
-const SHORT_HOLD: Duration = Duration::from_secs(1);
 
 /// Tasks of the agent's previous run: those in the local state, and those that drivers still have.
 ///
@@ -183,15 +179,7 @@ impl EventLoop {
             // Its runner only records its end.
             return Some(SHORT_HOLD);
         }
-        let group = alloc.task_group().filter(|group| group.offline_limit().is_none())?;
-        let delay = self.context.config.offline_restart_delay;
-        let is_irreplaceable = group.disconnect.as_ref().is_some_and(|disconnect| disconnect.replace == Some(false));
-        match job_type(alloc) {
-            JobType::System => Some(SHORT_HOLD.min(delay)),
-            JobType::Service | JobType::Batch | JobType::Sysbatch if is_irreplaceable => Some(SHORT_HOLD.min(delay)),
-            JobType::Service => Some(delay),
-            JobType::Batch | JobType::Sysbatch => None,
-        }
+        restart_delay(alloc, self.context.config.offline_restart_delay)
     }
 
     /// Starts allocations as last known, because no server was reached in their time after a reboot.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_client_rules::offline::may_retry;
 use orch_model::allocation::{ClientStatus, EventKind, TaskEvent, TaskState};
 use orch_model::job::{ReschedulePolicy, UpdateStrategy};
 use orch_model::{AllocId, Allocation, Nanos, StateIndex, Timestamp};
@@ -87,20 +88,13 @@ impl EventLoop {
 
     /// A failed allocation that is still wanted and may start without a server, with its policy.
     fn retryable(&self, id: AllocId) -> Option<(&AllocEntry, &ReschedulePolicy)> {
-        let entry = self.allocs.get(&id).filter(|entry| entry.status() == ClientStatus::Failed)?;
+        let entry = self.allocs.get(&id).filter(|entry| may_retry(entry.local()))?;
         let alloc = &entry.alloc;
         let group = alloc.task_group()?;
-        let is_wanted = !alloc.desired.is_stop() && !entry.removed && !entry.collected && entry.runner.is_none();
-        // The servers may have repeated its work, or given its volume to another node.
-        let needs_server = alloc.job.is_batch()
-            || group.ends_on_success() && !alloc.keeps_node()
-            || group.has_csi_volumes()
-            || self.offline_delay(id).is_none();
         // Such a version is not tried again on a node where it has failed.
         let is_given_up =
             entry.is_on_trial() && alloc.update_strategy().is_some_and(UpdateStrategy::tolerates_failures);
-        // One that has not begun lacks its downloads, and the data of its predecessor.
-        let may_run = is_wanted && entry.has_begun() && !needs_server && !is_given_up;
+        let may_run = self.offline_delay(id).is_some() && !is_given_up;
         Some((entry, alloc.job.reschedule_policy_of(group).filter(|_| may_run)?))
     }
 

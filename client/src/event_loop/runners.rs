@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use orch_client_rules::succession::previous_data;
 use orch_model::allocation::AllocUpdate;
 use orch_model::{AllocId, Allocation};
 use tokio::sync::mpsc;
@@ -51,7 +52,7 @@ impl EventLoop {
             self.waiting.remove(&id);
         }
         if runner.is_some() || waits && !is_staged {
-            runner.iter().filter(|_| !waits).for_each(|runner| runner.open_gate(self.previous_data(&alloc)));
+            runner.iter().filter(|_| !waits).for_each(|runner| runner.open_gate(previous_data(self, &alloc)));
             return;
         }
         let tasks = self.earlier_tasks.take(&alloc);
@@ -59,7 +60,7 @@ impl EventLoop {
         if is_new && alloc.is_client_terminal() {
             return;
         }
-        let previous = if is_new && !is_staged { self.previous_data(&alloc) } else { None };
+        let previous = if is_new && !is_staged { previous_data(self, &alloc) } else { None };
         let initial = InitialTasks { tasks, rebooted: self.rebooted, previous, is_staged };
         let updates = self.runners.updates.0.clone();
         let (runner, handle) = AllocRunner::new(Arc::clone(&self.context), Arc::clone(&alloc), initial, updates);
@@ -68,7 +69,7 @@ impl EventLoop {
         } else if alloc.is_terminal() && !self.stand_ins.contains_key(&id) {
             handle.stop(super::handover::stop_reason(&alloc));
         } else if is_staged && !waits {
-            handle.open_gate(self.previous_data(&alloc));
+            handle.open_gate(previous_data(self, &alloc));
         }
         let detach = self.runners.detach.clone();
         self.runners.tasks.spawn(async move {

@@ -5,14 +5,15 @@ use std::io;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
+use orch_client_rules::lineage::{DiskHolder, disk_holder};
 use orch_model::AllocId;
 use orch_node_api::local::ByteStream;
 
 use super::Handle;
 use super::error::RequestError;
 use crate::alloc::dir::snapshot;
-use crate::alloc::lineage::{DiskHolder, disk_holder, task_names};
 use crate::alloc::runner::{DownloadError, request_snapshot};
+use crate::alloc::{has_data, task_names};
 use crate::event_loop::LoopRequest;
 
 type Archive = BoxStream<'static, io::Result<Bytes>>;
@@ -25,7 +26,7 @@ impl Handle {
             return Err(RequestError::AllocNotEnded);
         }
         let find = |id| self.registry.get(id).map(|view| (view.alloc, view.tasks));
-        let holder = disk_holder(Some(alloc), &self.context.config.alloc_dir, &find);
+        let holder = disk_holder(Some(alloc), &|alloc| has_data(&self.context.config.alloc_dir, alloc), &find);
         let archive = match holder {
             DiskHolder::Local(holder) => self.pack_own(holder.id)?,
             DiskHolder::Unknown(id) if view.alloc.has_migrating_disk() => self.relay(id).await?,

@@ -15,6 +15,7 @@
 pub mod agent;
 pub mod control;
 pub mod csi_calls;
+pub mod reasons;
 pub mod usage_history;
 pub mod volume_calls;
 
@@ -50,7 +51,6 @@ mod other_region;
 mod params;
 mod parsed_job;
 mod query;
-mod reasons;
 #[cfg(test)]
 mod reference;
 mod region_rollout;

@@ -26,6 +26,7 @@ pub mod failure_detection;
 pub mod gc;
 pub mod pools;
 pub mod scheduling;
+pub mod volume_moves;
 
 mod attachments;
 mod autoscaling;
@@ -34,7 +35,6 @@ mod server_health;
 mod tasks;
 #[cfg(test)]
 mod testing;
-mod volume_moves;
 
 /// Pause between attempts of a new leader to confirm its leadership.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);

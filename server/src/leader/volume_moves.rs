@@ -53,7 +53,8 @@ pub(super) async fn run(context: LeaderContext, nodes: Arc<dyn Forwarding>, term
 }
 
 /// Why an attempt has ended.
-enum Setback {
+#[derive(Debug)]
+pub enum Setback {
     /// Another attempt may succeed.
     Passing(String),
     Lasting(String),
@@ -181,7 +182,7 @@ impl Mover {
 }
 
 /// What keeps a move from going on, whatever its calls do. A call to a frozen node would wait for ever.
-fn interference(state: &State, volumes: &[Arc<HostVolume>], moving: VolumeMove) -> Option<Setback> {
+pub fn interference(state: &State, volumes: &[Arc<HostVolume>], moving: VolumeMove) -> Option<Setback> {
     let mut both = Vec::new();
     for id in [volumes.first()?.node_id, moving.target] {
         let Some(node) = state.node(&id) else { return Some(Setback::Lasting(format!("node {id} was removed"))) };

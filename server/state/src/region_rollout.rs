@@ -3,17 +3,18 @@
 //! No region coordinates. Each has the whole order, asks the others for their phases, and decides only about itself. So
 //! the loss of any region, also of the one that received the job, holds up no other.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_model::region::{OnFailure, OrderedRequest, RegionPhase, RolloutOrder};
+use orch_model::region::{OnFailure, OrderedRequest, RegionPhase, RolloutId, RolloutOrder};
 use orch_model::{Nanos, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::job_change::{DeregisterJob, RegisterJob};
 
 /// Age up to which an order is sent again to a region that had it, and has lost it by a restore.
-pub const REPAIR_AGE: Nanos = Nanos::from_secs(30 * 24 * 3600);
+const REPAIR_AGE: Nanos = Nanos::from_secs(30 * 24 * 3600);
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RegionRollout {
@@ -127,6 +128,31 @@ impl RegionRollout {
             && self.order.on_failure == OnFailure::FailAll
             && self.phases.values().any(has_failed);
         self.includes(region) && (self.own_phase().is_unfinished() || !self.phase_of(region).is_settled() || may_revert)
+    }
+
+    /// Whether the rollout is offered now to a region that lacks it.
+    pub fn needs_offer(&self, region: &str, may_retry: bool, now: Timestamp) -> bool {
+        match self.phase_of(region) {
+            RegionPhase::Waiting => true,
+            RegionPhase::Refused(_) => may_retry,
+            // The region had it. It has either been restored, or forgotten a job that was removed long ago.
+            RegionPhase::Running
+            | RegionPhase::Done
+            | RegionPhase::Failed(_)
+            | RegionPhase::Unblocked(_)
+            | RegionPhase::Aborted(_)
+            | RegionPhase::Superseded => now.since(self.order.id.stamp) < REPAIR_AGE,
+        }
+    }
+
+    /// The phase of a region in this rollout, given its own newest rollout of the job. `None` if it lacks this one.
+    pub fn phase_from(&self, theirs: Option<(RolloutId, RegionPhase)>) -> Option<RegionPhase> {
+        let (id, phase) = theirs?;
+        match id.cmp(&self.order.id) {
+            Ordering::Less => None,
+            Ordering::Equal => Some(phase),
+            Ordering::Greater => Some(RegionPhase::Superseded),
+        }
     }
 
     pub fn includes(&self, region: &str) -> bool {

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
+use orch_client_rules::writers::Rival;
 use orch_driver::{Propagation, TaskMount};
 use orch_model::allocation::EventKind;
 use orch_model::job::{TaskGroup, VolumeMount};
@@ -10,7 +11,7 @@ use tracing::warn;
 
 use super::interpolate::Variables;
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
-use crate::node::volumes::{MountableVolume, Rival};
+use crate::node::volumes::MountableVolume;
 
 /// Resolves the volume mounts of a task.
 pub(super) struct VolumesHook;

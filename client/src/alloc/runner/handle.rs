@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use orch_api::allocation::AllocHoldRequest;
 use orch_api::service::CheckResult;
+use orch_client_rules::succession::PreviousAlloc;
 use orch_driver::{Driver, TaskId};
 use orch_model::allocation::{ScheduleOverride, SchedulePause, TaskHold};
 use orch_model::{Allocation, Nanos};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::PreviousAlloc;
 use super::machine::{KillReason, TaskInput};
 
 /// How long a runner may take to reply to a command.

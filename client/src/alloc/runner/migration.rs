@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
+use orch_client_rules::succession::PreviousAlloc;
 use orch_failure::{Backoff, ErrorChain};
 use orch_model::AllocId;
 use orch_model::allocation::EventKind;
@@ -30,19 +31,6 @@ const PATIENCE: Duration = Duration::from_secs(15 * 60);
 /// Time between two attempts. It grows after failures, because each attempt may copy much.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
-
-/// The allocation whose data is taken over.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PreviousAlloc {
-    /// It ran on this node and has ended.
-    Local(AllocId),
-    /// It ran on another node.
-    Remote(AllocId),
-    /// Its data is in use, was garbage collected, or stays on another node.
-    Unavailable(AllocId),
-    /// It was removed with its job, which may have been another of the same name.
-    Trashed,
-}
 
 /// Why the data could not be downloaded.
 pub(crate) enum DownloadError {

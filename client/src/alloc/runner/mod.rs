@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
+use orch_client_rules::succession::PreviousAlloc;
 use orch_driver::{TaskId, TaskSpec};
 use orch_model::allocation::{AllocUpdate, EventKind};
 use orch_model::job::{RestartPolicy, Task, TaskGroup, TaskWindows};
@@ -31,7 +32,7 @@ mod tests;
 pub(crate) use self::handle::{AllocCommand, ExecTarget, HoldRequest, RunnerHandle, RunningTask, TaskRequestError};
 pub(crate) use self::machine::health::ChecksState;
 pub(crate) use self::machine::{KillReason, TaskInput};
-pub(crate) use self::migration::{DownloadError, PreviousAlloc, request_snapshot};
+pub(crate) use self::migration::{DownloadError, request_snapshot};
 pub(crate) use self::steps::destroy;
 
 use self::handle::{DesiredAlloc, StartGate};

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use orch_client_rules::writers::{Holder, Rival, WrittenVolume};
 use orch_host::tree::FileId;
 use orch_model::{AllocId, Allocation};
 use tokio::sync::watch;
@@ -14,32 +15,7 @@ use super::HostVolumes;
 
 /// The allocations that have mounted a volume for a task, and have not ended.
 #[derive(Debug, Default)]
-pub(super) struct Holders(watch::Sender<BTreeMap<AllocId, Holder>>);
-
-#[derive(Debug, Clone)]
-struct Holder {
-    alloc: Arc<Allocation>,
-    written: Vec<WrittenVolume>,
-}
-
-/// A host volume to which an allocation may write.
-#[derive(Debug, Clone)]
-struct WrittenVolume {
-    name: String,
-    /// `None` while its directory is missing.
-    directory: Option<FileId>,
-    is_single_writer: bool,
-    is_configured: bool,
-}
-
-/// Another allocation that writes to a volume which allows one writer.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Rival {
-    pub(crate) volume: String,
-    pub(crate) alloc: AllocId,
-    /// Whether the two run together all the same. Two jobs on a configured volume always have.
-    pub(crate) is_tolerated: bool,
-}
+pub(super) struct Holders(watch::Sender<BTreeMap<AllocId, Holder<FileId>>>);
 
 impl HostVolumes {
     /// Takes all host and CSI volumes of an allocation at once. `announce` gets each rival that it waits for or tolerates.
@@ -79,7 +55,7 @@ impl HostVolumes {
         self.holders.0.send_if_modified(|holders| holders.remove(&alloc).is_some());
     }
 
-    fn holder(&self, alloc: &Arc<Allocation>) -> Holder {
+    fn holder(&self, alloc: &Arc<Allocation>) -> Holder<FileId> {
         let written = alloc.host_volumes().filter(|ask| !ask.read_only).map(|ask| {
             let configured = self.configured.get(&ask.source).map(|volume| volume.path.clone());
             let is_configured = configured.is_some();
@@ -93,31 +69,6 @@ impl HostVolumes {
             }
         });
         Holder { alloc: Arc::clone(alloc), written: written.collect() }
-    }
-}
-
-impl Holder {
-    /// The volumes that the two should not use together.
-    fn rivals(&self, other: &Self) -> Vec<Rival> {
-        let rival = |volume, is_tolerated| Rival { volume, alloc: other.alloc.id, is_tolerated };
-        let is_other_job = self.alloc.job_key() != other.alloc.job_key();
-        let pairs = self.written.iter().flat_map(|own| other.written.iter().map(move |theirs| [own, theirs]));
-        let host = pairs.filter(|[own, theirs]| own.is_same(theirs)).filter_map(|pair| {
-            let mut exclusive = pair.into_iter().filter(|it| it.is_single_writer).peekable();
-            exclusive.peek()?;
-            Some(rival(pair[0].name.clone(), is_other_job && exclusive.all(|it| it.is_configured)))
-        });
-        let csi = self
-            .alloc
-            .csi_volumes()
-            .filter(|ask| other.alloc.csi_volumes().any(|it| it.key == ask.key && it.usage.excludes(ask.usage)));
-        host.chain(csi.map(|ask| rival(ask.key.id, false))).collect()
-    }
-}
-
-impl WrittenVolume {
-    fn is_same(&self, other: &Self) -> bool {
-        self.name == other.name || self.directory.is_some() && self.directory == other.directory
     }
 }
 

@@ -30,7 +30,6 @@ use tracing::{info, warn};
 use self::copies::Copies;
 pub(crate) use self::gate::{ClosedVolume, Gate, VolumeWork};
 use self::holders::Holders;
-pub(crate) use self::holders::Rival;
 use self::trash::{DiskSpace, Trash};
 use crate::config::{Config, HostVolume};
 use crate::state::{LocalState, StoredVolume};

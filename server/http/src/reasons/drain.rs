@@ -18,7 +18,7 @@ use super::{Weight, count, verb};
 /// The drains in progress. Few nodes have one, so a lookup here is cheaper than one among all nodes.
 pub(crate) type Drains = BTreeMap<NodeId, Drain>;
 
-pub(crate) fn drains(state: &State) -> Drains {
+pub fn drains(state: &State) -> Drains {
     state.nodes().filter_map(|node| Some((node.id, node.drain?))).collect()
 }
 

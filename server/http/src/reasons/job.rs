@@ -19,7 +19,7 @@ use super::tally::Tally;
 use super::{Weight, excluded};
 
 /// The health of a job, and its reasons; `unplaced` are its groups that lack nodes.
-pub(crate) fn explain_job<'s>(
+pub fn explain_job<'s>(
     state: &'s State,
     drains: &Drains,
     row: &'s JobRow,

@@ -27,8 +27,9 @@ mod volumes;
 mod warm_up;
 
 pub(crate) use alloc::explain_alloc;
-pub(crate) use drain::drains;
-pub(crate) use job::{excluded_nodes, explain_job};
+pub use drain::drains;
+pub(crate) use job::excluded_nodes;
+pub use job::explain_job;
 pub(crate) use moves::explain_drain;
 pub(crate) use problems::{NodeLoad, job_problem, leader_problem, node_problem, replication_problem};
 pub(crate) use volume_notices::volume_notices;

@@ -1,12 +1,11 @@
 //! Polls one region: exchanges descriptions, learns its phases in rollouts, and offers it the rollouts that it lacks.
 
-use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use orch_model::region::{Region, RegionDescription, RegionPhase, RolloutId, RolloutOrder};
+use orch_model::region::{Region, RegionDescription, RegionPhase, RolloutOrder};
 use orch_state::commands::{ChangeRegion, ChangeRollout};
-use orch_state::region_rollout::{REPAIR_AGE, RegionRollout};
+use orch_state::region_rollout::RegionRollout;
 use orch_state::{Command, Scope, Table};
 use tracing::{debug, info, warn};
 
@@ -123,9 +122,9 @@ impl<'a> RegionPoller<'a> {
         let may_retry = self.next_retry <= self.last_contact;
         let mut is_busy = false;
         for (rollout, theirs) in rollouts.iter().zip(reply.rollouts) {
-            let phase = match phase_in(rollout, theirs) {
+            let phase = match rollout.phase_from(theirs) {
                 Some(phase) => phase,
-                None if self.needs_offer(rollout, may_retry) => self.offer(known, rollout).await?,
+                None if rollout.needs_offer(self.name, may_retry, wall_clock()) => self.offer(known, rollout).await?,
                 None => continue,
             };
             is_busy |= phase.is_unfinished();
@@ -137,21 +136,6 @@ impl<'a> RegionPoller<'a> {
         let lineage = Some((region.cluster_id.clone(), reply.index_base));
         self.compared = if is_complete || self.compared == lineage { lineage } else { None };
         Ok(is_busy || self.compared.is_none())
-    }
-
-    /// Whether a rollout that the region lacks is offered now.
-    fn needs_offer(&self, rollout: &RegionRollout, may_retry: bool) -> bool {
-        match rollout.phase_of(self.name) {
-            RegionPhase::Waiting => true,
-            RegionPhase::Refused(_) => may_retry,
-            // The region had it. It has either been restored, or forgotten a job that was removed long ago.
-            RegionPhase::Running
-            | RegionPhase::Done
-            | RegionPhase::Failed(_)
-            | RegionPhase::Unblocked(_)
-            | RegionPhase::Aborted(_)
-            | RegionPhase::Superseded => wall_clock().since(rollout.order.id.stamp) < REPAIR_AGE,
-        }
     }
 
     /// Returns the region's phase after the offer.
@@ -176,15 +160,5 @@ impl<'a> RegionPoller<'a> {
 
     async fn change(&self, change: ChangeRegion) -> Result<(), ConsensusError> {
         self.federation.consensus.propose(Command::ChangeRegion(Box::new(change))).await.map(drop)
-    }
-}
-
-/// The phase of a region in `rollout`, given its own newest rollout of the job. `None` if it lacks this one.
-fn phase_in(rollout: &RegionRollout, theirs: Option<(RolloutId, RegionPhase)>) -> Option<RegionPhase> {
-    let (id, phase) = theirs?;
-    match id.cmp(&rollout.order.id) {
-        Ordering::Less => None,
-        Ordering::Equal => Some(phase),
-        Ordering::Greater => Some(RegionPhase::Superseded),
     }
 }

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::job::JobType;
 use orch_model::plan::PlanResult;
 use orch_model::seed::Seed;
-use orch_model::{EvalId, Evaluation, Nanos, StateIndex, Timestamp};
+use orch_model::{EvalId, Evaluation, Nanos, StateIndex};
 use orch_scheduler::{Decision, Memo, Overlay, Request, give_up, schedule};
 use orch_state::commands::PutEvals;
 use orch_state::{Changes, Command};
@@ -22,15 +21,16 @@ pub mod broker;
 mod eval_writer;
 pub mod plan_applier;
 mod processors;
+pub mod queues;
 #[cfg(test)]
 mod tests;
 mod traces;
 
-use self::blocked::BlockedEvals;
-use self::broker::{Broker, FailedAttempt, Lease};
+use self::broker::{FailedAttempt, Lease};
 use self::eval_writer::EvalWriter;
 use self::plan_applier::{PlanApplier, PlanQueue};
 pub use self::processors::Processors;
+use self::queues::{Ending, EvalQueues, Processed, fail_with_follow_up};
 use super::LeaderContext;
 use crate::clock::wall_clock;
 use crate::consensus::{Consensus, ConsensusError, Store};
@@ -60,8 +60,7 @@ const RETRY_CONFLICTS: Duration = Duration::from_secs(60);
 /// The scheduling loop. It owns the broker and the blocked evaluations, and starts workers.
 #[derive(Debug)]
 pub(super) struct Scheduling {
-    broker: Broker,
-    blocked: BlockedEvals,
+    queues: EvalQueues,
     changes: broadcast::Receiver<Arc<Changes>>,
     workers: Arc<WorkerContext>,
     next_token: u64,
@@ -93,24 +92,6 @@ struct Finished {
     result: Result<Processed, ConsensusError>,
 }
 
-/// A successful attempt at an evaluation.
-struct Processed {
-    /// The time that the scheduler has computed.
-    cost: Duration,
-    ending: Ending,
-}
-
-/// What has become of an evaluation.
-enum Ending {
-    /// The log says it.
-    Logged,
-    /// It stays blocked for the same reasons. That is not written: in a full cluster, each task that ends would have all
-    /// waiting jobs written again.
-    StillBlocked(Arc<Evaluation>),
-    /// It has found room that a more important job was not tried on yet, and runs again after that one.
-    GaveWay,
-}
-
 /// One run of the scheduler.
 struct Scheduled {
     /// The evaluation in the state that the scheduler has used.
@@ -133,8 +114,7 @@ pub(super) fn start(context: &LeaderContext) -> (Scheduling, PlanApplier) {
         offered: watch::Sender::default(),
     });
     let mut scheduling = Scheduling {
-        broker: Broker::default(),
-        blocked: BlockedEvals::default(),
+        queues: EvalQueues::default(),
         changes: context.store.subscribe(),
         workers,
         next_token: 0,
@@ -146,14 +126,9 @@ pub(super) fn start(context: &LeaderContext) -> (Scheduling, PlanApplier) {
 }
 
 impl Scheduling {
-    /// Offers all active evaluations to the broker. Blocked ones run once, because capacity may have become free
-    /// unnoticed.
     fn rebuild(&mut self) {
         let state = self.workers.store.snapshot();
-        let now = wall_clock();
-        for eval in state.evals().filter(|eval| !eval.status.is_terminal()) {
-            self.broker.offer(Arc::clone(eval), now);
-        }
+        self.queues.rebuild(&state, wall_clock());
         self.mark_offered(state.last_index());
     }
 
@@ -182,10 +157,7 @@ impl Scheduling {
                 Some(finished) = running.join_next() => self.take_finished(finished),
                 // After a failure, the next tick retries.
                 is_stored = self.writer.written() => if is_stored { self.writer.write() },
-                _ = conflicts.tick() => {
-                    let now = wall_clock();
-                    self.blocked.retry_conflicts().into_iter().for_each(|eval| self.broker.offer(eval, now));
-                }
+                _ = conflicts.tick() => self.queues.retry_conflicts(wall_clock()),
                 () = tokio::time::sleep_until(next_tick.into()) => {
                     self.tick();
                     ticked = Instant::now();
@@ -198,10 +170,10 @@ impl Scheduling {
 
     /// Time until the next tick. An idle leader sleeps until the next deadline of the broker.
     fn tick_interval(&self) -> Duration {
-        if self.is_active || self.broker.has_ready() || self.writer.is_due() {
+        if self.is_active || self.queues.broker.has_ready() || self.writer.is_due() {
             return TICK;
         }
-        self.broker.due_in(Instant::now(), wall_clock()).unwrap_or(MAX_TICK).clamp(TICK, MAX_TICK)
+        self.queues.broker.due_in(Instant::now(), wall_clock()).unwrap_or(MAX_TICK).clamp(TICK, MAX_TICK)
     }
 
     fn start_workers(&mut self, running: &mut JoinSet<Finished>) {
@@ -209,7 +181,7 @@ impl Scheduling {
             return;
         }
         while running.len() < self.max_in_flight()
-            && let Some(lease) = self.broker.lease(self.next_token, Instant::now())
+            && let Some(lease) = self.queues.broker.lease(self.next_token, Instant::now())
         {
             self.next_token += 1;
             let context = Arc::clone(&self.workers);
@@ -218,56 +190,14 @@ impl Scheduling {
     }
 
     fn max_in_flight(&self) -> usize {
-        let waited = self.broker.next().map(|eval| wall_clock().since(eval.due()));
+        let waited = self.queues.broker.next().map(|eval| wall_clock().since(eval.due()));
         max_in_flight(self.workers.consensus.pending_proposals(), waited.unwrap_or_default())
     }
 
     fn take_changes(&mut self, change: &Changes) {
-        let now = wall_clock();
-        for eval in &change.evals {
-            traces::record_evaluation(eval);
-            self.blocked.forget(&eval.job_key(), &eval.id);
-            match eval.status {
-                EvalStatus::Blocked => self.block(Arc::clone(eval), now),
-                EvalStatus::Pending | EvalStatus::Complete | EvalStatus::Failed | EvalStatus::Canceled => {
-                    self.broker.offer(Arc::clone(eval), now);
-                }
-            }
-        }
-        for class in change.freed.values() {
-            for eval in self.blocked.unblock(*class, change.last_index) {
-                self.broker.offer(eval, now);
-            }
-        }
-        if !change.csi_volumes.is_empty() {
-            let state = self.workers.store.snapshot();
-            for eval in self.blocked.unblock_volumes(change.last_index, &|eval| uses_csi_volumes(&state, eval)) {
-                self.broker.offer(eval, now);
-            }
-        }
-        for quota in &change.freed_quotas {
-            for eval in self.blocked.unblock_quota(quota, change.last_index) {
-                self.broker.offer(eval, now);
-            }
-        }
+        change.evals.iter().for_each(|eval| traces::record_evaluation(eval));
+        self.queues.take_changes(change, &self.workers.store.snapshot(), wall_clock());
         self.mark_offered(change.last_index);
-    }
-
-    /// Lets an evaluation wait, or offers it again if what it waits for has changed since it was scheduled.
-    fn block(&mut self, eval: Arc<Evaluation>, now: Timestamp) {
-        if self.blocked.has_missed_volumes(&eval) && uses_csi_volumes(&self.workers.store.snapshot(), &eval) {
-            self.broker.offer(eval, now);
-        } else if let Some(helped) = self.blocked.block(eval) {
-            self.broker.offer(helped, now);
-        }
-    }
-
-    /// Blocks an evaluation whose result was not written, unless the log has changed or removed it since.
-    fn block_again(&mut self, eval: Arc<Evaluation>) {
-        let state = self.workers.store.snapshot();
-        if state.eval(&eval.id).is_some_and(|stored| stored.modify_index == eval.modify_index) {
-            self.block(eval, wall_clock());
-        }
     }
 
     fn take_finished(&mut self, finished: Result<Finished, tokio::task::JoinError>) {
@@ -278,22 +208,15 @@ impl Scheduling {
             }
         };
         match finished.result {
-            Ok(Processed { ending: Ending::GaveWay, .. }) => {
-                self.broker.give_way(&finished.id, finished.token, Instant::now())
-            }
-            Ok(Processed { cost, ending }) => {
-                let is_held = self.broker.holds(&finished.id, finished.token);
-                self.broker.done(&finished.id, finished.token, cost, Instant::now());
-                // The broker retries an evaluation whose lease has expired.
-                if let Ending::StillBlocked(eval) = ending
-                    && is_held
-                {
-                    self.block_again(eval);
-                }
+            Ok(processed) => {
+                let state = self.workers.store.snapshot();
+                self.queues.finish(finished.id, finished.token, processed, &state, Instant::now(), wall_clock());
             }
             Err(error) => {
                 debug!(eval_id = %finished.id, %error, "cannot process an evaluation");
-                if let FailedAttempt::GivenUp(eval) = self.broker.failed(&finished.id, finished.token, Instant::now()) {
+                if let FailedAttempt::GivenUp(eval) =
+                    self.queues.broker.failed(&finished.id, finished.token, Instant::now())
+                {
                     self.fail(vec![eval]);
                 }
             }
@@ -302,13 +225,13 @@ impl Scheduling {
 
     fn tick(&mut self) {
         self.is_active = false;
-        let given_up = self.broker.tick(Instant::now(), wall_clock());
+        let given_up = self.queues.broker.tick(Instant::now(), wall_clock());
         self.fail(given_up);
-        self.writer.put(self.broker.take_superseded());
+        self.writer.put(self.queues.broker.take_superseded());
         self.writer.write();
-        let (ready, leased, pending, waiting) = self.broker.counts();
+        let (ready, leased, pending, waiting) = self.queues.broker.counts();
         metrics::broker(ready, leased, pending, waiting);
-        let (blocked, escaped, quotas) = self.blocked.counts();
+        let (blocked, escaped, quotas) = self.queues.blocked.counts();
         metrics::blocked(blocked, escaped, quotas);
     }
 
@@ -318,28 +241,9 @@ impl Scheduling {
         let now = wall_clock();
         for eval in evals {
             warn!(eval_id = %eval.id, job_id = %eval.job_id, "evaluation failed after the last attempt");
-            let mut seed = Seed::of(eval.id.as_uuid(), u64::MAX);
-            let delay_secs = 60 + seed.below(300);
-            let mut next = Evaluation::new(
-                EvalId::from_uuid(seed.uuid()),
-                &eval.job_key(),
-                eval.priority,
-                eval.kind,
-                Trigger::FailedFollowUp,
-            );
-            next.previous = Some(eval.id);
-            next.wait_until = now.plus(Nanos::from_secs(i64::try_from(delay_secs).unwrap_or(60)));
-            let mut failed = (*eval).clone();
-            failed.status = EvalStatus::Failed;
-            failed.status_description = "evaluation reached delivery limit (3)".into();
-            failed.next = Some(next.id);
-            self.writer.put([failed, next]);
+            self.writer.put(fail_with_follow_up(&eval, now));
         }
     }
-}
-
-fn uses_csi_volumes(state: &orch_state::State, eval: &Evaluation) -> bool {
-    state.job(&eval.job_key()).is_some_and(|job| job.task_groups.iter().any(|group| group.has_csi_volumes()))
 }
 
 /// Evaluation concurrency, given the number of pending proposals and the time that the next evaluation has waited.

@@ -16,7 +16,7 @@ async fn an_evaluation_waits_while_num_schedulers_others_are_scheduled() {
     server.propose(Command::RegisterJob(Box::new(register))).await.unwrap();
     for (num_schedulers, is_scheduled) in [(1, false), (2, true)] {
         let (mut scheduling, _) = start(&context(&server, dir.path(), |config| config.num_schedulers = num_schedulers));
-        let lease = scheduling.broker.lease(0, Instant::now()).unwrap();
+        let lease = scheduling.queues.broker.lease(0, Instant::now()).unwrap();
         let _other_evaluation = scheduling.workers.processors.acquire().await;
         // The paused clock stands still while the scheduler runs.
         let decided = tokio::time::timeout(MAX_TICK, scheduling.workers.decide(&lease, lease.seed(1))).await;
@@ -75,7 +75,7 @@ impl FullCluster {
 
     /// Knows as little as a new leader.
     fn lead_anew(&mut self) {
-        self.scheduling.blocked = BlockedEvals::default();
+        self.scheduling.queues.blocked = blocked::BlockedEvals::default();
         self.scheduling.rebuild();
     }
 
@@ -88,7 +88,7 @@ impl FullCluster {
     /// Runs the next evaluation, without telling the loop of its end.
     async fn process(&mut self) -> Option<Finished> {
         self.take_changes();
-        let lease = self.scheduling.broker.lease(0, Instant::now())?;
+        let lease = self.scheduling.queues.broker.lease(0, Instant::now())?;
         Some(self.scheduling.workers.process(lease).await)
     }
 
@@ -157,7 +157,7 @@ async fn an_evaluation_that_is_canceled_during_its_run_is_not_blocked_again() {
     cluster.server.propose(Command::PutEvals(PutEvals { evals: vec![canceled] })).await.unwrap();
     cluster.take_changes();
     cluster.scheduling.take_finished(Ok(finished));
-    assert_eq!(cluster.scheduling.blocked.counts(), (0, 0, 0));
+    assert_eq!(cluster.scheduling.queues.blocked.counts(), (0, 0, 0));
 }
 
 #[tokio::test]
@@ -168,7 +168,7 @@ async fn room_that_appears_while_a_less_important_job_is_tried_goes_to_the_more_
     let finished = cluster.process().await.unwrap();
     cluster.scheduling.take_finished(Ok(finished));
     cluster.take_changes();
-    let web = cluster.scheduling.broker.lease(1, Instant::now()).unwrap();
+    let web = cluster.scheduling.queues.broker.lease(1, Instant::now()).unwrap();
     assert_eq!(web.eval.job_id.as_str(), "web");
     cluster.add_node(2, 1500).await;
     // The worker sees the node before the loop does.

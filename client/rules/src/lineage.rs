@@ -2,20 +2,17 @@
 //!
 //! That is the nearest predecessor that has begun. One that was replaced while it waited has passed nothing on.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use orch_model::allocation::TaskState;
 use orch_model::{AllocId, Allocation};
 
-use super::dir::AllocDir;
-
 /// An allocation of this node, with the latest states of its tasks.
-pub(crate) type Ancestor = (Arc<Allocation>, Arc<[TaskState]>);
+pub type Ancestor = (Arc<Allocation>, Arc<[TaskState]>);
 
 /// Where the data is.
 #[derive(Debug, Clone)]
-pub(crate) enum DiskHolder {
+pub enum DiskHolder {
     Local(Arc<Allocation>),
     /// This node does not have the allocation.
     Unknown(AllocId),
@@ -23,17 +20,17 @@ pub(crate) enum DiskHolder {
     Nobody,
 }
 
-/// The holder among `first` and its predecessors. `find` returns the allocations of this node. Reads directories.
-pub(crate) fn disk_holder(
+/// The holder among `first` and its predecessors. `find` returns the allocations of this node.
+pub fn disk_holder(
     first: Option<AllocId>,
-    alloc_dir: &Path,
+    has_data: &dyn Fn(&Allocation) -> bool,
     find: &dyn Fn(AllocId) -> Option<Ancestor>,
 ) -> DiskHolder {
     let mut visited = Vec::new();
     let mut next = first;
     while let Some(id) = next.filter(|id| !visited.contains(id)) {
         let Some((alloc, tasks)) = find(id) else { return DiskHolder::Unknown(id) };
-        if holds_disk(&alloc, &tasks, alloc_dir) {
+        if holds_disk(&alloc, &tasks, has_data) {
             return DiskHolder::Local(alloc);
         }
         visited.push(id);
@@ -43,10 +40,6 @@ pub(crate) fn disk_holder(
 }
 
 /// Whether an allocation has begun, or was stopped between taking the disk over and its first task.
-pub(crate) fn holds_disk(alloc: &Allocation, tasks: &[TaskState], alloc_dir: &Path) -> bool {
-    tasks.iter().any(TaskState::has_begun) || AllocDir::new(alloc_dir, alloc.id).has_data(&task_names(alloc))
-}
-
-pub(crate) fn task_names(alloc: &Allocation) -> Vec<String> {
-    alloc.task_group().into_iter().flat_map(|group| &group.tasks).map(|task| task.name.clone()).collect()
+pub(crate) fn holds_disk(alloc: &Allocation, tasks: &[TaskState], has_data: &dyn Fn(&Allocation) -> bool) -> bool {
+    tasks.iter().any(TaskState::has_begun) || has_data(alloc)
 }

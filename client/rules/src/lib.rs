@@ -1,0 +1,58 @@
+//! The rules by which a node starts allocations and hands their data on.
+//!
+//! They are pure functions, so the nodes of the simulation decide with the same code as the client agent.
+
+pub mod lineage;
+pub mod offline;
+pub mod reports;
+pub mod succession;
+pub mod writers;
+
+use std::sync::Arc;
+
+use orch_model::allocation::{ClientStatus, TaskState};
+use orch_model::{AllocId, Allocation};
+
+/// An allocation as its node knows it.
+#[derive(Debug, Clone, Copy)]
+pub struct LocalAlloc<'a> {
+    /// The last record that the servers have sent.
+    pub alloc: &'a Arc<Allocation>,
+    /// The latest states of its tasks.
+    pub tasks: &'a Arc<[TaskState]>,
+    pub status: ClientStatus,
+    /// Whether its tasks are being prepared, run, or are stopping.
+    pub has_runner: bool,
+    /// Whether the servers have removed it.
+    pub removed: bool,
+    /// Whether garbage collection has removed its directory.
+    pub collected: bool,
+}
+
+impl LocalAlloc<'_> {
+    pub fn has_begun(&self) -> bool {
+        self.tasks.iter().any(TaskState::has_begun)
+    }
+}
+
+/// The allocations of a node.
+pub trait LocalAllocs {
+    fn get(&self, id: AllocId) -> Option<LocalAlloc<'_>>;
+
+    fn all(&self) -> impl ExactSizeIterator<Item = LocalAlloc<'_>>;
+
+    /// Whether the servers have announced a newer record of it, which has not arrived yet.
+    fn is_outdated(&self, id: AllocId) -> bool;
+
+    /// Whether it stops only when its own successor is ready.
+    fn runs_on(&self, id: AllocId) -> bool;
+
+    /// Whether the servers have forgotten it, and its sticky disk waits for a successor.
+    fn is_kept(&self, id: AllocId) -> bool;
+
+    /// Whether its directory has files that a successor would take over.
+    fn has_data(&self, alloc: &Allocation) -> bool;
+
+    /// Whether the trash has a sticky disk of its instance.
+    fn has_trashed_disk(&self, alloc: &Allocation) -> bool;
+}

@@ -1,0 +1,139 @@
+//! What a new allocation waits for on its node, and whose sticky disk it takes over.
+//!
+//! The servers link an allocation to one predecessor, which may never have run, and after a purge or a restore to none.
+//! So the node goes by the instance: no allocation starts while another of its name still stops.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use orch_model::allocation::AllocPort;
+use orch_model::{AllocId, Allocation};
+
+use crate::lineage::{DiskHolder, disk_holder, holds_disk};
+use crate::{LocalAlloc, LocalAllocs};
+
+/// How long the sticky disk of an allocation that the servers have forgotten waits for a successor.
+pub const KEPT_FOR: Duration = Duration::from_secs(10 * 60);
+
+/// The allocation whose data is taken over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PreviousAlloc {
+    /// It ran on this node and has ended.
+    Local(AllocId),
+    /// It ran on another node.
+    Remote(AllocId),
+    /// Its data is in use, was garbage collected, or stays on another node.
+    Unavailable(AllocId),
+    /// It was removed with its job, which may have been another of the same name.
+    Trashed,
+}
+
+/// Whether an allocation must wait for another that still stops.
+pub fn waits_for_previous(node: &impl LocalAllocs, alloc: &Allocation) -> bool {
+    let is_replaced = |previous: &Allocation| previous.desired.is_stop() || previous.handed_over;
+    let mut linked = linked_predecessors(node, alloc).filter_map(|id| node.get(id));
+    let is_in_the_way = |other: LocalAlloc<'_>| {
+        let id = other.alloc.id;
+        // After a reconnect, the replacement can arrive before the stop of the lost allocation.
+        let may_end = other.removed || other.alloc.is_terminal() || node.is_outdated(id);
+        // An increase must not wait for the requests of the instance that a decrease has removed.
+        let is_finishing = || other.alloc.transition.finishes_requests && other.alloc.can_run_beside_successor();
+        // Nor does a canary wait for an allocation that stops only when its own successor is ready.
+        let runs_on = || !other.removed && (is_finishing() || node.runs_on(id));
+        // Servers count the ports of lost and purged allocations as free.
+        other.has_runner
+            && may_end
+            && id != alloc.id
+            && (share_port(alloc, other.alloc) || alloc.is_same_instance(other.alloc) && !runs_on())
+    };
+    !alloc.is_terminal()
+        && (linked.any(|previous| previous.has_runner && is_replaced(previous.alloc)) || node.all().any(is_in_the_way))
+}
+
+/// Whether `alloc` may have been waiting for `previous`.
+pub fn follows(node: &impl LocalAllocs, alloc: &Allocation, previous: AllocId) -> bool {
+    linked_predecessors(node, alloc).any(|id| id == previous)
+        || node.get(previous).is_some_and(|ended| alloc.is_same_instance(ended.alloc) || share_port(alloc, ended.alloc))
+}
+
+/// The allocation that `alloc` replaces, and those whose resources it has by a preemption: its own, or that of a
+/// predecessor that never began.
+fn linked_predecessors<'a>(node: &'a impl LocalAllocs, alloc: &'a Allocation) -> impl Iterator<Item = AllocId> + 'a {
+    let skipped = |alloc: &Allocation| {
+        let previous = node.get(alloc.previous?)?;
+        (!previous.has_begun()).then_some(&**previous.alloc)
+    };
+    let chain = std::iter::successors(skipped(alloc), move |alloc| skipped(alloc)).take(node.all().len());
+    alloc.predecessors().chain(chain.flat_map(|alloc| alloc.victims().iter().copied()))
+}
+
+fn share_port(alloc: &Allocation, other: &Allocation) -> bool {
+    let is_held =
+        |port: &AllocPort| other.ports.iter().any(|held| (held.address, held.value) == (port.address, port.value));
+    alloc.ports.iter().any(|port| !port.ignore_collision && is_held(port))
+}
+
+/// Where `alloc` gets its data from, if its ephemeral disk is sticky and it is not the first of its instance.
+pub fn previous_data(node: &impl LocalAllocs, alloc: &Allocation) -> Option<PreviousAlloc> {
+    if !alloc.has_sticky_disk() || alloc.is_terminal() {
+        return None;
+    }
+    match holder_for(node, alloc) {
+        DiskHolder::Local(holder) => {
+            let local = node.get(holder.id)?;
+            let is_going = local.collected || local.removed && !node.is_kept(holder.id);
+            Some(if !local.has_runner && !is_going {
+                PreviousAlloc::Local(holder.id)
+            } else if is_going && node.has_trashed_disk(alloc) {
+                PreviousAlloc::Trashed
+            } else {
+                PreviousAlloc::Unavailable(holder.id)
+            })
+        }
+        DiskHolder::Unknown(id) if alloc.has_migrating_disk() => Some(PreviousAlloc::Remote(id)),
+        DiskHolder::Unknown(id) => Some(PreviousAlloc::Unavailable(id)),
+        DiskHolder::Nobody => node.has_trashed_disk(alloc).then_some(PreviousAlloc::Trashed),
+    }
+}
+
+/// The allocation that has the data of `alloc`'s instance.
+fn holder_for(node: &impl LocalAllocs, alloc: &Allocation) -> DiskHolder {
+    let has_data = |alloc: &Allocation| node.has_data(alloc);
+    let find = |id| node.get(id).map(|local| (Arc::clone(local.alloc), Arc::clone(local.tasks)));
+    let linked = disk_holder(alloc.previous, &has_data, &find);
+    // After a restore, the servers link to an allocation of the backup, which has passed its data on since.
+    let known_until = match &linked {
+        DiskHolder::Local(holder) => Some(holder.create_index),
+        DiskHolder::Unknown(_) => Some(alloc.create_index),
+        DiskHolder::Nobody => None,
+    };
+    let is_later_holder = |other: &LocalAlloc<'_>| {
+        other.removed
+            && node.is_kept(other.alloc.id)
+            && other.alloc.is_same_instance(alloc)
+            && other.alloc.job.create_index == alloc.job.create_index
+            && Some(other.alloc.create_index) > known_until
+            && holds_disk(other.alloc, other.tasks, &has_data)
+    };
+    let latest = node.all().filter(is_later_holder).max_by_key(|other| other.alloc.create_index);
+    latest.filter(|_| !alloc.canary).map_or(linked, |holder| DiskHolder::Local(Arc::clone(holder.alloc)))
+}
+
+/// Whether an allocation of the node that has not begun will take over the sticky disk of `alloc`.
+pub fn has_heir(node: &impl LocalAllocs, alloc: &Allocation) -> bool {
+    let is_heir = |other: LocalAlloc<'_>| {
+        !other.removed
+            && !other.alloc.is_terminal()
+            && other.alloc.is_same_instance(alloc)
+            && !other.status.is_terminal()
+            && !other.has_begun()
+            && matches!(holder_for(node, other.alloc), DiskHolder::Local(holder) if holder.id == alloc.id)
+    };
+    alloc.has_sticky_disk() && node.all().any(is_heir)
+}
+
+/// Whether the disk of an allocation that is missing from the servers' inventory stays for [`KEPT_FOR`]. After a restore,
+/// the successor that needs it is placed only once the node has reported.
+pub fn is_worth_keeping(forgotten: LocalAlloc<'_>) -> bool {
+    forgotten.alloc.has_sticky_disk() && !forgotten.collected && !forgotten.alloc.canary
+}

@@ -1,0 +1,56 @@
+//! Which allocations of a node must not use a volume together.
+
+use std::sync::Arc;
+
+use orch_model::{AllocId, Allocation};
+
+/// An allocation with its volumes. `D` identifies a directory, which can have several names.
+#[derive(Debug, Clone)]
+pub struct Holder<D> {
+    pub alloc: Arc<Allocation>,
+    pub written: Vec<WrittenVolume<D>>,
+}
+
+/// A host volume to which an allocation may write.
+#[derive(Debug, Clone)]
+pub struct WrittenVolume<D> {
+    pub name: String,
+    /// `None` while its directory is missing.
+    pub directory: Option<D>,
+    pub is_single_writer: bool,
+    pub is_configured: bool,
+}
+
+/// Another allocation that writes to a volume which allows one writer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rival {
+    pub volume: String,
+    pub alloc: AllocId,
+    /// Whether the two run together all the same. Two jobs on a configured volume always have.
+    pub is_tolerated: bool,
+}
+
+impl<D: PartialEq> Holder<D> {
+    /// The volumes that the two should not use together.
+    pub fn rivals(&self, other: &Self) -> Vec<Rival> {
+        let rival = |volume, is_tolerated| Rival { volume, alloc: other.alloc.id, is_tolerated };
+        let is_other_job = self.alloc.job_key() != other.alloc.job_key();
+        let pairs = self.written.iter().flat_map(|own| other.written.iter().map(move |theirs| [own, theirs]));
+        let host = pairs.filter(|[own, theirs]| own.is_same(theirs)).filter_map(|pair| {
+            let mut exclusive = pair.into_iter().filter(|it| it.is_single_writer).peekable();
+            exclusive.peek()?;
+            Some(rival(pair[0].name.clone(), is_other_job && exclusive.all(|it| it.is_configured)))
+        });
+        let csi = self
+            .alloc
+            .csi_volumes()
+            .filter(|ask| other.alloc.csi_volumes().any(|it| it.key == ask.key && it.usage.excludes(ask.usage)));
+        host.chain(csi.map(|ask| rival(ask.key.id, false))).collect()
+    }
+}
+
+impl<D: PartialEq> WrittenVolume<D> {
+    fn is_same(&self, other: &Self) -> bool {
+        self.name == other.name || self.directory.is_some() && self.directory == other.directory
+    }
+}
