@@ -1,54 +1,59 @@
 //! The simulated cluster: an event queue, three servers with one log, clients and an unreliable network, in one thread.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use orch_model::allocation::{AllocUpdate, ClientStatus};
+use orch_model::allocation::ClientStatus;
 use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::ids::{ClusterId, RaftId};
-use orch_model::node::{Eligibility, NodeStatus};
-use orch_model::operator::{Algorithm, SchedulerConfig};
+use orch_model::node::NodeStatus;
 use orch_model::plan::{Plan, PlanResult};
 use orch_model::seed::Seed;
-use orch_model::{AllocId, DeploymentId, EvalId, JobKey, NodeId, Timestamp, testing};
+use orch_model::{
+    AllocId, Allocation, DeploymentId, EvalId, Job, JobKey, Namespace, Nanos, NodeId, StateIndex, Timestamp, testing,
+};
 use orch_server::clock::AwakeTime;
 use orch_server::config::GcConfig;
 use orch_server::leader::gc;
+use orch_server::leader::scheduling::queues::Ending;
 use orch_server::sessions::SilentSession;
 use orch_state::commands::*;
-use orch_state::{Command, Entry, ProposalId, RULES, Reply, State, apply, snapshot};
+use orch_state::{Applied, Command, Entry, ProposalId, RULES, Reply, State, apply, snapshot};
 
-use crate::client::{AllocAction, Client, is_migration};
 use crate::coverage::Coverage;
-use crate::invariants::{self, ClientContacts, Registrations, SucceededSteps, TerminalAllocs};
-use crate::leader::{Leader, Now, WorkerStep};
-use crate::trace::{Trace, summary};
-use crate::workload::{self, Fault, RolloutAction, TaskBehaviour, UserAction, Workload};
+use crate::invariants::{self, Ledger};
+use crate::jobs::{self, TaskBehaviour};
+use crate::leader::{Leader, LeaderTask, Now, WorkerStep};
+use crate::node::{AllocRun, Client, Content, Mount, Phase, VolumeCopy, is_migration};
+use crate::scenario::{Action, Feature, Scenario, Step};
+use crate::trace::{Trace, node_name, summary};
 
 pub(crate) use controllers::Controllers;
-use events::{Damage, Event, Proposer};
+use csi::Storage;
+use events::{Damage, Event, Proposer, TaskChange};
+pub(crate) use regions::REGIONS;
 
+mod backups;
 mod controllers;
+mod csi;
 mod deployments;
 mod events;
 mod faults;
+mod host_volumes;
 mod leadership;
 mod log;
+mod operator;
+mod regions;
+mod runners;
 mod sessions;
+mod settling;
+mod variables;
+mod volume_moves;
 
-/// Number of phases with faults, each followed by a recovery.
-const ROUNDS: u32 = 2;
-
-/// Length of a phase with faults.
-const FAULTS_MS: u64 = 180_000;
-
-/// Maximum time to settle after the faults.
-const SETTLE_MS: u64 = 3_600_000;
-
-/// Time in which the settled cluster must stay settled. Longer than the retention times of the garbage collector.
-const SETTLED_MS: u64 = 300_000;
+const TENANTS: [&str; 2] = ["default", "other"];
 
 /// Time after which clients leave a server that does not respond.
 const SERVER_TIMEOUT_MS: u64 = 9_000;
@@ -61,16 +66,20 @@ pub(crate) struct Cluster {
     pub(crate) state: State,
     pub(crate) leader: Leader,
     pub(crate) clients: Vec<Client>,
-    pub(crate) terminal_allocs: TerminalAllocs,
-    pub(crate) registrations: Registrations,
-    pub(crate) client_contacts: ClientContacts,
+    pub(crate) storage: Storage,
+    pub(crate) ledger: Ledger,
     pub(crate) trace: Trace,
     pub(crate) coverage: Coverage,
-    succeeded_steps: SucceededSteps,
-    workload: Workload,
+    features: BTreeSet<Feature>,
+    /// Position in [`REGIONS`].
+    region: usize,
+    /// By the second in which they were saved.
+    backups: BTreeMap<u64, State>,
+    /// Number of writes of tasks so far.
+    writes: u64,
     /// Requests a second to each autoscaled service.
     requests: u64,
-    /// Source of all randomness. Reordering its draws changes the runs of all seeds.
+    /// Source of all randomness. Each step sets it anew.
     seed: Seed,
     start: Instant,
     /// Virtual time since the start. The times below are on the same scale.
@@ -81,7 +90,6 @@ pub(crate) struct Cluster {
     last_index: u64,
     /// Number of proposals so far.
     proposals: u64,
-    applied_ids: BTreeSet<ProposalId>,
     servers: Vec<Server>,
     leader_server: usize,
     /// Plans that wait to be committed, with the term and token of their worker.
@@ -94,6 +102,10 @@ pub(crate) struct Cluster {
     no_quorum_until: u64,
     /// Until then, the failure detector does not run.
     detector_paused_until: u64,
+    /// Until then, the other region is out of reach.
+    cut_off_until: u64,
+    /// Time of the last answer of the other region.
+    polled_at: u64,
     /// Until then, messages take seconds.
     overloaded_until: u64,
     /// Time of the next event for the timer of the deployment watcher.
@@ -133,25 +145,25 @@ impl Server {
 }
 
 impl Cluster {
-    pub(crate) fn new(number: u64, workload: Workload) -> Self {
-        let mut seed = Seed::of(EvalId::default().as_uuid(), number);
+    pub(crate) fn new(scenario: &Scenario, region: usize) -> Self {
+        let seed = Seed::of(uuid::Uuid::from_u128(region as u128 + 1), scenario.seed);
         let start = Instant::now();
         let state = State::default();
         let now = Now { instant: start, wall: Timestamp(START_TIME) };
         let leader = Leader::new(1, &state, now, start);
         let servers = (0..3).map(|_| Server { is_up: true, ..Server::default() }).collect();
-        let nodes = 3 + u32::try_from(seed.below(5)).unwrap();
         let mut cluster = Self {
             state,
             leader,
             clients: Vec::new(),
-            terminal_allocs: TerminalAllocs::default(),
-            registrations: Registrations::default(),
-            client_contacts: ClientContacts::default(),
+            storage: Storage::default(),
+            ledger: Ledger::default(),
             trace: Trace::default(),
             coverage: Coverage::default(),
-            succeeded_steps: SucceededSteps::default(),
-            workload,
+            features: scenario.features.clone(),
+            region,
+            backups: BTreeMap::new(),
+            writes: 0,
             requests: 0,
             seed,
             start,
@@ -160,7 +172,6 @@ impl Cluster {
             event_count: 0,
             last_index: 0,
             proposals: 0,
-            applied_ids: BTreeSet::new(),
             servers,
             leader_server: 0,
             plans: Vec::new(),
@@ -168,57 +179,83 @@ impl Cluster {
             injects_faults: false,
             no_quorum_until: 0,
             detector_paused_until: 0,
+            cut_off_until: 0,
+            polled_at: 0,
             overloaded_until: 0,
             watcher_timer: None,
             idle_watcher_timers: 0,
         };
         let cluster_id = ClusterId::from_uuid(cluster.seed.uuid());
         cluster.apply(Command::FormCluster(FormCluster { cluster_id, version: RULES }));
-        for _ in 0..nodes {
+        let namespace = orch_model::namespace::NamespaceSpec { name: TENANTS[1].into(), ..Default::default() };
+        cluster.apply(Command::PutNamespace(PutNamespace { namespace: namespace.into() }));
+        cluster.add_root_key();
+        cluster.register_plugin();
+        cluster.join_other_region();
+        for _ in 0..scenario.nodes {
             cluster.add_client();
         }
         for server in 0..3 {
             cluster.after(0, Event::SendSessionReport(server));
         }
         cluster.after(0, Event::LeaderTick);
-        if workload == Workload::Steered {
-            cluster.after(0, Event::ControllerTick);
-        }
+        cluster.after(0, Event::ControllerTick);
         cluster.after(60_000, Event::RetryConflicts);
-        cluster.after(20_000, Event::CollectGarbage);
+        if cluster.has(Feature::GarbageCollection) {
+            cluster.after(20_000, Event::CollectGarbage);
+        }
         cluster
     }
 
-    /// Runs the simulation. Panics if an invariant is violated.
-    pub(crate) fn run(&mut self) {
-        for _ in 0..ROUNDS {
-            self.injects_faults = true;
-            self.after(500, Event::UserAction);
-            self.after(2000, Event::InjectFault);
-            self.run_for(FAULTS_MS);
-            self.repair_all();
-            self.settle();
-            // Garbage collection of finished objects must not cause new work.
-            self.run_for(SETTLED_MS);
-            self.settle();
+    /// Handles all events up to this time.
+    pub(crate) fn run_until(&mut self, end_ms: u64) {
+        while let Some(next) = self.events.first_entry().filter(|next| next.key().0 <= end_ms) {
+            let ((at, _), event) = next.remove_entry();
+            self.now_ms = at;
+            self.handle(event);
         }
+        self.now_ms = end_ms;
     }
 
-    fn run_for(&mut self, ms: u64) {
-        let end = self.now_ms + ms;
-        while self.now_ms < end {
-            self.step();
-        }
+    /// Takes a step of the scenario, unless there is no object for it.
+    pub(crate) fn take(&mut self, step: &Step) {
+        self.seed = Seed::new(step.dice);
+        let done = match step.action {
+            Action::Fault(fault) => self.inject(fault),
+            Action::User(action) => self.act_as_user(action),
+            Action::Rollout(action) => self.act_on_rollout(action),
+            Action::HostVolume(action) => self.act_on_host_volume(action),
+            Action::Csi(action) => self.act_on_csi_volume(action),
+            Action::Variable(action) => self.act_on_variable(action),
+            Action::SaveBackup => Some(self.save_backup()),
+            Action::RestoreBackup => self.restore_backup(),
+            Action::Rehearse(rehearsal) => self.rehearse(rehearsal),
+        };
+        done.into_iter().for_each(|line| self.tell(line));
     }
 
-    fn settle(&mut self) {
-        let deadline = self.now_ms + SETTLE_MS;
-        while let Some(reason) = self.unsettled() {
-            assert!(self.now_ms < deadline, "the cluster does not settle: {reason}");
-            self.step();
-        }
-        self.trace.add(&self.time(), "settled");
-        invariants::settled(self);
+    /// Adds a line to the story of the run.
+    fn tell(&mut self, line: String) {
+        self.note(format!("** {line}"));
+        self.trace.story.push((self.now_ms, line));
+    }
+
+    fn note(&mut self, line: String) {
+        self.trace.add(self.now_ms, line);
+    }
+
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    /// Whether a random failure of this feature happens now.
+    fn strikes(&mut self, feature: Feature, percent: u64) -> bool {
+        self.injects_faults && self.has(feature) && self.chance(percent)
+    }
+
+    /// Whether the network loses a message.
+    fn is_lost(&mut self, percent: u64) -> bool {
+        self.strikes(Feature::LossyNetwork, percent)
     }
 
     /// The state, serialized, to compare runs.
@@ -226,11 +263,6 @@ impl Cluster {
         let mut bytes = Vec::new();
         snapshot::write(&self.state, &mut bytes).unwrap();
         bytes
-    }
-
-    /// Virtual time and latest log index, for messages.
-    pub(crate) fn time(&self) -> String {
-        format!("{:>9.3}s entry {:>5}", Duration::from_millis(self.now_ms).as_secs_f64(), self.last_index)
     }
 
     pub(crate) fn now(&self) -> Now {
@@ -253,40 +285,50 @@ impl Cluster {
         self.seed.below(100) < percent
     }
 
-    fn random_item<T: Clone>(&mut self, items: &[T]) -> Option<T> {
-        let position = usize::try_from(self.seed.below(items.len() as u64)).unwrap();
-        items.get(position).cloned()
+    /// One of the items, chosen by its name: the choice stays when shrinking removes other items.
+    fn random_item<T: Clone + Debug>(&mut self, items: &[T]) -> Option<T> {
+        let salt = self.seed.next_u64();
+        let mix = |hash: u64, byte: u8| Seed::new(hash ^ u64::from(byte)).next_u64();
+        items.iter().min_by_key(|item| format!("{item:?}").bytes().fold(salt, mix)).cloned()
+    }
+
+    /// One of the things that `list` finds in the state.
+    fn pick<T: Clone + Debug>(&mut self, list: impl FnOnce(&State) -> Vec<T>) -> Option<T> {
+        self.random_item(&list(&self.state))
+    }
+
+    fn random_tenant(&mut self) -> Namespace {
+        TENANTS[usize::from(self.chance(50) && self.has(Feature::Tenants))].into()
     }
 
     /// Random delay of a message, in milliseconds.
     fn latency(&mut self) -> u64 {
-        if self.now_ms < self.overloaded_until {
-            return self.between(500, 8000);
-        }
-        if self.injects_faults && self.chance(5) { self.between(100, 4000) } else { self.between(1, 30) }
+        let (least, most) = if self.now_ms < self.overloaded_until {
+            (500, 8000)
+        } else if self.strikes(Feature::LossyNetwork, 5) {
+            (100, 4000)
+        } else {
+            return self.between(1, 30);
+        };
+        self.leader.is_prompt = false;
+        self.between(least, most)
     }
 
     fn eval_id(&mut self) -> EvalId {
         EvalId::from_uuid(self.seed.uuid())
     }
 
-    /// Advances the clock to the next event and handles it.
-    fn step(&mut self) {
-        let ((at, _), event) = self.events.pop_first().expect("periodic events never end");
-        self.now_ms = self.now_ms.max(at);
-        self.handle(event);
-    }
-
     fn handle(&mut self, event: Event) {
         match event {
             Event::Commit { id, command, proposer } => self.commit(id, command, proposer),
+            Event::Answer { command, proposer, outcome } => self.answer(command, proposer, outcome),
             Event::CommitPlans => self.commit_plans(),
             Event::PlanDone { term, token, result } if term == self.leader.term => match result {
                 Some((result, placements)) if self.leader.plan_done(token, &result, placements) => {
                     self.run_worker(token);
                 }
-                Some(_) => self.worker_finished(token, false),
-                None => self.worker_finished(token, true),
+                Some(_) => self.worker_finished(token, Some(Ending::Logged)),
+                None => self.worker_finished(token, None),
             },
             Event::RunWorker { term, token } if term == self.leader.term => self.run_worker(token),
             Event::ProcessChanges => self.process_changes(),
@@ -299,15 +341,12 @@ impl Cluster {
                 self.after(1000, Event::ControllerTick);
             }
             Event::WatcherTimer { at } if self.watcher_timer == Some(at) => self.watcher_timer_expired(),
-            Event::WatcherActionDone { term, id, done } if term == self.leader.term => {
-                self.watcher_action_done(id, done);
-            }
             Event::Finish if !self.injects_faults => {
                 self.finish();
                 self.after(5000, Event::Finish);
             }
             Event::RetryConflicts => {
-                self.leader.retry_conflicts(self.now());
+                self.leader.queues.retry_conflicts(self.now().wall);
                 self.after(60_000, Event::RetryConflicts);
             }
             Event::SendSessionReport(server) => {
@@ -318,7 +357,7 @@ impl Cluster {
                 self.session_reports.insert(RaftId(server as u64), silent);
             }
             Event::CollectGarbage => {
-                self.collect_garbage();
+                self.collect_garbage(gc::Collector::begin(false));
                 self.after(20_000, Event::CollectGarbage);
             }
             Event::ClientTick(client) => {
@@ -326,99 +365,15 @@ impl Cluster {
                 self.after(1000, Event::ClientTick(client));
             }
             Event::SyncClient(client) => self.sync_client(client),
-            Event::TasksStart { client, alloc, run } => self.tasks_started(client, alloc, run),
-            Event::TasksExit { client, alloc, run, status } => {
-                let now = self.now().wall;
-                if self.clients[client].is_up && self.clients[client].set_status(alloc, run, status, now) {
-                    self.send_updates(client);
-                    // Its successor may have waited for that.
-                    self.after(0, Event::SyncClient(client));
-                }
-            }
-            Event::HealthDetermined { client, alloc, run, deployment, is_healthy } => {
-                if self.clients[client].is_up && self.clients[client].set_health(alloc, run, deployment, is_healthy) {
-                    self.send_updates(client);
-                }
-            }
-            Event::UpdatesAcked { client, updates } => {
-                if self.clients[client].is_reachable() {
-                    self.clients[client].acknowledge(&updates);
-                }
-            }
-            Event::SessionOpened { client, server, epoch } => self.session_opened(client, server, epoch),
-            Event::InjectFault if self.injects_faults => {
-                let fault = Fault::random(&mut self.seed);
-                self.inject(fault);
-                let pause = self.between(500, 12_000);
-                self.after(pause, Event::InjectFault);
-            }
-            Event::UserAction if self.injects_faults => {
-                let action = UserAction::random(&mut self.seed);
-                self.act_as_user(action);
-                let pause = self.between(50, 4000);
-                self.after(pause, Event::UserAction);
-            }
+            Event::Task { client, alloc, turn, change } => self.change_tasks(client, alloc, turn, change),
             Event::Repair(damage) => self.repair(damage),
             // Events of an old leader, a replaced timer or the other phase.
-            Event::PlanDone { .. } | Event::RunWorker { .. } | Event::WatcherActionDone { .. } => {}
-            Event::WatcherTimer { .. } | Event::Finish | Event::InjectFault | Event::UserAction => {}
+            Event::PlanDone { .. } | Event::RunWorker { .. } | Event::WatcherTimer { .. } | Event::Finish => {}
         }
     }
+}
 
-    /// The first reason why the cluster has not settled, or `None` if it has.
-    fn unsettled(&self) -> Option<String> {
-        let is_periodic = |event: &Event| {
-            matches!(
-                event,
-                Event::LeaderTick
-                    | Event::ControllerTick
-                    | Event::RetryConflicts
-                    | Event::SendSessionReport(_)
-                    | Event::SessionReport { .. }
-                    | Event::CollectGarbage
-                    | Event::ClientTick(_)
-                    | Event::WatcherTimer { .. }
-                    | Event::Finish
-                    | Event::Repair(_)
-                    | Event::InjectFault
-                    | Event::UserAction
-            )
-        };
-        if let Some(event) = self.events.values().find(|event| !is_periodic(event)) {
-            return Some(format!("{event:?}"));
-        }
-        if let Some(active) =
-            self.state.deployments().find(|deployment| deployment.is_active() && !deployment.lacks_room)
-        {
-            return Some(format!("deployment {} of {} is active: {active:#?}", active.id, active.job_key()));
-        }
-        if !self.leader.is_idle(self.state.jobs().filter(|row| row.lacks_room).count()) {
-            let (broker, watcher) = (self.leader.broker.counts(), self.leader.watcher.counts());
-            return Some(format!("counts of the evaluation broker {broker:?}, of the deployment watcher {watcher:?}"));
-        }
-        if let Some(node) = self.state.nodes().find(|node| node.drain.is_some()) {
-            return Some(format!("node {} is being drained: {:?}", node.described.name, node.drain));
-        }
-        for client in &self.clients {
-            let node = self.state.node(&client.node_id);
-            let is_settled = match node {
-                None => client.is_lost,
-                Some(node) if client.is_lost => node.status == NodeStatus::Down,
-                Some(node) => node.status == NodeStatus::Ready && client.session.is_some(),
-            };
-            if !is_settled || (!client.is_lost && !client.unacked.is_empty()) {
-                return Some(format!("node {} is {:?}: {client:?}", client.number, node.map(|node| node.status)));
-            }
-        }
-        if self.state.allocs().any(|alloc| alloc.transition.finishes_requests && !alloc.is_client_terminal()) {
-            return Some("an allocation finishes its requests".to_owned());
-        }
-        if self.has_due_gate() {
-            return Some("a gate is due".to_owned());
-        }
-        let mut evals = self.state.evals().filter(|eval| !eval.status.is_terminal());
-        // The leader cancels superseded evaluations at its next tick, and retries those with conflicts later.
-        let due = evals.find(|eval| eval.status == EvalStatus::Pending || eval.trigger == Trigger::MaxPlanAttempts);
-        due.map(|eval| format!("evaluation {} of {} is {}", eval.id, eval.job_id, eval.status))
-    }
+/// Whether the servers take a node for gone or silent.
+pub(crate) fn is_away(state: &State, node: NodeId) -> bool {
+    state.node(&node).is_none_or(|node| matches!(node.status, NodeStatus::Down | NodeStatus::Disconnected))
 }

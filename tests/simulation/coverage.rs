@@ -1,6 +1,6 @@
 //! Counts the situations that the simulation reaches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_model::Allocation;
@@ -9,12 +9,11 @@ use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::JobType;
 use orch_model::plan::PlanResult;
+use orch_state::commands::{MoveStep, MoveVolumes, VariableChange};
 use orch_state::{Command, Reply, State};
 
-use crate::workload::Workload;
-
 /// Situations that every full simulation must reach: invariants that hold without them prove little.
-const EXPECTED: [&str; 27] = [
+const EXPECTED: &[&str] = &[
     "log entry",
     "repeated log entry",
     "change of leader",
@@ -42,10 +41,6 @@ const EXPECTED: [&str; 27] = [
     "completed drain",
     "dispatched job",
     "launched job",
-];
-
-/// The same for [`Workload::Steered`].
-const EXPECTED_STEERED: [&str; 12] = [
     "scale-out",
     "scale-in",
     "sleep",
@@ -58,6 +53,17 @@ const EXPECTED_STEERED: [&str; 12] = [
     "recommendation",
     "requested node",
     "released node",
+    "disk taken over",
+    "disk migrated",
+    "retry without a link",
+    "mounted host volume",
+    "moved host volume",
+    "deleted host volume",
+    "mounted CSI volume",
+    "fenced node",
+    "order from another region",
+    "restore",
+    "lock",
 ];
 
 /// How often a simulation reached each of the expected situations.
@@ -66,7 +72,6 @@ pub(crate) struct Coverage(BTreeMap<&'static str, usize>);
 
 impl Coverage {
     pub(crate) fn add(&mut self, situation: &'static str, times: usize) {
-        assert!(EXPECTED.contains(&situation) || EXPECTED_STEERED.contains(&situation), "{situation:?} is not listed");
         *self.0.entry(situation).or_default() += times;
     }
 
@@ -87,9 +92,23 @@ impl Coverage {
         }
         self.add("placement", after.alloc_count().saturating_sub(before.alloc_count()));
         self.add("collected allocation", before.alloc_count().saturating_sub(after.alloc_count()));
+        let draining = |state: &State| state.nodes().filter(|node| node.drain.is_some()).count();
+        self.add("completed drain", draining(before).saturating_sub(draining(after)));
+        self.record_deployments(before, after);
+        let is_outdated = |alloc: &&Arc<Allocation>| {
+            after
+                .job(&alloc.job_key())
+                .is_some_and(|job| job.create_index == alloc.job.create_index && job.version > alloc.job.version)
+        };
+        let new = after.allocs().filter(|alloc| alloc.create_index == after.last_index());
+        self.add("replacement by an older version", new.filter(is_outdated).count());
+    }
+
+    /// Counts the records of a state.
+    pub(crate) fn sample(&mut self, state: &State) {
         let mut allocs = |situation, matches: fn(&Allocation) -> bool| {
-            let count = |state: &State| state.allocs().filter(|alloc| matches(alloc)).count();
-            self.add(situation, count(after).saturating_sub(count(before)));
+            let count = state.allocs().filter(|alloc| matches(alloc)).count();
+            self.add(situation, count);
         };
         allocs("lost allocation", |alloc| alloc.client_status == ClientStatus::Lost);
         allocs("unknown allocation", |alloc| alloc.client_status == ClientStatus::Unknown);
@@ -100,28 +119,18 @@ impl Coverage {
         allocs("unhealthy allocation", Allocation::is_unhealthy);
         allocs("allocation marked for rescheduling", |alloc| alloc.transition.reschedule);
         let mut evals = |situation, status| {
-            let count = |state: &State| state.evals().filter(|eval| eval.status == status).count();
-            self.add(situation, count(after).saturating_sub(count(before)));
+            let count = state.evals().filter(|eval| eval.status == status).count();
+            self.add(situation, count);
         };
         evals("blocked evaluation", EvalStatus::Blocked);
         evals("canceled evaluation", EvalStatus::Canceled);
         evals("failed evaluation", EvalStatus::Failed);
         let mut jobs = |situation, part: &str| {
-            let count = |state: &State| state.jobs().filter(|row| row.job.id.as_str().contains(part)).count();
-            self.add(situation, count(after).saturating_sub(count(before)));
+            let count = state.jobs().filter(|row| row.job.id.as_str().contains(part)).count();
+            self.add(situation, count);
         };
         jobs("dispatched job", "/dispatch-");
         jobs("launched job", "/periodic-");
-        let draining = |state: &State| state.nodes().filter(|node| node.drain.is_some()).count();
-        self.add("completed drain", draining(before).saturating_sub(draining(after)));
-        self.record_deployments(before, after);
-        let is_outdated = |alloc: &&Arc<Allocation>| {
-            after
-                .job(&alloc.job_key())
-                .is_some_and(|job| job.create_index == alloc.job.create_index && job.version > alloc.job.version)
-        };
-        let new = after.allocs().filter(|alloc| before.alloc(&alloc.id).is_none());
-        self.add("replacement by an older version", new.filter(is_outdated).count());
     }
 
     pub(crate) fn record_command(&mut self, command: &Command, reply: &Reply) {
@@ -131,6 +140,9 @@ impl Coverage {
             Command::Autoscale(change) if change.to == 0 => "sleep",
             Command::Autoscale(change) if change.to > change.from => "scale-out",
             Command::Autoscale(_) => "scale-in",
+            Command::MoveVolumes(MoveVolumes::Advance { step: MoveStep::Switch { .. }, .. }) => "moved host volume",
+            Command::RestoreState(_) => "restore",
+            Command::ChangeVariable(it) if matches!(it.change, VariableChange::Lock { .. }) => "lock",
             Command::RetryJob(_) => "retry",
             _ => return,
         };
@@ -155,13 +167,10 @@ impl Coverage {
         }
     }
 
-    pub(crate) fn assert_complete(&self, workload: Workload) {
-        let expected: &[&str] = match workload {
-            Workload::Plain => &EXPECTED,
-            Workload::Steered => &EXPECTED_STEERED,
-        };
-        for situation in expected {
-            assert!(self.0.get(situation).is_some_and(|times| *times > 0), "no seed reached: {situation}");
-        }
+    pub(crate) fn assert_complete(&self) {
+        let reached: BTreeSet<_> = self.0.iter().filter(|(_, times)| **times > 0).map(|(name, _)| *name).collect();
+        let expected = EXPECTED.iter().copied().collect();
+        let odd: Vec<_> = reached.symmetric_difference(&expected).collect();
+        assert!(odd.is_empty(), "no seed has reached these, or they are not listed: {odd:?}");
     }
 }

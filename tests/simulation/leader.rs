@@ -4,24 +4,23 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use orch_model::evaluation::{EvalStatus, Evaluation, Trigger};
+use orch_model::evaluation::Evaluation;
 use orch_model::job::JobType;
 use orch_model::plan::{Plan, PlanResult};
-use orch_model::seed::Seed;
-use orch_model::{DeploymentId, EvalId, Nanos, RaftId, Timestamp};
+use orch_model::{DeploymentId, HostVolumeId, RaftId, StateIndex, Timestamp};
 use orch_scheduler::{LaunchCalendar, Memo, Overlay, Request, give_up, schedule};
 use orch_server::clock::AwakeTime;
 use orch_server::config::DetectionConfig;
 use orch_server::leader::deployments::{self, DeploymentAction, DeploymentEvent, DeploymentWatcher, observe};
 use orch_server::leader::failure_detection::detector::{Detector, MonitoredNode, Verdict};
-use orch_server::leader::scheduling::blocked::BlockedEvals;
-use orch_server::leader::scheduling::broker::{Broker, FailedAttempt, Lease};
+use orch_server::leader::scheduling::broker::{FailedAttempt, Lease};
+use orch_server::leader::scheduling::queues::{Ending, EvalQueues, Processed, fail_with_follow_up};
 use orch_server::sessions::SilentSession;
 use orch_state::commands::{NodeTransitions, PutEvals};
 use orch_state::{Changes, Command, State};
 
 use crate::cluster::Controllers;
-use crate::invariants::rolling_limits;
+use crate::invariants::{priorities, rolling_limits};
 
 /// Number of evaluations that are processed concurrently.
 const MAX_WORKERS: usize = 4;
@@ -30,8 +29,7 @@ const MAX_WORKERS: usize = 4;
 #[derive(Debug)]
 pub(crate) struct Leader {
     pub(crate) term: u64,
-    pub(crate) broker: Broker,
-    pub(crate) blocked: BlockedEvals,
+    pub(crate) queues: EvalQueues,
     pub(crate) detector: Detector,
     detector_clock: AwakeTime,
     pub(crate) watcher: DeploymentWatcher,
@@ -40,13 +38,54 @@ pub(crate) struct Leader {
     pub(crate) workers: BTreeMap<u64, Worker>,
     /// Published state changes that the leader has not processed.
     pub(crate) changes: VecDeque<Changes>,
-    /// Whether node transitions of the failure detector are being committed.
-    pub(crate) has_pending_transitions: bool,
+    /// The loops that wait for a proposal, once for each.
+    pub(crate) waiting_tasks: Vec<LeaderTask>,
+    /// Since when the attempts of each move have failed.
+    pub(crate) failing_moves: BTreeMap<StateIndex, Timestamp>,
+    /// When a drain last sought a node for each volume.
+    pub(crate) sought_volumes: BTreeMap<HostVolumeId, Timestamp>,
+    /// Whether all plans of this leader were answered promptly.
+    pub(crate) is_prompt: bool,
     /// Deployments that changed since the deployment watcher last saw them.
     changed_deployments: BTreeSet<DeploymentId>,
     overlay: Overlay,
     memo: Memo,
     next_token: u64,
+}
+
+/// The loops of the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LeaderTask {
+    FailureDetector,
+    Drains,
+    Launches,
+    Moves,
+    VolumeCopies,
+    ForgottenVolumes,
+    Attachments,
+    RestoredMounts,
+    Locks,
+    Rollouts,
+}
+
+impl LeaderTask {
+    pub(crate) const ALL: [Self; 10] = [
+        Self::FailureDetector,
+        Self::Drains,
+        Self::Launches,
+        Self::Moves,
+        Self::VolumeCopies,
+        Self::ForgottenVolumes,
+        Self::Attachments,
+        Self::RestoredMounts,
+        Self::Locks,
+        Self::Rollouts,
+    ];
+
+    /// Whether servers reject its proposals once another leader is elected.
+    pub(crate) const fn is_bound_to_term(self) -> bool {
+        matches!(self, Self::FailureDetector | Self::Moves | Self::Attachments)
+    }
 }
 
 /// Processes one evaluation.
@@ -65,7 +104,7 @@ pub(crate) enum WorkerStep {
     SubmitPlan(Box<Plan>),
     /// Store the evaluation as failed, because too many plans were rejected, and a blocked one that retries later.
     GiveUp(Command),
-    Finish,
+    Finish(Ending),
 }
 
 /// The current time by both clocks of the leader's components.
@@ -89,8 +128,7 @@ impl Leader {
         let detector = Detector::new(DetectionConfig::default(), read_clock(&mut clock, now, start));
         let mut leader = Self {
             term,
-            broker: Broker::default(),
-            blocked: BlockedEvals::default(),
+            queues: EvalQueues::default(),
             detector,
             detector_clock: clock,
             watcher: DeploymentWatcher::default(),
@@ -98,7 +136,10 @@ impl Leader {
             controllers: Controllers::new(term),
             workers: BTreeMap::new(),
             changes: VecDeque::new(),
-            has_pending_transitions: false,
+            waiting_tasks: Vec::new(),
+            failing_moves: BTreeMap::new(),
+            sought_volumes: BTreeMap::new(),
+            is_prompt: true,
             changed_deployments: BTreeSet::new(),
             overlay: Overlay::default(),
             memo: Memo::new(),
@@ -112,34 +153,17 @@ impl Leader {
     /// Enqueues all unfinished evaluations and deployments, after an election or missed changes.
     pub(crate) fn rebuild(&mut self, state: &State, now: Now) {
         self.changes.clear();
-        for eval in state.evals().filter(|eval| !eval.status.is_terminal()) {
-            self.broker.offer(Arc::clone(eval), now.wall);
-        }
+        self.queues.rebuild(state, now.wall);
         let active = state.deployments().filter(|deployment| deployment.is_active());
         self.changed_deployments.extend(active.map(|deployment| deployment.id));
         self.changed_deployments.extend(self.watcher.ids());
     }
 
-    pub(crate) fn process_changes(&mut self, now: Now) {
+    pub(crate) fn process_changes(&mut self, state: &State, now: Now) {
         while let Some(change) = self.changes.pop_front() {
             self.changed_deployments.extend(change.deployments.iter().map(|deployment| deployment.id));
             self.changed_deployments.extend(&change.deployment_allocs);
-            for eval in &change.evals {
-                self.blocked.forget(&eval.job_key(), &eval.id);
-                let runnable = if eval.status == EvalStatus::Blocked {
-                    self.blocked.block(Arc::clone(eval))
-                } else {
-                    Some(Arc::clone(eval))
-                };
-                if let Some(eval) = runnable {
-                    self.broker.offer(eval, now.wall);
-                }
-            }
-            for class in change.freed.values() {
-                for eval in self.blocked.unblock(*class, change.last_index) {
-                    self.broker.offer(eval, now.wall);
-                }
-            }
+            self.queues.take_changes(&change, state, now.wall);
         }
     }
 
@@ -150,7 +174,7 @@ impl Leader {
             return started;
         }
         while self.workers.len() < MAX_WORKERS
-            && let Some(lease) = self.broker.lease(self.next_token, now.instant)
+            && let Some(lease) = self.queues.broker.lease(self.next_token, now.instant)
         {
             self.workers.insert(self.next_token, Worker { lease, round: 0, rejected_plans: 0 });
             started.push(self.next_token);
@@ -161,7 +185,7 @@ impl Leader {
 
     /// Runs the scheduler for the evaluation of a worker.
     pub(crate) fn run_worker(&mut self, token: u64, state: &State, now: Now) -> WorkerStep {
-        let Some(worker) = self.workers.get_mut(&token) else { return WorkerStep::Finish };
+        let Some(worker) = self.workers.get_mut(&token) else { return WorkerStep::Finish(Ending::Logged) };
         let lease = &worker.lease;
         worker.round += 1;
         let seed = lease.seed(worker.round);
@@ -171,12 +195,23 @@ impl Leader {
             return WorkerStep::GiveUp(Command::PutEvals(PutEvals { evals }));
         }
         let Some(eval) = state.eval(&lease.eval.id).filter(|eval| !eval.status.is_terminal()) else {
-            return WorkerStep::Finish;
+            return WorkerStep::Finish(Ending::Logged);
         };
         let now = now.wall.max(state.now());
         let memo = &mut self.memo;
         let decision = schedule(Request { state, overlay: &self.overlay, eval, now, seed, memo });
+        if !decision.plan.placements.is_empty() && lease.is_outranked() {
+            return WorkerStep::Finish(Ending::GaveWay);
+        }
+        if decision.only_confirms(eval) {
+            return WorkerStep::Finish(Ending::StillBlocked(Arc::new(decision.eval)));
+        }
         rolling_limits::check(state, &decision.plan);
+        if self.is_prompt {
+            let planned = self.workers.values().filter(|worker| worker.round > 0);
+            let planned = planned.map(|worker| worker.lease.eval.job_key()).collect();
+            priorities::check(state, &self.overlay, &planned, &decision.plan, now);
+        }
         self.overlay.add(orch_scheduler::Lease(token), &decision.plan);
         WorkerStep::SubmitPlan(Box::new(decision.plan))
     }
@@ -194,16 +229,24 @@ impl Leader {
     }
 
     /// Removes a worker. Returns the command that stores its evaluation as failed, after the last attempt.
-    pub(crate) fn worker_finished(&mut self, token: u64, failed: bool, now: Now) -> Option<Command> {
+    pub(crate) fn worker_finished(
+        &mut self,
+        token: u64,
+        ending: Option<Ending>,
+        state: &State,
+        now: Now,
+    ) -> Option<Command> {
         self.overlay.remove(orch_scheduler::Lease(token));
         let worker = self.workers.remove(&token)?;
         let id = worker.lease.eval.id;
-        if !failed {
+        if let Some(ending) = ending {
             // Every other evaluation is costly enough for a system job to rest.
-            self.broker.done(&id, token, Duration::from_millis(token % 2 * 10), now.instant);
+            let cost = Duration::from_millis(token % 2 * 10);
+            self.queues.finish(id, token, Processed { cost, ending }, state, now.instant, now.wall);
             return None;
         }
-        match self.broker.failed(&id, token, now.instant) {
+        self.is_prompt = false;
+        match self.queues.broker.failed(&id, token, now.instant) {
             FailedAttempt::Retried => None,
             FailedAttempt::GivenUp(eval) => Some(fail_evals(&[eval], now.wall)),
         }
@@ -212,19 +255,15 @@ impl Leader {
     /// Handles expired leases. Returns commands for evaluations that failed or were superseded.
     pub(crate) fn tick(&mut self, now: Now) -> Vec<Command> {
         let mut commands = Vec::new();
-        let given_up = self.broker.tick(now.instant, now.wall);
+        let given_up = self.queues.broker.tick(now.instant, now.wall);
         if !given_up.is_empty() {
             commands.push(fail_evals(&given_up, now.wall));
         }
-        let superseded = self.broker.take_superseded();
+        let superseded = self.queues.broker.take_superseded();
         if !superseded.is_empty() {
             commands.push(Command::PutEvals(PutEvals { evals: superseded }));
         }
         commands
-    }
-
-    pub(crate) fn retry_conflicts(&mut self, now: Now) {
-        self.blocked.retry_conflicts().into_iter().for_each(|eval| self.broker.offer(eval, now.wall));
     }
 
     /// Calls the deployment watcher with the changed deployments and the time. Returns the actions that it requests.
@@ -282,10 +321,10 @@ impl Leader {
 
     /// Whether nothing is in progress, queued or delayed, but for so many deployments that wait for room.
     pub(crate) fn is_idle(&self, waiting: usize) -> bool {
-        self.broker.counts() == (0, 0, 0, 0)
+        self.queues.broker.counts() == (0, 0, 0, 0)
             && self.workers.is_empty()
             && self.changes.is_empty()
-            && !self.has_pending_transitions
+            && self.waiting_tasks.is_empty()
             && self.changed_deployments.is_empty()
             && self.watcher.counts() == (waiting, 0)
     }
@@ -298,21 +337,6 @@ fn read_clock(clock: &mut AwakeTime, now: Now, start: Instant) -> Instant {
     start + clock.at(elapsed)
 }
 
-/// Marks evaluations as failed, each with a follow-up evaluation that tries again later.
 fn fail_evals(evals: &[Arc<Evaluation>], now: Timestamp) -> Command {
-    let mut updated = Vec::new();
-    for eval in evals {
-        let mut seed = Seed::of(eval.id.as_uuid(), u64::MAX);
-        let delay_secs = i64::try_from(60 + seed.below(300)).unwrap();
-        let id = EvalId::from_uuid(seed.uuid());
-        let mut follow_up = Evaluation::new(id, &eval.job_key(), eval.priority, eval.kind, Trigger::FailedFollowUp);
-        follow_up.previous = Some(eval.id);
-        follow_up.wait_until = now.plus(Nanos::from_secs(delay_secs));
-        let mut failed = (**eval).clone();
-        failed.status = EvalStatus::Failed;
-        failed.status_description = "evaluation reached delivery limit (3)".into();
-        failed.next = Some(follow_up.id);
-        updated.extend([failed, follow_up]);
-    }
-    Command::PutEvals(PutEvals { evals: updated })
+    Command::PutEvals(PutEvals { evals: evals.iter().flat_map(|eval| fail_with_follow_up(eval, now)).collect() })
 }

@@ -1,80 +1,97 @@
-//! Deterministic simulation of a cluster on a virtual clock.
+//! Deterministic simulation of clusters on a virtual clock.
 //!
-//! The replicated state, evaluation broker, blocked evaluations, failure detector, deployment watcher, scheduler,
-//! controllers and garbage collector are the real ones. Clients, network and consensus are models that fail at random.
-//! A run is a function of its seed.
+//! The replicated state, the scheduler, the leader's queues and controllers, and the rules of nodes are the real ones.
+//! Machines, disks, storage plugins, the network and consensus are models that fail at random.
 //!
-//! Some invariants are checked after every log entry, all of them when the cluster has settled after the faults.
-//! `ORCH_SIM_SEEDS=200` runs the first 200 seeds, `ORCH_SIM_SEED=17` only that one.
+//! A seed makes a [`Scenario`]: some features, and a list of steps of the operator and the world. Each promise is
+//! checked by a file in `invariants/`. A scenario that breaks one is shrunk and printed.
+//!
+//! | variable | effect |
+//! |---|---|
+//! | `ORCH_SIM_SEEDS=2000`, or `500..600` | runs these seeds |
+//! | `ORCH_SIM_SEED=17` | runs one seed; if it fails, also prints its last log entries |
+//! | `ORCH_SIM_KEEP_GOING=1` | lists all failing seeds, and shrinks none |
 
 #![allow(clippy::unwrap_used, reason = "tests")]
-#![expect(clippy::print_stderr, reason = "prints the trace of a failed seed and the command that replays it")]
+#![expect(clippy::print_stderr, reason = "prints failed seeds and the command that replays them")]
 
-mod client;
 mod cluster;
 mod coverage;
 mod invariants;
+mod jobs;
 mod leader;
+mod node;
+mod scenario;
+mod shrinking;
 mod steered_jobs;
 mod trace;
-mod workload;
+mod world;
 
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::ops::Range;
 
-use cluster::Cluster;
 use coverage::Coverage;
-use workload::Workload;
+use scenario::Scenario;
+use shrinking::{Failure, attempt, shrink};
 
-const DEFAULT_SEEDS: u64 = 12;
+const DEFAULT_SEEDS: Range<u64> = 0..80;
 
-/// Reads a number from an environment variable.
-fn number_from_env(name: &str) -> Option<u64> {
-    let value = std::env::var_os(name)?;
-    let number = value.to_str().and_then(|text| text.parse().ok());
-    Some(number.unwrap_or_else(|| panic!("{name} must be a number, not {}", value.display())))
+fn variable(name: &str) -> Option<String> {
+    std::env::var_os(name).map(|value| value.to_string_lossy().into_owned())
 }
 
-fn simulate(seed: u64, workload: Workload) -> Cluster {
-    let mut cluster = Cluster::new(seed, workload);
-    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| cluster.run())) {
-        eprintln!("{}", cluster.trace.text());
-        eprintln!("seed {seed} failed at {}; replay it with:", cluster.time());
-        eprintln!("ORCH_SIM_SEED={seed} cargo test -p orch-tests --test simulation");
-        resume_unwind(panic);
+fn seeds() -> Range<u64> {
+    let number = |text: &str| text.parse::<u64>().unwrap_or_else(|_| panic!("a seed is a number, not {text:?}"));
+    if let Some(seed) = variable("ORCH_SIM_SEED") {
+        return number(&seed)..number(&seed) + 1;
     }
-    cluster
+    variable("ORCH_SIM_SEEDS").map_or(DEFAULT_SEEDS, |text| {
+        let (first, end) = text.split_once("..").unwrap_or(("0", &text));
+        number(first)..number(end)
+    })
+}
+
+fn report(scenario: &Scenario, failure: &Failure) {
+    if variable("ORCH_SIM_SEED").is_some() {
+        eprintln!("{}", failure.trace);
+    }
+    eprintln!("With {} nodes and {:?}:\n{}\n{}", scenario.nodes, scenario.features, failure.story, failure.message);
+    eprintln!("Replay: ORCH_SIM_SEED={} cargo test -p orch-simulation promises", scenario.seed);
 }
 
 #[test]
-fn invariants_hold_despite_random_faults() {
-    simulate_seeds(Workload::Plain);
-}
-
-#[test]
-fn invariants_hold_for_jobs_that_steer_themselves() {
-    simulate_seeds(Workload::Steered);
-}
-
-fn simulate_seeds(workload: Workload) {
-    let seeds = match number_from_env("ORCH_SIM_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number_from_env("ORCH_SIM_SEEDS").unwrap_or(DEFAULT_SEEDS),
-    };
+fn promises_hold_despite_random_faults() {
+    let seeds = seeds();
     let mut coverage = Coverage::default();
+    let mut failed = Vec::new();
     for seed in seeds.clone() {
-        coverage.merge(&simulate(seed, workload).coverage);
+        let scenario = Scenario::of(seed);
+        match attempt(&scenario) {
+            Ok(world) => world.regions.iter().for_each(|region| coverage.merge(&region.coverage)),
+            Err(failure) => {
+                eprintln!("seed {seed} breaks {}: {}", failure.place, failure.message.lines().next().unwrap_or(""));
+                failed.push(seed);
+                if variable("ORCH_SIM_KEEP_GOING").is_none() {
+                    let (scenario, failure) = shrink(scenario, failure);
+                    report(&scenario, &failure);
+                    break;
+                }
+                if variable("ORCH_SIM_SEED").is_some() {
+                    report(&scenario, &failure);
+                }
+            }
+        }
     }
     eprintln!("seeds {seeds:?}: {coverage:?}");
-    if seeds.end - seeds.start >= DEFAULT_SEEDS {
-        coverage.assert_complete(workload);
+    assert!(failed.is_empty(), "failed seeds: {failed:?}");
+    if seeds == DEFAULT_SEEDS {
+        coverage.assert_complete();
     }
 }
 
 #[test]
 fn a_seed_reproduces_the_same_run() {
-    let seed = number_from_env("ORCH_SIM_SEED").unwrap_or(1);
-    for workload in [Workload::Plain, Workload::Steered] {
-        let [first, second] = [(); 2].map(|()| simulate(seed, workload).snapshot());
+    for seed in 0..4 {
+        let [first, second] = [(); 2].map(|()| attempt(&Scenario::of(seed)).unwrap().regions[0].snapshot());
         assert!(first == second, "two runs of seed {seed} end in different states");
     }
 }

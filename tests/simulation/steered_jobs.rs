@@ -5,31 +5,14 @@ use orch_model::seed::Seed;
 use orch_model::{Job, Nanos};
 use serde_json::json;
 
-use crate::workload::numbered_job;
-
 /// Requests a second that one instance is meant for.
 pub(crate) const TARGET: u64 = 10;
-
-type AddFeature = fn(&mut Job, &mut Seed);
-
-/// A random version of one of the jobs.
-pub(crate) fn random_job(seed: &mut Seed) -> Job {
-    let (number, features): (u64, &[AddFeature]) = match seed.below(4) {
-        0 => (1, &[add_steps]),
-        1 => (2, &[add_migration]),
-        2 => (3, &[add_policies]),
-        _ => (5, &[add_migration, add_policies]),
-    };
-    let mut job = numbered_job(number, seed);
-    features.iter().for_each(|add| add(&mut job, seed));
-    job
-}
 
 fn after(group: &str, condition: &str) -> Dependency {
     Dependency { group: group.into(), condition: condition.into(), ..Dependency::default() }
 }
 
-fn add_steps(job: &mut Job, seed: &mut Seed) {
+pub(crate) fn add_steps(job: &mut Job, seed: &mut Seed) {
     let first = &mut job.task_groups[0];
     first.count = 1 + first.count % 3;
     // Without replacements, a failure skips the later steps.
@@ -43,14 +26,14 @@ fn add_steps(job: &mut Job, seed: &mut Seed) {
     job.task_groups.extend(steps);
 }
 
-fn add_migration(job: &mut Job, _: &mut Seed) {
+pub(crate) fn add_migration(job: &mut Job) {
     let mut migration = TaskGroup { name: "migrate".into(), count: 1, ..job.task_groups[0].clone() };
     migration.tasks[0].restart_policy = Some(RestartPolicy { on: "failure".into(), ..RestartPolicy::default() });
     job.task_groups[0].depends_on = vec![after("migrate", "completed")];
     job.task_groups.push(migration);
 }
 
-fn add_policies(job: &mut Job, seed: &mut Seed) {
+pub(crate) fn add_policies(job: &mut Job, seed: &mut Seed) {
     let group = &mut job.task_groups[0];
     let check =
         json!({ "source": "orch", "query": "avg_requests", "strategy": { "target-value": { "target": TARGET } } });

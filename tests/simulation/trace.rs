@@ -1,77 +1,83 @@
-//! The latest events of a run, printed when an invariant is violated.
+//! The record of a run, printed when an invariant is violated.
 
 use std::collections::VecDeque;
 
+use orch_model::plan::Plan;
+use orch_model::{AllocId, NodeId};
 use orch_state::Command;
 
-use crate::workload::TaskBehaviour;
+const MAX_EVENTS: usize = 3000;
+const MAX_LINE_BYTES: usize = 600;
 
-const MAX_LINES: usize = 150;
-const MAX_LINE_BYTES: usize = 1000;
-
+/// Lines with their times in milliseconds.
 #[derive(Debug, Default)]
 pub(crate) struct Trace {
-    lines: VecDeque<String>,
+    /// All steps of the operator and the world.
+    pub(crate) story: Vec<(u64, String)>,
+    /// The latest steps, log entries and events of nodes.
+    pub(crate) events: VecDeque<(u64, String)>,
 }
 
 impl Trace {
-    pub(crate) fn add(&mut self, time: &str, event: &str) {
-        if self.lines.len() >= MAX_LINES {
-            self.lines.pop_front();
+    pub(crate) fn add(&mut self, now_ms: u64, mut line: String) {
+        if self.events.len() >= MAX_EVENTS {
+            self.events.pop_front();
         }
-        let mut line = format!("{time} {event}");
         line.truncate(line.floor_char_boundary(MAX_LINE_BYTES));
-        self.lines.push_back(line);
+        self.events.push_back((now_ms, line));
     }
+}
 
-    pub(crate) fn text(&self) -> String {
-        self.lines.iter().fold(String::new(), |text, line| text + line + "\n")
-    }
+/// The name that `testing::node` gives the node with this ID.
+pub(crate) fn node_name(id: NodeId) -> String {
+    format!("node-{}", id.as_uuid().as_u128() - 1)
+}
+
+fn list(items: impl Iterator<Item = String>) -> String {
+    items.collect::<Vec<_>>().join(", ")
 }
 
 /// Summarises a command in one line.
 pub(crate) fn summary(command: &Command) -> String {
-    match command {
-        Command::ApplyPlans(command) => {
-            let plans = command.plans.iter().map(|plan| {
-                let placements: Vec<_> =
-                    plan.placements.iter().map(|placement| (placement.alloc_id.short(), placement.index)).collect();
-                let stops: Vec<_> = plan.stops.iter().map(|stop| (stop.alloc_id.short(), stop.client_status)).collect();
-                let in_place: Vec<_> = plan.in_place.iter().map(|update| update.alloc_id.short()).collect();
-                let (eval, job) = (plan.eval_id.short(), &plan.job.job.job_id);
-                let created: Vec<_> = plan.deployment.iter().map(|deployment| deployment.id.short()).collect();
-                let updated: Vec<_> =
-                    plan.deployment_updates.iter().map(|update| (update.id.short(), update.status)).collect();
-                format!(
-                    "[eval {eval} of {job}@{} places {placements:?} stops {stops:?} updates in place {in_place:?} creates deployments {created:?} updates deployments {updated:?}]",
-                    plan.job.version
-                )
-            });
-            plans.fold("apply_plans".to_owned(), |text, plan| text + " " + &plan)
-        }
-        Command::UpdateAllocs(command) => {
-            let updates =
-                command.updates.iter().map(|(_, update)| (update.id.short(), update.client_status, update.health));
-            format!("update_allocs {:?}", updates.collect::<Vec<_>>())
-        }
-        Command::PutEvals(command) => {
-            let evals = command.evals.iter().map(|eval| (eval.id.short(), eval.job_id.to_string(), eval.status));
-            format!("put_evals {:?}", evals.collect::<Vec<_>>())
-        }
-        Command::RegisterJob(command) => {
-            let counts: Vec<_> = command.job.task_groups.iter().map(|group| group.count).collect();
-            let (id, behaviour) = (&command.job.id, TaskBehaviour::of(&command.job));
-            format!("register_job {id} ({behaviour:?}) with counts {counts:?} and eval {}", command.eval_id.short())
-        }
+    let details = match command {
+        Command::ApplyPlans(command) => list(command.plans.iter().map(plan_summary)),
+        Command::UpdateAllocs(command) => list(command.updates.iter().map(|(_, update)| {
+            let health = update.health.map_or("", |is_healthy| if is_healthy { " healthy" } else { " unhealthy" });
+            format!("{} {}{health}", update.id.short(), update.client_status)
+        })),
+        Command::PutEvals(command) => list(command.evals.iter().map(|eval| format!("{} {}", eval.job_id, eval.status))),
+        Command::RegisterJob(command) => command.job.key().to_string(),
+        Command::DeregisterJob(command) => command.job.to_string(),
         Command::Reap(command) => {
-            let jobs: Vec<_> = command.jobs.iter().map(ToString::to_string).collect();
-            let deployments: Vec<_> = command.deployments.iter().map(|id| id.short()).collect();
-            let (evals, allocs) = (command.evals.len(), command.allocs.len());
-            format!("reap {evals} evaluations, {allocs} allocations, jobs {jobs:?}, deployments {deployments:?}")
+            let allocs = command.allocs.iter().map(|id| id.short());
+            let nodes = command.nodes.iter().copied().map(node_name);
+            let deployments = command.deployments.iter().map(|id| format!("deployment {}", id.short()));
+            list(allocs.chain(command.jobs.iter().map(ToString::to_string)).chain(nodes).chain(deployments))
         }
-        Command::RegisterNode(command) => {
-            format!("register_node {} on server {}", command.description.name, command.server)
+        Command::RegisterNode(command) => node_name(command.node_id),
+        Command::DescribeNode(command) => {
+            format!("{} has {}", node_name(command.node_id), list(command.description.host_volumes.keys().cloned()))
         }
-        other => format!("{other:?}"),
-    }
+        Command::NodeTransitions(command) => {
+            list(command.transitions.iter().map(|it| format!("{} {:?}", node_name(it.node_id), it.status)))
+        }
+        Command::PutHostVolume(command) => format!("{} {}", command.volume.id.short(), command.volume.state),
+        Command::RestoreState(_) => String::new(),
+        other => return format!("{other:?}"),
+    };
+    format!("{} {details}", command.name())
+}
+
+pub(crate) fn plan_summary(plan: &Plan) -> String {
+    let after = |previous: AllocId| format!(" after {}", previous.short());
+    let placements = plan.placements.iter().map(|it| {
+        let previous = it.previous.map(after).unwrap_or_default();
+        format!("place {}[{}] on {}{previous}", it.alloc_id.short(), it.index, node_name(it.node_id))
+    });
+    let stops = plan.stops.iter().map(|stop| format!("stop {} {:?}", stop.alloc_id.short(), stop.reason));
+    let in_place = plan.in_place.iter().map(|update| format!("update {}", update.alloc_id.short()));
+    let created = plan.deployment.iter().map(|deployment| format!("deploy {}", deployment.id.short()));
+    let updated = plan.deployment_updates.iter().map(|it| format!("deployment {} {:?}", it.id.short(), it.status));
+    let changes = list(placements.chain(stops).chain(in_place).chain(created).chain(updated));
+    format!("{}@{} [{changes}]", plan.job.job, plan.job.version)
 }

@@ -4,7 +4,6 @@ use orch_autoscaler::sizing::Evidence;
 use orch_autoscaler::{Action, Autoscaler};
 use orch_model::load::{Load, LoadReport, ProxyKind, ServiceName, ServiceTraffic};
 use orch_model::sizing::JobHistory;
-use orch_model::{Job, Nanos, StateIndex};
 use orch_scheduler::dependencies::DependencyStep;
 use orch_server::config::PoolLimits;
 use orch_server::leader::deployments::CanaryAnalyses;
@@ -53,7 +52,9 @@ impl Cluster {
         self.analyse_canaries(report.as_slice());
         self.advance_jobs();
         if self.now_ms.is_multiple_of(5000) {
-            self.scale_pool();
+            if self.has(Feature::ScaledPool) {
+                self.scale_pool();
+            }
             self.recommend_sizes();
         }
     }
@@ -67,7 +68,7 @@ impl Cluster {
     fn traffic(&mut self) -> Option<LoadReport> {
         if !self.injects_faults {
             self.requests = STEADY_REQUESTS;
-        } else if self.chance(3) {
+        } else if self.state.metered_jobs().next().is_some() && self.chance(3) {
             self.requests = self.between(0, 160).saturating_sub(60);
         } else if self.now_ms < self.overloaded_until {
             return None;
@@ -105,11 +106,11 @@ impl Cluster {
             for action in self.leader.controllers.autoscaler.step(&self.state, now, event) {
                 match action {
                     Action::Propose(group, command) => {
-                        self.propose(command, Proposer::User);
+                        self.propose(command, Proposer::Controller);
                         self.leader.controllers.autoscaler.step(&self.state, now, Proposed(group, None));
                     }
                     Action::Release(allocs) => {
-                        self.propose(Command::ReleaseAllocs(allocs), Proposer::User);
+                        self.propose(Command::ReleaseAllocs(allocs), Proposer::Controller);
                     }
                     Action::Query(..) | Action::Report(..) => {}
                 }
@@ -125,14 +126,15 @@ impl Cluster {
             self.coverage.add("passed analysis", matches!(change, DeploymentChange::Promote { .. }).into());
             self.coverage.add("failed analysis", matches!(change, DeploymentChange::FailAnalysis { .. }).into());
             let eval_id = self.eval_id();
-            self.propose(Command::ChangeDeployment(ChangeDeployment { id, change, eval_id }), Proposer::User);
+            self.propose(Command::ChangeDeployment(ChangeDeployment { id, change, eval_id }), Proposer::Controller);
         }
     }
 
     fn advance_jobs(&mut self) {
         let checked = std::mem::replace(&mut self.leader.controllers.checked, self.state.last_index());
         for command in
-            DependencyStep::next(&self.state, self.now().wall, checked, Seed::new(self.seed.next_u64())).commands
+            DependencyStep::next(&self.state, self.now().wall, checked, Seed::of(uuid::Uuid::max(), self.now_ms))
+                .commands
         {
             self.coverage.add("completed migration", command.completed.len());
             self.coverage.add("skipped group", command.gates.values().filter(|gate| !gate.is_open()).count());
@@ -144,9 +146,9 @@ impl Cluster {
     fn scale_pool(&mut self) {
         let (now, seed) = (self.now().wall, Seed::new(self.seed.next_u64()));
         let Some(action) = self.leader.controllers.pool.step(&self.state, now, seed) else { return };
-        action.commands(seed).into_iter().for_each(|command| self.commit(None, command, Proposer::User));
+        action.commands(seed).into_iter().for_each(|command| self.commit(None, command, Proposer::Controller));
         let PoolAction::Request(request) = action else { return };
-        self.trace.add(&self.time(), &format!("{request:?}"));
+        self.note(format!("{request:?}"));
         if self.injects_faults && self.chance(20) {
             return self.leader.controllers.pool.answered(&request, Err("timeout".into()), now);
         }
@@ -185,7 +187,7 @@ impl Cluster {
             for assessment in evidence.assessments() {
                 let Some(change) = assessment.change(&mut self.seed) else { continue };
                 self.coverage.add("recommendation", 1);
-                self.propose(Command::ChangeRecommendations(change), Proposer::User);
+                self.propose(Command::ChangeRecommendations(change), Proposer::Controller);
             }
         }
     }

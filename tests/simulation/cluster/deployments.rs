@@ -1,12 +1,13 @@
-//! Actions of the deployment watcher, health of allocations, and actions of users on deployments and job versions.
+//! Actions of the deployment watcher, and actions of users on deployments and job versions.
 
+use orch_model::Deployment;
 use orch_model::deployment::GroupRollout;
 use orch_model::evaluation::Evaluation;
-use orch_model::job::{JobType, UpdateStrategy};
-use orch_model::{Allocation, Deployment, Nanos};
+use orch_model::job::JobType;
 use orch_server::leader::deployments::DeploymentAction;
 
 use super::*;
+use crate::scenario::RolloutAction;
 
 /// Maximum number of successive timers of the deployment watcher that expire without an action.
 const MAX_IDLE_TIMERS: u32 = 50;
@@ -87,37 +88,9 @@ impl Cluster {
         Command::PutEvals(PutEvals { evals: eval.into_iter().collect() })
     }
 
-    /// Schedules the result of a run's health check, if a deployment waits for it.
-    pub(super) fn start_health_check(&mut self, client: usize, alloc_id: AllocId, run: u64) {
-        let Some(deployment) = self.clients[client].pending_health_check(&alloc_id) else { return };
-        let Some(alloc) = self.state.alloc(&alloc_id).cloned() else { return };
-        let Some(update) = update_strategy(&alloc).filter(|_| !is_migration(&alloc)) else { return };
-        let is_unhealthy = match TaskBehaviour::of(&alloc.job) {
-            TaskBehaviour::NeverHealthy => true,
-            TaskBehaviour::Healthy | TaskBehaviour::Crashes => self.injects_faults && self.chance(4),
-        };
-        let delay = if is_unhealthy { update.healthy_deadline } else { update.min_healthy_time };
-        let delay = u64::try_from(delay.unwrap_or(Nanos::ZERO).to_std().as_millis()).unwrap() + self.between(0, 500);
-        let is_healthy = !is_unhealthy;
-        self.after(delay, Event::HealthDetermined { client, alloc: alloc_id, run, deployment, is_healthy });
-    }
-
-    /// Ends what needs a user, so that the cluster can settle: stops periodic jobs, resumes paused deployments, promotes
-    /// healthy canaries, and fails deployments without a deadline that make no progress.
-    pub(super) fn finish(&mut self) {
-        let periodic: Vec<_> = self.state.periodic_jobs().map(|row| row.job.key()).collect();
-        for job in periodic {
-            let eval_id = self.eval_id();
-            let stop = DeregisterJob {
-                job,
-                purge: false,
-                eval_id,
-                eval_priority: None,
-                no_shutdown_delay: false,
-                submitter: None,
-            };
-            self.propose(Command::DeregisterJob(stop), Proposer::User);
-        }
+    /// Resumes paused deployments, promotes healthy canaries, and fails deployments without a deadline that make no
+    /// progress.
+    pub(super) fn finish_deployments(&mut self) {
         let now = self.now().wall;
         let active: Vec<_> = self.state.deployments().filter(|deployment| deployment.is_active()).cloned().collect();
         let is_evicted = |alloc: &&Arc<Allocation>| alloc.preempted_by().is_some() && alloc.next.is_none();
@@ -144,8 +117,22 @@ impl Cluster {
         }
     }
 
-    /// The command of a user's request, or `None` if there is no object for it.
-    pub(super) fn rollout_command(&mut self, action: RolloutAction, eval_id: EvalId) -> Option<Command> {
+    pub(super) fn act_on_rollout(&mut self, action: RolloutAction) -> Option<String> {
+        let command = self.rollout_command(action)?;
+        let job_of = |id| self.state.deployment(id).unwrap().job_key();
+        let line = match &command {
+            Command::RevertJob(revert) => format!("job revert {} {}", revert.key, revert.to_version),
+            Command::ScaleJob(scale) => format!("job scale {} {}", scale.key, scale.count?),
+            Command::ChangeDeployment(ChangeDeployment { id, .. })
+            | Command::SetAllocHealth(SetAllocHealth { deployment: id, .. }) => format!("{action:?} of {}", job_of(id)),
+            _ => format!("{action:?}"),
+        };
+        self.propose(command, Proposer::User);
+        Some(line)
+    }
+
+    fn rollout_command(&mut self, action: RolloutAction) -> Option<Command> {
+        let eval_id = self.eval_id();
         let change = |id, change| Command::ChangeDeployment(ChangeDeployment { id, change, eval_id });
         Some(match action {
             RolloutAction::PauseDeployment => change(self.random_deployment()?, DeploymentChange::Pause),
@@ -215,8 +202,4 @@ impl Cluster {
         let ids: Vec<_> = active.map(|deployment| deployment.id).collect();
         self.random_item(&ids)
     }
-}
-
-fn update_strategy(alloc: &Allocation) -> Option<&UpdateStrategy> {
-    alloc.task_group()?.update.as_ref()
 }

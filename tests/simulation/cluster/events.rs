@@ -10,6 +10,12 @@ pub(super) enum Event {
         command: Command,
         proposer: Proposer,
     },
+    /// A proposer learns the outcome; `None` after a timeout, when the command may or may not be committed.
+    Answer {
+        command: Command,
+        proposer: Proposer,
+        outcome: Option<(StateIndex, Reply)>,
+    },
     /// The queued plans are committed as one log entry.
     CommitPlans,
     /// A worker receives the result of its plan and the number of placements in it, or `None` if the proposal failed.
@@ -31,12 +37,6 @@ pub(super) enum Event {
     WatcherTimer {
         at: u64,
     },
-    /// The deployment watcher learns whether an action that it requested succeeded.
-    WatcherActionDone {
-        term: u64,
-        id: DeploymentId,
-        done: bool,
-    },
     /// Users end what does not end by itself, so that the cluster can settle.
     Finish,
     RetryConflicts,
@@ -51,40 +51,25 @@ pub(super) enum Event {
     ClientTick(usize),
     /// A client receives its allocations.
     SyncClient(usize),
-    TasksStart {
+    /// Ignored unless the allocation is still in this turn.
+    Task {
         client: usize,
         alloc: AllocId,
-        run: u64,
+        turn: u64,
+        change: TaskChange,
     },
-    /// The tasks of an allocation end, because they finish, crash or are stopped.
-    TasksExit {
-        client: usize,
-        alloc: AllocId,
-        run: u64,
-        status: ClientStatus,
-    },
-    /// A client has determined the health of an allocation for a deployment.
-    HealthDetermined {
-        client: usize,
-        alloc: AllocId,
-        run: u64,
+    Repair(Damage),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum TaskChange {
+    Start,
+    /// The tasks finish, crash or are stopped.
+    Exit(ClientStatus),
+    Health {
         deployment: DeploymentId,
         is_healthy: bool,
     },
-    /// A client learns that its updates are committed.
-    UpdatesAcked {
-        client: usize,
-        updates: Vec<AllocUpdate>,
-    },
-    /// A client's request for a session ends; without an epoch, it failed.
-    SessionOpened {
-        client: usize,
-        server: usize,
-        epoch: Option<u64>,
-    },
-    InjectFault,
-    UserAction,
-    Repair(Damage),
 }
 
 /// Temporary damage, repaired by a later event.
@@ -99,12 +84,16 @@ pub(super) enum Damage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Proposer {
     User,
+    /// A controller or another region, which does not wait for the outcome.
+    Controller,
     Worker {
         term: u64,
         token: u64,
     },
-    FailureDetector {
+    /// A loop of the leader, which goes on when it has the outcome.
+    Task {
         term: u64,
+        task: LeaderTask,
     },
     DeploymentWatcher {
         term: u64,
@@ -114,7 +103,7 @@ pub(super) enum Proposer {
     Leader {
         term: u64,
     },
-    /// A client with updates of allocations.
+    /// A client with updates of allocations, or a new description.
     Client {
         client: usize,
     },

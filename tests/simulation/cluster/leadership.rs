@@ -7,7 +7,7 @@ use super::*;
 impl Cluster {
     pub(super) fn process_changes(&mut self) {
         let now = self.now();
-        self.leader.process_changes(now);
+        self.leader.process_changes(&self.state, now);
         for token in self.leader.start_workers(&self.state, now) {
             let delay = self.between(0, 10);
             self.after(delay, Event::RunWorker { term: self.leader.term, token });
@@ -17,6 +17,8 @@ impl Cluster {
 
     pub(super) fn run_worker(&mut self, token: u64) {
         let term = self.leader.term;
+        // As the real worker, which lets the broker hear of all room that its snapshot shows.
+        self.leader.process_changes(&self.state, self.now());
         match self.leader.run_worker(token, &self.state, self.now()) {
             WorkerStep::SubmitPlan(plan) => {
                 self.plans.push((term, token, *plan));
@@ -24,12 +26,13 @@ impl Cluster {
                 self.after(delay, Event::CommitPlans);
             }
             WorkerStep::GiveUp(command) => self.propose(command, Proposer::Worker { term, token }),
-            WorkerStep::Finish => self.worker_finished(token, false),
+            WorkerStep::Finish(ending) => self.worker_finished(token, Some(ending)),
         }
     }
 
-    pub(super) fn worker_finished(&mut self, token: u64, failed: bool) {
-        if let Some(command) = self.leader.worker_finished(token, failed, self.now()) {
+    /// Without an ending, the worker has failed.
+    pub(super) fn worker_finished(&mut self, token: u64, ending: Option<Ending>) {
+        if let Some(command) = self.leader.worker_finished(token, ending, &self.state, self.now()) {
             self.propose(command, Proposer::Leader { term: self.leader.term });
         }
         self.after(0, Event::ProcessChanges);
@@ -57,8 +60,8 @@ impl Cluster {
             return;
         }
         let command = Command::ApplyPlans(ApplyPlans { plans });
-        let id = self.new_proposal_id();
-        if self.injects_faults && self.chance(8) {
+        let id = self.new_proposal_id(&command);
+        if self.is_lost(8) {
             let later = self.between(1, 10_000);
             self.after(later, Event::Commit { id, command: command.clone(), proposer: Proposer::Duplicate });
         }
@@ -66,66 +69,86 @@ impl Cluster {
             panic!("the reply to plans must be their results")
         };
         for ((term, token, placements), result) in workers.into_iter().zip(results) {
-            let is_lost = self.injects_faults && (self.has_no_quorum() || self.chance(3));
+            let is_lost = self.has_no_quorum() || self.is_lost(3);
             let result = (!is_lost).then_some((result, placements));
             let delay = self.latency();
             self.after(delay, Event::PlanDone { term, token, result });
         }
     }
 
-    /// Handles timeouts of evaluations and runs the failure detector.
+    /// Handles timeouts of evaluations, and runs the loops that wait for no proposal.
     pub(super) fn leader_tick(&mut self) {
         for command in self.leader.tick(self.now()) {
             self.propose(command, Proposer::Leader { term: self.leader.term });
         }
         self.process_changes();
-        self.drain_nodes();
-        self.launch_jobs();
         self.record_contacts();
-        if self.leader.has_pending_transitions || self.now_ms < self.detector_paused_until {
+        for task in LeaderTask::ALL {
+            match task {
+                _ if self.leader.waiting_tasks.contains(&task) => {}
+                LeaderTask::FailureDetector => self.detect_failures(),
+                LeaderTask::Drains => self.drain_nodes(),
+                LeaderTask::Launches => self.launch_jobs(),
+                LeaderTask::Moves => self.advance_moves(),
+                LeaderTask::VolumeCopies => self.tidy_volume_copies(),
+                LeaderTask::ForgottenVolumes => self.settle_forgotten_volumes(),
+                LeaderTask::Attachments => self.advance_attachments(),
+                LeaderTask::RestoredMounts => self.confirm_mounts(),
+                LeaderTask::Locks => self.expire_locks(),
+                LeaderTask::Rollouts => self.advance_rollouts(),
+            }
+        }
+    }
+
+    fn detect_failures(&mut self) {
+        if self.now_ms < self.detector_paused_until {
             return;
         }
         let reports = std::mem::take(&mut self.session_reports);
-        let seed = self.seed.next_u64();
+        // Idle ticks draw no random number, so that shrinking changes less of a run.
+        let seed = self.now_ms;
         if let Some(command) = self.leader.detect_failures(reports, &self.state, self.now(), self.start, seed) {
-            self.client_contacts.check(&command, &self.state);
-            self.leader.has_pending_transitions = true;
-            self.propose(command, Proposer::FailureDetector { term: self.leader.term });
+            self.ledger.contacts.check(&command, &self.state);
+            self.propose_for(LeaderTask::FailureDetector, command);
         }
     }
 
     fn drain_nodes(&mut self) {
+        // First, because a drain without time ends at once.
+        if let Some(change) = self.next_move_of_drain() {
+            return self.propose_for(LeaderTask::Drains, Command::MoveVolumes(change));
+        }
         let now = self.now().wall.max(self.state.now());
         let DrainStep { migrate, stop, complete } = DrainStep::next(&self.state, now);
         if !migrate.is_empty() || !stop.is_empty() {
             let seed = self.seed.next_u64();
-            self.propose(Command::MigrateAllocs(MigrateAllocs { migrate, stop, seed }), Proposer::User);
+            self.propose_for(LeaderTask::Drains, Command::MigrateAllocs(MigrateAllocs { migrate, stop, seed }));
         }
         for (node_id, started_at) in complete {
-            self.propose(Command::CompleteDrain(CompleteDrain { node_id, started_at }), Proposer::User);
+            self.propose_for(LeaderTask::Drains, Command::CompleteDrain(CompleteDrain { node_id, started_at }));
         }
     }
 
     fn launch_jobs(&mut self) {
         for (job, at) in self.leader.launches.due(&self.state, self.now().wall) {
             let eval_id = self.eval_id();
-            self.propose(Command::LaunchJob(LaunchJob { job, at, force: false, eval_id }), Proposer::User);
+            self.propose_for(LeaderTask::Launches, Command::LaunchJob(LaunchJob { job, at, force: false, eval_id }));
         }
     }
 
     fn record_contacts(&mut self) {
         let is_server_running = self.servers.iter().any(|server| server.is_running(self.now_ms));
-        self.client_contacts.advance(self.now_ms, is_server_running);
+        self.ledger.contacts.advance(self.now_ms, is_server_running);
         // A pause of all servers is no reason to mark nodes as down, so it must not count as lost contact.
         if !is_server_running {
             return;
         }
         for client in &self.clients {
-            self.client_contacts.record(client.node_id, self.is_in_contact(client));
+            self.ledger.contacts.record(client.node_id, self.is_in_contact(client));
         }
     }
 
-    pub(super) fn collect_garbage(&mut self) {
+    pub(super) fn collect_garbage(&mut self, mut collector: gc::Collector) {
         let secs = Duration::from_secs;
         let config = GcConfig {
             interval: secs(20),
@@ -136,9 +159,9 @@ impl Cluster {
             nodes: secs(240),
             acl_tokens: secs(60),
         };
-        let reap = gc::collect(&self.state, &config, false);
+        let reap = collector.step(&self.state, &config, self.now().wall);
         if !gc::is_empty(&reap) {
-            self.propose(Command::Reap(reap), Proposer::User);
+            self.propose(Command::Reap(reap), Proposer::Controller);
         }
     }
 
@@ -155,6 +178,10 @@ impl Cluster {
             self.state = snapshot::read(&mut &snapshot[..]).unwrap();
             assert!(self.snapshot() == snapshot, "the snapshot of a restored state differs from the original");
         }
+        self.restart_leader();
+    }
+
+    pub(super) fn restart_leader(&mut self) {
         let now = self.now();
         self.session_reports.clear();
         self.leader = Leader::new(self.leader.term + 1, &self.state, now, self.start);

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// SilentSession after which a server reports a client.
+/// Silence after which a server reports a client.
 const REPORTED_SILENCE: Duration = Duration::from_secs(3);
 
 impl Cluster {
@@ -41,8 +41,7 @@ impl Cluster {
             }
         }
         // Reports have a separate connection, so overload does not delay them. The network may.
-        let is_slow = self.injects_faults && self.chance(5);
-        let delay = if is_slow { self.between(100, 2000) } else { self.between(1, 30) };
+        let delay = if self.strikes(Feature::LossyNetwork, 5) { self.between(100, 2000) } else { 10 };
         self.after(delay, Event::SessionReport { server, silent });
     }
 
@@ -57,22 +56,30 @@ impl Cluster {
             })
     }
 
+    fn has_session(&self, client: &Client) -> bool {
+        let node = self.state.node(&client.node_id).filter(|node| !is_away(&self.state, node.id));
+        client.is_reachable()
+            && client.session.is_some_and(|(server, epoch)| {
+                !self.servers[server].is_abandoned(self.now_ms) && node.is_some_and(|it| it.session.epoch <= epoch)
+            })
+    }
+
+    /// The client of a node, if requests pass between it and the servers.
+    pub(super) fn connected(&self, node: NodeId) -> Option<usize> {
+        self.clients.iter().position(|client| client.node_id == node && self.has_session(client))
+    }
+
     /// Repeats unacknowledged updates, or opens a new session if the client has lost its own.
     pub(super) fn client_tick(&mut self, position: usize) {
         let client = &self.clients[position];
-        if !client.is_reachable() {
-            return;
+        if self.has_session(client) {
+            return self.sync_client(position);
         }
-        let node = self.state.node(&client.node_id);
-        let has_session = client.session.is_some_and(|(server, epoch)| {
-            !self.servers[server].is_abandoned(self.now_ms)
-                && node.is_some_and(|node| node.session.epoch <= epoch && node.status == NodeStatus::Ready)
-        });
-        if has_session {
-            self.send_updates(position);
-            self.after(0, Event::SyncClient(position));
-        } else if !client.is_connecting {
+        if client.is_reachable() && !client.is_connecting {
             self.open_session(position);
+        }
+        if self.clients[position].is_up {
+            self.advance_client(position);
         }
     }
 
@@ -83,7 +90,8 @@ impl Cluster {
         }
         let client = &mut self.clients[position];
         client.is_connecting = true;
-        let description = Arc::new(description(client.number));
+        client.session = None;
+        let description = Arc::new(client.description());
         let (node_id, seed) = (client.node_id, self.seed.next_u64());
         let command = RegisterNode { node_id, description, server: RaftId(server as u64), seed };
         self.propose(Command::RegisterNode(command), Proposer::Session { client: position, server });
@@ -94,95 +102,70 @@ impl Cluster {
         let now = self.servers[server].clock.at(Duration::from_millis(self.now_ms));
         let client = &mut self.clients[position];
         client.is_connecting = false;
-        let Some(epoch) = epoch else { return };
-        if !self.servers[server].is_up {
-            return;
-        }
+        let Some(epoch) = epoch.filter(|_| self.servers[server].is_up) else { return };
         self.servers[server].sessions.insert(client.node_id, ServerSession { epoch, last_heard: now });
         if client.is_reachable() {
             client.session = Some((server, epoch));
-            client.update_unknown_allocs(&self.state);
-            self.after(0, Event::SyncClient(position));
+            client.received = None;
+            self.sync_client(position);
         }
     }
 
     pub(super) fn add_client(&mut self) {
         let position = self.clients.len();
-        let number = u32::try_from(position).unwrap() + 1;
-        self.clients.push(Client::new(number, testing::node(number).build().id));
+        self.clients.push(Client::new(u32::try_from(position).unwrap() + 1));
         let delay = self.between(0, 2000);
         self.after(delay, Event::ClientTick(position));
     }
 
-    /// Sends a client its allocations, and schedules the resulting actions.
+    /// Sends a client its allocations.
     pub(super) fn sync_client(&mut self, client: usize) {
-        if !self.clients[client].is_reachable() || self.clients[client].session.is_none() {
+        if !self.has_session(&self.clients[client]) {
             return;
         }
-        for (alloc, action) in self.clients[client].reconcile(&self.state) {
-            match action {
-                AllocAction::Start(run) => {
-                    let delay = self.between(10, 800);
-                    self.after(delay, Event::TasksStart { client, alloc, run });
-                }
-                AllocAction::Stop(run) => {
-                    let delay = self.between(10, 3000);
-                    self.after(delay, Event::TasksExit { client, alloc, run, status: ClientStatus::Complete });
-                }
-                AllocAction::CheckHealth(run) => self.start_health_check(client, alloc, run),
-            }
-        }
-        self.send_updates(client);
+        let now = self.now().wall;
+        self.clients[client].last_contact = now;
+        self.clients[client].receive(&self.state, now);
+        self.describe_node(client);
+        self.advance_client(client);
     }
 
-    /// Starts the tasks of an allocation, and schedules their exit and the result of the health check.
-    pub(super) fn tasks_started(&mut self, client: usize, alloc_id: AllocId, run: u64) {
-        let now = self.now().wall;
-        if !self.clients[client].is_up {
-            return;
+    /// Tells the servers of the volumes that a connected client has got or lost.
+    pub(super) fn describe_node(&mut self, position: usize) {
+        let client = &mut self.clients[position];
+        let node = self.state.node(&client.node_id).unwrap();
+        let listed: BTreeSet<_> = node.described.dynamic_volumes().collect();
+        if !listed.iter().eq(client.volumes.keys()) && !std::mem::replace(&mut client.is_describing, true) {
+            let description = Arc::new(client.description());
+            let command = DescribeNode { node_id: node.id, epoch: node.session.epoch, description };
+            self.propose(Command::DescribeNode(command), Proposer::Client { client: position });
         }
-        let is_started = self.clients[client].set_status(alloc_id, run, ClientStatus::Running, now);
-        let alloc = self.state.alloc(&alloc_id).cloned();
-        let ends = alloc.as_ref().is_some_and(|alloc| alloc.job.is_batch() || is_migration(alloc));
-        // After the faults, crashes must end. Those of a deployment do when it fails; others would be rescheduled for
-        // ever.
-        let crashes = alloc.is_some_and(|alloc| {
-            TaskBehaviour::of(&alloc.job) == TaskBehaviour::Crashes
-                && (self.injects_faults || alloc.deployment_id.is_some())
-        });
-        let fails = self.injects_faults && self.chance(if ends { 20 } else { 10 });
-        if !is_started {
-            return;
-        }
-        if ends || fails || crashes {
-            let status = if fails || crashes { ClientStatus::Failed } else { ClientStatus::Complete };
-            let duration = if crashes { self.between(200, 1500) } else { self.between(500, 40_000) };
-            self.after(duration, Event::TasksExit { client, alloc: alloc_id, run, status });
-        }
-        self.start_health_check(client, alloc_id, run);
-        self.send_updates(client);
     }
 
     /// Proposes the unacknowledged updates of a client. The message may be lost.
     pub(super) fn send_updates(&mut self, position: usize) {
         let client = &self.clients[position];
-        if !client.is_reachable() || client.session.is_none() || client.unacked.is_empty() {
+        let updates = client.next_batch();
+        if updates.is_empty() || client.is_reporting || !self.has_session(client) || self.is_lost(10) {
             return;
         }
-        let updates: Vec<_> = client.unacked.values().map(|update| (client.node_id, update.clone())).collect();
-        if self.injects_faults && self.chance(10) {
-            return;
-        }
+        self.clients[position].is_reporting = true;
         let seed = self.seed.next_u64();
         self.propose(Command::UpdateAllocs(UpdateAllocs { updates, seed }), Proposer::Client { client: position });
     }
-}
 
-fn description(number: u32) -> orch_model::node::NodeDescription {
-    let class = if number.is_multiple_of(3) { "large" } else { "small" };
-    let cpu = if number.is_multiple_of(3) { 6000 } else { 3000 };
-    let mut description = testing::node(number).size(cpu, 4096).description();
-    description.node_class = class.into();
-    description.attributes.insert("orch.version".into(), "0.2.0".into());
-    description
+    /// A client learns the outcome of its proposal.
+    pub(super) fn answer_client(&mut self, position: usize, command: Command, index: Option<StateIndex>) {
+        let client = &mut self.clients[position];
+        let Command::UpdateAllocs(UpdateAllocs { updates, .. }) = command else {
+            client.is_describing = false;
+            return;
+        };
+        client.is_reporting = false;
+        // A restore ends the session in which the answer would come.
+        if client.is_reachable() && index.is_some_and(|index| index.0 > self.state.meta().index_base) {
+            client.acknowledge(&updates.into_iter().map(|(_, update)| update).collect::<Vec<_>>());
+            self.send_updates(position);
+        }
+    }
 }

@@ -4,5 +4,5 @@ use orch_state::{State, invariants};
 
 pub(crate) fn check(state: &State) {
     let violations = invariants::check(state);
-    assert!(violations.is_empty(), "{violations:#?}");
+    assert!(violations.is_empty(), "{violations:?}");
 }

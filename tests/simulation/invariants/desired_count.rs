@@ -38,7 +38,11 @@ fn check_evaluation_is_noop(state: &State, key: &JobKey, now: Timestamp) {
     // A node that left or became ineligible causes no evaluation for allocations that have ended there, so the next one
     // marks them as stopped. That changes nothing on the nodes.
     decision.plan.stops.retain(|stop| state.alloc(&stop.alloc_id).is_some_and(|alloc| !alloc.is_client_terminal()));
-    assert!(decision.plan.is_empty(), "a new evaluation of {key} changes the settled cluster: {:#?}", decision.plan);
+    assert!(
+        decision.plan.is_empty(),
+        "a new evaluation of {key} changes the settled cluster: {}",
+        crate::trace::plan_summary(&decision.plan)
+    );
     assert!(decision.follow_ups.is_empty(), "a new evaluation of {key} creates others: {:#?}", decision.follow_ups);
 }
 
@@ -59,12 +63,16 @@ fn check_counts(state: &State, job: &Job) {
             .filter(|alloc| alloc.job.create_index == job.create_index && alloc.group_name() == group.name)
             .filter(|alloc| !alloc.desired.is_stop())
             .filter(|alloc| !alloc.is_terminal() || is_done(alloc.client_status, alloc.job.version))
-            .count();
+            // An allocation on a disconnected node and its replacement can both complete.
+            .map(|alloc| (alloc.index, (!alloc.is_terminal()).then_some(alloc.id)))
+            .collect::<BTreeSet<_>>()
+            .len();
         let desired = usize::try_from(group.count).unwrap();
         // A step is scaled without a new version, so its completed instances stay.
         let is_step = job.is_batch() && !progress.is_empty();
         assert!(count <= desired || is_step, "{}.{} has {count} allocations instead of {desired}", job.id, group.name);
-        if count < desired && !job.all_at_once && !is_halted(state, job, group) {
+        // Whether volumes are free is left to the evaluation above.
+        if count < desired && group.volumes.is_empty() && !job.all_at_once && !is_halted(state, job, group) {
             check_no_node_fits(state, job, position);
         }
     }

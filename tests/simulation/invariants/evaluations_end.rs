@@ -21,7 +21,7 @@ pub(crate) fn check(state: &State, leader: &Leader) {
         blocked += 1;
     }
     assert_eq!(
-        leader.blocked.counts().0,
+        leader.queues.blocked.counts().0,
         blocked,
         "the leader does not track exactly the blocked evaluations of the state"
     );

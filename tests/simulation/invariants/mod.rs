@@ -1,42 +1,154 @@
-//! Invariants of the simulation, one per file. Some hold after every log entry, the others only in a settled cluster.
+//! Invariants of the simulation, one per file. This one says when each is checked.
+
+use orch_model::csi::CsiVolume;
+use orch_model::{AllocId, HostVolumeId};
+use orch_server::backup::{RestorePreview, preview};
+use orch_state::{Command, Entry, Reply, State, snapshot};
 
 use crate::cluster::Cluster;
+use crate::node::Content;
 
-mod consistent_state;
+pub(crate) mod consistent_state;
+mod deletions;
 mod deployments_end;
 mod desired_count;
+mod dry_runs;
 mod evaluations_end;
-pub(crate) mod launches;
+mod launch_overlap;
+mod launches_once;
+mod linked_disks;
+mod locks;
 mod nodes_run_desired_allocs;
+mod one_writer;
+pub(crate) mod priorities;
 mod reachable_nodes;
+mod reasons;
 mod registrations;
 pub(crate) mod rolling_limits;
 mod scaling_bounds;
 mod steps;
-pub(crate) mod sticky_disks;
+mod sticky_disks;
 mod stopped_allocs_end;
+mod stopped_jobs;
+mod tenants;
 mod terminal_allocs;
 mod unique_names;
+mod volume_contents;
+mod writes_once;
 
-pub(crate) use reachable_nodes::ClientContacts;
-pub(crate) use registrations::Registrations;
-pub(crate) use steps::SucceededSteps;
-pub(crate) use terminal_allocs::TerminalAllocs;
+pub(crate) use dry_runs::Forecast;
 
-/// Checks the invariants that hold after every log entry.
-pub(crate) fn after_entry(cluster: &mut Cluster) {
-    consistent_state::check(&cluster.state);
-    scaling_bounds::check(&cluster.state);
-    cluster.terminal_allocs.check(&cluster.state);
-    cluster.registrations.check(&cluster.state);
+/// What the invariants remember of a run. Unlike the state, no restore takes it back.
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    pub(crate) contacts: reachable_nodes::ClientContacts,
+    pub(crate) forecast: Forecast,
+    pub(crate) locks: locks::Locks,
+    deletions: deletions::Deletions,
+    disks: sticky_disks::StickyDisks,
+    launches: launches_once::Launches,
+    owners: tenants::DiskOwners,
+    registrations: registrations::Registrations,
+    steps: steps::SucceededSteps,
+    stops: stopped_jobs::Stops,
+    terminal_allocs: terminal_allocs::TerminalAllocs,
+    volumes: volume_contents::VolumeContents,
+    writes: writes_once::AppliedWrites,
+}
+
+/// A log entry with the states around it.
+struct Change<'a> {
+    before: &'a State,
+    after: &'a State,
+    command: &'a Command,
+    reply: &'a Reply,
+    /// If it is a restore: what its dry run says.
+    restore: Option<RestorePreview>,
+}
+
+impl Change<'_> {
+    const fn is_accepted(&self) -> bool {
+        !matches!(self.reply, Reply::Rejected(_))
+    }
+
+    /// Whether it is a restore whose dry run says these words about `name`.
+    fn warns(&self, name: &str, words: &str) -> bool {
+        let mut consequences = self.restore.iter().flat_map(|preview| &preview.consequences);
+        consequences.any(|it| it.name == name && it.effect.contains(words))
+    }
+}
+
+pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, reply: &Reply) {
+    let Cluster { state: after, ledger, .. } = cluster;
+    let mut change = Change { before, after, command: &entry.command, reply, restore: None };
+    if let Command::RestoreState(restore) = &entry.command {
+        let backup = snapshot::read(&mut &restore.data[..]).unwrap();
+        change.restore = Some(preview(before, &backup, entry.stamp).unwrap());
+        // Taking these back is the purpose of a restore.
+        ledger.registrations = Default::default();
+        ledger.terminal_allocs = Default::default();
+        ledger.steps = Default::default();
+    } else {
+        linked_disks::check(before, after);
+        ledger.steps.check(before, after);
+    }
+    ledger.writes.check(entry);
+    scaling_bounds::check(after);
+    launch_overlap::check(before, after, &entry.command);
+    tenants::check_records(&change);
+    ledger.terminal_allocs.check(after);
+    ledger.registrations.check(&change);
+    ledger.launches.check_entry(&change);
+    ledger.locks.check(&change);
+    ledger.stops.check(&change);
+    ledger.deletions.follow(&change);
+    ledger.disks.follow(&change);
+    ledger.volumes.follow(&change);
+}
+
+/// An allocation has got its disk, or gone without.
+pub(crate) fn alloc_begins(cluster: &mut Cluster, client: usize, id: AllocId) {
+    cluster.ledger.disks.check(&cluster.clients[client].runs[&id], &cluster.clients, &cluster.state);
+}
+
+pub(crate) fn tasks_start(cluster: &mut Cluster, client: usize, id: AllocId) {
+    let run = &cluster.clients[client].runs[&id];
+    one_writer::check(cluster, run);
+    cluster.ledger.launches.check_start(&run.alloc);
+    cluster.ledger.owners.check_mounts(run);
+    cluster.ledger.volumes.check_claims(&cluster.clients[client], run, &cluster.state);
+}
+
+/// Tasks are about to write `content` to their disk and volumes.
+pub(crate) fn tasks_write(cluster: &mut Cluster, client: usize, id: AllocId, content: Content) {
+    let node = &cluster.clients[client];
+    cluster.ledger.disks.record(&node.runs[&id], content);
+    cluster.ledger.volumes.check_write(node, &node.runs[&id], content);
+}
+
+/// A node has given up its copy of a host volume.
+pub(crate) fn volume_leaves(cluster: &Cluster, id: HostVolumeId) {
+    cluster.ledger.deletions.check_copies(id, &cluster.ledger.volumes, &cluster.clients);
+}
+
+/// The plugin is about to delete the disk of a volume.
+pub(crate) fn disk_is_deleted(cluster: &mut Cluster, volume: &CsiVolume) {
+    cluster.ledger.owners.check_use(&volume.external_id, &volume.key.namespace);
+    deletions::check_disk(cluster, volume);
 }
 
 /// Checks the invariants of a settled cluster.
 pub(crate) fn settled(cluster: &mut Cluster) {
-    evaluations_end::check(&cluster.state, &cluster.leader);
-    deployments_end::check(&cluster.state);
-    unique_names::check(&cluster.state);
-    desired_count::check(&cluster.state, cluster.now().wall);
-    stopped_allocs_end::check(&cluster.state);
-    nodes_run_desired_allocs::check(&cluster.state, &cluster.clients);
+    let now = cluster.now().wall;
+    let Cluster { state, clients, leader, ledger, .. } = cluster;
+    consistent_state::check(state);
+    evaluations_end::check(state, leader);
+    deployments_end::check(state);
+    unique_names::check(state);
+    desired_count::check(state, now);
+    stopped_allocs_end::check(state);
+    nodes_run_desired_allocs::check(state, clients);
+    reasons::check(state, now);
+    ledger.deletions.check_listed(&ledger.volumes, clients, state);
+    std::mem::take(&mut ledger.forecast).check(state);
 }

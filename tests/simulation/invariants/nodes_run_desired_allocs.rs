@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use orch_model::allocation::ClientStatus;
 use orch_state::State;
 
-use crate::client::Client;
+use crate::node::Client;
 
 pub(crate) fn check(state: &State, clients: &[Client]) {
     for client in clients.iter().filter(|client| !client.is_lost) {
-        let running: BTreeSet<_> =
-            client.runs.iter().filter(|(_, run)| !run.status.is_terminal()).map(|(id, _)| *id).collect();
+        let running: BTreeSet<_> = client.runs.iter().filter(|(_, run)| run.has_process()).map(|(id, _)| *id).collect();
         let desired: BTreeSet<_> =
             state.allocs_of_node(&client.node_id).filter(|alloc| !alloc.is_terminal()).map(|alloc| alloc.id).collect();
         assert_eq!(running, desired, "running and desired allocations of node {} differ", client.number);

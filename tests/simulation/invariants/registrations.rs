@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use orch_model::job::JobStatus;
-use orch_model::{JobKey, StateIndex};
-use orch_state::{Command, State};
+use orch_model::{EvalId, JobKey, StateIndex};
+use orch_state::{Command, Reply, State};
+
+use super::Change;
 
 #[derive(Debug, Default)]
 pub(crate) struct Registrations {
@@ -13,13 +15,29 @@ pub(crate) struct Registrations {
 }
 
 impl Registrations {
-    pub(crate) fn acknowledged(&mut self, job: JobKey, index: StateIndex) {
-        let written = self.written.entry(job).or_default();
-        *written = index.max(*written);
+    pub(super) fn check(&mut self, change: &Change<'_>) {
+        self.forget_removed(change.command, change.before);
+        let job = match change.command {
+            Command::RegisterJob(command) => Some(command.job.key()),
+            Command::RevertJob(command) => Some(command.key.clone()),
+            Command::ScaleJob(command) => Some(command.key.clone()),
+            _ => None,
+        };
+        // The reply to a repetition names a job that may be purged by now.
+        let is_repeated = |eval: &Option<EvalId>| eval.is_some_and(|id| change.before.eval(&id).is_some());
+        if let (Some(job), Reply::Job { job_modify_index, eval_id }) = (job, change.reply)
+            && !is_repeated(eval_id)
+        {
+            self.written.insert(job, *job_modify_index);
+        }
+        self.check_stored(change.after);
     }
 
-    /// Forgets the jobs that `command` may remove. To be called before it is applied.
-    pub(crate) fn before(&mut self, command: &Command, state: &State) {
+    /// Forgets the jobs that `command` may remove from `state`.
+    fn forget_removed(&mut self, command: &Command, state: &State) {
+        if let Command::ChangeRollout(command) = command {
+            self.written.retain(|job, _| Some(job) != command.job_key());
+        }
         if let Command::DeregisterJob(command) = command
             && command.purge
         {
@@ -34,7 +52,7 @@ impl Registrations {
         }
     }
 
-    pub(crate) fn check(&self, state: &State) {
+    fn check_stored(&self, state: &State) {
         for (job, index) in &self.written {
             let found = state.job(job).map(|job| job.job_modify_index);
             assert!(found >= Some(*index), "job {job} was acknowledged with modify index {index}, but has {found:?}");

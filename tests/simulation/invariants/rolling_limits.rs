@@ -1,6 +1,7 @@
 //! A plan that replaces healthy allocations respects `max_parallel` of the job's update strategy.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, StopReason};
 use orch_model::job::{JobType, TaskGroup};
@@ -8,6 +9,9 @@ use orch_model::node::NodeStatus;
 use orch_model::plan::Plan;
 use orch_model::{AllocId, Allocation, Job};
 use orch_state::State;
+
+use crate::cluster::is_away;
+use crate::trace::plan_summary;
 
 /// Checks a plan against the snapshot that it is based on: later failures are not the decision of the scheduler.
 pub(crate) fn check(state: &State, plan: &Plan) {
@@ -34,14 +38,20 @@ fn check_group(state: &State, plan: &Plan, job: &Job, group: &TaskGroup) {
     // The update strategy does not limit migrations.
     let remains = |alloc: &Allocation| stop_of(&alloc.id).is_none_or(|reason| reason == StopReason::Migrating);
     let remaining: BTreeSet<_> = serving.iter().filter(|alloc| remains(alloc)).map(|alloc| alloc.index).collect();
-    let min = group.count.saturating_sub(max_parallel);
+    // A rollout goes on without the instances that wait for their own nodes.
+    let is_awaited = |alloc: &&Arc<Allocation>| {
+        let is_silent = is_away(state, alloc.node_id) || alloc.client_status == ClientStatus::Unknown;
+        job.keeps_nodes(group) && alloc.group_name() == group.name && !alloc.is_terminal() && is_silent
+    };
+    let awaited = i64::try_from(state.allocs_of_job(&job.key()).filter(is_awaited).count()).unwrap();
+    let min = group.count - awaited - max_parallel;
     assert!(
         i64::try_from(remaining.len()).unwrap() >= min,
-        "a plan for {}.{} leaves the indexes {remaining:?} of {:?} serving, but {min} must remain: {:#?}",
+        "a plan for {}.{} leaves the indexes {remaining:?} of {:?} serving, but {min} must remain: {}",
         job.id,
         group.name,
         serving.iter().map(|alloc| alloc.index).collect::<Vec<_>>(),
-        plan.stops
+        plan_summary(plan)
     );
 }
 

@@ -1,23 +1,88 @@
-//! A new allocation with a sticky disk follows the last one of its instance, for whatever reason that has stopped.
+//! A task with a sticky disk finds what its predecessor wrote: on the same node, and with `migrate` on any.
+//!
+//! The exceptions are those of the manual: the old node is away, the stopped job is collected, or a restore lies between
+//! the two and its dry run has named the disk.
 
-use orch_model::Allocation;
-use orch_model::allocation::StopReason;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use orch_client_rules::succession::KEPT_FOR;
+use orch_model::{Allocation, JobKey, StateIndex, Timestamp};
 use orch_state::State;
 
-/// Checks the allocations that an entry has added to `before`.
-pub(crate) fn check(before: &State, after: &State) {
-    let is_unlinked = |alloc: &Allocation| alloc.has_sticky_disk() && !alloc.canary && alloc.previous.is_none();
-    for new in after.allocs().filter(|alloc| is_unlinked(alloc) && before.alloc(&alloc.id).is_none()) {
-        let has_left_data = |old: &Allocation| {
-            old.is_same_instance(new)
-                && old.job.create_index == new.job.create_index
-                && old.stop_reason.is_some_and(|reason| reason != StopReason::Reconnected)
-                && old.next.is_none()
-                && !old.canary
-        };
-        let key = new.job_key();
-        if let Some(old) = before.allocs_of_job(&key).find(|old| has_left_data(old)) {
-            panic!("allocation {} of {} starts without the disk of {}", new.id, new.name(), old.id);
+use super::Change;
+use crate::cluster::is_away;
+use crate::node::{AllocRun, Client, Content};
+
+/// A job, the index of its creation, and the index of an instance.
+type Instance = (JobKey, StateIndex, u32);
+
+#[derive(Debug, Default)]
+pub(super) struct StickyDisks(BTreeMap<Instance, OwedDisk>);
+
+/// The data that the next allocation of an instance has to find.
+#[derive(Debug)]
+struct OwedDisk {
+    holder: Arc<Allocation>,
+    content: Content,
+    /// After a restore, it is owed only on its node, and until then.
+    kept_until: Option<Timestamp>,
+}
+
+fn instance(alloc: &Allocation) -> Instance {
+    (alloc.job_key(), alloc.job.create_index, alloc.index)
+}
+
+impl StickyDisks {
+    pub(super) fn check(&mut self, run: &AllocRun, clients: &[Client], state: &State) {
+        let alloc = &run.alloc;
+        if !alloc.has_sticky_disk() {
+            return;
         }
+        let owed = self.0.remove(&instance(alloc));
+        // Its node has yet to hear that it is not wanted.
+        if is_away(state, alloc.node_id) || state.alloc(&alloc.id).is_none_or(|it| it.is_client_terminal()) {
+            return;
+        }
+        if let Some(OwedDisk { holder, content, kept_until }) = owed {
+            let is_owed = holder.node_id == alloc.node_id || alloc.has_migrating_disk() && kept_until.is_none();
+            assert!(
+                !is_owed || content == 0 || run.disk == content,
+                "allocation {} of {} lacks what {} wrote",
+                alloc.id.short(),
+                alloc.name(),
+                holder.id.short()
+            );
+            let is_writing = clients.iter().any(|it| it.runs.get(&holder.id).is_some_and(AllocRun::has_process));
+            assert!(!is_owed || !is_writing, "{} begins while {} writes", alloc.id.short(), holder.id.short());
+        }
+        // Beside one on a disconnected node, it is open which of them stays.
+        let is_twin =
+            |other: &Arc<Allocation>| other.id != alloc.id && other.index == alloc.index && !other.is_terminal();
+        if !state.allocs_of_job(&alloc.job_key()).any(is_twin) {
+            self.0.insert(instance(alloc), OwedDisk { holder: Arc::clone(alloc), content: run.disk, kept_until: None });
+        }
+    }
+
+    pub(super) fn record(&mut self, run: &AllocRun, content: Content) {
+        for owed in self.0.values_mut().filter(|owed| owed.holder.id == run.alloc.id) {
+            owed.content = content;
+        }
+    }
+
+    pub(super) fn follow(&mut self, change: &Change<'_>) {
+        let state = change.after;
+        self.0.retain(|(key, created, _), OwedDisk { holder, kept_until, .. }| {
+            let name = format!("{}/{}", key.namespace, holder.name());
+            if change.warns(&name, "unless the instance starts there") {
+                kept_until.get_or_insert(state.now().plus(KEPT_FOR.into()));
+            }
+            let is_over = state.job(key).is_none_or(|job| job.stop || job.create_index != *created);
+            let is_collected = is_over && state.alloc(&holder.id).is_none();
+            !is_away(state, holder.node_id)
+                && !is_collected
+                && !change.warns(&name, "may start empty")
+                && kept_until.is_none_or(|end| state.now() < end)
+        });
     }
 }

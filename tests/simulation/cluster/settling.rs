@@ -1,0 +1,89 @@
+//! The recovery after a round of faults, and how to tell that it is complete.
+
+use super::*;
+
+impl Cluster {
+    pub(crate) fn begin_faults(&mut self) {
+        self.injects_faults = true;
+    }
+
+    /// Stops the injection of faults and repairs all damage, except for lost clients.
+    pub(crate) fn repair_all(&mut self) {
+        self.tell("all faults end".into());
+        self.injects_faults = false;
+        self.after(0, Event::Finish);
+        for server in &mut self.servers {
+            server.is_up = true;
+            server.paused = (0, 0);
+        }
+        self.detector_paused_until = 0;
+        self.overloaded_until = 0;
+        self.cut_off_until = 0;
+        let now = self.now().wall;
+        for client in &mut self.clients {
+            client.is_partitioned = false;
+            client.boot(now);
+        }
+    }
+
+    /// Ends what needs a user, so that the cluster can settle.
+    pub(super) fn finish(&mut self) {
+        for job in self.state.periodic_jobs().map(|row| row.job.key()).collect::<Vec<_>>() {
+            let stop = operator::stop_of(job, self.eval_id());
+            self.change_job_here(stop.job.clone(), Command::DeregisterJob(stop));
+        }
+        self.finish_deployments();
+        self.free_volumes_of_lost_nodes();
+    }
+
+    /// The first reason why the cluster has not settled, or `None` if it has.
+    pub(crate) fn unsettled(&self) -> Option<String> {
+        let state = &self.state;
+        if let Some(active) = state.deployments().find(|deployment| deployment.is_active() && !deployment.lacks_room) {
+            return Some(format!("deployment {} of {} is active", active.id, active.job_key()));
+        }
+        if let Some(node) = state.nodes().find(|node| node.drain.is_some()) {
+            return Some(format!("{} is being drained", node.described.name));
+        }
+        if let Some(volume) = state.host_volumes().find(|volume| volume.mobility.moving.is_some()) {
+            return Some(format!("volume {} is moving", volume.id));
+        }
+        if let Some(attachment) = state.moving_attachments().next() {
+            return Some(format!("volume {} is {}", attachment.volume, attachment.state.as_str()));
+        }
+        if let Some(reason) = self.clients.iter().find_map(|client| self.unsettled_client(client)) {
+            return Some(reason);
+        }
+        if state.allocs().any(|alloc| alloc.transition.finishes_requests && !alloc.is_client_terminal()) {
+            return Some("an allocation finishes its requests".to_owned());
+        }
+        if self.has_due_gate() || state.periodic_jobs().next().is_some() {
+            return Some("a gate or a launch is due".to_owned());
+        }
+        let mut evals = state.evals().filter(|eval| !eval.status.is_terminal());
+        // The leader cancels superseded evaluations at its next tick, and retries those with conflicts later.
+        if let Some(due) = evals.find(|it| it.status == EvalStatus::Pending || it.trigger == Trigger::MaxPlanAttempts) {
+            return Some(format!("evaluation {} of {} is {}", due.id, due.job_id, due.status));
+        }
+        if !self.leader.is_idle(state.jobs().filter(|row| row.lacks_room).count()) {
+            return Some(format!("the leader is busy; its waiting loops are {:?}", self.leader.waiting_tasks));
+        }
+        let is_work = |event: &&Event| {
+            matches!(event, Event::Commit { .. } | Event::Answer { .. } | Event::Task { .. } | Event::CommitPlans)
+        };
+        self.events.values().find(is_work).map(|event| format!("{event:?}"))
+    }
+
+    fn unsettled_client(&self, client: &Client) -> Option<String> {
+        let name = node_name(client.node_id);
+        let status = self.state.node(&client.node_id).map(|node| node.status);
+        if client.is_lost {
+            return status.filter(|status| *status != NodeStatus::Down).map(|it| format!("lost {name} is {it:?}"));
+        }
+        if !self.is_in_contact(client) || !client.unacked.is_empty() {
+            return Some(format!("{name} is {status:?}, with {} updates to send", client.unacked.len()));
+        }
+        let run = client.runs.values().find(|run| !matches!(run.phase, Phase::Running | Phase::Ended))?;
+        Some(format!("allocation {} {} on {name} is {:?}", run.alloc.id, run.alloc.name(), run.phase))
+    }
+}

@@ -1,0 +1,62 @@
+//! A dry run says what then happens. Checked in a settled cluster, where nothing else interferes.
+//!
+//! What a restore says about launches and disks is checked by the invariants of those, also amid faults.
+
+use orch_model::allocation::StopReason;
+use orch_model::seed::Seed;
+use orch_model::{AllocId, Allocation, JobKey, NodeId, Timestamp};
+use orch_scheduler::{DrainEffect, simulate_drain};
+use orch_server::backup::preview;
+use orch_state::State;
+use orch_state::commands::DrainRequest;
+
+#[derive(Debug, Default)]
+pub(crate) struct Forecast {
+    /// Allocations, with whether they go on.
+    allocs: Vec<(AllocId, bool)>,
+    /// Jobs that do not run afterwards.
+    ended_jobs: Vec<JobKey>,
+}
+
+impl Forecast {
+    pub(crate) fn of_restore(state: &State, backup: &State, now: Timestamp) -> Self {
+        let mut forecast = Self::default();
+        for (key, effect) in preview(state, backup, now).unwrap().jobs {
+            if effect.restored.is_none_or(|job| job.is_stopped) {
+                forecast.ended_jobs.push(key.clone());
+            }
+            // A rollout or an evaluation that the backup has caught midway goes on.
+            let is_at_rest =
+                backup.job_row(&key).is_some_and(|it| it.live_evals == 0 && it.active_deployment.is_none());
+            let running = state.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal());
+            if effect.keep == 0 || !effect.is_change() && is_at_rest {
+                forecast.allocs.extend(running.map(|alloc| (alloc.id, effect.keep > 0)));
+            }
+        }
+        forecast
+    }
+
+    pub(crate) fn of_drain(state: &State, node: NodeId, drain: DrainRequest) -> Self {
+        let effects = simulate_drain(state, node, drain, Seed::new(1)).allocs.into_iter();
+        let allocs =
+            effects.map(|(alloc, effect)| (alloc.id, matches!(effect, DrainEffect::Stays | DrainEffect::Held)));
+        Self { allocs: allocs.collect(), ended_jobs: Vec::new() }
+    }
+
+    pub(super) fn check(self, state: &State) {
+        for key in self.ended_jobs {
+            let runs = state.allocs_of_job(&key).any(|alloc| !alloc.is_terminal());
+            assert!(!runs, "by the dry run, {key} does not run");
+        }
+        // Controllers and more important jobs have their own reasons.
+        let is_excused = |alloc: &Allocation| {
+            matches!(alloc.stop_reason, Some(StopReason::Preempted | StopReason::Migrating))
+                || alloc.task_group().is_some_and(|group| group.is_autoscaled())
+        };
+        for (id, goes_on) in self.allocs {
+            let Some(alloc) = state.alloc(&id).filter(|alloc| !is_excused(alloc)) else { continue };
+            let said = if goes_on { "goes on" } else { "stops" };
+            assert!(alloc.is_terminal() != goes_on, "by the dry run, allocation {} {said}", id.short());
+        }
+    }
+}

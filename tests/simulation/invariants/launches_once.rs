@@ -1,0 +1,51 @@
+//! A periodic job is launched at most once for a time. An instance of a launch or a dispatch that is known to have
+//! succeeded does not start again, unless a user asks for that or the dry run of a restore says so.
+
+use std::collections::BTreeSet;
+
+use orch_model::{Allocation, JobKey};
+use orch_state::Command;
+
+use super::Change;
+
+#[derive(Debug, Default)]
+pub(super) struct Launches {
+    launched: BTreeSet<JobKey>,
+    /// Children with the indexes of their instances.
+    succeeded: BTreeSet<(JobKey, u32)>,
+}
+
+impl Launches {
+    pub(super) fn check_entry(&mut self, change: &Change<'_>) {
+        let Change { before, after, .. } = change;
+        match change.command {
+            Command::LaunchJob(launch) => {
+                let children = after.children_of(&launch.job).map(|child| child.job.key());
+                for key in children.filter(|key| before.job(key).is_none()) {
+                    assert!(self.launched.insert(key.clone()), "{key} is launched a second time");
+                }
+            }
+            Command::UpdateAllocs(command) => {
+                let was_open = |id| before.alloc(&id).is_some_and(|alloc| !alloc.is_terminal());
+                let reported = command.updates.iter().filter(|(_, update)| was_open(update.id));
+                let allocs = reported.filter_map(|(_, update)| after.alloc(&update.id));
+                // With a successor, the servers had given it up while its node was silent.
+                let done = allocs.filter(|it| !it.job.parent_id.is_empty() && it.has_succeeded() && it.next.is_none());
+                self.succeeded.extend(done.map(|alloc| (alloc.job_key(), alloc.index)));
+            }
+            Command::StopAlloc(stop) => {
+                let stopped = before.alloc(&stop.alloc_id).map(|alloc| (alloc.job_key(), alloc.index));
+                self.succeeded.retain(|instance| Some(instance) != stopped.as_ref());
+            }
+            Command::RestoreState(_) => self.succeeded.retain(|(job, _)| !change.warns(&job.to_string(), " again")),
+            // Without an ID, a repeated dispatch is recognised only while its child exists.
+            Command::DispatchJob(dispatch) => self.succeeded.retain(|(job, _)| job.job_id != dispatch.child_id),
+            _ => {}
+        }
+    }
+
+    pub(super) fn check_start(&self, alloc: &Allocation) {
+        let has_succeeded = self.succeeded.contains(&(alloc.job_key(), alloc.index));
+        assert!(!has_succeeded, "{} has succeeded, and runs again as {}", alloc.name(), alloc.id.short());
+    }
+}

@@ -1,0 +1,39 @@
+//! A stopped job stays stopped, until a user runs it again or restores a backup. No controller starts it, and no older
+//! order of another region.
+
+use std::collections::BTreeMap;
+
+use orch_model::{JobKey, Timestamp};
+use orch_state::Command;
+
+use super::Change;
+
+/// The jobs that users have stopped in this region, and when.
+#[derive(Debug, Default)]
+pub(super) struct Stops(BTreeMap<JobKey, Timestamp>);
+
+impl Stops {
+    pub(super) fn check(&mut self, change: &Change<'_>) {
+        let Change { before, after, command, .. } = change;
+        let runs = |key: &JobKey| after.job(key).is_some_and(|job| !job.stop);
+        match command {
+            Command::DeregisterJob(stop) if before.job(&stop.job).is_some_and(|job| !job.stop) && !runs(&stop.job) => {
+                self.0.insert(stop.job.clone(), after.now());
+            }
+            Command::RestoreState(_) => self.0.clear(),
+            _ => {}
+        }
+        for (key, stopped_at) in self.0.extract_if(.., |key, _| runs(key)) {
+            let is_asked = match command {
+                Command::RegisterJob(_) | Command::RevertJob(_) | Command::DispatchJob(_) => true,
+                Command::ChangeRollout(_) => after.region_rollout(&key).unwrap().order.id.stamp >= stopped_at,
+                _ => false,
+            };
+            assert!(is_asked, "{} starts the stopped job {key}", command.name());
+        }
+        for key in self.0.keys() {
+            let is_placed = after.allocs_of_job(key).any(|alloc| before.alloc(&alloc.id).is_none());
+            assert!(!is_placed, "the stopped job {key} gets an allocation");
+        }
+    }
+}
