@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use orch_model::Allocation;
 use orch_model::allocation::{ClientStatus, DesiredStatus, EventKind, StopReason, TaskState};
 use orch_model::node::NodeStatus;
 use orch_model::quota::QuotaUsage;
+use orch_model::{AllocId, Allocation};
 
 use crate::fits::{Demand, TakenOver, fits};
 use crate::rules::RULES_WITH_SUCCESSION;
@@ -102,6 +102,24 @@ fn is_being_killed(task: &TaskState) -> bool {
 }
 
 impl Tx<'_> {
+    /// Makes an allocation the last of its instance again, if it has returned with its node and its replacement is `stopped`.
+    /// With a successor, it would count for no dependency, and would pass its data on to nobody.
+    pub(crate) fn unlink_survivor(&mut self, stopped: &AllocId) {
+        let state = &*self.state;
+        let may_be_twin = |alloc: &&Arc<Allocation>| {
+            alloc.next.is_none() && alloc.task_group().is_some_and(|it| it.disconnect.is_some())
+        };
+        let last = state.alloc(stopped).filter(|_| self.rules >= RULES_WITH_SUCCESSION).filter(may_be_twin);
+        let mut line = std::iter::successors(last, |alloc| state.alloc(&alloc.previous?)).take(MAX_SUCCESSORS);
+        let holds_instance = |alloc: &&Arc<Allocation>| {
+            let is_back = !alloc.is_terminal() && alloc.client_status != ClientStatus::Unknown;
+            is_back || alloc.has_finished() || alloc.job.is_batch() && alloc.has_succeeded()
+        };
+        if let Some(survivor) = line.find(holds_instance).cloned() {
+            self.put_alloc(Allocation { next: None, ..Allocation::clone(&survivor) });
+        }
+    }
+
     /// Stops the successor of a stand-in, and returns the stand-in as wanted again; `None` if it cannot go on.
     ///
     /// If its node has just stopped it, it ends as a service that completes, and is replaced.

@@ -195,6 +195,10 @@ fn stop_allocs(tx: &mut Tx<'_>, plan: &Plan) {
             tx.put_alloc_and_notify(alloc);
         }
     }
+    for stop in plan.stops.iter().filter(|stop| matches!(stop.reason, StopReason::Reconnected | StopReason::NotNeeded))
+    {
+        tx.unlink_survivor(&stop.alloc_id);
+    }
 }
 
 /// An allocation of the plan's job. A plan cannot change other jobs.
@@ -263,7 +267,9 @@ fn place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>, placement: &Placement) ->
     }
     if let Some(previous) = &previous {
         let mut old = (**previous).clone();
-        if !old.handed_over || !tx.knows_deployments() {
+        // A preempted allocation has handed its resources to another job, and still needs a successor of its own.
+        let lacks_successor = old.next.is_none() && tx.rules >= crate::RULES_WITH_SUCCESSION;
+        if !old.handed_over || lacks_successor || !tx.knows_deployments() {
             old.next = Some(placement.alloc_id);
         }
         old.handed_over |= hands_over && stand_in.is_none();

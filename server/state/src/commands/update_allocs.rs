@@ -73,7 +73,11 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
     if is_same && !health_moved {
         return None;
     }
-    let was_awaited = || ended_for_newer(tx, &old, &alloc) || ended_before_dependencies(tx, &old, &alloc);
+    let was_awaited = || {
+        ended_for_newer(tx, &old, &alloc)
+            || ended_before_dependencies(tx, &old, &alloc)
+            || ended_while_away(tx, &old, &alloc)
+    };
     let trigger = eval_trigger(&old, &alloc).or_else(|| was_awaited().then_some(Trigger::AllocStop));
     let key = alloc.job_key();
     tx.put_alloc(alloc);
@@ -110,6 +114,12 @@ fn ended_for_newer(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
     let has_ended = new.client_status.is_terminal() && !old.client_status.is_terminal() && !new.desired.is_stop();
     let is_outdated = |job: &orch_model::Job| !job.stop && job.version_key() != new.job.version_key();
     tx.knows_deployments() && has_ended && tx.state.job(&new.job_key()).is_some_and(|job| is_outdated(job))
+}
+
+/// Whether an allocation has ended while its status was unknown. A replacement may be repeating its work.
+fn ended_while_away(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
+    let was_awaited = old.client_status == ClientStatus::Unknown && !old.desired.is_stop();
+    tx.rules >= crate::RULES_WITH_SUCCESSION && was_awaited && new.is_client_terminal()
 }
 
 /// Whether an allocation of a stopped job has ended whose group depends on others, which stop after it.

@@ -142,7 +142,10 @@ impl Tx<'_> {
     /// Returns resources to the predecessors of `ended` that handed them over but are still stopping.
     fn return_resources(&mut self, ended: &Allocation) {
         let handed_over_to = |old: &Allocation| {
-            let is_successor = old.next == Some(ended.id) || old.preempted_by() == Some(ended.id);
+            let preemptor = old.preempted_by().and_then(|id| self.state.alloc(&id));
+            let is_with_preemptor =
+                self.rules >= crate::RULES_WITH_SUCCESSION && preemptor.is_some_and(|it| !it.is_client_terminal());
+            let is_successor = old.next == Some(ended.id) && !is_with_preemptor || old.preempted_by() == Some(ended.id);
             old.handed_over && is_successor && !old.is_client_terminal()
         };
         let predecessors = ended.predecessors().filter_map(|id| self.state.allocs.get(&id));
@@ -307,10 +310,11 @@ pub(crate) fn check_nodes(state: &State, breaches: &mut Vec<String>) {
     }
 }
 
-/// Whether an allocation is stopping although the successor that took over its resources has already ended.
+/// Whether an allocation that is stopping counts again, because one of its successors has ended before it.
 pub(crate) fn regained_resources(state: &State, alloc: &Allocation) -> bool {
-    let mut successors = alloc.next.into_iter().chain(alloc.preempted_by()).filter_map(|id| state.alloc(&id));
-    alloc.desired.is_stop() && successors.any(|successor| successor.is_client_terminal())
+    let mut successors = alloc.next.into_iter().chain(alloc.preempted_by()).map(|id| state.alloc(&id));
+    let had_them = |successor: &Arc<Allocation>| successor.is_client_terminal() || successor.node_id == alloc.node_id;
+    alloc.desired.is_stop() && successors.any(|successor| successor.is_none_or(had_them))
 }
 
 /// Checks that indexes and tables agree.

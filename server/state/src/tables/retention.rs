@@ -48,7 +48,11 @@ pub(super) fn for_evals(state: &State, garbage: Garbage<'_>) -> bool {
 
 pub(super) fn for_allocs(state: &State, garbage: Garbage<'_>) -> bool {
     match garbage {
-        Garbage::Alloc(alloc) => !alloc.is_client_terminal(),
+        Garbage::Alloc(alloc) => {
+            // Its job may have been run again since the leader has selected it.
+            let has_heir = state.rules() >= crate::RULES_WITH_SUCCESSION && state.heir_of_disk(alloc).is_some();
+            !alloc.is_client_terminal() || has_heir
+        }
         Garbage::Deployment(deployment) => state.allocs_of_deployment(&deployment.id).any(|it| !it.is_terminal()),
         Garbage::Job(key) => state.allocs_of_job(key).any(|alloc| !alloc.is_terminal()),
         Garbage::Node(node) => state.allocs_of_node(&node.id).any(|alloc| !alloc.is_client_terminal()),
