@@ -96,7 +96,13 @@ impl Tx<'_> {
             group.desired_canaries = group.desired_canaries.min(count);
             group.gate = row.progress.gate(name).clone();
             let is_old = |alloc: &Arc<Allocation>| {
-                alloc.group_name() == name && !alloc.desired.is_stop() && alloc.job.version != job.version
+                // A lost allocation goes on if its node returns.
+                let may_return = self.rules >= crate::RULES_WITH_SUCCESSION
+                    && alloc.stop_reason == Some(orch_model::allocation::StopReason::Lost)
+                    && alloc.next.is_none();
+                alloc.group_name() == name
+                    && (!alloc.desired.is_stop() || may_return)
+                    && alloc.job.version != job.version
             };
             group.from_zero = self.rules >= RULES_WITH_AUTOSCALING
                 && spec.is_some_and(TaskGroup::may_sleep)
