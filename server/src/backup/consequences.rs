@@ -135,12 +135,12 @@ impl Findings<'_> {
 
     fn sticky_disks(&mut self) {
         let (current, restored) = (self.current, self.restored);
-        let is_sticky = |alloc: &Allocation| {
-            let disk = alloc.task_group().and_then(|group| group.ephemeral_disk.as_ref());
-            disk.is_some_and(|disk| disk.sticky || disk.migrate)
+        let is_left = |alloc: &Allocation| match restored.alloc(&alloc.id) {
+            Some(saved) => saved.is_terminal() && !alloc.is_terminal(),
+            // The last allocation of a stopped or failed instance has data, too.
+            None => !alloc.is_terminal() || current.end_of_succession(alloc).is_some(),
         };
-        let stops = |alloc: &Allocation| restored.alloc(&alloc.id).is_none_or(|saved| saved.is_terminal());
-        for alloc in current.allocs().filter(|alloc| !alloc.is_terminal() && is_sticky(alloc) && stops(alloc)) {
+        for alloc in current.allocs().filter(|alloc| alloc.has_sticky_disk() && is_left(alloc)) {
             let Some(described) = current.node(&alloc.node_id).map(|node| &node.described) else { continue };
             let node = &described.name;
             // Clients of 0.3.0 report 0.2.0, too, and those of 0.1.0 no version.

@@ -1,3 +1,4 @@
+use orch_model::allocation::{AllocUpdate, ClientStatus};
 use orch_model::ids::ClusterId;
 use orch_model::job::PeriodicConfig;
 use orch_model::node::NodeStatus;
@@ -8,7 +9,7 @@ use orch_scheduler::what_if::commit;
 use orch_scheduler::{Memo, Overlay, Request, schedule};
 use orch_state::commands::{
     ApplyPlans, DeleteHostVolume, DeleteStep, FormCluster, LaunchJob, NodeTransition, NodeTransitions, PutHostVolume,
-    RegisterJob, RegisterNode,
+    RegisterJob, RegisterNode, UpdateAllocs,
 };
 use orch_state::{Command, RULES, Reply, State};
 use uuid::Uuid;
@@ -102,6 +103,13 @@ fn a_sticky_disk_is_named_if_it_was_collected_or_its_node_is_old_or_silent() {
     commit(&mut backup, Command::ApplyPlans(ApplyPlans { plans }));
     assert_eq!(named(&current, &backup), ["disk default/db.web[0]"]);
     assert_eq!(named(&backup, &backup), Vec::<String>::new());
+
+    let mut failed = backup.clone();
+    let id = failed.allocs().next().unwrap().id;
+    let update =
+        AllocUpdate { id, client_status: ClientStatus::Failed, tasks: [].into(), health: None, services: None };
+    commit(&mut failed, Command::UpdateAllocs(UpdateAllocs { updates: vec![(node_id(), update)], seed: 3 }));
+    assert_eq!(named(&failed, &current), ["disk default/db.web[0]"], "an allocation that has ended has data, too");
 
     let (mut running, empty) = (backup, current);
     let epoch = running.node(&node_id()).unwrap().session.epoch;

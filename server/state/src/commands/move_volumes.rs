@@ -236,7 +236,15 @@ fn fail(tx: &mut Tx<'_>, volumes: &[Arc<HostVolume>], target: NodeId, message: &
     }
 }
 
-/// After a restore, nobody knows which copy is in force but by what the nodes list. So none is removed.
+/// Ends all moves at a restore that keeps the present volumes. Their copies stay on record, so that they are removed.
+pub(super) fn cancel_moves(tx: &mut Tx<'_>) {
+    let moving = tx.state.host_volumes().filter_map(|volume| Some((Arc::clone(volume), volume.mobility.moving?)));
+    for (volume, moving) in moving.collect::<Vec<_>>() {
+        fail(tx, &[volume], moving.target, "a backup was restored");
+    }
+}
+
+/// With the volumes of a backup, nobody knows which copy is in force but by what the nodes list. So none is removed.
 pub(super) fn forget_moves(tx: &mut Tx<'_>) {
     let at_rest = |volume: &HostVolume| Mobility { migrate: volume.mobility.migrate, ..Mobility::default() };
     let is_open = |volume: &&Arc<HostVolume>| volume.mobility != at_rest(volume);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use orch_model::allocation::ClientStatus;
 use orch_model::enrolment::{CertificateAuthority, FormerAuthority};
 use orch_model::node::{NodeStatus, SessionRef};
-use orch_model::{Nanos, Node, StateIndex, Timestamp};
+use orch_model::{Allocation, Nanos, Node, StateIndex, Timestamp};
 use uuid::Uuid;
 
 use super::Reply;
@@ -114,7 +114,12 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         tx.add_predecessors(backup.certificate_authorities().flat_map(|authority| former_authorities(authority)));
     }
     reset_nodes(tx, epoch);
-    super::move_volumes::forget_moves(tx);
+    announce_ended_allocs(tx, &present.state);
+    if present.later().is_some() {
+        super::move_volumes::cancel_moves(tx);
+    } else {
+        super::move_volumes::forget_moves(tx);
+    }
     restart_deadlines(tx, saved.now);
     Reply::Done
 }
@@ -162,6 +167,19 @@ fn reset_nodes(tx: &mut Tx<'_>, epoch: u64) {
         // The client may have reported another status after the backup.
         alloc.client_status = ClientStatus::Unknown;
         tx.put_alloc_and_notify(alloc);
+    }
+}
+
+/// Gives the allocations a new index that have ended in the backup, but may run again since, as a lost one does when its node
+/// returns. The node would take the backup's record for outdated, and run the allocation for ever.
+fn announce_ended_allocs(tx: &mut Tx<'_>, present: &State) {
+    let may_run = |saved: &&Arc<Allocation>| {
+        let runs_again = || present.alloc(&saved.id).is_some_and(|own| !own.is_client_terminal());
+        saved.client_status == ClientStatus::Lost || saved.is_client_terminal() && runs_again()
+    };
+    let ended = tx.state.allocs().filter(|_| tx.rules >= RULES_WITH_LASTING_FACTS).filter(may_run);
+    for alloc in ended.cloned().collect::<Vec<_>>() {
+        tx.put_alloc_and_notify(Allocation::clone(&alloc));
     }
 }
 

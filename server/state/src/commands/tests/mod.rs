@@ -42,6 +42,7 @@ mod restore;
 mod rollouts;
 mod root_keys;
 mod signing_keys;
+mod succession;
 mod variables;
 mod versions;
 mod volumes;

@@ -260,6 +260,15 @@ fn a_failed_move_opens_the_volume_where_it_was_and_ignores_late_steps() {
 }
 
 #[test]
+fn a_restore_cancels_a_move_and_remembers_its_copy() {
+    let (mut log, data, _) = moving();
+    log.apply(Command::RaiseVersion(RaiseVersion { version: RULES }));
+    log.restore(&log.state.clone());
+    let mobility = &log.state.host_volume(&data).unwrap().mobility;
+    assert_eq!((mobility.moving, &mobility.leftovers), (None, &[node_id(2)].into()));
+}
+
+#[test]
 fn a_move_fails_if_its_target_has_got_a_volume_of_that_name() {
     let (mut log, data, id) = moving();
     advance(&mut log, id, MoveStep::Stop { seed: 1 });

@@ -53,7 +53,7 @@ impl Present {
     }
 
     /// The present state, if it knows what has happened since the backup.
-    fn later(&self) -> Option<&State> {
+    pub(crate) fn later(&self) -> Option<&State> {
         self.is_later.then_some(&self.state)
     }
 }

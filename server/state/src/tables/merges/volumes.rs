@@ -15,13 +15,16 @@ use super::work::held_locks;
 use crate::tables::host_volumes::claim_key;
 use crate::tx::Tx;
 
-/// A node that has joined since the backup stays if it has a volume. A missing node would count as switched off.
+/// A node that has joined since the backup stays if it has a volume or a copy. A missing node would count as switched off.
 ///
 /// A drain that has ended since does not return.
 pub(crate) fn nodes(tx: &mut Tx<'_>, present: &Present) {
     let Some(later) = present.later() else { return };
+    let moves = later.host_volumes().map(|volume| &volume.mobility);
+    let with_copy: BTreeSet<_> =
+        moves.flat_map(|it| it.leftovers.iter().copied().chain(it.moving.map(|moving| moving.target))).collect();
     for node in later.nodes() {
-        let has_volume = later.host_volumes_of_node(&node.id).next().is_some();
+        let has_volume = later.host_volumes_of_node(&node.id).next().is_some() || with_copy.contains(&node.id);
         let has_attachment = later.attachments_on(node.id).next().is_some();
         match tx.state.node(&node.id).cloned() {
             None if has_volume || has_attachment => tx.put_node(Node::clone(node)),

@@ -1,0 +1,101 @@
+//! The links between the allocations of an instance, where preemption, silent nodes, restores and collection cross them.
+
+use orch_model::allocation::StopReason;
+use orch_model::job::{DisconnectStrategy, ScalingPolicy};
+use orch_model::plan::Stop;
+
+use super::deployments::{deploying, rolling, rollout};
+use super::*;
+
+/// Allocation 1 of the job runs on the first of two nodes.
+fn running(job: Job) -> Log {
+    let mut log = Log::of_cluster(1, RULES);
+    log.register_node(2);
+    log.register(job, 1);
+    log.place("web", 1, &[(1, 1)]);
+    log.report(1, ClientStatus::Running);
+    log
+}
+
+/// Places allocation 2 on the second node, as the successor of 1.
+fn follow(log: &mut Log) {
+    let placements = vec![Placement { previous: Some(alloc_id(1)), ..placement(2, 0, 2) }];
+    assert_eq!(refused(&log.commit(Plan { placements, ..log.plan("web", 2) })), []);
+}
+
+fn stop(log: &mut Log, alloc: u128, reason: StopReason) {
+    let client_status = (reason == StopReason::Lost).then_some(ClientStatus::Lost);
+    let stops = vec![Stop { alloc_id: alloc_id(alloc), reason, client_status }];
+    log.commit(Plan { stops, ..log.plan("web", 3) });
+}
+
+fn lose_first_node(log: &mut Log) {
+    log.silence(1, 1, NodeStatus::Down);
+    stop(log, 1, StopReason::Lost);
+}
+
+#[test]
+fn a_preempted_allocation_gets_a_successor_and_leaves_its_resources_with_the_preemptor() {
+    let mut log = running(testing::job("web", 1));
+    log.register(testing::job("important", 1), 2);
+    let placements = vec![Placement { preempts: vec![alloc_id(1)], ..placement(9, 0, 1) }];
+    log.commit(Plan { placements, ..log.plan("important", 9) });
+    follow(&mut log);
+    assert_eq!(log.alloc(1).next, Some(alloc_id(2)));
+    log.report(2, ClientStatus::Failed);
+    assert!(!log.alloc(1).holds_resources());
+}
+
+#[test]
+fn work_that_has_completed_on_a_silent_node_is_evaluated_and_outlasts_its_replacement() {
+    let mut job = Job { r#type: "batch".into(), ..testing::job("web", 1) };
+    job.task_groups[0].disconnect = Some(DisconnectStrategy::default());
+    let mut log = running(job);
+    log.silence(1, 1, NodeStatus::Disconnected);
+    follow(&mut log);
+    log.register_node(1);
+    assert_eq!(log.report(1, ClientStatus::Complete).len(), 1);
+    stop(&mut log, 2, StopReason::Reconnected);
+    assert_eq!(log.alloc(1).next, None);
+}
+
+#[test]
+fn a_late_collection_leaves_the_disk_that_a_successor_waits_for() {
+    let mut job = testing::job("web", 1);
+    job.task_groups[0].ephemeral_disk.get_or_insert_default().migrate = true;
+    let mut log = running(job);
+    stop(&mut log, 1, StopReason::NotNeeded);
+    log.report(1, ClientStatus::Complete);
+    follow(&mut log);
+    log.apply(Command::Reap(Reap { allocs: vec![alloc_id(1)], ..Reap::default() }));
+    assert!(log.state.alloc(&alloc_id(1)).is_some());
+}
+
+#[test]
+fn a_restored_lost_allocation_is_newer_than_any_record_that_its_node_has() {
+    let mut log = running(testing::job("web", 1));
+    lose_first_node(&mut log);
+    let saved = log.state.clone();
+    log.register_node(1);
+    let seen = log.state.last_index();
+    log.restore(&saved);
+    assert!(log.alloc(1).is_terminal() && log.alloc(1).alloc_modify_index > seen);
+}
+
+#[test]
+fn a_group_whose_instances_are_lost_is_not_asleep() {
+    let sleepy = |version| {
+        let mut job = rolling(1, version);
+        let policy = [("check".to_owned(), "any".into())].into();
+        job.task_groups[0].scaling = Some(ScalingPolicy { min: Some(0), policy, ..ScalingPolicy::default() });
+        job
+    };
+    for reason in [StopReason::NotNeeded, StopReason::Lost] {
+        let mut log = running(sleepy(0));
+        log.silence(1, 1, NodeStatus::Down);
+        stop(&mut log, 1, reason);
+        log.register(sleepy(1), 2);
+        log.commit(deploying(&log, 4, &[("web", rollout(1))]));
+        assert_eq!(log.deployment(4).groups["web"].from_zero, reason == StopReason::NotNeeded);
+    }
+}
