@@ -40,6 +40,6 @@ pub fn disk_holder(
 }
 
 /// Whether an allocation has begun, or was stopped between taking the disk over and its first task.
-pub(crate) fn holds_disk(alloc: &Allocation, tasks: &[TaskState], has_data: &dyn Fn(&Allocation) -> bool) -> bool {
+fn holds_disk(alloc: &Allocation, tasks: &[TaskState], has_data: &dyn Fn(&Allocation) -> bool) -> bool {
     tasks.iter().any(TaskState::has_begun) || has_data(alloc)
 }

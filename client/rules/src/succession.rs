@@ -9,7 +9,7 @@ use std::time::Duration;
 use orch_model::allocation::AllocPort;
 use orch_model::{AllocId, Allocation};
 
-use crate::lineage::{DiskHolder, disk_holder, holds_disk};
+use crate::lineage::{DiskHolder, disk_holder};
 use crate::{LocalAlloc, LocalAllocs};
 
 /// How long the sticky disk of an allocation that the servers have forgotten waits for a successor.
@@ -103,9 +103,10 @@ fn holder_for(node: &impl LocalAllocs, alloc: &Allocation) -> DiskHolder {
     let linked = disk_holder(alloc.previous, &has_data, &find);
     // After a restore, the servers link to an allocation of the backup, which has passed its data on since.
     let known_until = match &linked {
+        DiskHolder::Local(holder) if node.get(holder.id).is_some_and(|local| local.collected) => None,
         DiskHolder::Local(holder) => Some(holder.create_index),
-        DiskHolder::Unknown(_) => Some(alloc.create_index),
-        DiskHolder::Nobody => None,
+        DiskHolder::Unknown(_) if alloc.has_migrating_disk() => Some(alloc.create_index),
+        DiskHolder::Unknown(_) | DiskHolder::Nobody => None,
     };
     let is_later_holder = |other: &LocalAlloc<'_>| {
         other.removed
@@ -113,7 +114,8 @@ fn holder_for(node: &impl LocalAllocs, alloc: &Allocation) -> DiskHolder {
             && other.alloc.is_same_instance(alloc)
             && other.alloc.job.create_index == alloc.job.create_index
             && Some(other.alloc.create_index) > known_until
-            && holds_disk(other.alloc, other.tasks, &has_data)
+            // It may have passed its data to an older allocation that the restore has started.
+            && has_data(other.alloc)
     };
     let latest = node.all().filter(is_later_holder).max_by_key(|other| other.alloc.create_index);
     latest.filter(|_| !alloc.canary).map_or(linked, |holder| DiskHolder::Local(Arc::clone(holder.alloc)))
@@ -136,4 +138,75 @@ pub fn has_heir(node: &impl LocalAllocs, alloc: &Allocation) -> bool {
 /// the successor that needs it is placed only once the node has reported.
 pub fn is_worth_keeping(forgotten: LocalAlloc<'_>) -> bool {
     forgotten.alloc.has_sticky_disk() && !forgotten.collected && !forgotten.alloc.canary
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_model::allocation::{ClientStatus, TaskState};
+    use orch_model::{StateIndex, testing};
+
+    use super::*;
+
+    /// A node after a restore: the servers know allocation 1, and have forgotten allocation 2. Both have run.
+    struct Restored {
+        allocs: [Arc<Allocation>; 2],
+        with_data: u32,
+    }
+
+    fn alloc(number: u32) -> Allocation {
+        let mut job = testing::job("db", 1);
+        job.task_groups[0].ephemeral_disk.get_or_insert_default().sticky = true;
+        let tasks = [TaskState { restarts: 1, ..TaskState::default() }].into();
+        Allocation { create_index: StateIndex(number.into()), tasks, ..testing::alloc(number.into(), &job.into()) }
+    }
+
+    impl LocalAllocs for Restored {
+        fn get(&self, id: AllocId) -> Option<LocalAlloc<'_>> {
+            self.all().find(|local| local.alloc.id == id)
+        }
+
+        fn all(&self) -> impl ExactSizeIterator<Item = LocalAlloc<'_>> {
+            self.allocs.iter().map(|alloc| LocalAlloc {
+                alloc,
+                tasks: &alloc.tasks,
+                status: ClientStatus::Complete,
+                has_runner: false,
+                removed: self.is_kept(alloc.id),
+                collected: false,
+            })
+        }
+
+        fn is_outdated(&self, _: AllocId) -> bool {
+            false
+        }
+
+        fn runs_on(&self, _: AllocId) -> bool {
+            false
+        }
+
+        fn is_kept(&self, id: AllocId) -> bool {
+            id == alloc(2).id
+        }
+
+        fn has_data(&self, holder: &Allocation) -> bool {
+            holder.id == alloc(self.with_data).id
+        }
+
+        fn has_trashed_disk(&self, _: &Allocation) -> bool {
+            false
+        }
+    }
+
+    #[test]
+    fn after_a_restore_the_disk_comes_from_the_allocation_that_has_it() {
+        let elsewhere = 7;
+        for (linked, with_data) in [(1, 2), (1, 1), (elsewhere, 2)] {
+            let node = Restored { allocs: [alloc(1).into(), alloc(2).into()], with_data };
+            let found = previous_data(&node, &Allocation { previous: Some(alloc(linked).id), ..alloc(9) });
+            assert!(
+                matches!(found, Some(PreviousAlloc::Local(id)) if id == alloc(with_data).id),
+                "{linked}: {found:?}"
+            );
+        }
+    }
 }
