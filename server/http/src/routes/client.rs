@@ -219,6 +219,14 @@ async fn snapshot(mut call: Call, id: String) -> Result<Response, Error> {
             let uri = http::Uri::try_from(format!("/v1/client/allocation/{source}/snapshot"));
             *call.request_mut().uri_mut() = uri.map_err(|error| Error::internal(error.to_string()))?;
         }
+        // Its node would answer 404, after which the successor starts without the data.
+        let is_unheard_of = view.alloc(&alloc).is_some_and(|source| {
+            let is_connected = view.node(&source.node_id).is_some_and(|node| node.status == NodeStatus::Ready);
+            is_connected && source.desired.is_stop() && !source.is_client_terminal() && source.tasks.is_empty()
+        });
+        if is_unheard_of {
+            return Err(Error::new(Kind::Conflict, "the allocation's node has not reported it yet"));
+        }
     }
     match (for_alloc(call, alloc).await, control) {
         (Ok(Routed::Local(local, _)), _) => {

@@ -8,8 +8,9 @@ use futures::{SinkExt as _, StreamExt as _};
 use http::StatusCode;
 use orch_api::client::{ActionOptions, Address, Error, ExecOptions};
 use orch_api::{Client, Config, ExecInput, ExecOutput, ExecPiece, QueryOptions, TtySize};
-use orch_model::allocation::ClientStatus;
+use orch_model::allocation::{ClientStatus, StopReason};
 use orch_model::job::Action;
+use orch_model::plan::{Plan, Stop};
 use orch_model::{AllocId, NodeId};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -18,7 +19,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
 use super::fake_node::FakeNode;
 use super::fake_task::FakeTask;
-use super::servers::Servers;
+use super::servers::{Servers, alloc_id, placement};
 use super::{job, node_behind, router, small_cluster, uuid};
 
 /// A server, the client of node 2 that runs allocation 1, and a client of another node; all behind sockets.
@@ -253,6 +254,19 @@ async fn the_data_of_an_allocation_is_handed_over_as_an_archive() {
     let answer = client(agents.elsewhere).raw(http::Method::GET, &path, None).await.unwrap();
     assert_eq!((answer.status.as_u16(), &answer.body[..]), (200, &b"a tar archive"[..]));
     assert_eq!(answer.headers["content-type"], "application/x-tar");
+}
+
+#[tokio::test]
+async fn a_successor_waits_for_the_data_of_an_allocation_that_its_node_has_not_reported() {
+    let servers = small_cluster();
+    let key = job("web").key();
+    servers.commit(Plan { placements: vec![placement(3)], ..servers.plan(&key, 1000) });
+    let stop = Stop { alloc_id: alloc_id(3), reason: StopReason::Updated, client_status: None };
+    servers.commit(Plan { stops: vec![stop], ..servers.plan(&key, 1000) });
+    let agents = agents(servers).await;
+    let path = format!("/v1/client/allocation/{}/snapshot", uuid(3));
+    let answer = client(agents.elsewhere).raw(http::Method::GET, &path, None).await.unwrap();
+    assert_eq!(answer.status.as_u16(), 409);
 }
 
 /// A job whose task `app` can `greet` and `fail`, and whose first allocation runs.
