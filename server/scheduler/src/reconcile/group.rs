@@ -359,6 +359,10 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             SlotHolder::Failed(member) => {
                 // Each version makes its own attempts at a group that has to complete, and none behind its gate.
                 let is_old_attempt = !is_current && self.group.ends_on_success();
+                // Where canaries take the place of old instances, a failed one has to do, or no deployment might begin.
+                let may_be_canary =
+                    !self.strategy.runs_canaries_beside() && self.pace.deployment().is_none() && self.gate().is_open();
+                let is_frozen = is_frozen && !may_be_canary;
                 if (is_old_attempt && !self.gate().is_open())
                     || ((is_old_attempt || member.update == RequiredUpdate::Destructive) && !is_frozen)
                 {
