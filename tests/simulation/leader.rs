@@ -20,7 +20,7 @@ use orch_state::commands::{NodeTransitions, PutEvals};
 use orch_state::{Changes, Command, State};
 
 use crate::cluster::Controllers;
-use crate::invariants::{priorities, rolling_limits};
+use crate::invariants::{home_nodes, priorities, rolling_limits};
 
 /// Number of evaluations that are processed concurrently.
 const MAX_WORKERS: usize = 4;
@@ -207,6 +207,9 @@ impl Leader {
             return WorkerStep::Finish(Ending::StillBlocked(Arc::new(decision.eval)));
         }
         rolling_limits::check(state, &decision.plan);
+        if self.workers.len() == 1 {
+            home_nodes::check(state, &decision.plan);
+        }
         if self.is_prompt {
             let planned = self.workers.values().filter(|worker| worker.round > 0);
             let planned = planned.map(|worker| worker.lease.eval.job_key()).collect();

@@ -105,7 +105,11 @@ impl AllocRun {
             phase: if alloc.is_client_terminal() { Phase::Ended } else { Phase::Waiting },
             turn: 0,
             status: if alloc.is_client_terminal() { alloc.client_status } else { ClientStatus::Pending },
-            tasks: Arc::from([TaskState::default()]),
+            tasks: if alloc.is_client_terminal() {
+                Arc::clone(&alloc.tasks)
+            } else {
+                Arc::from([TaskState::default()])
+            },
             alloc,
             disk: 0,
             mounts: Vec::new(),

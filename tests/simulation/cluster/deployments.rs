@@ -93,9 +93,12 @@ impl Cluster {
     pub(super) fn finish_deployments(&mut self) {
         let now = self.now().wall;
         let active: Vec<_> = self.state.deployments().filter(|deployment| deployment.is_active()).cloned().collect();
-        let is_evicted = |alloc: &&Arc<Allocation>| alloc.preempted_by().is_some() && alloc.next.is_none();
+        let lacks_node = |alloc: &&Arc<Allocation>| {
+            let is_stranded = alloc.keeps_node() && is_away(&self.state, alloc.node_id);
+            (alloc.preempted_by().is_some() || is_stranded) && alloc.next.is_none()
+        };
         let waits_for_room =
-            |deployment: &Deployment| self.state.allocs_of_deployment(&deployment.id).find(is_evicted).is_some();
+            |deployment: &Deployment| self.state.allocs_of_deployment(&deployment.id).find(lacks_node).is_some();
         let stuck: BTreeSet<_> =
             active.iter().filter(|deployment| waits_for_room(deployment)).map(|deployment| deployment.id).collect();
         for deployment in active {

@@ -54,7 +54,12 @@ impl Cluster {
         if self.state.region_rollout(&job).is_some() {
             self.apply(Command::ChangeRollout(ChangeRollout::Withdraw { job }));
         }
-        self.propose(command, Proposer::User);
+        // Without a delay, so that each order of the other region is clearly earlier or later.
+        if self.has(Feature::Regions) {
+            self.apply(command);
+        } else {
+            self.propose(command, Proposer::User);
+        }
     }
 
     fn begin_rollout(&mut self, order: RolloutOrder) {

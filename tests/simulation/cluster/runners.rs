@@ -42,7 +42,8 @@ impl Cluster {
         let must_stop = run.removed || is_overdue && run.has_runner() || alloc.is_terminal() && !finishes_requests;
         match run.phase {
             Phase::Held(Some(until)) if until <= now => drop(node.run(id).enter(Phase::Waiting)),
-            Phase::Ended if offline::may_retry(run.local()) => {
+            // One that had ended when it arrived has had no runner whose end could plan a retry.
+            Phase::Ended if run.turn > 0 && offline::may_retry(run.local()) => {
                 if silence.min(now.since(run.tasks[0].finished_at)) >= RETRY_DELAY {
                     self.retry_offline(client, id);
                 }
@@ -82,6 +83,9 @@ impl Cluster {
             return Some(0);
         }
         let sender = self.connected(source.node_id)?;
+        if source.desired.is_stop() && !source.is_client_terminal() && source.tasks.is_empty() {
+            return None;
+        }
         let node = &self.clients[sender];
         let Some(run) = node.runs.get(&source.id) else { return Some(0) };
         if run.has_runner() {
@@ -100,8 +104,8 @@ impl Cluster {
         let run = self.clients[client].run(id);
         run.disk = disk;
         run.note(now, EventKind::BuildingTaskDir);
-        run.enter(Phase::Mounting);
         invariants::alloc_begins(self, client, id);
+        self.clients[client].run(id).enter(Phase::Mounting);
     }
 
     fn retry_offline(&mut self, client: usize, id: AllocId) {

@@ -40,7 +40,7 @@ impl Cluster {
     pub(crate) fn unsettled(&self) -> Option<String> {
         let state = &self.state;
         if let Some(active) = state.deployments().find(|deployment| deployment.is_active() && !deployment.lacks_room) {
-            return Some(format!("deployment {} of {} is active", active.id, active.job_key()));
+            return Some(format!("deployment {} of {} is active: {:?}", active.id, active.job_key(), active.groups));
         }
         if let Some(node) = state.nodes().find(|node| node.drain.is_some()) {
             return Some(format!("{} is being drained", node.described.name));

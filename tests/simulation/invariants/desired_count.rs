@@ -38,6 +38,8 @@ fn check_evaluation_is_noop(state: &State, key: &JobKey, now: Timestamp) {
     // A node that left or became ineligible causes no evaluation for allocations that have ended there, so the next one
     // marks them as stopped. That changes nothing on the nodes.
     decision.plan.stops.retain(|stop| state.alloc(&stop.alloc_id).is_some_and(|alloc| !alloc.is_client_terminal()));
+    // Once its lost allocations are collected, a job that waits for room looks new.
+    decision.plan.deployment.take_if(|_| state.live_evals_of_job(key).next().is_some());
     assert!(
         decision.plan.is_empty(),
         "a new evaluation of {key} changes the settled cluster: {}",

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use orch_model::{Allocation, JobKey};
-use orch_state::Command;
+use orch_state::{Command, State};
 
 use super::Change;
 
@@ -44,7 +44,11 @@ impl Launches {
         }
     }
 
-    pub(super) fn check_start(&self, alloc: &Allocation) {
+    pub(super) fn check_start(&self, alloc: &Allocation, state: &State) {
+        // Its node was silent and has yet to hear of the replacement.
+        if state.alloc(&alloc.id).is_none_or(|stored| stored.next.is_some() || stored.is_terminal()) {
+            return;
+        }
         let has_succeeded = self.succeeded.contains(&(alloc.job_key(), alloc.index));
         assert!(!has_succeeded, "{} has succeeded, and runs again as {}", alloc.name(), alloc.id.short());
     }

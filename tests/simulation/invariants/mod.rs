@@ -14,6 +14,7 @@ mod deployments_end;
 mod desired_count;
 mod dry_runs;
 mod evaluations_end;
+pub(crate) mod home_nodes;
 mod launch_overlap;
 mod launches_once;
 mod linked_disks;
@@ -114,7 +115,7 @@ pub(crate) fn alloc_begins(cluster: &mut Cluster, client: usize, id: AllocId) {
 pub(crate) fn tasks_start(cluster: &mut Cluster, client: usize, id: AllocId) {
     let run = &cluster.clients[client].runs[&id];
     one_writer::check(cluster, run);
-    cluster.ledger.launches.check_start(&run.alloc);
+    cluster.ledger.launches.check_start(&run.alloc, &cluster.state);
     cluster.ledger.owners.check_mounts(run);
     cluster.ledger.volumes.check_claims(&cluster.clients[client], run, &cluster.state);
 }

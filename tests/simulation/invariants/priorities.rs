@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use orch_model::evaluation::{EvalStatus, Trigger};
+use orch_model::job::JobType;
 use orch_model::plan::Plan;
 use orch_model::seed::Seed;
 use orch_model::{Evaluation, JobKey, Timestamp};
@@ -23,7 +24,11 @@ pub(crate) fn check(state: &State, overlay: &Overlay, planned: &BTreeSet<JobKey>
     let waits = |eval: &Evaluation| {
         // A job that has changed since asks anew, and has not waited for this room.
         let is_current = state.job(&eval.job_key()).is_some_and(|job| job.job_modify_index < eval.modify_index);
-        eval.status == EvalStatus::Blocked && eval.trigger != Trigger::MaxPlanAttempts && is_current
+        // A system job rests between evaluations, and gets its room by preemption.
+        eval.status == EvalStatus::Blocked
+            && eval.kind != JobType::System
+            && eval.trigger != Trigger::MaxPlanAttempts
+            && is_current
     };
     let important = state.evals().filter(|eval| i64::from(eval.priority) > job.priority && waits(eval));
     for eval in important.filter(|eval| !planned.contains(&eval.job_key())) {

@@ -1,7 +1,7 @@
 //! A task with a sticky disk finds what its predecessor wrote: on the same node, and with `migrate` on any.
 //!
-//! The exceptions are those of the manual: the old node is away, the stopped job is collected, or a restore lies between
-//! the two and its dry run has named the disk.
+//! The exceptions are those of the manual: the old node is away, an instance without `migrate` was placed elsewhere, the
+//! stopped job is collected, or a restore lies between the two and its dry run has named the disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use orch_state::State;
 
 use super::Change;
 use crate::cluster::is_away;
-use crate::node::{AllocRun, Client, Content};
+use crate::node::{AllocRun, Client, Content, Phase};
 
 /// A job, the index of its creation, and the index of an instance.
 type Instance = (JobKey, StateIndex, u32);
@@ -45,7 +45,11 @@ impl StickyDisks {
             return;
         }
         if let Some(OwedDisk { holder, content, kept_until }) = owed {
-            let is_owed = holder.node_id == alloc.node_id || alloc.has_migrating_disk() && kept_until.is_none();
+            let is_owed = match kept_until {
+                // A restored instance that has migrated since follows the older copy.
+                Some(_) => holder.node_id == alloc.node_id && !matches!(run.phase, Phase::Downloading(_)),
+                None => holder.node_id == alloc.node_id || alloc.has_migrating_disk(),
+            };
             assert!(
                 !is_owed || content == 0 || run.disk == content,
                 "allocation {} of {} lacks what {} wrote",
@@ -78,8 +82,18 @@ impl StickyDisks {
                 kept_until.get_or_insert(state.now().plus(KEPT_FOR.into()));
             }
             let is_over = state.job(key).is_none_or(|job| job.stop || job.create_index != *created);
-            let is_collected = is_over && state.alloc(&holder.id).is_none();
+            let is_gone = |it: &Arc<Allocation>| {
+                it.index == holder.index && it.create_index >= holder.create_index && state.alloc(&it.id).is_none()
+            };
+            let is_collected = is_over && (is_gone(holder) || change.before.allocs_of_job(key).any(is_gone));
+            let is_elsewhere = |other: &Arc<Allocation>| {
+                other.index == holder.index
+                    && other.create_index > holder.create_index
+                    && other.node_id != holder.node_id
+            };
+            let is_left_behind = !holder.has_migrating_disk() && state.allocs_of_job(key).any(is_elsewhere);
             !is_away(state, holder.node_id)
+                && !is_left_behind
                 && !is_collected
                 && !change.warns(&name, "may start empty")
                 && kept_until.is_none_or(|end| state.now() < end)

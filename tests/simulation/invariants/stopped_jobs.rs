@@ -8,9 +8,9 @@ use orch_state::Command;
 
 use super::Change;
 
-/// The jobs that users have stopped in this region, and when.
+/// The jobs that users have stopped in this region: when, and whether the state has forgotten them since.
 #[derive(Debug, Default)]
-pub(super) struct Stops(BTreeMap<JobKey, Timestamp>);
+pub(super) struct Stops(BTreeMap<JobKey, (Timestamp, bool)>);
 
 impl Stops {
     pub(super) fn check(&mut self, change: &Change<'_>) {
@@ -18,14 +18,19 @@ impl Stops {
         let runs = |key: &JobKey| after.job(key).is_some_and(|job| !job.stop);
         match command {
             Command::DeregisterJob(stop) if before.job(&stop.job).is_some_and(|job| !job.stop) && !runs(&stop.job) => {
-                self.0.insert(stop.job.clone(), after.now());
+                self.0.insert(stop.job.clone(), (after.now(), false));
             }
             Command::RestoreState(_) => self.0.clear(),
             _ => {}
         }
-        for (key, stopped_at) in self.0.extract_if(.., |key, _| runs(key)) {
+        for (key, (_, was_forgotten)) in &mut self.0 {
+            *was_forgotten |= after.job(key).is_none() && after.region_rollout(key).is_none();
+        }
+        for (key, (stopped_at, was_forgotten)) in self.0.extract_if(.., |key, _| runs(key)) {
             let is_asked = match command {
                 Command::RegisterJob(_) | Command::RevertJob(_) | Command::DispatchJob(_) => true,
+                // Nothing is left of a purged or collected job that has never been part of a rollout.
+                Command::ChangeRollout(_) if was_forgotten => true,
                 Command::ChangeRollout(_) => after.region_rollout(&key).unwrap().order.id.stamp >= stopped_at,
                 _ => false,
             };

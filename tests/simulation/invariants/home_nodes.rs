@@ -1,0 +1,22 @@
+//! A replacement goes to the node that has the data of its predecessor, if nothing is in its way there.
+
+use orch_model::plan::Plan;
+use orch_state::State;
+
+use crate::trace::plan_summary;
+
+/// Checks a plan against its snapshot, while no other plan is in flight.
+pub(crate) fn check(state: &State, plan: &Plan) {
+    let [placement] = &plan.placements[..] else { return };
+    let Some(old) = placement.previous.and_then(|id| state.alloc(&id)) else { return };
+    let Some(job) = state.job(&plan.job.job).filter(|_| placement.version_of.is_none()) else { return };
+    let asks = state.volume_asks(&job.key(), &job.task_groups[usize::from(placement.group)], placement.index);
+    let has_data = old.has_sticky_disk() || !asks.is_empty();
+    let has_volumes =
+        asks.iter().all(|ask| state.volumes_of_alloc(old).any(|it| it.name == ask.source && it.allows(ask)));
+    let is_free = state.node(&old.node_id).is_some_and(|node| node.is_ready())
+        && state.allocs_of_node(&old.node_id).all(|other| other.id == old.id || other.is_client_terminal());
+    if has_data && has_volumes && is_free && !old.transition.migrate {
+        assert!(placement.node_id == old.node_id, "{} leaves its data behind", plan_summary(plan));
+    }
+}
