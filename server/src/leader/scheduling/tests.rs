@@ -1,5 +1,6 @@
 //! The scheduling loop, driven step by step.
 
+use orch_model::evaluation::EvalStatus;
 use orch_model::testing::{job, node};
 use orch_model::{Job, NodeId, RaftId, StateIndex};
 use orch_state::commands::{RegisterJob, RegisterNode};
