@@ -100,6 +100,7 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
     ledger.terminal_allocs.check(after);
     ledger.registrations.check(&change);
     ledger.launches.check_entry(&change);
+    ledger.owners.check_registrations(after);
     ledger.locks.check(&change);
     ledger.stops.check(&change);
     ledger.deletions.follow(&change);

@@ -39,11 +39,17 @@ fn records_beside(tenant: &Namespace, state: &State) -> Vec<(&'static str, u64)>
     all.into_iter().filter(|(owner, ..)| *owner != tenant).map(|(_, kind, index)| (kind, index.0)).collect()
 }
 
-/// The tenant that first used each external disk.
+/// The tenant that first registered each external disk.
 #[derive(Debug, Default)]
 pub(super) struct DiskOwners(BTreeMap<String, Namespace>);
 
 impl DiskOwners {
+    pub(super) fn check_registrations(&mut self, state: &State) {
+        for volume in state.csi_volumes() {
+            self.check_use(&volume.external_id, &volume.key.namespace);
+        }
+    }
+
     pub(super) fn check_mounts(&mut self, run: &AllocRun) {
         for mount in &run.mounts {
             if let Mount::Csi { disk, .. } = mount {
@@ -54,6 +60,6 @@ impl DiskOwners {
 
     pub(super) fn check_use(&mut self, disk: &str, tenant: &Namespace) {
         let owner = self.0.entry(disk.to_owned()).or_insert_with(|| tenant.clone());
-        assert!(owner == tenant, "namespace {tenant} mounts or deletes disk {disk} of namespace {owner}");
+        assert!(owner == tenant, "namespace {tenant} registers, mounts or deletes disk {disk} of namespace {owner}");
     }
 }

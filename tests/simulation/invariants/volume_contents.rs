@@ -42,7 +42,13 @@ impl VolumeContents {
 
     pub(super) fn follow(&mut self, change: &Change<'_>) {
         let may_purge = matches!(change.command, Command::DeregisterJob(_) | Command::ChangeRollout(_));
-        let is_purged = |job: &JobKey| may_purge && change.after.job(job).is_none();
+        let is_purged = |job: &JobKey| may_purge && change.before.job(job).is_some() && change.after.job(job).is_none();
         self.claims.retain(|(job, ..), id| !is_purged(job) && change.after.host_volume(id).is_some());
+        // Without its claim, an instance often finds its volume by luck.
+        for ((job, ..), id) in &self.claims {
+            let is_claimed = |state: &State| state.volume_claims().any(|it| it.job == *job && it.volume_id == *id);
+            let is_lost = is_claimed(change.before) && !is_claimed(change.after);
+            assert!(!is_lost, "{} ends the claim of {job} on volume {}", change.command.name(), id.short());
+        }
     }
 }
