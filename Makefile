@@ -12,7 +12,7 @@ PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 # The profile of the test runner, as .config/nextest.toml describes it.
 PROFILE ?= $(if $(CI),ci,default)
 
-.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-nomad bench-ui ui-long chaos churn density edge demo demo-stop clean
+.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-nomad bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
 
 help:
 	@echo 'make demo       build, start a development agent with some examples, and print the address of its web UI'
@@ -33,6 +33,8 @@ help:
 	@echo 'make bench-nomad  one of them: registrations and lists of jobs, beside Nomad'
 	@echo 'make bench-ui   one of them: the web UI with 10,000 allocations, beside that of Nomad'
 	@echo 'make ui-long    the same, with 10 minutes of changes before the heap is measured'
+	@echo 'make simulate   200 seeds of the simulation; SEEDS=200..5000 for others'
+	@echo 'make test-mutants  whether the simulation finds twelve former faults'
 	@echo 'make chaos      200 faults in a row on a cluster of real agents; FAULTS=50 for fewer'
 	@echo 'make churn      one of them: a fleet of simulated nodes whose jobs change and fail'
 	@echo 'make density    one of them: up to 1,000 tasks on one node'
@@ -47,6 +49,7 @@ setup setup-tests:
 check: setup-tests
 	@.ci/setup check
 	cargo fmt --all --check
+	cat tests/simulation/mutants/*.patch | git apply --check
 	npm run --silent --prefix server/ui check
 	cargo deny check --hide-inclusion-graph bans licenses sources
 	cargo clippy --workspace --all-targets --locked -- -D warnings
@@ -127,6 +130,13 @@ bench-nomad bench-ui: setup-tests
 
 ui-long:
 	UI_LOAD_SECONDS=600 $(MAKE) bench-ui
+
+SEEDS ?= 200
+simulate: setup
+	ORCH_SIM_SEEDS=$(SEEDS) cargo test --locked --config tests/simulation/optimised.toml -p orch-simulation promises -- --nocapture
+
+test-mutants: setup
+	tests/simulation/mutants/run
 
 chaos churn density: setup
 	cargo build --release --locked -p orch
