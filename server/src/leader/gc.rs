@@ -83,11 +83,6 @@ impl Collector {
     }
 }
 
-/// Collectable objects of the whole state, limited to one log entry. With `all`, of any age.
-pub fn collect(state: &State, config: &GcConfig, all: bool) -> Reap {
-    Collector { rows: usize::MAX, ..Collector::begin(all) }.step(state, config, state.now())
-}
-
 pub fn is_empty(reap: &Reap) -> bool {
     count(reap) == 0
 }

@@ -11,6 +11,11 @@ use orch_state::commands::{
 };
 use orch_state::{Command, Entry, RULES, apply};
 
+/// Collectable objects of the whole state, limited to one log entry. With `all`, of any age.
+fn collect(state: &State, config: &GcConfig, all: bool) -> Reap {
+    Collector { rows: usize::MAX, ..Collector::begin(all) }.step(state, config, state.now())
+}
+
 /// A state that applies one log entry per second.
 #[derive(Default)]
 struct World {
