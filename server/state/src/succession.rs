@@ -103,7 +103,7 @@ fn is_being_killed(task: &TaskState) -> bool {
 
 impl Tx<'_> {
     /// Makes an allocation the last of its instance again, if it has returned with its node and its replacement is `stopped`.
-    /// With a successor, it would count for no dependency, and would pass its data on to nobody.
+    /// While `next` is set, dependencies ignore it, and no new allocation takes over its data.
     pub(crate) fn unlink_survivor(&mut self, stopped: &AllocId) {
         let state = &*self.state;
         let may_be_twin = |alloc: &&Arc<Allocation>| {

@@ -244,7 +244,7 @@ pub(super) fn cancel_moves(tx: &mut Tx<'_>) {
     }
 }
 
-/// With the volumes of a backup, nobody knows which copy is in force but by what the nodes list. So none is removed.
+/// With the volumes of a backup, only the nodes' reports show which copy is in force. So no copy is removed.
 pub(super) fn forget_moves(tx: &mut Tx<'_>) {
     let at_rest = |volume: &HostVolume| Mobility { migrate: volume.mobility.migrate, ..Mobility::default() };
     let is_open = |volume: &&Arc<HostVolume>| volume.mobility != at_rest(volume);
