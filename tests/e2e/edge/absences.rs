@@ -154,7 +154,11 @@ fn the_old_version_runs_while_a_revert_downloads() {
     wait_process(&old);
     outpost.link.set_speed(orch_tests::link::Speed::default());
     wait_deployment(&api, "app", 2, "successful");
-    assert_eq!(pids(&old), [0; 0]);
+    // The old allocation stays as version 2 if the servers heard of its restart before they planned the revert.
+    let mut running = api.allocs("app").unwrap();
+    running.retain(|alloc| !pids(&alloc.id).is_empty());
+    let [only] = &running[..] else { panic!("one allocation must have processes: {running:?}") };
+    assert_eq!(api.get(&format!("/v1/allocation/{}", only.id)).unwrap()["Job"]["Version"], 2);
 }
 
 #[test]
