@@ -18,7 +18,7 @@ pub(super) fn group(name: String, mut body: Body<'_, '_>) -> TaskGroup {
     let mut scaling = body.block("scaling").map(horizontal_scaling);
     let count = body.opt_int("count");
     if let Some(scaling) = &mut scaling {
-        scaling.keep_count = count.is_none() && scaling.is_automatic();
+        scaling.keep_count = count.is_none() && scaling.has_checks();
     }
     let count = count.or(scaling.as_ref().and_then(|scaling| scaling.min)).unwrap_or(1);
     let mut group = TaskGroup {

@@ -147,7 +147,12 @@ impl ScalingPolicy {
 
     /// Whether it has checks for an autoscaler to follow. Otherwise it only bounds the count.
     pub fn is_automatic(&self) -> bool {
-        self.enabled && self.policy.contains_key("check")
+        self.enabled && self.has_checks()
+    }
+
+    /// Whether it is automatic, or paused with `enabled = false`.
+    pub fn has_checks(&self) -> bool {
+        self.policy.contains_key("check")
     }
 }
 

@@ -214,10 +214,10 @@ impl Job {
         self.task_groups.iter().find(|group| group.name == name)
     }
 
-    /// Gives the autoscaled groups for which `keeps` holds the counts that they have in `stored`, within their bounds.
+    /// Gives the groups with checks for which `keeps` holds the counts that they have in `stored`, within their bounds.
     pub fn keep_autoscaled_counts(&mut self, stored: &Self, keeps: fn(&ScalingPolicy) -> bool) {
         for group in &mut self.task_groups {
-            let scaling = group.scaling.as_ref().filter(|scaling| scaling.is_automatic() && keeps(scaling));
+            let scaling = group.scaling.as_ref().filter(|scaling| scaling.has_checks() && keeps(scaling));
             if let Some((scaling, old)) = scaling.zip(stored.group(&group.name)) {
                 group.count = old.count.min(scaling.max.unwrap_or(i64::MAX)).max(scaling.min.unwrap_or_default());
             }

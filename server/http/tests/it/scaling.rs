@@ -123,3 +123,15 @@ async fn a_query_for_the_scale_of_a_job_wakes_when_its_allocations_change() {
     control.report(1, ClientStatus::Running, None);
     assert_eq!(waiting.await.unwrap().json()["TaskGroups"]["web"]["Running"], 1);
 }
+
+#[tokio::test]
+async fn a_paused_policy_keeps_the_present_count() {
+    let router = router(Some(small_cluster()), None);
+    let mut job = get(&router, "/v1/job/web").await.json();
+    job["TaskGroups"][0]["Count"] = json!(0);
+    job["TaskGroups"][0]["Scaling"] =
+        json!({"Min": 0, "Max": 5, "Enabled": false, "KeepCount": true, "Policy": {"check": []}});
+    let answer = put(&router, "/v1/jobs", &json!({ "Job": job }).to_string()).await;
+    assert_eq!(answer.status, 200, "{}", answer.body);
+    assert_eq!(get(&router, "/v1/job/web").await.json()["TaskGroups"][0]["Count"], 2);
+}

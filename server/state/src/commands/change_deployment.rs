@@ -280,7 +280,7 @@ fn newest_other_stable(state: &State, deployment: &Deployment) -> Option<Arc<Job
 pub(super) fn reverted_spec(state: &State, version: &Job) -> Job {
     let mut job = Job { stop: false, version_tag: None, ..version.clone() };
     if let Some(current) = state.job(&job.key()).filter(|_| state.rules() >= RULES_WITH_AUTOSCALING) {
-        job.keep_autoscaled_counts(current, |_| true);
+        job.keep_autoscaled_counts(current, |scaling| scaling.enabled);
     }
     job
 }

@@ -70,7 +70,8 @@ impl RegisterJob {
 
     /// Copies the preserved counts and resources from the stored job.
     fn preserve(&self, job: &mut Job, stored: &Job) {
-        job.keep_autoscaled_counts(stored, |scaling| scaling.keep_count);
+        // The count of a paused policy is kept at admission, because older servers would not keep it here.
+        job.keep_autoscaled_counts(stored, |scaling| scaling.enabled && scaling.keep_count);
         for group in &mut job.task_groups {
             let Some(old) = stored.group(&group.name) else { continue };
             if self.preserve_counts {
