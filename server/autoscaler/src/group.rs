@@ -32,6 +32,8 @@ pub(crate) struct GroupStatus<'s> {
     /// Allocations that run, or whose node is cut off.
     pub(crate) allocs: Vec<&'s Allocation>,
     pub(crate) ready: u32,
+    /// Instances of the count that have no node. They have no load either.
+    pub(crate) unplaced: u32,
     /// The `ready` instances that run beside the count: canaries, and those that wait for their replacement in a drain.
     pub(crate) extra: u32,
     /// Set while an instance makes its first attempt to start: how long that may take.
@@ -83,8 +85,12 @@ impl<'s> GroupStatus<'s> {
         let is_extra = |alloc: &Allocation| alloc.canary || alloc.next.is_some() && state.moves_with_overlap(alloc);
         let others: i64 = job.task_groups.iter().filter(|other| other.name != group.name).map(|it| it.count).sum();
         let limit = if job_limit > 0 { u32::try_from((job_limit - others).max(0)).ok() } else { None };
+        let is_placed =
+            |alloc: &&Arc<Allocation>| alloc.group_name() == group.name && !alloc.desired.is_stop() && !is_extra(alloc);
+        let placed = u32::try_from(state.allocs_of_job(&job.key()).filter(is_placed).count()).unwrap_or(u32::MAX);
         Self {
             count: count_of(group),
+            unplaced: count_of(group).saturating_sub(placed),
             limit: limit.unwrap_or(u32::MAX),
             ready: u32::try_from(allocs.iter().filter(|alloc| alloc.is_ready()).count()).unwrap_or(u32::MAX),
             extra: u32::try_from(allocs.iter().filter(|alloc| is_extra(alloc) && alloc.is_ready()).count())

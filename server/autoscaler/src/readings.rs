@@ -23,7 +23,7 @@ pub(crate) struct Reading {
     pub(crate) value: f64,
     /// Instances of the count that the value describes.
     pub(crate) instances: u32,
-    /// Instances of the count that it leaves out.
+    /// Placed instances that it leaves out.
     pub(crate) missing: u32,
 }
 
@@ -36,7 +36,7 @@ impl Reading {
     /// A value that describes so many instances. Counting canaries would add their number to the count at each evaluation.
     const fn of(time: Timestamp, value: f64, measured: u32, group: &GroupStatus<'_>) -> Self {
         let instances = measured.saturating_sub(group.extra);
-        Self { time, value, instances, missing: group.count.saturating_sub(instances) }
+        Self { time, value, instances, missing: group.count.saturating_sub(group.unplaced).saturating_sub(instances) }
     }
 }
 

@@ -34,6 +34,7 @@ impl Bench {
                 limit: u32::MAX,
                 allocs,
                 ready: count,
+                unplaced: 0,
                 extra: 0,
                 start_time: None,
                 rollout,
@@ -399,4 +400,15 @@ fn requests_of_removed_instances_cause_no_increase_and_put_off_a_decrease() {
     assert!(bench.controller.summary.contains("finish their requests"), "{}", bench.controller.summary);
     bench.finishing = 0;
     assert_eq!(bench.hold(20, Some(2.0)), 1);
+}
+
+#[test]
+fn instances_without_a_node_do_not_hold_up_a_decrease_but_unready_ones_do() {
+    for (unplaced, expected) in [(0, 4), (3, 1)] {
+        let mut bench =
+            Bench::new(1, 9, 4, json!({"check": {"load": external("target-value", json!({"target": 100}))}}));
+        bench.group.ready = 1;
+        bench.group.unplaced = unplaced;
+        assert_eq!(bench.answer(600, &[Ok(vec![1.0])]), expected);
+    }
 }

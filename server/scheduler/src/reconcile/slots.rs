@@ -61,12 +61,17 @@ impl<'a> SlotHolder<'a> {
         }
     }
 
-    /// The order in which surplus allocations stop; `None` if it never stops.
-    pub(super) const fn stop_order(&self) -> Option<u8> {
+    /// The order in which surplus allocations of `group` stop; `None` if it never stops.
+    pub(super) fn stop_order(&self, group: &TaskGroup) -> Option<u8> {
+        // Other groups keep their lowest numbers, which may stand for data or a role.
+        let is_interchangeable = group.is_autoscaled()
+            && !group.has_sticky_disk()
+            && !group.volumes.values().any(|volume| volume.per_alloc || volume.sticky);
         match self {
             Self::Migrating(_) => Some(0),
             Self::Failed(_) => Some(1),
-            Self::Live(_) | Self::Disconnected(_) => Some(2),
+            Self::Live(_) | Self::Disconnected(_) if is_interchangeable && !self.alloc().is_ready() => Some(2),
+            Self::Live(_) | Self::Disconnected(_) => Some(3),
             Self::Finished(_) => None,
         }
     }
@@ -303,8 +308,13 @@ impl<'a> SlotCandidates<'a> {
     ) {
         let alloc = member.alloc;
         match group.condition(alloc) {
+            AllocCondition::Ended if self.has_better_disk_than(alloc) => {}
             AllocCondition::Ended if group.allows_successor(alloc) => self.ended = Some(alloc),
-            AllocCondition::Ended if !group.is_batch && may_have_left_data(alloc) => self.left_data = Some(alloc),
+            AllocCondition::Ended if !group.is_batch && may_have_left_data(alloc) => {
+                // An older one would lead the successor to an outdated disk.
+                self.ended.take_if(|_| alloc.has_sticky_disk());
+                self.left_data = Some(alloc);
+            }
             AllocCondition::Ended => {}
             AllocCondition::Finished => self.finished = Some(alloc),
             AllocCondition::Failed => self.failed.push(member),
@@ -326,6 +336,12 @@ impl<'a> SlotCandidates<'a> {
             }
             AllocCondition::Migrating | AllocCondition::Live => self.live.push(member),
         }
+    }
+
+    /// Whether `alloc` was lost beside an older allocation, which has run on and has left its sticky disk.
+    fn has_better_disk_than(&self, alloc: &Allocation) -> bool {
+        let is_lost = |alloc: &Allocation| alloc.client_status == ClientStatus::Lost;
+        alloc.has_sticky_disk() && is_lost(alloc) && self.ended.or(self.left_data).is_some_and(|older| !is_lost(older))
     }
 
     /// Takes out the migrating allocations that run on beside a later one. Without that, one needs a replacement again.

@@ -271,6 +271,7 @@ fn set(mut job: Job, setting: &str) -> Job {
         }
         "csi" => drop(group.volumes.insert("csi".into(), crate::csi::request(value))),
         "csi-plugin" => task.csi_plugin_config = Some(TaskCsiPluginConfig { id: value.into(), ..Default::default() }),
+        "scaled_by" => group.scaling.get_or_insert_default().policy = [("check".to_owned(), value.into())].into(),
         "disk" => {
             let disk = group.ephemeral_disk.get_or_insert_default();
             disk.sticky = value == "sticky";

@@ -43,8 +43,8 @@ impl Strategy for Replicated {
         PlacementRequest::new(instance)
     }
 
-    /// Stops the allocations beyond the count: migrating ones first, then failed ones, then those with the highest
-    /// numbers.
+    /// Stops the allocations beyond the count: migrating ones first, then failed ones, then the unready ones of an
+    /// autoscaled group, then those with the highest numbers.
     fn stop_surplus(&self, group: &GroupReconciler<'_, '_>, slots: &mut [Slot<'_>], stops: &mut Vec<Stop>) {
         let held = slots.iter().filter(|slot| slot.holder.is_some()).count();
         let surplus = held.saturating_sub(self.count);
@@ -52,7 +52,7 @@ impl Strategy for Replicated {
             return;
         }
         let mut victims: Vec<_> =
-            slots.iter_mut().filter_map(|slot| Some((slot.holder.as_ref()?.stop_order()?, slot))).collect();
+            slots.iter_mut().filter_map(|slot| Some((slot.holder.as_ref()?.stop_order(group.group)?, slot))).collect();
         victims.sort_by(|(a, x), (b, y)| a.cmp(b).then(y.instance.cmp(&x.instance)));
         for (_, slot) in victims.into_iter().take(surplus) {
             stops.extend(slot.vacate().map(|alloc| stop(group.input, alloc, StopReason::NotNeeded)));
