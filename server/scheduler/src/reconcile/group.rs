@@ -377,7 +377,8 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
                 counts.has_failed |= is_member;
                 let is_replaced = self.reschedule(alloc, decisions);
                 // An in-place update neither hastens the replacement of a failed allocation nor waits for it.
-                counts.up_to_date += usize::from(!is_current && !is_replaced);
+                counts.up_to_date +=
+                    usize::from(!is_current && !is_replaced && member.update != RequiredUpdate::Destructive);
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use orch_model::deployment::DeploymentStatus;
+use orch_model::diff::{UpdateKind, update_kind};
 use orch_model::load::{Load, LoadReport, ServiceName, fixed_services};
 use orch_model::{DeploymentId, JobId, Timestamp};
 use orch_state::State;
@@ -20,6 +21,8 @@ struct Analysis {
     /// Version of the canaries.
     version: u64,
     services: Vec<ServiceName>,
+    /// See [`AnalysedGroup::is_proven`].
+    is_proven: bool,
     judge: CanaryJudge,
 }
 
@@ -34,7 +37,10 @@ impl CanaryAnalyses {
                 let new = || {
                     let services = fixed_services(&row.job, group);
                     let services = services.iter().map(|(name, _)| ServiceName::new(row.job.namespace.as_str(), name));
+                    let key = row.job.key();
+                    let mut stable = state.job_versions(&key).filter(|version| version.stable);
                     Analysis {
+                        is_proven: stable.any(|it| update_kind(it, &row.job, &group.name) != UpdateKind::Destructive),
                         job: row.job.id.clone(),
                         version: row.job.version,
                         services: services.collect(),
@@ -53,7 +59,7 @@ impl CanaryAnalyses {
     }
 
     pub fn record(&mut self, reports: &[LoadReport]) {
-        for ((_, group), Analysis { job, version, services, judge }) in &mut self.0 {
+        for ((_, group), Analysis { job, version, services, judge, .. }) in &mut self.0 {
             for report in reports {
                 let Load::Traffic(_, all) = &report.load else { continue };
                 all.iter()
@@ -69,14 +75,18 @@ impl CanaryAnalyses {
             let deployment = state.deployment(id).filter(|deployment| deployment.is_active())?;
             let rollout = deployment.groups.get(group).filter(|rollout| rollout.needs_promotion())?;
             let settings = state.job_version(&deployment.job)?.group(group)?.canary_analysis()?;
-            let mut old =
-                state.allocs_of_job(deployment.job_key()).filter(|alloc| !alloc.canary && !alloc.is_terminal());
+            let ready = || {
+                let allocs = state.allocs_of_job(deployment.job_key());
+                allocs.filter(|alloc| alloc.group_name() == group && !alloc.is_terminal() && alloc.is_ready())
+            };
             let analysed = AnalysedGroup {
                 settings,
                 rollout,
                 progress: rollout.analysis.as_ref()?,
                 is_paused: deployment.status == DeploymentStatus::Paused,
-                has_old_instance: old.any(|alloc| alloc.group_name() == group && alloc.is_ready()),
+                has_old_instance: ready().any(|alloc| !alloc.canary),
+                ready_canaries: ready().filter(|alloc| alloc.canary && alloc.deployment_id == Some(*id)).count(),
+                is_proven: analysis.is_proven,
             };
             let group = group.clone();
             let change = match analysis.judge.judge(now.max(state.now()), analysed)? {

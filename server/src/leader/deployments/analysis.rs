@@ -37,6 +37,10 @@ pub(super) struct AnalysedGroup<'a> {
     pub(super) is_paused: bool,
     /// Whether an instance of an old version is ready. If none is, failing for lack of requests would end the service.
     pub(super) has_old_instance: bool,
+    /// Canaries whose checks pass now. The others get no requests, so their figures stay good.
+    pub(super) ready_canaries: usize,
+    /// Whether the canaries run the tasks of a stable version, as after a revert.
+    pub(super) is_proven: bool,
 }
 
 /// The requests that one leader has seen of a deployment's group.
@@ -47,6 +51,8 @@ pub(super) struct CanaryJudge {
     canaries: Outcomes,
     /// Of all steps.
     others: Outcomes,
+    /// Since when no instance of an old version is ready.
+    old_down_since: Option<Timestamp>,
 }
 
 /// Whether `count` of `total` is above `share`, by `margin` standard deviations of a share of `spread`.
@@ -63,14 +69,18 @@ impl CanaryJudge {
 
     /// What to do now.
     pub(super) fn judge(&mut self, now: Timestamp, group: AnalysedGroup<'_>) -> Option<Verdict> {
-        let AnalysedGroup { settings, rollout, progress, is_paused, has_old_instance } = group;
+        let AnalysedGroup { settings, rollout, progress, is_paused, has_old_instance, ready_canaries, is_proven } =
+            group;
         if std::mem::replace(&mut self.step, progress.step) != progress.step {
             self.canaries = Outcomes::default();
         }
         let (requests, needed) = (self.canaries.attempts(), settings.min_requests.unwrap_or_default().unsigned_abs());
         let interval = settings.interval.unwrap_or_default();
         let elapsed = if progress.since.is_none() || is_paused { Nanos::ZERO } else { now.since(progress.since) };
-        let is_over = elapsed >= interval && (requests >= needed || !has_old_instance);
+        self.old_down_since = (!has_old_instance).then(|| self.old_down_since.unwrap_or(now));
+        // A check that fails for a moment is no outage.
+        let is_outage = self.old_down_since.is_some_and(|since| now.since(since) >= interval);
+        let is_over = elapsed >= interval && (requests >= needed || is_outage || is_proven);
         if let Some(figures) = self.failure(settings, needed, is_over) {
             return Some(Verdict::Fail(format!("at {}% of the requests, {figures}", progress.share())));
         }
@@ -80,12 +90,17 @@ impl CanaryJudge {
         if progress.since.is_none() {
             return Some(Verdict::BeginStep(0));
         }
+        let deadline = progress_deadline(rollout).max(interval);
+        let wanted = rollout.desired_canaries;
+        if u32::try_from(ready_canaries).is_ok_and(|ready| ready < wanted) {
+            return (elapsed >= deadline)
+                .then(|| Verdict::Fail(format!("{ready_canaries} of {wanted} canaries are ready after {deadline}")));
+        }
         if is_over {
             let next = progress.step + 1;
             return Some(if next < progress.shares.len() { Verdict::BeginStep(next) } else { Verdict::Promote });
         }
-        let deadline = progress_deadline(rollout).max(interval);
-        (elapsed >= deadline)
+        (elapsed >= deadline && has_old_instance)
             .then(|| Verdict::Fail(format!("the canaries got {requests} of {needed} requests in {deadline}")))
     }
 
@@ -142,8 +157,9 @@ mod tests {
         outcomes
     }
 
-    /// The verdict `seconds` after the start of a step of two.
-    fn verdict(step: usize, seconds: i64, canaries: Outcomes, others: Outcomes, is_paused: bool) -> Option<Verdict> {
+    /// The verdict `seconds` after the start of a step of two, for a sound group with a `change`.
+    fn ask(judge: &mut CanaryJudge, seconds: i64, change: impl Fn(&mut AnalysedGroup<'_>)) -> Option<Verdict> {
+        let step = judge.step;
         let settings = CanaryAnalysis {
             interval: Some(Nanos::from_secs(60)),
             min_requests: Some(100),
@@ -154,8 +170,21 @@ mod tests {
         let progress_deadline = Nanos::from_secs(600);
         let rollout = GroupRollout { desired_canaries: 1, healthy: 1, progress_deadline, ..GroupRollout::default() };
         let progress = AnalysisProgress { shares: vec![10, 50], step, since: STARTED, failure: String::new() };
+        let mut group = AnalysedGroup {
+            settings: &settings,
+            rollout: &rollout,
+            progress: &progress,
+            is_paused: false,
+            has_old_instance: true,
+            ready_canaries: 1,
+            is_proven: false,
+        };
+        change(&mut group);
+        judge.judge(STARTED.plus(Nanos::from_secs(seconds)), group)
+    }
+
+    fn verdict(step: usize, seconds: i64, canaries: Outcomes, others: Outcomes, is_paused: bool) -> Option<Verdict> {
         let mut judge = CanaryJudge { step, ..CanaryJudge::default() };
-        let has_old_instance = others.attempts() > 0;
         let of_earlier_deployment = (6, outcomes(50, 50, 0));
         judge.record(
             &ServiceTraffic {
@@ -165,9 +194,7 @@ mod tests {
             },
             7,
         );
-        let group =
-            AnalysedGroup { settings: &settings, rollout: &rollout, progress: &progress, is_paused, has_old_instance };
-        judge.judge(STARTED.plus(Nanos::from_secs(seconds)), group)
+        ask(&mut judge, seconds, |group| group.is_paused = is_paused)
     }
 
     fn figures(verdict: Option<Verdict>) -> String {
@@ -203,9 +230,27 @@ mod tests {
     }
 
     #[test]
-    fn the_fix_of_a_version_that_is_down_needs_no_requests() {
-        let after = |seconds| verdict(1, seconds, Outcomes::default(), Outcomes::default(), false);
+    fn the_fix_of_a_version_that_is_down_for_a_whole_interval_needs_no_requests() {
+        let mut judge = CanaryJudge { step: 1, ..CanaryJudge::default() };
+        for (seconds, is_up) in [(100, false), (104, true), (590, false), (649, false)] {
+            assert_eq!(ask(&mut judge, seconds, |group| group.has_old_instance = is_up), None, "{seconds}");
+        }
+        assert_eq!(ask(&mut judge, 650, |group| group.has_old_instance = false), Some(Verdict::Promote));
+    }
+
+    #[test]
+    fn a_revert_to_a_stable_version_needs_no_requests() {
+        let mut judge = CanaryJudge { step: 1, ..CanaryJudge::default() };
+        let mut after = |seconds| ask(&mut judge, seconds, |group| group.is_proven = true);
         assert_eq!([after(59), after(60)], [None, Some(Verdict::Promote)]);
+    }
+
+    #[test]
+    fn a_canary_that_is_no_longer_ready_is_not_promoted_for_its_earlier_answers() {
+        let mut judge = CanaryJudge { step: 1, canaries: outcomes(100, 0, 0), ..CanaryJudge::default() };
+        let mut after = |seconds| ask(&mut judge, seconds, |group| group.ready_canaries = 0);
+        assert_eq!(after(599), None);
+        assert_eq!(figures(after(600)), "0 of 1 canaries are ready after 10m0s");
     }
 
     #[test]
