@@ -64,7 +64,7 @@ fn waits_for_node(state: &State, deployment: &Deployment, alloc: &Allocation) ->
         return alloc.is_staging();
     }
     let is_unproven = deployment.groups.get(alloc.group_name()).is_some_and(|group| group.healthy == 0);
-    is_unproven && alloc.keeps_node() && alloc.next.is_none()
+    is_unproven && alloc.keeps_node() && alloc.next.is_none() && alloc.client_status != ClientStatus::Complete
 }
 
 /// Whether an allocation was evicted for a more important job, and its successor has no node yet.

@@ -31,7 +31,11 @@ impl StopAlloc {
             return Reply::not_found("alloc not found");
         };
         let mut alloc = (*old).clone();
-        if !alloc.desired.is_stop() || alloc.may_stand_in() && tx.rules >= RULES_WITH_FLEETS {
+        let may_run = !alloc.desired.is_stop() || alloc.may_stand_in() && tx.rules >= RULES_WITH_FLEETS;
+        // Its group may be complete already. Then nothing would replace it, and the deployment would wait for ever.
+        let is_deployed = alloc.deployment_id.and_then(|id| tx.state.deployment(&id)).is_some_and(|it| it.is_active());
+        let stays_finished = tx.rules >= crate::RULES_WITH_SUCCESSION && is_deployed && alloc.has_finished();
+        if may_run && !stays_finished {
             alloc.desired = DesiredStatus::Stop;
             alloc.stop_reason = Some(StopReason::StoppedByUser);
             alloc.transition.no_shutdown_delay = self.no_shutdown_delay;
