@@ -10,6 +10,7 @@ use orch_model::allocation::{ClientStatus, StopReason};
 use orch_model::deployment::{AnalysisProgress, DeploymentStatus, GroupRollout, Rollback};
 use orch_model::evaluation::Unplaced;
 use orch_model::job::{HealthCheck, JobType, TaskGroup, TaskWindows};
+use orch_model::progress::Gate;
 use orch_model::{Allocation, Deployment, Job, Nanos, Timestamp};
 use orch_state::State;
 
@@ -35,6 +36,8 @@ pub(super) struct Group<'s> {
     /// Whether that deployment has failed only because its allocations were ready too late.
     pub(super) has_recovered: bool,
     pub(super) unplaced: Option<&'s Unplaced>,
+    /// Whether its job is placed all at once, and some group lacks a node.
+    pub(super) waits_for_others: bool,
     /// The nodes that cannot take the unplaced allocations.
     pub(super) excluded: Vec<ExcludedNodes>,
     pub(super) standing: Standing,
@@ -179,6 +182,7 @@ impl Group<'_> {
         }
         self.add_lost(reasons);
         self.add_unplaced(reasons);
+        self.add_other_groups(reasons);
         self.add_evicted(reasons);
         self.add_stand_ins(reasons);
         self.add_rollout(reasons);
@@ -258,6 +262,23 @@ impl Group<'_> {
             text.push_str(&format!("; it would fit on {nodes} {}", near_miss(nearest).change));
         }
         reasons.add(Weight::Stuck, text, Timestamp::NONE);
+    }
+
+    /// Why a group lacks allocations for the sake of another group.
+    fn add_other_groups(&self, reasons: &mut Reasons) {
+        let wanted = self.allocs.iter().filter(|alloc| !alloc.is_terminal() || alloc.has_finished());
+        if self.unplaced.is_some() || self.runs_on_every_node() || wanted.count() >= self.desired() {
+            return;
+        }
+        if self.waits_for_others {
+            let text = "The job has all_at_once, so this group waits until the others have nodes";
+            reasons.add(Weight::Waiting, text.to_owned(), Timestamp::NONE);
+        }
+        let of_others = self.deployment.filter(|deployment| !deployment.groups.contains_key(&self.spec.name));
+        if let Some(deployment) = of_others.filter(|deployment| deployment.halts(self.spec, &Gate::Open)) {
+            let text = format!("No allocation is added, because deployment {} is {}", deployment.id, deployment.status);
+            reasons.add(Weight::Waiting, text, Timestamp::NONE);
+        }
     }
 
     /// Allocations that were evicted for other jobs and wait for a node.

@@ -42,6 +42,7 @@ pub fn explain_job<'s>(
     let mut allocs = allocs_by_group(state, job);
     let unplaced: BTreeMap<_, _> = unplaced.iter().map(|unplaced| (unplaced.group.as_str(), unplaced)).collect();
     let unavailable = if unplaced.is_empty() { BTreeMap::new() } else { unavailable_nodes(state, job) };
+    let waits_for_others = job.all_at_once && !unplaced.is_empty();
     let explain = |spec: &'s TaskGroup| {
         let standing = Standing::of(state, row, spec, &mut targets);
         let unplaced = unplaced.get(spec.name.as_str()).copied();
@@ -51,8 +52,22 @@ pub fn explain_job<'s>(
         });
         let (allocs, deployment) = (allocs.remove(spec.name.as_str()).unwrap_or_default(), deployment.map(Arc::as_ref));
         let (tally, excluded) = (Tally::of(job, &allocs), excluded.unwrap_or_default());
-        Group { state, job, spec, allocs, tally, drains, deployment, has_recovered, unplaced, excluded, standing, now }
-            .explain()
+        Group {
+            state,
+            job,
+            spec,
+            allocs,
+            tally,
+            drains,
+            deployment,
+            has_recovered,
+            unplaced,
+            waits_for_others,
+            excluded,
+            standing,
+            now,
+        }
+        .explain()
     };
     let groups: Vec<_> = job.task_groups.iter().map(explain).collect();
     let first = groups.iter().filter(|group| !group.report.reasons.is_empty()).min_by_key(|group| group.weight);
