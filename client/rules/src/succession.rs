@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_model::allocation::AllocPort;
+use orch_model::allocation::{AllocPort, TaskState};
 use orch_model::{AllocId, Allocation};
 
 use crate::lineage::{DiskHolder, disk_holder};
@@ -102,23 +102,35 @@ fn holder_for(node: &impl LocalAllocs, alloc: &Allocation) -> DiskHolder {
     let find = |id| node.get(id).map(|local| (Arc::clone(local.alloc), Arc::clone(local.tasks)));
     let linked = disk_holder(alloc.previous, &has_data, &find);
     // After a restore, the servers link to an allocation of the backup, which has passed its data on since.
-    let known_until = match &linked {
-        DiskHolder::Local(holder) if node.get(holder.id).is_some_and(|local| local.collected) => None,
-        DiskHolder::Local(holder) => Some(holder.create_index),
-        DiskHolder::Unknown(_) if alloc.has_migrating_disk() => Some(alloc.create_index),
-        DiskHolder::Unknown(_) | DiskHolder::Nobody => None,
+    let is_newer = |other: LocalAlloc<'_>| match &linked {
+        DiskHolder::Local(holder) => {
+            let holder = node.get(holder.id).filter(|local| !local.collected && has_data(local.alloc));
+            holder.is_none_or(|holder| recency(other) > recency(holder))
+        }
+        DiskHolder::Unknown(_) if alloc.has_migrating_disk() => other.alloc.create_index > alloc.create_index,
+        DiskHolder::Unknown(_) | DiskHolder::Nobody => true,
+    };
+    // One restore can run an old allocation again, and the next take it for long ended.
+    let has_run_again = |other: LocalAlloc<'_>| {
+        let DiskHolder::Local(holder) = &linked else { return false };
+        let is_over = other.alloc.is_terminal() && !other.alloc.canary && !other.collected;
+        is_over && other.has_begun() && node.get(holder.id).is_some_and(|holder| recency(other) > recency(holder))
     };
     let is_later_holder = |other: &LocalAlloc<'_>| {
-        other.removed
-            && node.is_kept(other.alloc.id)
-            && other.alloc.is_same_instance(alloc)
+        other.alloc.is_same_instance(alloc)
+            && if other.removed { node.is_kept(other.alloc.id) } else { has_run_again(*other) }
             && other.alloc.job.create_index == alloc.job.create_index
-            && Some(other.alloc.create_index) > known_until
-            // It may have passed its data to an older allocation that the restore has started.
             && has_data(other.alloc)
+            && is_newer(*other)
     };
-    let latest = node.all().filter(is_later_holder).max_by_key(|other| other.alloc.create_index);
+    let latest = node.all().filter(is_later_holder).max_by_key(|other| recency(*other));
     latest.filter(|_| !alloc.canary).map_or(linked, |holder| DiskHolder::Local(Arc::clone(holder.alloc)))
+}
+
+/// Orders allocations by their last use of their disks. Indexes cannot: a restore starts old allocations after newer ones.
+fn recency(local: LocalAlloc<'_>) -> impl Ord + use<> {
+    let last_use = |task: &TaskState| if task.started_at.is_none() { task.finished_at } else { task.started_at };
+    (local.tasks.iter().map(last_use).max(), local.alloc.create_index)
 }
 
 /// Whether an allocation of the node that has not begun will take over the sticky disk of `alloc`.
@@ -142,7 +154,7 @@ pub fn is_worth_keeping(forgotten: LocalAlloc<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use orch_model::allocation::{ClientStatus, TaskState};
+    use orch_model::allocation::ClientStatus;
     use orch_model::{StateIndex, testing};
 
     use super::*;
@@ -208,5 +220,13 @@ mod tests {
                 "{linked}: {found:?}"
             );
         }
+    }
+
+    #[test]
+    fn an_old_allocation_that_a_restore_has_run_again_passes_its_disk_on() {
+        let revived = Allocation { create_index: StateIndex(0), ..alloc(2) };
+        let node = Restored { allocs: [alloc(1).into(), revived.into()], with_data: 2 };
+        let found = previous_data(&node, &Allocation { previous: Some(alloc(1).id), ..alloc(9) });
+        assert_eq!(found, Some(PreviousAlloc::Local(alloc(2).id)));
     }
 }

@@ -247,7 +247,7 @@ impl<'a> GcStep<'a> {
             && self
                 .state
                 .node(&self.state.source_of_disk(alloc).node_id)
-                .is_some_and(|node| node.status == NodeStatus::Ready)
+                .is_some_and(|node| matches!(node.status, NodeStatus::Ready | NodeStatus::Initializing))
             && self.state.job(&key).is_some_and(|job| is_wanted(job))
             && !self.state.allocs_of_job(&key).any(|other| is_newer(other))
     }

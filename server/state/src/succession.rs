@@ -107,7 +107,8 @@ impl Tx<'_> {
     pub(crate) fn unlink_survivor(&mut self, stopped: &AllocId) {
         let state = &*self.state;
         let may_be_twin = |alloc: &&Arc<Allocation>| {
-            alloc.next.is_none() && alloc.task_group().is_some_and(|it| it.disconnect.is_some())
+            let has_disconnect = || alloc.task_group().is_some_and(|it| it.disconnect.is_some());
+            alloc.next.is_none() && (alloc.stop_reason == Some(StopReason::Reconnected) || has_disconnect())
         };
         let last = state.alloc(stopped).filter(|_| self.rules >= RULES_WITH_SUCCESSION).filter(may_be_twin);
         let mut line = std::iter::successors(last, |alloc| state.alloc(&alloc.previous?)).take(MAX_SUCCESSORS);
