@@ -126,7 +126,7 @@ impl<'a> Cluster<'a> {
             let ports = item.ports.iter().map(port).collect();
             let holder = ResourceHolder {
                 id: AllocId::default(),
-                usage: item.usage,
+                usage: item.added_usage(state),
                 ports,
                 cores: item.cores.to_vec(),
                 devices: Arc::clone(&item.devices),

@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use orch_model::allocation::AllocDevice;
 use orch_model::plan::Plan;
 use orch_model::units::Usage;
-use orch_model::{JobKey, NodeId, ids::PlanId};
+use orch_model::{AllocId, JobKey, NodeId, ids::PlanId};
 use orch_state::State;
 use smallvec::SmallVec;
 
@@ -39,7 +39,9 @@ struct InFlightPlan {
 #[derive(Debug)]
 pub(crate) struct InFlightPlacement {
     pub(crate) node: NodeId,
-    pub(crate) usage: Usage,
+    usage: Usage,
+    /// The allocations whose resources it takes over if they are on its node.
+    replaced: SmallVec<[AllocId; 1]>,
     pub(crate) ports: SmallVec<[(IpAddr, u16); 1]>,
     pub(crate) cores: SmallVec<[u16; 4]>,
     pub(crate) devices: Arc<[AllocDevice]>,
@@ -58,6 +60,7 @@ impl Overlay {
             .map(|placement| InFlightPlacement {
                 node: placement.node_id,
                 usage: placement.usage,
+                replaced: placement.previous.iter().chain(&placement.preempts).copied().collect(),
                 ports: placement.ports.iter().map(|port| (port.address, port.value)).collect(),
                 cores: placement.cores.clone(),
                 devices: Arc::clone(&placement.devices),
@@ -86,6 +89,16 @@ impl Overlay {
             .values()
             .filter(|in_flight| !in_flight.is_committed(state))
             .flat_map(|in_flight| &in_flight.placements)
+    }
+}
+
+impl InFlightPlacement {
+    /// The resources that it needs beyond those that it takes over. If those counted twice, another job would wait for
+    /// room whose release is never announced.
+    pub(crate) fn added_usage(&self, state: &State) -> Usage {
+        let replaced = self.replaced.iter().filter_map(|id| state.alloc(id));
+        let held = replaced.filter(|old| old.node_id == self.node && old.holds_resources());
+        held.fold(self.usage, |usage, old| usage.saturating_sub(old.usage))
     }
 }
 

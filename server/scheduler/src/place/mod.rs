@@ -99,7 +99,7 @@ impl<'a> Placer<'a> {
             if let Some(row_id) = state.usage().place_of(&item.node)
                 && let Some(delta) = planned.at(row_id.0)
             {
-                delta.added = delta.added.saturating_add(item.usage);
+                delta.added = delta.added.saturating_add(item.added_usage(state));
                 delta.allocs += 1;
                 delta.ports.extend(item.ports.iter().copied());
                 delta.add_exclusive(ExclusiveChanges {

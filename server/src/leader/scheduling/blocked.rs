@@ -49,6 +49,11 @@ impl BlockedEvals {
         self.take(|eval| eval.waits_for.as_ref().is_none_or(|waits| waits.may_be_helped_by(class)))
     }
 
+    /// Unblocks the evaluation of a job whose needs may have changed.
+    pub fn unblock_job(&mut self, job: &JobKey) -> Option<Arc<Evaluation>> {
+        self.by_job.remove(job)
+    }
+
     /// Unblocks the evaluations that wait for a quota. It left more room at `index`.
     pub fn unblock_quota(&mut self, quota: &str, index: StateIndex) -> Vec<Arc<Evaluation>> {
         self.freed_quotas.insert(quota.to_owned(), index);

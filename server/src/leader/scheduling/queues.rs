@@ -67,6 +67,7 @@ impl EvalQueues {
         for quota in &change.freed_quotas {
             helped.extend(self.blocked.unblock_quota(quota, change.last_index));
         }
+        helped.extend(change.pruned_jobs.iter().filter_map(|job| self.blocked.unblock_job(job)));
         helped.into_iter().for_each(|eval| self.broker.offer(eval, now));
     }
 

@@ -26,8 +26,22 @@ pub struct ApplyPlans {
 
 impl ApplyPlans {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
-        Reply::Plans(self.plans.iter().map(|plan| commit(tx, plan)).collect())
+        let results = self.plans.iter().map(|plan| {
+            let result = commit(tx, plan);
+            if !matches!(&result, PlanResult::Committed { refused, .. } if refused.is_empty()) {
+                free_planned_room(tx, plan);
+            }
+            result
+        });
+        Reply::Plans(results.collect())
     }
+}
+
+/// Wakes the jobs that have found no room because they left it to a plan in flight, which has not taken it after all.
+fn free_planned_room(tx: &mut Tx<'_>, plan: &Plan) {
+    let unplaced = plan.placements.iter().filter(|placement| tx.state.alloc(&placement.alloc_id).is_none());
+    let nodes = unplaced.filter_map(|placement| tx.state.node(&placement.node_id));
+    tx.changes.freed.extend(nodes.map(|node| (node.id, node.computed_class)));
 }
 
 fn commit(tx: &mut Tx<'_>, plan: &Plan) -> PlanResult {
@@ -281,15 +295,19 @@ fn place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>, placement: &Placement) ->
     tx.claim_volumes(&alloc, &volumes);
     tx.put_alloc_and_notify(alloc);
     evict(tx, placement, &victims);
-    if (hands_over || !victims.is_empty())
-        && !(taken_over.usage.fits_in(placement.usage)
+    let needs_all = || {
+        taken_over.usage.fits_in(placement.usage)
             && taken_over.ports == placement.ports
             && taken_over.cores == placement.cores
             && taken_over.devices[..] == placement.devices[..]
-            && taken_over.volumes.iter().all(|old| volumes.iter().any(|new| new.source == old.source)))
+            && taken_over.volumes.iter().all(|old| volumes.iter().any(|new| new.source == old.source))
+    };
+    let leaves_room = (hands_over || !victims.is_empty()) && !needs_all();
+    // A waiting job could not preempt the predecessor while that stopped, but can preempt the successor.
+    let is_new_victim = handing_over.is_some_and(|old| old.alloc_modify_index < tx.index);
+    if (leaves_room || is_new_victim)
         && let Some(node) = tx.state.node(&placement.node_id)
     {
-        // The successor may need less than its predecessors.
         tx.changes.freed.insert(node.id, node.computed_class);
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use orch_model::csi::VolumeKey;
 use orch_model::node::ComputedClass;
-use orch_model::{AllocId, Deployment, DeploymentId, Evaluation, NodeId, StateIndex};
+use orch_model::{AllocId, Deployment, DeploymentId, Evaluation, JobKey, NodeId, StateIndex};
 
 use crate::scope::Scopes;
 
@@ -29,6 +29,8 @@ pub struct Changes {
     pub freed_quotas: BTreeSet<String>,
     /// CSI volumes whose record, users or attachments have changed. Blocked evaluations wait for them.
     pub csi_volumes: BTreeSet<VolumeKey>,
+    /// Jobs that have lost allocations to garbage collection. A blocked evaluation may have waited to replace those.
+    pub pruned_jobs: BTreeSet<JobKey>,
     /// Written deployments.
     pub deployments: Vec<Arc<Deployment>>,
     /// Deployments of which an allocation was placed, changed its health, or ended.
@@ -51,6 +53,7 @@ impl Changes {
             freed,
             freed_quotas,
             csi_volumes,
+            pruned_jobs,
             deployments,
             deployment_allocs,
             checkpoint,
@@ -64,6 +67,7 @@ impl Changes {
         self.freed.extend(freed);
         self.freed_quotas.extend(freed_quotas);
         self.csi_volumes.extend(csi_volumes);
+        self.pruned_jobs.extend(pruned_jobs);
         self.deployments.extend(deployments);
         self.deployment_allocs.extend(deployment_allocs);
         self.checkpoint = checkpoint.or(self.checkpoint);
