@@ -260,8 +260,9 @@ impl<'a> Reconciled<'a> {
     fn stop_unneeded(&mut self, input: &ReconcileInput<'_, 'a>, alloc: &Allocation) {
         let ended = match alloc.client_status {
             ClientStatus::Complete | ClientStatus::Lost => true,
-            // It would be replaced if the job were started again. Its node may run its predecessor until it is stopped.
-            ClientStatus::Failed => input.job.is_none() && alloc.previous.is_none(),
+            // It would be replaced if the job were started again. Without a link, its node runs a service again until it
+            // is stopped.
+            ClientStatus::Failed => input.job.is_none() && alloc.previous.is_none() && alloc.job.is_batch(),
             ClientStatus::Pending | ClientStatus::Running | ClientStatus::Unknown => false,
         };
         if alloc.desired.is_stop() || ended {
