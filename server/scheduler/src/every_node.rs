@@ -69,7 +69,9 @@ pub(crate) fn runs_on_every_node(job: &Job) -> bool {
 fn newest_allowed(state: &State, job: &Job, trigger: Trigger) -> impl Fn(&Node) -> bool {
     let may_be_limited = job.kind() == Some(JobType::Sysbatch) && trigger != Trigger::JobRegister;
     let key = job.key();
-    let allocs = state.allocs_of_job(&key).filter(|alloc| may_be_limited && alloc.job.version == job.version);
+    let allocs = state.allocs_of_job(&key).filter(|alloc| {
+        may_be_limited && alloc.job.version == job.version && alloc.job.create_index == job.create_index
+    });
     let known: BTreeSet<NodeId> = allocs.map(|alloc| alloc.node_id).collect();
     let submitted = job.job_modify_index;
     move |node| known.is_empty() || node.eligible_since <= submitted || known.contains(&node.id)

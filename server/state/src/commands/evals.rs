@@ -1,10 +1,12 @@
 //! Creating and updating evaluations.
 
-use orch_model::evaluation::{Evaluation, Trigger};
+use orch_model::evaluation::{EvalStatus, Evaluation, Trigger};
 use orch_model::{EvalId, JobKey};
 use serde::{Deserialize, Serialize};
 
 use super::{Reply, requested_eval};
+use crate::rules::RULES_WITH_SUCCESSION;
+use crate::tables::jobs::evaluate_missed_nodes;
 use crate::tx::Tx;
 
 /// Create an evaluation of a job.
@@ -46,6 +48,9 @@ impl PutEvals {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
         for eval in &self.evals {
             tx.put_eval(eval.clone());
+        }
+        if tx.rules >= RULES_WITH_SUCCESSION {
+            evaluate_missed_nodes(tx, self.evals.iter().filter(|eval| eval.status == EvalStatus::Canceled));
         }
         Reply::Done
     }

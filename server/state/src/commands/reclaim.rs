@@ -2,12 +2,12 @@
 
 use std::cmp::Reverse;
 
-use orch_model::allocation::{ClientStatus, DesiredStatus, StopReason};
+use orch_model::allocation::{ClientStatus, DesiredStatus, StopReason, TaskRunState};
 use orch_model::job::{JobType, TaskGroup};
 use orch_model::node::{DrainStatus, Eligibility};
 use orch_model::{Allocation, Node};
 
-use crate::rules::RULES_WITH_RECLAIM;
+use crate::rules::{RULES_WITH_RECLAIM, RULES_WITH_SUCCESSION};
 use crate::state::State;
 use crate::tx::Tx;
 
@@ -43,6 +43,11 @@ impl State {
     pub fn may_reclaim(&self, alloc: &Allocation, away: &Node) -> bool {
         let job = || self.job(&alloc.job_key());
         if !may_go_on(alloc, away) || job().is_none_or(|job| job.stop || job.create_index != alloc.job.create_index) {
+            return false;
+        }
+        // Its client has reported the loss itself, and other allocations may have its resources.
+        let has_ended = !alloc.tasks.is_empty() && alloc.tasks.iter().all(|task| task.state == TaskRunState::Dead);
+        if has_ended && self.rules() >= RULES_WITH_SUCCESSION {
             return false;
         }
         let may_stand_in = alloc.stop_reason == Some(StopReason::Updated) && alloc.keeps_node();

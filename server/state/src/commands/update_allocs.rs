@@ -79,7 +79,11 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
             || ended_while_away(tx, &old, &alloc)
     };
     let trigger = eval_trigger(&old, &alloc).or_else(|| was_awaited().then_some(Trigger::AllocStop));
+    let trigger = trigger.or_else(|| started_before_update(tx, &old, &alloc).then_some(Trigger::NodeUpdate));
     let key = alloc.job_key();
+    if ended_before_its_move(tx, &old, &alloc) {
+        tx.invalidate_plans(&key);
+    }
     tx.put_alloc(alloc);
     Some((key, trigger))
 }
@@ -120,6 +124,29 @@ fn ended_for_newer(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
 fn ended_while_away(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
     let was_awaited = old.client_status == ClientStatus::Unknown && !old.desired.is_stop();
     tx.rules >= crate::RULES_WITH_SUCCESSION && was_awaited && new.is_client_terminal()
+}
+
+/// Whether the last starting allocation of a group serves now, while a node that has returned waits with an older version.
+/// Starting ones take up the steps of that update, and no deployment watches them.
+fn started_before_update(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
+    let has_started = (old.client_status, new.client_status) == (ClientStatus::Pending, ClientStatus::Running);
+    let serves_now = has_started || new.is_healthy() && !old.is_healthy();
+    if tx.rules < crate::RULES_WITH_SUCCESSION || !serves_now || !new.keeps_node() {
+        return false;
+    }
+    let key = new.job_key();
+    let Some(row) = tx.state.job_row(&key).filter(|row| row.active_deployment.is_none()) else { return false };
+    let is_outdated = |other: &Arc<Allocation>| {
+        other.job.version != row.job.version && !other.is_terminal() && other.client_status != ClientStatus::Unknown
+    };
+    row.summary.get(new.group_name()).is_some_and(|counts| counts.starting == u32::from(has_started))
+        && tx.state.allocs_of_job(&key).any(is_outdated)
+}
+
+/// Whether work has succeeded on a node that is drained or was silent. A plan in flight may be about to repeat it elsewhere.
+fn ended_before_its_move(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
+    let may_move = old.transition.migrate || old.client_status == ClientStatus::Unknown;
+    tx.rules >= crate::RULES_WITH_SUCCESSION && may_move && new.has_succeeded()
 }
 
 /// Whether an allocation of a stopped job has ended whose group depends on others, which stop after it.
