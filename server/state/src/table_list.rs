@@ -80,7 +80,7 @@ tables! {
         save: 6,
         check: [check_volumes],
         restore: merge(host_volumes),
-        gc: nothing,
+        gc: keep(for_host_volumes),
     }
     namespaces {
         tables: [Namespaces = 9],

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_model::allocation::{DesiredStatus, StopReason};
+use orch_model::allocation::{ClientStatus, DesiredStatus, StopReason};
 use orch_model::evaluation::Trigger;
 use orch_model::volume::{Mobility, MoveFailure, MovePhase, VolumeMove, VolumeState};
 use orch_model::{Allocation, HostVolume, HostVolumeId, NodeId, StateIndex};
@@ -186,7 +186,8 @@ fn advance(tx: &mut Tx<'_>, id: StateIndex, step: &MoveStep) -> Reply {
                 let switching = VolumeMove { phase: MovePhase::Switching, since: tx.now, ..moving };
                 edit(tx, &volume.id, |volume| volume.mobility.moving = Some(switching));
             }
-            stop(tx, &users, *seed);
+            let failed = failed_users(tx, &volumes);
+            stop(tx, &[users, failed].concat(), *seed);
         }
         MoveStep::Switch { paths } => {
             if let Some(why) = volumes.iter().find_map(|volume| target_obstacle(tx.state, volume, moving.target)) {
@@ -206,6 +207,18 @@ fn advance(tx: &mut Tx<'_>, id: StateIndex, step: &MoveStep) -> Reply {
         MoveStep::Fail { message } => fail(tx, &volumes, moving.target, message),
     }
     Reply::Done
+}
+
+/// The failed services that their node would run again without a link, and then on the outdated copies.
+fn failed_users(tx: &Tx<'_>, volumes: &[Arc<HostVolume>]) -> Vec<Arc<Allocation>> {
+    let Some(first) = volumes.first().filter(|_| tx.rules >= crate::RULES_WITH_SUCCESSION) else { return Vec::new() };
+    let may_run_again = |alloc: &Allocation| {
+        let policy = alloc.task_group().and_then(|group| alloc.job.reschedule_policy_of(group));
+        alloc.client_status == ClientStatus::Failed && !alloc.job.is_batch() && policy.is_some_and(|it| it.is_enabled())
+    };
+    let is_user =
+        |alloc: &Allocation| tx.state.volumes_of_alloc(alloc).any(|own| volumes.iter().any(|it| it.id == own.id));
+    tx.state.allocs_of_node(&first.node_id).filter(|alloc| may_run_again(alloc) && is_user(alloc)).cloned().collect()
 }
 
 /// Their replacements wait until the volumes open again, here or on the target.

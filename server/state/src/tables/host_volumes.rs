@@ -74,8 +74,13 @@ impl State {
         if !(self.meta.restored.is_some() && is_back && is_missing) {
             return None;
         }
-        let others =
-            self.nodes().filter(|node| node.id != volume.node_id && !volume.mobility.leftovers.contains(&node.id));
+        // Until a node has registered again, its list of volumes is that of the backup.
+        let has_reported =
+            |node: &&Arc<Node>| node.status == NodeStatus::Ready || self.rules() < crate::RULES_WITH_SUCCESSION;
+        let others = self
+            .nodes()
+            .filter(has_reported)
+            .filter(|node| node.id != volume.node_id && !volume.mobility.leftovers.contains(&node.id));
         others.filter(|node| self.host_volumes_of_node(&node.id).all(|other| other.name != volume.name)).find_map(
             |node| {
                 let listed =

@@ -4,7 +4,8 @@ use orch_model::allocation::ClientStatus;
 use orch_model::deployment::DeploymentStatus;
 use orch_model::job::{JobStatus, JobType};
 use orch_model::node::NodeStatus;
-use orch_model::{Allocation, Deployment, Evaluation, Job, JobKey, Node};
+use orch_model::volume::VolumeMove;
+use orch_model::{Allocation, Deployment, Evaluation, HostVolume, Job, JobKey, Node};
 
 use crate::row::JobRow;
 use crate::rules::{RULES_WITH_AUTOSCALING, RULES_WITH_DEAD_JOB_CHECK};
@@ -62,6 +63,17 @@ pub(super) fn for_allocs(state: &State, garbage: Garbage<'_>) -> bool {
 
 pub(super) fn for_nodes(_: &State, garbage: Garbage<'_>) -> bool {
     matches!(garbage, Garbage::Node(node) if node.status != NodeStatus::Down)
+}
+
+/// A node stays while a move has left a copy there, or is making one. If it were forgotten and returned, it would offer that
+/// copy for ever.
+pub(super) fn for_host_volumes(state: &State, garbage: Garbage<'_>) -> bool {
+    let Garbage::Node(node) = garbage else { return false };
+    let has_copy = |volume: &HostVolume| {
+        let is_involved = |moving: VolumeMove| [volume.node_id, moving.target].contains(&node.id);
+        volume.mobility.leftovers.contains(&node.id) || volume.mobility.moving.is_some_and(is_involved)
+    };
+    state.rules() >= crate::RULES_WITH_SUCCESSION && state.host_volumes().any(|volume| has_copy(volume))
 }
 
 pub(super) fn for_deployments(state: &State, garbage: Garbage<'_>) -> bool {

@@ -343,3 +343,30 @@ fn the_outdated_record_of_one_namespace_does_not_hide_the_volume_of_another() {
         assert_eq!(log.state.host_volumes().count(), 1);
     }
 }
+
+#[test]
+fn a_move_stops_a_failed_user_that_its_node_would_run_again() {
+    let (mut log, _, id) = moving();
+    let mut job = using("retried", "data", AccessMode::SingleNodeWriter, false);
+    job.task_groups[0].reschedule_policy.get_or_insert_default().unlimited = Some(true);
+    log.register(job, 2);
+    log.place("retried", 2, &[(12, 1)]);
+    log.report(12, ClientStatus::Failed);
+    advance(&mut log, id, MoveStep::Stop { seed: 1 });
+    assert!(log.alloc(12).desired.is_stop());
+}
+
+#[test]
+fn a_node_is_not_collected_while_it_has_the_copy_of_a_move() {
+    let (mut log, data, id) = moving();
+    log.apply(Command::RaiseVersion(RaiseVersion { version: RULES }));
+    advance(&mut log, id, MoveStep::Fail { message: "full".into() });
+    log.silence(2, 1, NodeStatus::Down);
+    let reap = Command::Reap(Reap { nodes: vec![node_id(2)], ..Reap::default() });
+    log.apply(reap.clone());
+    assert_eq!(log.state.node_count(), 2);
+    let seen = log.state.last_index();
+    log.apply(Command::MoveVolumes(MoveVolumes::Cleared { volume: data, node: node_id(2), seen }));
+    log.apply(reap);
+    assert_eq!(log.state.node_count(), 1);
+}
