@@ -75,7 +75,7 @@ fn job_effects(current: &State, restored: &State) -> BTreeMap<JobKey, JobEffect>
     }
     for alloc in current.allocs().filter(|alloc| !alloc.is_terminal()) {
         let effect = jobs.entry(alloc.job_key()).or_default();
-        if restored.alloc(&alloc.id).is_some_and(|saved| !saved.is_terminal()) {
+        if restored.alloc(&alloc.id).is_some_and(|saved| !saved.is_terminal() || is_reclaimed(restored, saved)) {
             effect.keep += 1;
         } else {
             effect.stop += 1;
@@ -87,6 +87,11 @@ fn job_effects(current: &State, restored: &State) -> BTreeMap<JobKey, JobEffect>
         }
     }
     jobs
+}
+
+/// Whether an allocation that is lost in the backup goes on when its node registers again.
+fn is_reclaimed(restored: &State, saved: &Allocation) -> bool {
+    restored.node(&saved.node_id).is_some_and(|node| restored.may_reclaim(saved, node))
 }
 
 /// Whether the scheduler leaves it at that when its node reports its end again after the restore.

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use orch_model::allocation::ClientStatus;
 use orch_model::enrolment::{CertificateAuthority, FormerAuthority};
+use orch_model::evaluation::Trigger;
 use orch_model::node::{NodeStatus, SessionRef};
+use orch_model::seed::Seed;
 use orch_model::{Allocation, Nanos, Node, StateIndex, Timestamp};
 use uuid::Uuid;
 
@@ -121,6 +123,7 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         super::move_volumes::forget_moves(tx);
     }
     restart_deadlines(tx, saved.now);
+    evaluate_waiting_jobs(tx, id);
     Reply::Done
 }
 
@@ -174,13 +177,25 @@ fn reset_nodes(tx: &mut Tx<'_>, epoch: u64) {
 /// returns. The node would take the backup's record for outdated, and run the allocation for ever.
 fn announce_ended_allocs(tx: &mut Tx<'_>, present: &State) {
     let may_run = |saved: &&Arc<Allocation>| {
-        let runs_again = || present.alloc(&saved.id).is_some_and(|own| !own.is_client_terminal());
+        let runs_again = || match present.alloc(&saved.id) {
+            Some(own) => !matches!(own.client_status, ClientStatus::Complete | ClientStatus::Failed),
+            // An earlier restore may have started it, and another have forgotten it.
+            None => present.meta.restored.is_some(),
+        };
         saved.client_status == ClientStatus::Lost || saved.is_client_terminal() && runs_again()
     };
     let ended = tx.state.allocs().filter(|_| tx.rules >= RULES_WITH_LASTING_FACTS).filter(may_run);
     for alloc in ended.cloned().collect::<Vec<_>>() {
         tx.put_alloc_and_notify(Allocation::clone(&alloc));
     }
+}
+
+/// Gives each job with an open evaluation a new one. A late proposal from before the restore may cancel the old one, in favor
+/// of an evaluation that the restore has removed.
+fn evaluate_waiting_jobs(tx: &mut Tx<'_>, restore: Uuid) {
+    let waiting = tx.state.jobs().filter(|row| row.live_evals > 0 && tx.rules >= RULES_WITH_LASTING_FACTS);
+    let jobs: Vec<_> = waiting.map(|row| (row.job.key(), Trigger::NodeUpdate)).collect();
+    tx.add_evals(jobs, None, Seed::of(restore, tx.index.0).next_u64());
 }
 
 /// Restarts the deadlines of deployments that were in progress when the backup was `made`.

@@ -402,3 +402,14 @@ fn a_restore_brings_back_a_deregistered_volume_but_none_that_was_deleted_or_hand
         assert_eq!(log.state.csi_volume(&own.key).is_some(), owner == "default");
     }
 }
+
+#[test]
+fn a_restore_replaces_a_user_whose_attachment_is_being_released() {
+    let mut log = Log::with_writer();
+    log.step(1);
+    let saved = log.state.clone();
+    log.report(11, ClientStatus::Lost);
+    log.restore(&saved);
+    assert_eq!(log.states(), [Some(Releasing), None]);
+    assert!(log.alloc(11).desired.is_stop());
+}

@@ -1,6 +1,6 @@
 //! The links between the allocations of an instance, where preemption, silent nodes, restores and collection cross them.
 
-use orch_model::allocation::StopReason;
+use orch_model::allocation::{StopReason, TaskRunState, TaskState};
 use orch_model::job::{DisconnectStrategy, ScalingPolicy};
 use orch_model::plan::Stop;
 
@@ -98,4 +98,77 @@ fn a_group_whose_instances_are_lost_is_not_asleep() {
         log.commit(deploying(&log, 4, &[("web", rollout(1))]));
         assert_eq!(log.deployment(4).groups["web"].from_zero, reason == StopReason::NotNeeded);
     }
+}
+
+fn of_type(kind: &str) -> Job {
+    Job { r#type: kind.into(), ..testing::job("web", 1) }
+}
+
+#[test]
+fn a_node_that_joins_while_superseded_evaluations_are_pending_is_not_missed() {
+    let mut log = running(of_type("system"));
+    log.register_node(3);
+    log.register_node(4);
+    let cancel_all = |log: &mut Log| {
+        let canceled = |eval: &Arc<Evaluation>| Evaluation { status: EvalStatus::Canceled, ..Evaluation::clone(eval) };
+        let evals = log.state.live_evals_of_job(&key("web")).map(canceled).collect();
+        log.apply(Command::PutEvals(PutEvals { evals }));
+        log.row("web").live_evals
+    };
+    assert_eq!(cancel_all(&mut log), 1);
+    assert_eq!(cancel_all(&mut log), 0, "no node has changed since");
+}
+
+#[test]
+fn a_node_that_returns_with_unfinished_sysbatch_work_has_its_job_evaluated() {
+    let mut log = running(of_type("sysbatch"));
+    log.complete(eval_id(1));
+    log.silence(1, 1, NodeStatus::Down);
+    log.register_node(1);
+    assert_eq!(log.row("web").live_evals, 2);
+}
+
+#[test]
+fn a_plan_does_not_repeat_work_that_has_succeeded_meanwhile_and_frees_its_room() {
+    let mut log = running(of_type("batch"));
+    log.silence(1, 1, NodeStatus::Disconnected);
+    log.register_node(1);
+    let plan = Plan { placements: vec![placement(2, 0, 2)], ..log.plan("web", 2) };
+    log.report(1, ClientStatus::Complete);
+    let applied = log.apply(Command::ApplyPlans(ApplyPlans { plans: vec![plan] }));
+    assert!(log.state.alloc(&alloc_id(2)).is_none());
+    assert!(applied.changes.freed.contains_key(&node_id(2)));
+}
+
+#[test]
+fn a_restore_stops_work_whose_replacement_has_succeeded() {
+    let mut log = running(of_type("batch"));
+    let saved = log.state.clone();
+    lose_first_node(&mut log);
+    follow(&mut log);
+    log.report(2, ClientStatus::Complete);
+    log.restore(&saved);
+    assert!(log.alloc(1).desired.is_stop());
+}
+
+#[test]
+fn a_waiting_job_outlasts_a_cancellation_from_before_the_restore() {
+    let mut log = running(testing::job("web", 2));
+    let late = Evaluation { status: EvalStatus::Canceled, ..Evaluation::clone(log.eval(eval_id(1))) };
+    log.restore(&log.state.clone());
+    log.apply(Command::PutEvals(PutEvals { evals: vec![late] }));
+    assert_eq!(log.row("web").live_evals, 1);
+}
+
+#[test]
+fn an_allocation_whose_client_has_reported_its_loss_is_not_reclaimed() {
+    let mut log = running(of_type("system"));
+    let tasks = [TaskState { state: TaskRunState::Dead, ..TaskState::default() }].into();
+    let update =
+        AllocUpdate { id: alloc_id(1), client_status: ClientStatus::Lost, tasks, health: None, services: None };
+    log.apply(Command::UpdateAllocs(UpdateAllocs { updates: vec![(node_id(1), update)], seed: 1 }));
+    stop(&mut log, 1, StopReason::Lost);
+    log.restore(&log.state.clone());
+    log.register_node(1);
+    assert!(log.alloc(1).is_terminal());
 }

@@ -4,8 +4,13 @@
 //! run, a process holds a lock, a token was stolen, a directory has moved. Each function gets the state of the backup in
 //! its `Tx`, and adds such facts to it.
 
+use orch_model::Allocation;
+use orch_model::evaluation::Trigger;
+use orch_model::seed::Seed;
+
 use crate::rules::RULES_WITH_LASTING_FACTS;
 use crate::state::State;
+use crate::tx::Tx;
 
 mod access;
 mod cluster;
@@ -56,4 +61,9 @@ impl Present {
     pub(crate) fn later(&self) -> Option<&State> {
         self.is_later.then_some(&self.state)
     }
+}
+
+/// Has the scheduler follow up on an allocation that the restore has ended.
+fn evaluate_job_of(tx: &mut Tx<'_>, alloc: &Allocation) {
+    tx.add_evals([(alloc.job_key(), Trigger::AllocStop)], None, Seed::of(alloc.id.as_uuid(), tx.index.0).next_u64());
 }

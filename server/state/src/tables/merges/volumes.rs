@@ -5,13 +5,11 @@ use std::sync::Arc;
 
 use orch_model::allocation::{DesiredStatus, StopReason};
 use orch_model::csi::{Attachment, CsiVolume, ExternalKey};
-use orch_model::evaluation::Trigger;
 use orch_model::namespace::NamespaceSpec;
-use orch_model::seed::Seed;
 use orch_model::{Allocation, HostVolume, Node};
 
-use super::Present;
 use super::work::held_locks;
+use super::{Present, evaluate_job_of};
 use crate::tables::host_volumes::claim_key;
 use crate::tx::Tx;
 
@@ -85,11 +83,11 @@ pub(crate) fn abandoned_volumes(tx: &mut Tx<'_>, present: &Present) {
     }
 }
 
-/// Replaces an allocation whose volume has moved or was deleted. Its node may be gone, or have another volume of that name.
+/// Replaces an allocation that has lost its volume. Its node may be gone, or have another volume of that name.
 fn replace(tx: &mut Tx<'_>, alloc: &Allocation) {
     let stop_reason = Some(StopReason::Lost);
     tx.put_alloc_and_notify(Allocation { desired: DesiredStatus::Stop, stop_reason, ..alloc.clone() });
-    tx.add_evals([(alloc.job_key(), Trigger::AllocStop)], None, Seed::of(alloc.id.as_uuid(), tx.index.0).next_u64());
+    evaluate_job_of(tx, alloc);
 }
 
 /// The present CSI volumes stay. One that was deregistered since returns, unless its disk is deleted, or has another ID or
@@ -130,5 +128,13 @@ pub(crate) fn attachments(tx: &mut Tx<'_>, present: &Present) {
     }
     for attachment in later.attachments.values() {
         tx.put_attachment(Attachment::clone(attachment));
+    }
+    // A silent node may still run such a user, with a mount that is being released or was fenced.
+    let has_lost_its_mounts = |saved: &&Arc<Allocation>| {
+        let has_ended = later.alloc(&saved.id).is_none_or(|own| own.is_client_terminal());
+        has_ended && !saved.is_terminal() && saved.csi_volumes().next().is_some()
+    };
+    for user in tx.state.allocs().filter(has_lost_its_mounts).cloned().collect::<Vec<_>>() {
+        replace(tx, &user);
     }
 }

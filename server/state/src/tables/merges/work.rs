@@ -7,7 +7,7 @@ use orch_model::job::{JobStatus, JobType, TaskGroup};
 use orch_model::variable::Variable;
 use orch_model::{Allocation, Job, JobKey};
 
-use super::Present;
+use super::{Present, evaluate_job_of};
 use crate::row::JobRow;
 use crate::state::State;
 use crate::tx::Tx;
@@ -35,6 +35,10 @@ pub(crate) fn allocs(tx: &mut Tx<'_>, present: &Present) {
     for done in later.allocs().filter(|alloc| alloc.job.is_batch() && alloc.client_status == ClientStatus::Complete) {
         let saved = tx.state.alloc(&done.id).filter(|saved| !saved.is_client_terminal() && !done.desired.is_stop());
         if let Some(saved) = saved.map(|saved| Allocation::clone(saved)) {
+            // The restored version may wait for this end, which its node does not report again.
+            if tx.state.job(&saved.job_key()).is_some_and(|job| job.version != saved.job.version) {
+                evaluate_job_of(tx, &saved);
+            }
             tx.put_alloc(Allocation { client_status: done.client_status, tasks: done.tasks.clone(), ..saved });
         }
     }
@@ -72,6 +76,10 @@ fn keep_later_allocs(tx: &mut Tx<'_>, later: &State) {
                 }
                 // With this reason, no later allocation follows their outdated disks.
                 stop_allocs(tx, &job, StopReason::Reconnected, &|saved| {
+                    saved.is_same_instance(alloc) && has_ended(saved)
+                });
+            } else if job.kind() == Some(JobType::Batch) {
+                stop_allocs(tx, &job, StopReason::NotNeeded, &|saved| {
                     saved.is_same_instance(alloc) && has_ended(saved)
                 });
             }
