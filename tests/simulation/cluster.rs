@@ -79,13 +79,16 @@ pub(crate) struct Cluster {
     writes: u64,
     /// Requests a second to each autoscaled service.
     requests: u64,
-    /// Source of all randomness. Each step sets it anew.
+    /// Source of all randomness. Each step and each event sets it anew, from its own dice.
     seed: Seed,
+    /// Seed of the scenario and the region; never drawn from.
+    origin: u64,
     start: Instant,
     /// Virtual time since the start. The times below are on the same scale.
     now_ms: u64,
-    /// Queue of events by time, then by order of insertion.
-    events: BTreeMap<(u64, u64), Event>,
+    /// Queue of events by time, then by order of insertion. Each gets its dice from its cause, so a step that shrinking
+    /// removes changes only what follows from that step.
+    events: BTreeMap<(u64, u64), (Event, Seed)>,
     event_count: u64,
     last_index: u64,
     /// Number of proposals so far.
@@ -146,7 +149,7 @@ impl Server {
 
 impl Cluster {
     pub(crate) fn new(scenario: &Scenario, region: usize) -> Self {
-        let seed = Seed::of(uuid::Uuid::from_u128(region as u128 + 1), scenario.seed);
+        let mut seed = Seed::of(uuid::Uuid::from_u128(region as u128 + 1), scenario.seed);
         let start = Instant::now();
         let state = State::default();
         let now = Now { instant: start, wall: Timestamp(START_TIME) };
@@ -165,6 +168,7 @@ impl Cluster {
             backups: BTreeMap::new(),
             writes: 0,
             requests: 0,
+            origin: seed.next_u64(),
             seed,
             start,
             now_ms: 0,
@@ -210,11 +214,13 @@ impl Cluster {
     /// Handles all events up to this time.
     pub(crate) fn run_until(&mut self, end_ms: u64) {
         while let Some(next) = self.events.first_entry().filter(|next| next.key().0 <= end_ms) {
-            let ((at, _), event) = next.remove_entry();
+            let ((at, _), (event, dice)) = next.remove_entry();
             self.now_ms = at;
+            self.seed = dice;
             self.handle(event);
         }
         self.now_ms = end_ms;
+        self.seed = Seed::new(self.origin ^ end_ms);
     }
 
     /// Takes a step of the scenario, unless there is no object for it.
@@ -272,7 +278,7 @@ impl Cluster {
 
     fn after(&mut self, ms: u64, event: Event) {
         self.event_count += 1;
-        self.events.insert((self.now_ms + ms, self.event_count), event);
+        self.events.insert((self.now_ms + ms, self.event_count), (event, Seed::new(self.seed.next_u64())));
     }
 
     /// A random number in `min..=max`.
@@ -288,8 +294,7 @@ impl Cluster {
     /// One of the items, chosen by its name: the choice stays when shrinking removes other items.
     fn random_item<T: Clone + Debug>(&mut self, items: &[T]) -> Option<T> {
         let salt = self.seed.next_u64();
-        let mix = |hash: u64, byte: u8| Seed::new(hash ^ u64::from(byte)).next_u64();
-        items.iter().min_by_key(|item| format!("{item:?}").bytes().fold(salt, mix)).cloned()
+        items.iter().min_by_key(|item| hash_of_name(item, salt)).cloned()
     }
 
     /// One of the things that `list` finds in the state.
@@ -319,6 +324,10 @@ impl Cluster {
     }
 
     fn handle(&mut self, event: Event) {
+        // First, so that the dice of the next one do not depend on the work of this one.
+        if let Some(interval) = event.interval_ms() {
+            self.after(interval, event.clone());
+        }
         match event {
             Event::Commit { id, command, proposer } => self.commit(id, command, proposer),
             Event::Answer { command, proposer, outcome } => self.answer(command, proposer, outcome),
@@ -332,38 +341,20 @@ impl Cluster {
             },
             Event::RunWorker { term, token } if term == self.leader.term => self.run_worker(token),
             Event::ProcessChanges => self.process_changes(),
-            Event::LeaderTick => {
-                self.leader_tick();
-                self.after(500, Event::LeaderTick);
-            }
-            Event::ControllerTick => {
-                self.run_controllers();
-                self.after(1000, Event::ControllerTick);
-            }
+            Event::LeaderTick => self.leader_tick(),
+            Event::ControllerTick => self.run_controllers(),
             Event::WatcherTimer { at } if self.watcher_timer == Some(at) => self.watcher_timer_expired(),
             Event::Finish if !self.injects_faults => {
                 self.finish();
                 self.after(5000, Event::Finish);
             }
-            Event::RetryConflicts => {
-                self.leader.queues.retry_conflicts(self.now().wall);
-                self.after(60_000, Event::RetryConflicts);
-            }
-            Event::SendSessionReport(server) => {
-                self.send_session_report(server);
-                self.after(1000, Event::SendSessionReport(server));
-            }
+            Event::RetryConflicts => self.leader.queues.retry_conflicts(self.now().wall),
+            Event::SendSessionReport(server) => self.send_session_report(server),
             Event::SessionReport { server, silent } => {
                 self.session_reports.insert(RaftId(server as u64), silent);
             }
-            Event::CollectGarbage => {
-                self.collect_garbage(gc::Collector::begin(false));
-                self.after(20_000, Event::CollectGarbage);
-            }
-            Event::ClientTick(client) => {
-                self.client_tick(client);
-                self.after(1000, Event::ClientTick(client));
-            }
+            Event::CollectGarbage => self.collect_garbage(gc::Collector::begin(false)),
+            Event::ClientTick(client) => self.client_tick(client),
             Event::SyncClient(client) => self.sync_client(client),
             Event::Task { client, alloc, turn, change } => self.change_tasks(client, alloc, turn, change),
             Event::Repair(damage) => self.repair(damage),
@@ -371,6 +362,10 @@ impl Cluster {
             Event::PlanDone { .. } | Event::RunWorker { .. } | Event::WatcherTimer { .. } | Event::Finish => {}
         }
     }
+}
+
+fn hash_of_name(item: &dyn Debug, salt: u64) -> u64 {
+    format!("{item:?}").bytes().fold(salt, |hash, byte| Seed::new(hash ^ u64::from(byte)).next_u64())
 }
 
 /// Whether the servers take a node for gone or silent.

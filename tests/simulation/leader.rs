@@ -20,7 +20,7 @@ use orch_state::commands::{NodeTransitions, PutEvals};
 use orch_state::{Changes, Command, State};
 
 use crate::cluster::Controllers;
-use crate::invariants::{home_nodes, priorities, rolling_limits};
+use crate::invariants::{home_nodes, judged_canaries, priorities, rolling_limits};
 
 /// Number of evaluations that are processed concurrently.
 const MAX_WORKERS: usize = 4;
@@ -206,6 +206,7 @@ impl Leader {
         if decision.only_confirms(eval) {
             return WorkerStep::Finish(Ending::StillBlocked(Arc::new(decision.eval)));
         }
+        judged_canaries::check(state, &decision.plan);
         rolling_limits::check(state, &decision.plan);
         if self.workers.len() == 1 {
             home_nodes::check(state, &decision.plan);

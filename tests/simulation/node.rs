@@ -36,8 +36,8 @@ pub(crate) struct Client {
     pub(crate) is_connecting: bool,
     /// The index of the state that it has last received in this session; `None` before the inventory.
     pub(crate) received: Option<StateIndex>,
-    /// Whether a batch of updates is in flight. The next one waits for its outcome.
-    pub(crate) is_reporting: bool,
+    /// The session of the batch of updates that is in flight. The next batch waits for its outcome.
+    pub(crate) reporting_in: Option<(usize, u64)>,
     /// Whether a new description is in flight.
     pub(crate) is_describing: bool,
     pub(crate) last_contact: Timestamp,

@@ -10,7 +10,7 @@ use orch_model::seed::Seed;
 use crate::jobs::JobKind;
 
 /// Number of phases with steps, each followed by a recovery.
-const ROUNDS: u32 = 2;
+pub(crate) const ROUNDS: u32 = 2;
 
 /// Length of a phase with steps.
 pub(crate) const ROUND_MS: u64 = 180_000;

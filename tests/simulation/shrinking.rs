@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
-use crate::scenario::Scenario;
+use crate::scenario::{ROUNDS, Scenario};
 use crate::world::World;
 
 /// A broken promise, or a panic of the product.
@@ -62,25 +62,33 @@ pub(crate) fn shrink(scenario: Scenario, mut failure: Failure) -> (Scenario, Fai
     (smallest, failure)
 }
 
-/// Removes ever shorter runs of steps, and then features, for as long as the rest `fails`.
+/// Removes parts of a scenario for as long as the rest `fails`: rounds, kinds of steps, features, and ever shorter runs
+/// of steps. Large parts go first, because each attempt runs all that is left.
 fn reduce(mut scenario: Scenario, fails: &mut dyn FnMut(&Scenario) -> bool) -> Scenario {
+    let mut try_without = |scenario: &mut Scenario, remove: &dyn Fn(&mut Scenario)| {
+        let mut smaller = scenario.clone();
+        remove(&mut smaller);
+        if smaller != *scenario && fails(&smaller) {
+            *scenario = smaller;
+        }
+    };
+    for round in (0..ROUNDS).rev() {
+        try_without(&mut scenario, &|it| it.steps.retain(|step| step.round != round));
+    }
+    let mut tried = Vec::new();
+    while let Some(action) = scenario.steps.iter().map(|step| step.action).find(|action| !tried.contains(action)) {
+        try_without(&mut scenario, &|it| it.steps.retain(|step| step.action != action));
+        tried.push(action);
+    }
     let mut length = scenario.steps.len();
     loop {
-        length = length.div_ceil(2).max(1);
+        length = length.div_ceil(3).max(1);
         let before = scenario.clone();
-        for start in (0..before.steps.len()).step_by(length).rev() {
-            let mut smaller = scenario.clone();
-            smaller.steps.drain(start..smaller.steps.len().min(start + length));
-            if fails(&smaller) {
-                scenario = smaller;
-            }
-        }
         for feature in &before.features {
-            let mut smaller = scenario.clone();
-            smaller.features.remove(feature);
-            if fails(&smaller) {
-                scenario = smaller;
-            }
+            try_without(&mut scenario, &|it| it.features.retain(|other| other != feature));
+        }
+        for run in before.steps.rchunks(length) {
+            try_without(&mut scenario, &|it| it.steps.retain(|step| !run.contains(step)));
         }
         if length == 1 && scenario == before {
             return scenario;

@@ -30,7 +30,7 @@ impl World {
         let is_rehearsal = |step: &&Step| matches!(step.action, Action::Rehearse(_));
         for round in scenario.steps.chunk_by(|one, next| one.round == next.round) {
             let began = self.now_ms;
-            self.regions.iter_mut().for_each(Cluster::begin_faults);
+            self.regions.iter_mut().for_each(|region| region.begin_faults(round[0].round));
             for step in round.iter().filter(|step| !is_rehearsal(step)) {
                 self.run_until(began + step.at_ms);
                 self.take(step);

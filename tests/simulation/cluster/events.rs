@@ -2,7 +2,7 @@
 
 use super::*;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) enum Event {
     /// A proposal reaches the log.
     Commit {
@@ -59,6 +59,19 @@ pub(super) enum Event {
         change: TaskChange,
     },
     Repair(Damage),
+}
+
+impl Event {
+    /// The time until its next occurrence, if it recurs for the whole run.
+    pub(super) const fn interval_ms(&self) -> Option<u64> {
+        match self {
+            Self::LeaderTick => Some(500),
+            Self::ControllerTick | Self::SendSessionReport(_) | Self::ClientTick(_) => Some(1000),
+            Self::CollectGarbage => Some(20_000),
+            Self::RetryConflicts => Some(60_000),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -47,6 +47,8 @@ impl Cluster {
             if term < self.leader.term && self.chance(40) {
                 continue;
             }
+            // The new leader has ranked its work without this late plan.
+            self.leader.is_prompt &= term == self.leader.term;
             workers.push((term, token, plan.placements.len()));
             plans.push(plan);
         }
@@ -105,8 +107,7 @@ impl Cluster {
             return;
         }
         let reports = std::mem::take(&mut self.session_reports);
-        // Idle ticks draw no random number, so that shrinking changes less of a run.
-        let seed = self.now_ms;
+        let seed = self.seed.next_u64();
         if let Some(command) = self.leader.detect_failures(reports, &self.state, self.now(), self.start, seed) {
             self.ledger.contacts.check(&command, &self.state);
             self.propose_for(LeaderTask::FailureDetector, command);

@@ -50,7 +50,8 @@ impl Cluster {
         let is_dropped = is_deposed && (is_bound || self.chance(40)) || self.has_no_quorum() && self.chance(80);
         if is_dropped {
             // The proposer gives up, and repeats it no more.
-            self.events.retain(|_, it| !matches!(it, Event::Commit { id: other, .. } if id.is_some() && *other == id));
+            self.events
+                .retain(|_, (it, _)| !matches!(it, Event::Commit { id: other, .. } if id.is_some() && *other == id));
             return self.after(1000, Event::Answer { command, proposer, outcome: None });
         }
         let reply = self.apply_proposal(id, command.clone());

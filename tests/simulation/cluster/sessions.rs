@@ -146,10 +146,10 @@ impl Cluster {
     pub(super) fn send_updates(&mut self, position: usize) {
         let client = &self.clients[position];
         let updates = client.next_batch();
-        if updates.is_empty() || client.is_reporting || !self.has_session(client) || self.is_lost(10) {
+        if updates.is_empty() || client.reporting_in.is_some() || !self.has_session(client) || self.is_lost(10) {
             return;
         }
-        self.clients[position].is_reporting = true;
+        self.clients[position].reporting_in = self.clients[position].session;
         let seed = self.seed.next_u64();
         self.propose(Command::UpdateAllocs(UpdateAllocs { updates, seed }), Proposer::Client { client: position });
     }
@@ -161,9 +161,10 @@ impl Cluster {
             client.is_describing = false;
             return;
         };
-        client.is_reporting = false;
+        let is_same_session = client.reporting_in.take() == client.session;
         // A restore ends the session in which the answer would come.
-        if client.is_reachable() && index.is_some_and(|index| index.0 > self.state.meta().index_base) {
+        if is_same_session && client.is_reachable() && index.is_some_and(|index| index.0 > self.state.meta().index_base)
+        {
             client.acknowledge(&updates.into_iter().map(|(_, update)| update).collect::<Vec<_>>());
             self.send_updates(position);
         }

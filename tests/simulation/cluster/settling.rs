@@ -3,8 +3,13 @@
 use super::*;
 
 impl Cluster {
-    pub(crate) fn begin_faults(&mut self) {
+    pub(crate) fn begin_faults(&mut self, round: u32) {
         self.injects_faults = true;
+        // So that the dice of this round stay the same when shrinking shortens the one before.
+        let salt = Seed::new(self.origin ^ u64::from(round)).next_u64();
+        for (event, dice) in self.events.values_mut().filter(|(event, _)| event.interval_ms().is_some()) {
+            *dice = Seed::new(hash_of_name(event, salt));
+        }
     }
 
     /// Stops the injection of faults and repairs all damage, except for lost clients.
@@ -39,7 +44,8 @@ impl Cluster {
     /// The first reason why the cluster has not settled, or `None` if it has.
     pub(crate) fn unsettled(&self) -> Option<String> {
         let state = &self.state;
-        if let Some(active) = state.deployments().find(|deployment| deployment.is_active() && !deployment.lacks_room) {
+        let mut active = state.deployments().filter(|deployment| deployment.is_active());
+        if let Some(active) = active.find(|it| !it.lacks_room || it.status == DeploymentStatus::Paused) {
             return Some(format!("deployment {} of {} is active: {:?}", active.id, active.job_key(), active.groups));
         }
         if let Some(node) = state.nodes().find(|node| node.drain.is_some()) {
@@ -71,7 +77,7 @@ impl Cluster {
         let is_work = |event: &&Event| {
             matches!(event, Event::Commit { .. } | Event::Answer { .. } | Event::Task { .. } | Event::CommitPlans)
         };
-        self.events.values().find(is_work).map(|event| format!("{event:?}"))
+        self.events.values().map(|(event, _)| event).find(is_work).map(|event| format!("{event:?}"))
     }
 
     fn unsettled_client(&self, client: &Client) -> Option<String> {

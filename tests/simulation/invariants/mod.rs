@@ -15,6 +15,7 @@ mod desired_count;
 mod dry_runs;
 mod evaluations_end;
 pub(crate) mod home_nodes;
+pub(crate) mod judged_canaries;
 mod launch_overlap;
 mod launches_once;
 mod linked_disks;
@@ -100,7 +101,7 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
     ledger.terminal_allocs.check(after);
     ledger.registrations.check(&change);
     ledger.launches.check_entry(&change);
-    ledger.owners.check_registrations(after);
+    ledger.owners.check_registrations(&change);
     ledger.locks.check(&change);
     ledger.stops.check(&change);
     ledger.deletions.follow(&change);

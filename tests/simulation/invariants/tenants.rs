@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use orch_model::Namespace;
+use orch_state::commands::ChangeCsiVolume;
 use orch_state::commands::Subject;
 use orch_state::{Command, State};
 
@@ -44,8 +45,14 @@ fn records_beside(tenant: &Namespace, state: &State) -> Vec<(&'static str, u64)>
 pub(super) struct DiskOwners(BTreeMap<String, Namespace>);
 
 impl DiskOwners {
-    pub(super) fn check_registrations(&mut self, state: &State) {
-        for volume in state.csi_volumes() {
+    pub(super) fn check_registrations(&mut self, change: &Change<'_>) {
+        // A deleted disk has no data to protect, and the storage may give its ID to another.
+        if let Command::ChangeCsiVolume(ChangeCsiVolume::Deleted(key)) = change.command
+            && let Some(deleted) = change.before.csi_volume(key)
+        {
+            self.0.remove(&deleted.external_id);
+        }
+        for volume in change.after.csi_volumes() {
             self.check_use(&volume.external_id, &volume.key.namespace);
         }
     }
