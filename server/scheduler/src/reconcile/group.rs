@@ -437,10 +437,9 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         decisions.in_place.sort_by_key(|alloc| (replacement_order(alloc), alloc.index));
         let silent = decisions.in_place.iter().filter(|alloc| !is_serving(alloc)).count();
         // Only new instances count here: migrations take nothing down, and failed allocations are in `down` already.
-        // In a staged rollout, only nodes without room are left among them.
-        let is_unpaced =
-            |request: &PlacementRequest<'_>| request.node.and_then(|it| self.strategy.turn_of(&it)).is_none();
-        let new = decisions.placements.iter().filter(|request| request.stop_previous.is_none() && is_unpaced(request));
+        // Nor do those for a certain node: if it is full, it would take up a step for ever.
+        let new =
+            decisions.placements.iter().filter(|request| request.stop_previous.is_none() && request.node.is_none());
         let budget = canaries.unwrap_or_else(|| self.pace.budget(down + new.count(), has_failed));
         let first = paced.partition_point(|request| self.stage_of_request(request) <= stage).min(budget);
         decisions.placements.extend(paced.drain(..first));

@@ -369,7 +369,10 @@ pub(crate) fn evaluate_system_jobs(tx: &mut Tx<'_>, node: &Node) {
     };
     let interrupted: BTreeSet<JobVersionKey> =
         tx.state.allocs_of_node(&node.id).filter(is_interrupted).map(|alloc| alloc.job.version_key()).collect();
-    let has_run = |job: &Job| tx.state.allocs_of_job(&job.key()).any(|alloc| alloc.job.version == job.version);
+    let has_run = |job: &Job| {
+        let is_purged = |own: &Job| own.create_index != job.create_index && tx.rules >= crate::RULES_WITH_SUCCESSION;
+        tx.state.allocs_of_job(&job.key()).any(|alloc| alloc.job.version == job.version && !is_purged(&alloc.job))
+    };
     let may_lack =
         |job: &Job| job.kind() == Some(JobType::System) || interrupted.contains(&job.version_key()) || !has_run(job);
     let is_wanted =

@@ -141,6 +141,13 @@ impl Strategy for PerNode<'_> {
                 // version would be placed anew.
                 slot.holder = Some(SlotHolder::Disconnected(member.alloc));
             }
+            if let Some(SlotHolder::Live(member)) = slot.holder
+                && (self.fitness(slot.instance), member.update) == (Fitness::KeepOnly, RequiredUpdate::Destructive)
+                && !group.is_batch
+            {
+                // Its node takes no replacement now, and the old version is better than none.
+                slot.holder = Some(SlotHolder::Disconnected(member.alloc));
+            }
             if let Some(reason) = self.objection(slot, group) {
                 stops.extend(slot.vacate().map(|alloc| stop(group.input, alloc, reason)));
             }
