@@ -222,6 +222,12 @@ impl PoolController {
             self.activity = format!("Waiting for nodes to join: {} of {size} are there", self.size);
             return None;
         }
+        // A silent node that is being drained cannot be kept, but is still a machine of the pool.
+        let draining = members.leaving.iter().filter(|node| node.drain.is_some()).count();
+        if wanted as usize + draining > self.limits.max as usize {
+            self.activity = "The pool grows once its drained nodes are gone".to_owned();
+            return None;
+        }
         let reason =
             if wanted == self.limits.min { "the pool is below its minimum" } else { "allocations wait for room" };
         Some(self.request(wanted, members, reason))
