@@ -100,9 +100,12 @@ impl Autoscale {
         let old = state.last_served(job, &self.group).filter(|_| !gate.is_open());
         let is_replaced = old.is_some_and(|old| update_kind(&old.job, job, &self.group) == UpdateKind::Destructive);
         let canaries = if is_replaced { u32::try_from(update.canary()).unwrap_or(0).min(self.to) } else { 0 };
+        // The sleep may have been too short to stop it.
+        let has_old_instance =
+            state.rules() >= crate::RULES_WITH_SUCCESSION && state.has_old_instance(job, &self.group, state.rules());
         Some(GroupRollout {
             gate: gate.clone(),
-            from_zero: old.is_none(),
+            from_zero: old.is_none() && !has_old_instance,
             ..GroupRollout::new(update, self.to, canaries)
         })
     }

@@ -61,6 +61,17 @@ impl State {
         self.deployments_of_job(key).max_by_key(|deployment| (deployment.create_index, deployment.id))
     }
 
+    /// Whether a group has an instance of another version than that of `job`.
+    pub(crate) fn has_old_instance(&self, job: &Job, group: &str, rules: u16) -> bool {
+        self.allocs_of_job(&job.key()).any(|alloc| {
+            // A lost allocation goes on if its node returns.
+            let may_return = rules >= crate::RULES_WITH_SUCCESSION
+                && alloc.stop_reason == Some(orch_model::allocation::StopReason::Lost)
+                && alloc.next.is_none();
+            alloc.group_name() == group && (!alloc.desired.is_stop() || may_return) && alloc.job.version != job.version
+        })
+    }
+
     /// Allocations of a deployment by ID. Scans all allocations of its job.
     pub fn allocs_of_deployment(&self, id: &DeploymentId) -> impl Iterator<Item = &Arc<Allocation>> {
         let id = *id;
@@ -95,19 +106,10 @@ impl Tx<'_> {
             group.desired_total = group.desired_total.min(count);
             group.desired_canaries = group.desired_canaries.min(count);
             group.gate = row.progress.gate(name).clone();
-            let is_old = |alloc: &Arc<Allocation>| {
-                // A lost allocation goes on if its node returns.
-                let may_return = self.rules >= crate::RULES_WITH_SUCCESSION
-                    && alloc.stop_reason == Some(orch_model::allocation::StopReason::Lost)
-                    && alloc.next.is_none();
-                alloc.group_name() == name
-                    && (!alloc.desired.is_stop() || may_return)
-                    && alloc.job.version != job.version
-            };
             group.from_zero = self.rules >= RULES_WITH_AUTOSCALING
                 && spec.is_some_and(TaskGroup::may_sleep)
                 && group.gate.is_open()
-                && !self.state.allocs_of_job(&key).any(is_old);
+                && !self.state.has_old_instance(job, name, self.rules);
             spec.is_some()
         });
         if deployment.groups.is_empty() {
