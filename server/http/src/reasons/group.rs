@@ -313,7 +313,10 @@ impl Group<'_> {
 
     fn add_rollout(&self, reasons: &mut Reasons) {
         let Some(deployment) = self.deployment else { return };
-        let Some(rollout) = deployment.groups.get(&self.spec.name).filter(|it| it.gate.is_open()) else { return };
+        // A deployment that has ended does not hear that a gate has opened.
+        let is_open =
+            self.state.job_row(&self.job.key()).is_none_or(|row| row.progress.gate(&self.spec.name).is_open());
+        let Some(rollout) = deployment.groups.get(&self.spec.name).filter(|_| is_open) else { return };
         let id = deployment.id;
         match deployment.status {
             DeploymentStatus::Paused => reasons.push(Weight::Stuck, pause_reason(deployment)),
