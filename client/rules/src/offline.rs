@@ -6,7 +6,7 @@ use orch_model::Allocation;
 use orch_model::allocation::ClientStatus;
 use orch_model::job::JobType;
 
-use crate::LocalAlloc;
+use crate::{LocalAlloc, LocalAllocs};
 
 /// How long after a reboot even those allocations wait for a server that no other node may take over. With a link, it
 /// answers sooner, and tasks get current values instead of being restarted for them.
@@ -26,8 +26,13 @@ pub fn restart_delay(alloc: &Allocation, configured: Duration) -> Option<Duratio
 }
 
 /// Whether an allocation has failed, is still wanted, and may run again without a server.
-pub fn may_retry(local: LocalAlloc<'_>) -> bool {
+pub fn may_retry(node: &impl LocalAllocs, local: LocalAlloc<'_>) -> bool {
     let alloc = local.alloc;
+    // After a restore, the servers want it again although its disk has passed on.
+    let is_heir = |other: LocalAlloc<'_>| other.alloc.previous == Some(alloc.id) && other.has_begun();
+    if local.status == ClientStatus::Failed && alloc.has_sticky_disk() && node.all().any(is_heir) {
+        return false;
+    }
     let Some(group) = alloc.task_group() else { return false };
     let is_wanted = !alloc.desired.is_stop() && !local.removed && !local.collected && !local.has_runner;
     // The servers may have repeated its work, or given its volume or its instance to another node.

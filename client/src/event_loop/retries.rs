@@ -88,7 +88,7 @@ impl EventLoop {
 
     /// A failed allocation that is still wanted and may start without a server, with its policy.
     fn retryable(&self, id: AllocId) -> Option<(&AllocEntry, &ReschedulePolicy)> {
-        let entry = self.allocs.get(&id).filter(|entry| may_retry(entry.local()))?;
+        let entry = self.allocs.get(&id).filter(|entry| may_retry(self, entry.local()))?;
         let alloc = &entry.alloc;
         let group = alloc.task_group()?;
         // Such a version is not tried again on a node where it has failed.

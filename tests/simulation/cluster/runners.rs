@@ -43,7 +43,7 @@ impl Cluster {
         match run.phase {
             Phase::Held(Some(until)) if until <= now => drop(node.run(id).enter(Phase::Waiting)),
             // One that had ended when it arrived has had no runner whose end could plan a retry.
-            Phase::Ended if run.turn > 0 && offline::may_retry(run.local()) => {
+            Phase::Ended if run.turn > 0 && offline::may_retry(node, run.local()) => {
                 if silence.min(now.since(run.tasks[0].finished_at)) >= RETRY_DELAY {
                     self.retry_offline(client, id);
                 }
