@@ -37,12 +37,14 @@ impl LaunchJob {
         let id_at = |seconds: i64| -> JobId { format!("{}/periodic-{seconds}", parent.id).as_str().into() };
         let is_taken = |id: &JobId| tx.state.job(&JobKey::new(&self.job.namespace, id)).is_some();
         let mut child_id = id_at(seconds);
+        let last = tx.state.job_row(&self.job).map_or(Timestamp::NONE, |row| row.last_launch);
+        // A restore or a purge may have removed its child.
+        let is_past = tx.rules >= crate::RULES_WITH_SUCCESSION && self.at <= last;
         if self.force {
             // The schedule may have launched the job in the same second.
             child_id = (seconds..).map(id_at).find(|id| !is_taken(id)).unwrap_or(child_id);
-        } else if is_taken(&child_id) {
+        } else if is_past || is_taken(&child_id) {
             // A repeated command, or a job that a user gave such an ID. Either way, this launch is over.
-            let last = tx.state.job_row(&self.job).map_or(Timestamp::NONE, |row| row.last_launch);
             tx.set_last_launch(&self.job, last.max(self.at));
             return Reply::Job { eval_id: None, job_modify_index: parent.job_modify_index };
         }

@@ -324,3 +324,15 @@ fn an_instance_that_has_moved_stays_if_it_has_a_sticky_disk_or_must_run_once() {
         assert_eq!(log.alloc(1).desired.is_stop(), stays);
     }
 }
+
+#[test]
+fn a_launch_that_arrives_again_after_a_restore_does_not_run() {
+    let mut log = with_periodic_job();
+    let saved = log.state.clone();
+    let due = log.state.now().0 / SECOND + 3600;
+    log.launch_report(due);
+    assert_eq!(log.state.children_of(&key("report")).count(), 1);
+    log.restore(&saved);
+    log.launch_report(due);
+    assert_eq!(log.state.children_of(&key("report")).count(), 0);
+}
