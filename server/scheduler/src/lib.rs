@@ -42,6 +42,7 @@ pub use drain_preview::{DrainEffect, SimulatedDrain, simulate_drain};
 pub use launches::LaunchCalendar;
 pub use memo::Memo;
 pub use overlay::{Lease, Overlay};
+pub use place::preemption::PRIORITY_GAP;
 pub use request::{Decision, Request};
 pub use rollout_progress::{InstanceProgress, RolloutInstance, rollout_progress};
 pub use schedule::{give_up, schedule};

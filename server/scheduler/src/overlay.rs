@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use orch_model::allocation::AllocDevice;
 use orch_model::plan::Plan;
 use orch_model::units::Usage;
-use orch_model::{AllocId, JobKey, NodeId, ids::PlanId};
+use orch_model::{AllocId, JobKey, NodeId, StateIndex, ids::PlanId};
 use orch_state::State;
 use smallvec::SmallVec;
 
@@ -33,6 +33,7 @@ pub struct Overlay {
 struct InFlightPlan {
     plan: PlanId,
     job: JobKey,
+    placed_index: StateIndex,
     placements: Vec<InFlightPlacement>,
 }
 
@@ -66,7 +67,15 @@ impl Overlay {
                 devices: Arc::clone(&placement.devices),
             })
             .collect();
-        self.in_flight.insert(lease, Arc::new(InFlightPlan { plan: plan.id, job: plan.job.job.clone(), placements }));
+        self.in_flight.insert(
+            lease,
+            Arc::new(InFlightPlan {
+                plan: plan.id,
+                job: plan.job.job.clone(),
+                placed_index: plan.placed_index,
+                placements,
+            }),
+        );
     }
 
     /// Removes the plan of `lease`, if there is one.
@@ -87,7 +96,7 @@ impl Overlay {
     pub(crate) fn pending<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a InFlightPlacement> {
         self.in_flight
             .values()
-            .filter(|in_flight| !in_flight.is_committed(state))
+            .filter(|in_flight| !in_flight.is_decided(state))
             .flat_map(|in_flight| &in_flight.placements)
     }
 }
@@ -103,8 +112,9 @@ impl InFlightPlacement {
 }
 
 impl InFlightPlan {
-    fn is_committed(&self, state: &State) -> bool {
-        let last = state.job_row(&self.job).and_then(|row| row.last_plan.as_ref());
-        last.is_some_and(|(id, _)| *id == self.plan)
+    /// Whether it is committed, or stale and so never will be.
+    fn is_decided(&self, state: &State) -> bool {
+        let Some(row) = state.job_row(&self.job) else { return false };
+        row.placed_index > self.placed_index || row.last_plan.as_ref().is_some_and(|(id, _)| *id == self.plan)
     }
 }

@@ -22,7 +22,7 @@ pub struct Consequence {
 /// The consequences of going from `current` to `restored`, which has resulted from `backup`.
 pub(super) fn of(current: &State, backup: &State, restored: &State) -> Vec<Consequence> {
     let mut found = Findings { current, restored, all: BTreeSet::new() };
-    found.launches();
+    found.launches(backup);
     found.interrupted_launches();
     found.sticky_disks();
     found.revived_allocs();
@@ -45,7 +45,9 @@ impl Findings<'_> {
         self.all.insert(Consequence { kind, name: name.to_string(), effect: effect.into() });
     }
 
-    fn launches(&mut self) {
+    fn launches(&mut self, backup: &State) {
+        // A restore since the backup may have removed the record of a success.
+        let has_gap = self.current.meta().index_base != backup.meta().index_base;
         let (current, restored) = (self.current, self.restored);
         for (job, _) in LaunchCalendar::default().due(restored, restored.now()) {
             self.add("launch", job, "is launched at once, because a launch is due");
@@ -55,7 +57,7 @@ impl Findings<'_> {
             let has_ended = current.job_row(&key).is_none_or(|own| own.status == JobStatus::Dead);
             let is_interrupted =
                 current.allocs_of_job(&key).any(|alloc| !alloc.is_terminal() && restored.alloc(&alloc.id).is_none());
-            if row.status != JobStatus::Dead && has_ended {
+            if row.status != JobStatus::Dead && (has_ended || has_gap) {
                 self.add("launch", key, "is unfinished in the backup, and may run again");
             } else if row.status != JobStatus::Dead && is_interrupted {
                 self.add("launch", key, "has started since the backup: it is stopped, and starts again");
@@ -140,6 +142,15 @@ impl Findings<'_> {
             // The last allocation of a stopped or failed instance has data, too.
             None => !alloc.is_terminal() || current.end_of_succession(alloc).is_some(),
         };
+        // An earlier restore has run it again, but the backup takes its disk for outdated.
+        let is_revived = |alloc: &Allocation| {
+            let is_passed_on = restored.alloc(&alloc.id).is_some_and(|saved| saved.next.is_some());
+            alloc.has_sticky_disk() && alloc.is_terminal() && alloc.next.is_none() && is_passed_on
+        };
+        for alloc in current.allocs().filter(|alloc| is_revived(alloc)) {
+            let effect = "has run since an earlier restore, so it may start empty: see `orch volume trash list`";
+            self.add("disk", format!("{}/{}", alloc.job.namespace, alloc.name()), effect.to_owned());
+        }
         for alloc in current.allocs().filter(|alloc| alloc.has_sticky_disk() && is_left(alloc)) {
             let Some(described) = current.node(&alloc.node_id).map(|node| &node.described) else { continue };
             let node = &described.name;

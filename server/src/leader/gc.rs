@@ -228,28 +228,9 @@ impl<'a> GcStep<'a> {
     /// Whether a successor still needs an allocation to find its data: one that has not begun, or one that its job may get
     /// until the job itself is collected. The node would discard a sticky disk together with the allocation.
     fn has_wanted_data(&self, alloc: &Allocation) -> bool {
-        if self.state.heir_of_disk(alloc).is_some() {
-            return true;
-        }
-        let Some(last) = self.state.end_of_succession(alloc) else { return false };
-        let is_wanted = |job: &orch_model::Job| {
-            let has_group = job.group(alloc.group_name()).is_some();
-            let is_over = job.stop && self.is_old(alloc.modify_time, self.config.jobs);
-            has_group && !is_over && !job.is_batch() && job.create_index == alloc.job.create_index
-        };
-        let is_newer = |other: &Allocation| {
-            let is_here = other.node_id == alloc.node_id || alloc.job.kind() != Some(JobType::System);
-            is_here && !other.canary && other.is_same_instance(alloc) && other.create_index > last.create_index
-        };
-        let key = alloc.job_key();
-        !alloc.canary
-            && self.state.has_data_on_node(alloc)
-            && self
-                .state
-                .node(&self.state.source_of_disk(alloc).node_id)
-                .is_some_and(|node| matches!(node.status, NodeStatus::Ready | NodeStatus::Initializing))
-            && self.state.job(&key).is_some_and(|job| is_wanted(job))
-            && !self.state.allocs_of_job(&key).any(|other| is_newer(other))
+        let is_over = |job: &orch_model::Job| job.stop && self.is_old(alloc.modify_time, self.config.jobs);
+        self.state.job_that_needs_data(alloc).is_some_and(|job| !is_over(job))
+            || self.state.heir_of_disk(alloc).is_some()
     }
 
     /// Whether a failed allocation is the only record of why a job that is still wanted does not run.

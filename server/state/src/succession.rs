@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, DesiredStatus, EventKind, StopReason, TaskState};
+use orch_model::job::JobType;
 use orch_model::node::NodeStatus;
 use orch_model::quota::QuotaUsage;
-use orch_model::{AllocId, Allocation};
+use orch_model::{AllocId, Allocation, Job};
 
 use crate::fits::{Demand, TakenOver, fits};
 use crate::rules::RULES_WITH_SUCCESSION;
@@ -22,6 +23,25 @@ impl State {
         let is_dynamic = |name: &str| self.volumes_of_alloc(alloc).any(|volume| volume.name == name);
         let mut written = alloc.host_volumes().filter(|ask| !ask.read_only);
         alloc.has_sticky_disk() || written.any(|ask| ask.sticky || ask.is_single_writer() || is_dynamic(&ask.source))
+    }
+
+    /// The job whose next allocation of the same instance would follow `alloc` to its data. It may be stopped.
+    pub fn job_that_needs_data(&self, alloc: &Allocation) -> Option<&Arc<Job>> {
+        if alloc.canary || !self.has_data_on_node(alloc) {
+            return None;
+        }
+        let key = alloc.job_key();
+        let job = self.job(&key).filter(|job| !job.is_batch() && job.create_index == alloc.job.create_index)?;
+        let last = self.end_of_succession(alloc)?;
+        let node = self.node(&self.source_of_disk(alloc).node_id)?;
+        let is_newer = |other: &Arc<Allocation>| {
+            let is_here = other.node_id == alloc.node_id || alloc.job.kind() != Some(JobType::System);
+            is_here && !other.canary && other.is_same_instance(alloc) && other.create_index > last.create_index
+        };
+        let is_needed = job.group(alloc.group_name()).is_some()
+            && matches!(node.status, NodeStatus::Ready | NodeStatus::Initializing)
+            && !self.allocs_of_job(&key).any(is_newer);
+        is_needed.then_some(job)
     }
 
     /// The successor that has yet to take over the sticky disk of an allocation. Those between them never began.
@@ -95,6 +115,16 @@ impl State {
     }
 }
 
+/// Whether `holder`, which is on the same node, has a port, core or device of `alloc`.
+pub(crate) fn collides(alloc: &Allocation, holder: &Allocation) -> bool {
+    let mut ports = alloc.ports.iter().filter(|port| !port.ignore_collision);
+    let has_port =
+        ports.any(|port| holder.ports.iter().any(|held| (held.address, held.value) == (port.address, port.value)));
+    let has_core = alloc.cores.iter().any(|core| holder.cores.contains(core));
+    let has_device = alloc.devices.iter().any(|device| holder.devices.iter().any(|held| held.is_same_device(device)));
+    holder.holds_resources() && (has_port || has_core || has_device)
+}
+
 fn is_being_killed(task: &TaskState) -> bool {
     let is_kill =
         |kind: &EventKind| matches!(kind, EventKind::Killing { .. } | EventKind::WaitingForShutdownDelay { .. });
@@ -118,6 +148,14 @@ impl Tx<'_> {
         };
         if let Some(survivor) = line.find(holds_instance).cloned() {
             self.put_alloc(Allocation { next: None, ..Allocation::clone(&survivor) });
+        }
+    }
+
+    /// The same for an allocation that returns only after its last replacement was stopped.
+    pub(crate) fn unlink_returned(&mut self, returned: &Allocation) {
+        let line = std::iter::successors(returned.next, |id| self.state.alloc(id)?.next).take(MAX_SUCCESSORS);
+        if let Some(last) = line.last().filter(|id| self.state.alloc(id).is_some_and(|it| it.desired.is_stop())) {
+            self.unlink_survivor(&last);
         }
     }
 

@@ -28,7 +28,7 @@ mod excluded_nodes;
 mod group_context;
 mod near_misses;
 mod pinned;
-mod preemption;
+pub(crate) mod preemption;
 mod pruning;
 mod quota;
 mod scan;

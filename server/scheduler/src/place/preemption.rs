@@ -20,7 +20,7 @@ use crate::rank::{Candidate, NO_DELTA, Ranking};
 use crate::reconcile::PlacementRequest;
 
 /// A job preempts only allocations whose priority is lower by this much.
-const PRIORITY_GAP: i64 = 10;
+pub const PRIORITY_GAP: i64 = 10;
 
 /// The price of a preemption: the priority of the most important victim, the sum of all, and a tie-breaker.
 type Cost = (i64, i64, u64);

@@ -341,7 +341,8 @@ impl<'a> SlotCandidates<'a> {
     /// Whether `alloc` was lost beside an older allocation, which has run on and has left its sticky disk.
     fn has_better_disk_than(&self, alloc: &Allocation) -> bool {
         let is_lost = |alloc: &Allocation| alloc.client_status == ClientStatus::Lost;
-        alloc.has_sticky_disk() && is_lost(alloc) && self.ended.or(self.left_data).is_some_and(|older| !is_lost(older))
+        let has_run_on = |older: &Arc<Allocation>| !is_lost(older) && older.modify_index > alloc.create_index;
+        alloc.has_sticky_disk() && is_lost(alloc) && self.ended.or(self.left_data).is_some_and(has_run_on)
     }
 
     /// Takes out the migrating allocations that run on beside a later one. Without that, one needs a replacement again.

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use orch_model::evaluation::Trigger;
 use orch_model::node::ComputedClass;
 use orch_model::{EvalId, Evaluation, JobKey, StateIndex};
+use orch_scheduler::PRIORITY_GAP;
+use orch_state::State;
 
 /// Blocked evaluations, at most one per job.
 #[derive(Debug, Default)]
@@ -19,6 +21,8 @@ pub struct BlockedEvals {
     freed_quotas: BTreeMap<String, StateIndex>,
     /// Index at which a CSI volume or its users last changed.
     volumes_changed: StateIndex,
+    /// Index at which an allocation of each priority was last placed.
+    placed: BTreeMap<i64, StateIndex>,
 }
 
 impl BlockedEvals {
@@ -46,7 +50,22 @@ impl BlockedEvals {
     pub fn unblock(&mut self, class: ComputedClass, index: StateIndex) -> Vec<Arc<Evaluation>> {
         let newest = self.freed.entry(class).or_default();
         *newest = (*newest).max(index);
-        self.take(|eval| eval.waits_for.as_ref().is_none_or(|waits| waits.may_be_helped_by(class)))
+        self.take(&|eval| eval.waits_for.as_ref().is_none_or(|waits| waits.may_be_helped_by(class)))
+    }
+
+    pub fn of_job(&self, job: &JobKey) -> Option<&Arc<Evaluation>> {
+        self.by_job.get(job)
+    }
+
+    /// Unblocks the evaluations that may evict an allocation of `priority`, which was placed at `index`.
+    pub fn unblock_preemptors(&mut self, priority: i64, index: StateIndex, state: &State) -> Vec<Arc<Evaluation>> {
+        self.placed.insert(priority, index);
+        self.take(&|eval| may_preempt(state, eval, priority))
+    }
+
+    /// Whether an allocation that an evaluation may evict was placed since that was scheduled.
+    pub fn has_missed_victim(&self, eval: &Evaluation, state: &State) -> bool {
+        self.placed.iter().any(|(priority, index)| *index > eval.snapshot_index && may_preempt(state, eval, *priority))
     }
 
     /// Unblocks the evaluation of a job whose needs may have changed.
@@ -57,7 +76,7 @@ impl BlockedEvals {
     /// Unblocks the evaluations that wait for a quota. It left more room at `index`.
     pub fn unblock_quota(&mut self, quota: &str, index: StateIndex) -> Vec<Arc<Evaluation>> {
         self.freed_quotas.insert(quota.to_owned(), index);
-        self.take(|eval| eval.waits_for.as_ref().is_some_and(|waits| waits.quota == quota))
+        self.take(&|eval| eval.waits_for.as_ref().is_some_and(|waits| waits.quota == quota))
     }
 
     /// Unblocks the evaluations that `uses_volumes` accepts, because CSI volumes have changed at `index`.
@@ -77,11 +96,11 @@ impl BlockedEvals {
 
     /// Unblocks the evaluations whose plans were refused too often. They need no capacity, but another attempt.
     pub fn retry_conflicts(&mut self) -> Vec<Arc<Evaluation>> {
-        self.take(|eval| eval.trigger == Trigger::MaxPlanAttempts)
+        self.take(&|eval| eval.trigger == Trigger::MaxPlanAttempts)
     }
 
     /// Removes the evaluations that match.
-    fn take(&mut self, matches: impl Fn(&Evaluation) -> bool) -> Vec<Arc<Evaluation>> {
+    fn take(&mut self, matches: &dyn Fn(&Evaluation) -> bool) -> Vec<Arc<Evaluation>> {
         let taken: Vec<_> = self.by_job.iter().filter(|(_, eval)| matches(eval)).map(|(job, _)| job.clone()).collect();
         taken.iter().filter_map(|job| self.by_job.remove(job)).collect()
     }
@@ -94,6 +113,10 @@ impl BlockedEvals {
         });
         (self.by_job.len(), escaped, quotas)
     }
+}
+
+fn may_preempt(state: &State, eval: &Evaluation, priority: i64) -> bool {
+    priority <= i64::from(eval.priority) - PRIORITY_GAP && state.meta().scheduler.preemption.is_enabled_for(eval.kind)
 }
 
 #[cfg(test)]
@@ -152,5 +175,18 @@ mod tests {
         assert!(all.block(blocked("a", 1, 2)).is_some());
         all.unblock(ComputedClass(3), StateIndex(9));
         assert!(all.block(blocked("b", 3, 1)).is_none());
+    }
+
+    #[test]
+    fn a_new_allocation_unblocks_the_evaluations_that_may_evict_it() {
+        let state = State::default();
+        let system = Arc::new(Evaluation { kind: JobType::System, ..Evaluation::clone(&blocked("a", 1, 2)) });
+        let mut all = BlockedEvals::default();
+        all.block(Arc::clone(&system));
+        all.block(blocked("service", 2, 1));
+        assert!(all.unblock_preemptors(41, StateIndex(11), &state).is_empty());
+        assert!(!all.has_missed_victim(&system, &state));
+        assert_eq!(all.unblock_preemptors(40, StateIndex(12), &state), [Arc::clone(&system)]);
+        assert!(all.has_missed_victim(&system, &state));
     }
 }

@@ -129,20 +129,31 @@ impl Broker {
             self.supersede_waiting(&eval.job_key());
         }
         if is_blocked(&eval) {
-            let queue = self.jobs.entry(eval.job_key()).or_default();
-            queue.waits = true;
-            for other in self.leased.values_mut() {
-                other.waits |= queue.active == Some(other.eval.id);
-                if other.may_give_way && other.eval.priority < eval.priority {
-                    other.is_outranked.store(true, Ordering::Relaxed);
-                }
-            }
+            self.jobs.entry(eval.job_key()).or_default();
+            self.note_waiting(&eval);
         }
         let (job, may_wait) = (eval.job_key(), may_wait(&eval));
         self.enqueue(eval, &job);
         if !may_wait && let Some((_, last)) = self.resting.remove(&job) {
             self.release(&job, last);
         }
+    }
+
+    /// Has less important jobs give way to that of a queued evaluation, because it waits for room.
+    pub fn note_waiting(&mut self, eval: &Evaluation) {
+        let Some(queue) = self.jobs.get_mut(&eval.job_key()) else { return };
+        queue.waits = true;
+        for other in self.leased.values_mut() {
+            other.waits |= queue.active == Some(other.eval.id);
+            if other.may_give_way && other.eval.priority < eval.priority {
+                other.is_outranked.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Has an evaluation canceled that the broker does not hold.
+    pub fn supersede(&mut self, eval: Arc<Evaluation>) {
+        self.superseded.push(eval);
     }
 
     fn enqueue(&mut self, eval: Arc<Evaluation>, job: &JobKey) {
@@ -183,7 +194,9 @@ impl Broker {
         } else if let Some(queue) = self.jobs.get_mut(&eval.job_key())
             && queue.pending.as_ref().is_some_and(|pending| pending.id == eval.id)
         {
-            queue.pending = None;
+            // It may have stood for another run of the leased one.
+            let leased = queue.active.and_then(|id| self.leased.get(&id)).map(|leased| &leased.eval);
+            queue.pending = leased.filter(|leased| is_blocked(leased) && leased.id != eval.id).cloned();
         }
     }
 
@@ -355,6 +368,11 @@ impl Broker {
                 ..(*eval).clone()
             })
             .collect()
+    }
+
+    /// Whether an evaluation of a job is due or being processed.
+    pub fn has_job(&self, job: &JobKey) -> bool {
+        self.jobs.contains_key(job)
     }
 
     pub fn has_ready(&self) -> bool {

@@ -57,7 +57,22 @@ impl EvalQueues {
                 }
             }
         }
+        // A job that waits for room keeps its precedence, whatever has it evaluated now.
+        for eval in change.evals.iter().filter(|eval| eval.status == EvalStatus::Pending && eval.wait_until <= now) {
+            if self.blocked.of_job(&eval.job_key()).is_some() {
+                self.broker.note_waiting(eval);
+            }
+        }
         let mut helped = Vec::new();
+        // The broker drops a blocked evaluation for a pending one, which may never run.
+        for job in change.evals.iter().filter(|eval| eval.status == EvalStatus::Canceled).map(|eval| eval.job_key()) {
+            if !self.broker.has_job(&job) && self.blocked.of_job(&job).is_none() {
+                helped.extend(state.live_evals_of_job(&job).find(|eval| eval.status == EvalStatus::Blocked).cloned());
+            }
+        }
+        for priority in &change.placed_priorities {
+            helped.extend(self.blocked.unblock_preemptors(*priority, change.last_index, state));
+        }
         for class in change.freed.values() {
             helped.extend(self.blocked.unblock(*class, change.last_index));
         }
@@ -67,7 +82,7 @@ impl EvalQueues {
         for quota in &change.freed_quotas {
             helped.extend(self.blocked.unblock_quota(quota, change.last_index));
         }
-        helped.extend(change.pruned_jobs.iter().filter_map(|job| self.blocked.unblock_job(job)));
+        helped.extend(change.changed_needs.iter().filter_map(|job| self.blocked.unblock_job(job)));
         helped.into_iter().for_each(|eval| self.broker.offer(eval, now));
     }
 
@@ -95,7 +110,15 @@ impl EvalQueues {
 
     /// Lets an evaluation wait, or offers it again if what it waits for has changed since it was scheduled.
     fn block(&mut self, eval: Arc<Evaluation>, state: &State, now: Timestamp) {
-        if self.blocked.has_missed_volumes(&eval) && uses_csi_volumes(state, &eval) {
+        // A late plan of the last leader can give a job a second one.
+        let is_rival = |other: &Arc<Evaluation>| {
+            other.id != eval.id && state.eval(&other.id).is_some_and(|stored| stored.status == EvalStatus::Blocked)
+        };
+        if let Some(rival) = self.blocked.unblock_job(&eval.job_key()).filter(is_rival) {
+            self.broker.supersede(rival);
+        }
+        let has_missed_volumes = self.blocked.has_missed_volumes(&eval) && uses_csi_volumes(state, &eval);
+        if has_missed_volumes || self.blocked.has_missed_victim(&eval, state) {
             self.broker.offer(eval, now);
         } else if let Some(helped) = self.blocked.block(eval) {
             self.broker.offer(helped, now);

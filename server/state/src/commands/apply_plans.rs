@@ -58,7 +58,7 @@ fn commit(tx: &mut Tx<'_>, plan: &Plan) -> PlanResult {
         return PlanResult::Stale { placed_index: seen };
     }
     let job = row.as_ref().map(|row| &row.job).filter(|job| is_version(job, plan));
-    if job.is_none() && !plan.placements.is_empty() {
+    if job.is_none() && !plan.placements.is_empty() || repeats_work(tx, plan) {
         return PlanResult::Stale { placed_index: seen };
     }
     let version = tx.state.job_version(&plan.job).cloned().or_else(|| job.cloned());
@@ -95,6 +95,15 @@ fn is_repeated(plan: &Plan, result: &PlanResult) -> bool {
         PlanResult::Committed { placed_index, .. } => plan.placed_index < *placed_index,
         PlanResult::Stale { .. } => true,
     }
+}
+
+/// Whether a plan gives up or replaces batch work that has succeeded since the plan was made.
+fn repeats_work(tx: &Tx<'_>, plan: &Plan) -> bool {
+    let given_up = plan.stops.iter().filter(|stop| matches!(stop.reason, StopReason::Lost | StopReason::Migrating));
+    let replaced = plan.placements.iter().filter_map(|placement| placement.previous);
+    let mut allocs = given_up.map(|stop| stop.alloc_id).chain(replaced).filter_map(|id| tx.state.alloc(&id));
+    let is_done = |alloc: &Allocation| alloc.has_finished() || alloc.job.is_batch() && alloc.has_succeeded();
+    tx.rules >= crate::RULES_WITH_SUCCESSION && allocs.any(|alloc| is_version(&alloc.job, plan) && is_done(alloc))
 }
 
 fn is_version(job: &Job, plan: &Plan) -> bool {
@@ -209,7 +218,10 @@ fn stop_allocs(tx: &mut Tx<'_>, plan: &Plan) {
             tx.put_alloc_and_notify(alloc);
         }
     }
-    for stop in plan.stops.iter().filter(|stop| matches!(stop.reason, StopReason::Reconnected | StopReason::NotNeeded))
+    for stop in plan
+        .stops
+        .iter()
+        .filter(|stop| matches!(stop.reason, StopReason::Reconnected | StopReason::NotNeeded | StopReason::Lost))
     {
         tx.unlink_survivor(&stop.alloc_id);
     }
@@ -294,6 +306,7 @@ fn place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>, placement: &Placement) ->
     alloc.canary = placement.canary && alloc.deployment_id.is_some();
     tx.claim_volumes(&alloc, &volumes);
     tx.put_alloc_and_notify(alloc);
+    tx.changes.placed_priorities.insert(job.priority);
     evict(tx, placement, &victims);
     let needs_all = || {
         taken_over.usage.fits_in(placement.usage)
@@ -303,11 +316,7 @@ fn place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>, placement: &Placement) ->
             && taken_over.volumes.iter().all(|old| volumes.iter().any(|new| new.source == old.source))
     };
     let leaves_room = (hands_over || !victims.is_empty()) && !needs_all();
-    // A waiting job could not preempt the predecessor while that stopped, but can preempt the successor.
-    let is_new_victim = handing_over.is_some_and(|old| old.alloc_modify_index < tx.index);
-    if (leaves_room || is_new_victim)
-        && let Some(node) = tx.state.node(&placement.node_id)
-    {
+    if leaves_room && let Some(node) = tx.state.node(&placement.node_id) {
         tx.changes.freed.insert(node.id, node.computed_class);
     }
     Ok(())

@@ -9,6 +9,7 @@ use orch_model::{Allocation, Node};
 
 use crate::rules::{RULES_WITH_RECLAIM, RULES_WITH_SUCCESSION};
 use crate::state::State;
+use crate::succession::collides;
 use crate::tx::Tx;
 
 /// Takes back the stop of such allocations; `away` is the node before its return. They are `unknown` until its client
@@ -47,7 +48,10 @@ impl State {
         }
         // Its client has reported the loss itself, and other allocations may have its resources.
         let has_ended = !alloc.tasks.is_empty() && alloc.tasks.iter().all(|task| task.state == TaskRunState::Dead);
-        if has_ended && self.rules() >= RULES_WITH_SUCCESSION {
+        // So may one that has outlasted a restore.
+        let is_displaced =
+            self.allocs_of_node(&away.id).any(|other| collides(alloc, other) && !other.is_same_instance(alloc));
+        if (has_ended || is_displaced) && self.rules() >= RULES_WITH_SUCCESSION {
             return false;
         }
         let may_stand_in = alloc.stop_reason == Some(StopReason::Updated) && alloc.keeps_node();

@@ -80,11 +80,15 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
     };
     let trigger = eval_trigger(&old, &alloc).or_else(|| was_awaited().then_some(Trigger::AllocStop));
     let trigger = trigger.or_else(|| started_before_update(tx, &old, &alloc).then_some(Trigger::NodeUpdate));
+    let trigger = trigger.or_else(|| failed_again(tx, &old, &alloc).then_some(Trigger::AllocFailure));
     let key = alloc.job_key();
-    if ended_before_its_move(tx, &old, &alloc) {
-        tx.invalidate_plans(&key);
+    if begins_to_serve(&old, &alloc) && tx.state.job_row(&key).is_some_and(|row| row.active_deployment.is_some()) {
+        tx.changes.changed_needs.insert(key.clone());
     }
     tx.put_alloc(alloc);
+    if old.client_status == ClientStatus::Unknown {
+        tx.unlink_returned(&old);
+    }
     Some((key, trigger))
 }
 
@@ -126,12 +130,16 @@ fn ended_while_away(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
     tx.rules >= crate::RULES_WITH_SUCCESSION && was_awaited && new.is_client_terminal()
 }
 
+fn begins_to_serve(old: &Allocation, new: &Allocation) -> bool {
+    let has_started = (old.client_status, new.client_status) == (ClientStatus::Pending, ClientStatus::Running);
+    has_started || new.is_healthy() && !old.is_healthy()
+}
+
 /// Whether the last starting allocation of a group serves now, while a node that has returned waits with an older version.
 /// Starting ones take up the steps of that update, and no deployment watches them.
 fn started_before_update(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
     let has_started = (old.client_status, new.client_status) == (ClientStatus::Pending, ClientStatus::Running);
-    let serves_now = has_started || new.is_healthy() && !old.is_healthy();
-    if tx.rules < crate::RULES_WITH_SUCCESSION || !serves_now || !new.keeps_node() {
+    if tx.rules < crate::RULES_WITH_SUCCESSION || !begins_to_serve(old, new) || !new.keeps_node() {
         return false;
     }
     let key = new.job_key();
@@ -143,10 +151,11 @@ fn started_before_update(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> boo
         && tx.state.allocs_of_job(&key).any(is_outdated)
 }
 
-/// Whether work has succeeded on a node that is drained or was silent. A plan in flight may be about to repeat it elsewhere.
-fn ended_before_its_move(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
-    let may_move = old.transition.migrate || old.client_status == ClientStatus::Unknown;
-    tx.rules >= crate::RULES_WITH_SUCCESSION && may_move && new.has_succeeded()
+/// Whether a node has run a failed allocation again without a link, and in vain. Its replacement is due at another time.
+fn failed_again(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
+    let end = |alloc: &Allocation| alloc.tasks.iter().map(|task| task.finished_at).max();
+    let is_still_failed = old.client_status == ClientStatus::Failed && new.client_status == ClientStatus::Failed;
+    tx.rules >= crate::RULES_WITH_SUCCESSION && is_still_failed && !new.desired.is_stop() && end(new) > end(old)
 }
 
 /// Whether an allocation of a stopped job has ended whose group depends on others, which stop after it.

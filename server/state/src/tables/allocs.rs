@@ -184,7 +184,7 @@ impl Tx<'_> {
         self.remove_empty_node_allocs(&alloc.node_id);
         self.changes.allocs_to_send.push((alloc.node_id, *id));
         self.touch_alloc(&key, alloc.node_id, *id);
-        self.changes.pruned_jobs.insert(key);
+        self.changes.changed_needs.insert(key);
     }
 
     fn touch_alloc(&mut self, key: &JobKey, node: NodeId, id: AllocId) {

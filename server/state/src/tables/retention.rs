@@ -51,8 +51,9 @@ pub(super) fn for_allocs(state: &State, garbage: Garbage<'_>) -> bool {
     match garbage {
         Garbage::Alloc(alloc) => {
             // Its job may have been run again since the leader has selected it.
-            let has_heir = state.rules() >= crate::RULES_WITH_SUCCESSION && state.heir_of_disk(alloc).is_some();
-            !alloc.is_client_terminal() || has_heir
+            let has_needed_data =
+                || state.heir_of_disk(alloc).is_some() || state.job_that_needs_data(alloc).is_some_and(|job| !job.stop);
+            !alloc.is_client_terminal() || state.rules() >= crate::RULES_WITH_SUCCESSION && has_needed_data()
         }
         Garbage::Deployment(deployment) => state.allocs_of_deployment(&deployment.id).any(|it| !it.is_terminal()),
         Garbage::Job(key) => state.allocs_of_job(key).any(|alloc| !alloc.is_terminal()),

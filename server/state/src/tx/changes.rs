@@ -29,8 +29,10 @@ pub struct Changes {
     pub freed_quotas: BTreeSet<String>,
     /// CSI volumes whose record, users or attachments have changed. Blocked evaluations wait for them.
     pub csi_volumes: BTreeSet<VolumeKey>,
-    /// Jobs that have lost allocations to garbage collection. A blocked evaluation may have waited to replace those.
-    pub pruned_jobs: BTreeSet<JobKey>,
+    /// Jobs whose blocked evaluation may ask for other room now: an allocation was collected, or a rollout has advanced.
+    pub changed_needs: BTreeSet<JobKey>,
+    /// Priorities of new allocations. A blocked evaluation could not preempt those while they were only planned.
+    pub placed_priorities: BTreeSet<i64>,
     /// Written deployments.
     pub deployments: Vec<Arc<Deployment>>,
     /// Deployments of which an allocation was placed, changed its health, or ended.
@@ -53,7 +55,8 @@ impl Changes {
             freed,
             freed_quotas,
             csi_volumes,
-            pruned_jobs,
+            changed_needs,
+            placed_priorities,
             deployments,
             deployment_allocs,
             checkpoint,
@@ -67,7 +70,8 @@ impl Changes {
         self.freed.extend(freed);
         self.freed_quotas.extend(freed_quotas);
         self.csi_volumes.extend(csi_volumes);
-        self.pruned_jobs.extend(pruned_jobs);
+        self.changed_needs.extend(changed_needs);
+        self.placed_priorities.extend(placed_priorities);
         self.deployments.extend(deployments);
         self.deployment_allocs.extend(deployment_allocs);
         self.checkpoint = checkpoint.or(self.checkpoint);

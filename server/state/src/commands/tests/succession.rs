@@ -131,9 +131,8 @@ fn a_node_that_returns_with_unfinished_sysbatch_work_has_its_job_evaluated() {
 #[test]
 fn a_plan_does_not_repeat_work_that_has_succeeded_meanwhile_and_frees_its_room() {
     let mut log = running(of_type("batch"));
-    log.silence(1, 1, NodeStatus::Disconnected);
-    log.register_node(1);
-    let plan = Plan { placements: vec![placement(2, 0, 2)], ..log.plan("web", 2) };
+    let placements = vec![Placement { previous: Some(alloc_id(1)), ..placement(2, 0, 2) }];
+    let plan = Plan { placements, ..log.plan("web", 2) };
     log.report(1, ClientStatus::Complete);
     let applied = log.apply(Command::ApplyPlans(ApplyPlans { plans: vec![plan] }));
     assert!(log.state.alloc(&alloc_id(2)).is_none());
@@ -171,4 +170,58 @@ fn an_allocation_whose_client_has_reported_its_loss_is_not_reclaimed() {
     log.restore(&log.state.clone());
     log.register_node(1);
     assert!(log.alloc(1).is_terminal());
+}
+
+fn sticky(mut job: Job) -> Job {
+    job.task_groups[0].ephemeral_disk.get_or_insert_default().sticky = true;
+    job
+}
+
+#[test]
+fn a_late_collection_leaves_the_disk_of_a_job_that_runs_again() {
+    for (job, is_kept) in [(sticky(testing::job("web", 1)), true), (testing::job("web", 1), false)] {
+        let mut log = running(job);
+        stop(&mut log, 1, StopReason::NotNeeded);
+        log.report(1, ClientStatus::Complete);
+        log.apply(Command::Reap(Reap { allocs: vec![alloc_id(1)], ..Reap::default() }));
+        assert_eq!(log.state.alloc(&alloc_id(1)).is_some(), is_kept);
+    }
+}
+
+#[test]
+fn work_that_was_lost_in_the_backup_and_has_succeeded_since_stays_done() {
+    let mut log = running(of_type("sysbatch"));
+    lose_first_node(&mut log);
+    let saved = log.state.clone();
+    log.register_node(1);
+    log.report(1, ClientStatus::Complete);
+    log.restore(&saved);
+    assert!(log.alloc(1).has_succeeded());
+}
+
+#[test]
+fn an_instance_that_outlasts_a_restore_is_not_on_a_node_that_is_down() {
+    let mut log = running(sticky(testing::job("web", 1)));
+    log.silence(2, 1, NodeStatus::Down);
+    let saved = log.state.clone();
+    log.register_node(2);
+    lose_first_node(&mut log);
+    follow(&mut log);
+    log.report(2, ClientStatus::Running);
+    log.restore(&saved);
+    assert_eq!(log.state.node(&log.alloc(2).node_id).unwrap().status, NodeStatus::Initializing);
+}
+
+#[test]
+fn an_allocation_that_returns_after_its_replacement_was_stopped_is_the_last_of_its_instance() {
+    let mut job = testing::job("web", 1);
+    job.task_groups[0].disconnect.get_or_insert_default().lost_after = orch_model::Nanos::from_secs(60);
+    let mut log = running(job);
+    log.silence(1, 1, NodeStatus::Disconnected);
+    follow(&mut log);
+    stop(&mut log, 2, StopReason::Lost);
+    assert_eq!(log.alloc(1).next, Some(alloc_id(2)));
+    log.register_node(1);
+    log.report(1, ClientStatus::Running);
+    assert_eq!(log.alloc(1).next, None);
 }

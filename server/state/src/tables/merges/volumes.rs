@@ -70,7 +70,13 @@ pub(crate) fn host_volumes(tx: &mut Tx<'_>, present: &Present) {
     }
     for claim in later.volume_claims() {
         // Also if the backup lacks the job: it finds its volume when it is run again.
-        tx.state.volume_claims.insert(claim_key(claim), Arc::clone(claim));
+        let saved = tx.state.volume_claims.insert(claim_key(claim), Arc::clone(claim));
+        // After a purge, the instance has gone on with another volume.
+        let outdated = saved.filter(|saved| saved.volume_id != claim.volume_id);
+        let user = outdated.and_then(|saved| tx.state.alloc(&saved.alloc_id).cloned());
+        if let Some(user) = user.filter(|user| !user.desired.is_stop()) {
+            replace(tx, &user);
+        }
     }
 }
 
@@ -131,7 +137,7 @@ pub(crate) fn attachments(tx: &mut Tx<'_>, present: &Present) {
     }
     // A silent node may still run such a user, with a mount that is being released or was fenced.
     let has_lost_its_mounts = |saved: &&Arc<Allocation>| {
-        let has_ended = later.alloc(&saved.id).is_none_or(|own| own.is_client_terminal());
+        let has_ended = later.alloc(&saved.id).is_none_or(|own| own.is_terminal());
         has_ended && !saved.is_terminal() && saved.csi_volumes().next().is_some()
     };
     for user in tx.state.allocs().filter(has_lost_its_mounts).cloned().collect::<Vec<_>>() {

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, DesiredStatus, StopReason};
 use orch_model::job::{JobStatus, JobType, TaskGroup};
+use orch_model::node::NodeStatus;
 use orch_model::variable::Variable;
 use orch_model::{Allocation, Job, JobKey};
 
 use super::{Present, evaluate_job_of};
 use crate::row::JobRow;
 use crate::state::State;
+use crate::succession::collides;
 use crate::tx::Tx;
 
 /// Each periodic job keeps the time of its last launch.
@@ -33,13 +35,15 @@ pub(crate) fn jobs(tx: &mut Tx<'_>, present: &Present) {
 pub(crate) fn allocs(tx: &mut Tx<'_>, present: &Present) {
     let Some(later) = present.later() else { return };
     for done in later.allocs().filter(|alloc| alloc.job.is_batch() && alloc.client_status == ClientStatus::Complete) {
-        let saved = tx.state.alloc(&done.id).filter(|saved| !saved.is_client_terminal() && !done.desired.is_stop());
+        let is_open = |saved: &Allocation| !saved.is_client_terminal() || saved.client_status == ClientStatus::Lost;
+        let saved = tx.state.alloc(&done.id).filter(|saved| is_open(saved) && !done.desired.is_stop());
         if let Some(saved) = saved.map(|saved| Allocation::clone(saved)) {
             // The restored version may wait for this end, which its node does not report again.
             if tx.state.job(&saved.job_key()).is_some_and(|job| job.version != saved.job.version) {
                 evaluate_job_of(tx, &saved);
             }
-            tx.put_alloc(Allocation { client_status: done.client_status, tasks: done.tasks.clone(), ..saved });
+            let Allocation { desired, stop_reason, client_status, tasks, .. } = Allocation::clone(done);
+            tx.put_alloc(Allocation { desired, stop_reason, client_status, tasks, ..saved });
         }
     }
     keep_later_allocs(tx, later);
@@ -67,11 +71,16 @@ fn keep_later_allocs(tx: &mut Tx<'_>, later: &State) {
     {
         let job = tx.state.job(&alloc.job_key()).filter(|job| job.job_modify_index == alloc.job.job_modify_index);
         let Some(job) = job.filter(|_| tx.state.alloc(&alloc.id).is_none()).cloned() else { continue };
-        if alloc.is_terminal() || !tx.state.allocs_of_node(&alloc.node_id).any(|saved| collides(alloc, saved)) {
+        // A count can rise without a new version.
+        let is_counted = job.group(alloc.group_name()).is_some_and(|group| i64::from(alloc.index) < group.count);
+        if alloc.is_terminal()
+            || is_counted && !tx.state.allocs_of_node(&alloc.node_id).any(|saved| collides(alloc, saved))
+        {
             let has_ended = |saved: &Allocation| later.alloc(&saved.id).is_none_or(|own| own.is_terminal());
             if !alloc.is_terminal() {
-                // Before the allocation, whose resources count only on a known node.
-                if let Some(node) = later.node(&alloc.node_id).filter(|node| tx.state.node(&node.id).is_none()) {
+                // Before the allocation, whose resources count only on a known node, and which is lost on one that is down.
+                let is_gone = tx.state.node(&alloc.node_id).is_none_or(|saved| saved.status == NodeStatus::Down);
+                if let Some(node) = later.node(&alloc.node_id).filter(|_| is_gone) {
                     tx.put_node((**node).clone());
                 }
                 // With this reason, no later allocation follows their outdated disks.
@@ -83,8 +92,9 @@ fn keep_later_allocs(tx: &mut Tx<'_>, later: &State) {
                     saved.is_same_instance(alloc) && has_ended(saved)
                 });
             }
-            // The records that it names may be missing in the backup.
-            let deployment_id = alloc.deployment_id.filter(|id| tx.state.deployment(id).is_some());
+            // The records that it names may be missing in the backup, whose deployment may still wait for this instance.
+            let deployment = tx.state.active_deployment(&job.key());
+            let deployment_id = deployment.filter(|it| it.groups.contains_key(alloc.group_name())).map(|it| it.id);
             tx.put_alloc(Allocation { job, previous: None, next: None, deployment_id, ..Allocation::clone(alloc) });
         }
     }
@@ -95,14 +105,6 @@ fn is_irreplaceable(alloc: &Allocation) -> bool {
     let runs_once = alloc.keeps_node() || alloc.task_group().and_then(TaskGroup::stopped_after_loss).is_some();
     let is_running = !alloc.is_terminal() && alloc.has_run() && !alloc.canary;
     alloc.job.kind() == Some(JobType::Service) && is_running && (runs_once || alloc.has_sticky_disk())
-}
-
-/// Whether an allocation of the backup holds a port, core or device that `alloc` has got since.
-fn collides(alloc: &Allocation, saved: &Allocation) -> bool {
-    let has_port = alloc.ports.iter().any(|port| saved.ports.iter().any(|held| held.value == port.value));
-    let has_core = alloc.cores.iter().any(|core| saved.cores.contains(core));
-    let has_device = alloc.devices.iter().any(|device| saved.devices.iter().any(|held| held.is_same_device(device)));
-    saved.holds_resources() && (has_port || has_core || has_device)
 }
 
 /// Keeps the dispatched jobs that have ended since the backup if they have a token, or the same request would run again.
