@@ -348,7 +348,10 @@ impl Cluster {
                 self.finish();
                 self.after(5000, Event::Finish);
             }
-            Event::RetryConflicts => self.leader.queues.retry_conflicts(self.now().wall),
+            Event::RetryConflicts => {
+                self.leader.queues.retry_conflicts(self.now().wall);
+                self.leader.sweep_deployments(&self.state);
+            }
             Event::SendSessionReport(server) => self.send_session_report(server),
             Event::SessionReport { server, silent } => {
                 self.session_reports.insert(RaftId(server as u64), silent);

@@ -154,6 +154,11 @@ impl Leader {
     pub(crate) fn rebuild(&mut self, state: &State, now: Now) {
         self.changes.clear();
         self.queues.rebuild(state, now.wall);
+        self.sweep_deployments(state);
+    }
+
+    /// Has all active deployments observed anew: a change of a node can end the excuse for a deadline.
+    pub(crate) fn sweep_deployments(&mut self, state: &State) {
         let active = state.deployments().filter(|deployment| deployment.is_active());
         self.changed_deployments.extend(active.map(|deployment| deployment.id));
         self.changed_deployments.extend(self.watcher.ids());

@@ -72,12 +72,16 @@ pub(crate) fn plan_summary(plan: &Plan) -> String {
     let after = |previous: AllocId| format!(" after {}", previous.short());
     let placements = plan.placements.iter().map(|it| {
         let previous = it.previous.map(after).unwrap_or_default();
-        format!("place {}[{}] on {}{previous}", it.alloc_id.short(), it.index, node_name(it.node_id))
+        let victims = it.preempts.iter().fold(String::new(), |text, victim| text + " evicting " + &victim.short());
+        format!("place {}[{}] on {}{previous}{victims}", it.alloc_id.short(), it.index, node_name(it.node_id))
     });
     let stops = plan.stops.iter().map(|stop| format!("stop {} {:?}", stop.alloc_id.short(), stop.reason));
     let in_place = plan.in_place.iter().map(|update| format!("update {}", update.alloc_id.short()));
     let created = plan.deployment.iter().map(|deployment| format!("deploy {}", deployment.id.short()));
     let updated = plan.deployment_updates.iter().map(|it| format!("deployment {} {:?}", it.id.short(), it.status));
-    let changes = list(placements.chain(stops).chain(in_place).chain(created).chain(updated));
+    let totals = plan.desired_totals.iter().map(|(group, total)| format!("{total} of {group}"));
+    let later = plan.follow_ups.iter().map(|it| format!("follow up {}", it.alloc_id.short()));
+    let changes =
+        list(placements.chain(stops).chain(in_place).chain(created).chain(updated).chain(totals).chain(later));
     format!("{}@{} [{changes}]", plan.job.job, plan.job.version)
 }

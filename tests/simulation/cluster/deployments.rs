@@ -2,7 +2,7 @@
 
 use orch_model::Deployment;
 use orch_model::deployment::GroupRollout;
-use orch_model::evaluation::Evaluation;
+use orch_model::evaluation::{EvalStatus, Evaluation};
 use orch_model::job::JobType;
 use orch_server::leader::deployments::DeploymentAction;
 
@@ -12,8 +12,9 @@ use crate::scenario::RolloutAction;
 /// Maximum number of successive timers of the deployment watcher that expire without an action.
 const MAX_IDLE_TIMERS: u32 = 50;
 
-/// Time after which users fail a deployment that has no deadline and makes no progress.
+/// Time after which users fail a deployment that has no deadline, or lacks a node.
 const USER_PATIENCE: Nanos = Nanos::from_secs(300);
+const LONGEST_PATIENCE: Nanos = Nanos::from_secs(1800);
 
 impl Cluster {
     pub(super) fn watch_deployments(&mut self) {
@@ -97,19 +98,28 @@ impl Cluster {
             let is_stranded = alloc.keeps_node() && is_away(&self.state, alloc.node_id);
             (alloc.preempted_by().is_some() || is_stranded) && alloc.next.is_none()
         };
-        let waits_for_room =
-            |deployment: &Deployment| self.state.allocs_of_deployment(&deployment.id).find(lacks_node).is_some();
+        let waits_for_room = |deployment: &Deployment| {
+            let key = deployment.job_key();
+            // The group that lacks a node may be one that the deployment only depends on.
+            let is_behind_gates = deployment.groups.values().all(|group| !group.gate.is_open());
+            let is_blocked = self.state.live_evals_of_job(key).any(|eval| eval.status == EvalStatus::Blocked);
+            let is_awaited = |alloc: &&Arc<Allocation>| is_behind_gates || alloc.deployment_id == Some(deployment.id);
+            is_behind_gates && is_blocked || self.state.allocs_of_job(key).filter(is_awaited).any(|it| lacks_node(&it))
+        };
         let stuck: BTreeSet<_> =
             active.iter().filter(|deployment| waits_for_room(deployment)).map(|deployment| deployment.id).collect();
         for deployment in active {
-            let has_no_deadline = deployment.groups.values().all(|group| group.progress_deadline <= Nanos::ZERO);
+            let lacks_deadline = |group: &GroupRollout| group.progress_deadline <= Nanos::ZERO;
+            let has_no_deadline = deployment.groups.values().any(lacks_deadline)
+                && deployment.groups.values().filter(|group| group.gate.is_open()).all(lacks_deadline);
+            // An autoscaler keeps changing a deployment that makes no progress.
+            let is_overdue = now.since(deployment.modify_time) > USER_PATIENCE
+                || now.since(deployment.create_time) > LONGEST_PATIENCE;
             let change = if deployment.status == DeploymentStatus::Paused {
                 DeploymentChange::Resume
             } else if deployment.needs_promotion() && deployment.groups.values().all(GroupRollout::has_enough_healthy) {
                 DeploymentChange::Promote { groups: Vec::new() }
-            } else if (has_no_deadline || stuck.contains(&deployment.id))
-                && now.since(deployment.modify_time) > USER_PATIENCE
-            {
+            } else if (has_no_deadline || stuck.contains(&deployment.id)) && is_overdue {
                 DeploymentChange::Fail(DeploymentFailure::ByUser)
             } else {
                 continue;

@@ -38,8 +38,13 @@ fn check_evaluation_is_noop(state: &State, key: &JobKey, now: Timestamp) {
     // A node that left or became ineligible causes no evaluation for allocations that have ended there, so the next one
     // marks them as stopped. That changes nothing on the nodes.
     decision.plan.stops.retain(|stop| state.alloc(&stop.alloc_id).is_some_and(|alloc| !alloc.is_client_terminal()));
-    // Once its lost allocations are collected, a job that waits for room looks new.
-    decision.plan.deployment.take_if(|_| state.live_evals_of_job(key).next().is_some());
+    if state.live_evals_of_job(key).next().is_some() {
+        // Once its lost allocations are collected, a job that waits for room looks new.
+        decision.plan.deployment = None;
+        // A replacement that was tried a little early has found no room, and needs no timer.
+        decision.plan.follow_ups.clear();
+        decision.follow_ups.clear();
+    }
     assert!(
         decision.plan.is_empty(),
         "a new evaluation of {key} changes the settled cluster: {}",

@@ -3,12 +3,13 @@
 //! This holds while the log answers promptly. A job gives way for a second at most, so that one stuck job cannot halt all.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::job::JobType;
 use orch_model::plan::Plan;
 use orch_model::seed::Seed;
-use orch_model::{Evaluation, JobKey, Timestamp};
+use orch_model::{Deployment, Evaluation, JobKey, Nanos, Timestamp};
 use orch_scheduler::{Lease, Memo, Overlay, Request, schedule};
 use orch_state::State;
 
@@ -17,9 +18,9 @@ use crate::trace::plan_summary;
 /// Checks a plan against its snapshot. `overlay` has the plans in flight, which are those of the jobs in `planned`.
 pub(crate) fn check(state: &State, overlay: &Overlay, planned: &BTreeSet<JobKey>, plan: &Plan, now: Timestamp) {
     let Some(job) = state.job(&plan.job.job).filter(|_| !plan.placements.is_empty()) else { return };
-    let placements = |eval: &Evaluation, overlay: &Overlay| {
+    let plan_of = |eval: &Evaluation, overlay: &Overlay| {
         let request = Request { state, overlay, eval, now, seed: Seed::new(1), memo: &mut Memo::new() };
-        schedule(request).plan.placements.len()
+        schedule(request).plan
     };
     let waits = |eval: &Evaluation| {
         // A job that has changed since asks anew, and has not waited for this room.
@@ -29,12 +30,28 @@ pub(crate) fn check(state: &State, overlay: &Overlay, planned: &BTreeSet<JobKey>
             && eval.kind != JobType::System
             && eval.trigger != Trigger::MaxPlanAttempts
             && is_current
+            && !is_about_to_ask(state, eval, now)
     };
     let important = state.evals().filter(|eval| i64::from(eval.priority) > job.priority && waits(eval));
     for eval in important.filter(|eval| !planned.contains(&eval.job_key())) {
         let mut with_plan = overlay.clone();
         with_plan.add(Lease(0), plan);
-        let is_overtaken = placements(eval, overlay) > placements(eval, &with_plan);
-        assert!(!is_overtaken, "{} is overtaken by {}", eval.job_key(), plan_summary(plan));
+        let possible = plan_of(eval, overlay);
+        // It waits for room for all replacements together, also for those that are due a little later.
+        if possible.all_at_once && !possible.follow_ups.is_empty() {
+            continue;
+        }
+        let is_overtaken = possible.placements.len() > plan_of(eval, &with_plan).placements.len();
+        assert!(!is_overtaken, "{} is overtaken by {}", plan_summary(&possible), plan_summary(plan));
     }
+}
+
+/// Whether a timer or the watcher of deployments has yet to ask for the job's next step. It has not waited for that room.
+fn is_about_to_ask(state: &State, blocked: &Evaluation, now: Timestamp) -> bool {
+    let key = blocked.job_key();
+    let moment = Nanos::from_secs(1);
+    let has_advanced =
+        |it: &Arc<Deployment>| it.modify_index > blocked.modify_index && now.since(it.modify_time) < moment;
+    let is_due = |eval: &Arc<Evaluation>| !eval.wait_until.is_none() && eval.wait_until <= now.plus(moment);
+    state.active_deployment(&key).is_some_and(has_advanced) || state.live_evals_of_job(&key).any(is_due)
 }

@@ -30,7 +30,9 @@ impl TerminalAllocs {
             } else if let Some(before) = self.statuses.remove(&alloc.id) {
                 let is_reclaimed = before == ClientStatus::Lost
                     && (alloc.next.is_none() || alloc.may_stand_in() && alloc.keeps_node());
-                assert!(is_reclaimed, "{before} allocation {} became {}", alloc.id, alloc.client_status);
+                // A node may go back to an allocation that an update has ended.
+                let is_fallback = before == ClientStatus::Complete && alloc.may_stand_in();
+                assert!(is_reclaimed || is_fallback, "{before} allocation {} became {}", alloc.id, alloc.client_status);
                 self.had_running_task.remove(&alloc.id);
             }
         }
