@@ -248,11 +248,14 @@ impl Call {
     /// Answers with `value`, whose JSON is that of a `T`.
     pub(crate) fn answer_as<T: ?Sized>(&self, value: &(impl Serialize + ?Sized)) -> Result<Response, Error> {
         debug_assert!(is_declared::<T>(self.route.answer), "answer of {:?}", self.route);
+        self.answer_json(body::render(value, self.params.pretty())?.into())
+    }
+
+    fn answer_json(&self, body: Body) -> Result<Response, Error> {
         if !self.permission.is_complete.load(Ordering::Relaxed) {
             return Err(Error::internal("the request was answered before it was authorised"));
         }
-        let body = body::render(value, self.params.pretty())?;
-        let mut response = Response::new(Body::from(body));
+        let mut response = Response::new(body);
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         response.extensions_mut().insert(Whole);
         Ok(response)

@@ -135,9 +135,11 @@ impl Tx<'_> {
         seed: u64,
     ) -> Vec<EvalId> {
         let mut seed = Seed::new(seed);
-        let jobs: BTreeMap<_, _> = jobs.into_iter().collect();
-        let mut ids = Vec::with_capacity(jobs.len());
-        for (key, trigger) in jobs {
+        // `collect` would compile a sort for each caller.
+        let mut triggers = BTreeMap::new();
+        triggers.extend(jobs);
+        let mut ids = Vec::with_capacity(triggers.len());
+        for (key, trigger) in triggers {
             let id = EvalId::from_uuid(seed.uuid());
             let Some(eval) = self.eval_for(id, &key, trigger, node) else { continue };
             ids.push(id);
