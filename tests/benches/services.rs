@@ -290,7 +290,7 @@ fn proxies(cluster: &Cluster, edge: SocketAddr) -> Result<()> {
     let [low, median, high] = [1, 2, 3].map(|quartile| ratios[ROUNDS * quartile / 4]);
     let (own, theirs) = (Times::new(own).median(), Times::new(theirs).median());
     let measured = format!("{own:.1?}, {median:.2} × nginx, quartiles {low:.2} and {high:.2}");
-    report::figure("CPU time of the proxy for a request", &measured, "≤ 1.5 × nginx");
+    report::figure("CPU time of the proxy for a request", &measured, "≤ 1.3 × nginx");
     report::floor("CPU time of nginx for a request", &format!("{theirs:.1?}"));
     let memory = processes::private_kib(proxy.pid).context("the proxy has ended")?;
     report::figure(
