@@ -39,6 +39,7 @@ mod records;
 mod region_steps;
 mod restore;
 mod succession;
+mod system_jobs;
 mod table_list;
 mod tables;
 mod tx;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Reply, requested_eval};
 use crate::rules::RULES_WITH_SUCCESSION;
-use crate::tables::jobs::evaluate_missed_nodes;
+use crate::system_jobs::evaluate_missed_nodes;
 use crate::tx::Tx;
 
 /// Create an evaluation of a job.

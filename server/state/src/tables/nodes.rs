@@ -14,7 +14,7 @@ use crate::records::{RecordTag, RecordWriter, SnapshotError};
 use crate::rules::{RULES_WITH_CLIENT_LIMITS, RULES_WITH_FLEETS, RULES_WITH_UNIQUE_META};
 use crate::scope::{Scope, Table};
 use crate::state::State;
-use crate::tables::jobs::evaluate_system_jobs;
+use crate::system_jobs::evaluate_system_jobs;
 use crate::tx::Tx;
 
 /// Time for nodes to register again after a backup was restored, before they count as lost.
