@@ -111,9 +111,8 @@ impl EvalQueues {
     /// Lets an evaluation wait, or offers it again if what it waits for has changed since it was scheduled.
     fn block(&mut self, eval: Arc<Evaluation>, state: &State, now: Timestamp) {
         // A late plan of the last leader can give a job a second one.
-        let is_rival = |other: &Arc<Evaluation>| {
-            other.id != eval.id && state.eval(&other.id).is_some_and(|stored| stored.status == EvalStatus::Blocked)
-        };
+        let is_blocked = |id: &EvalId| state.eval(id).is_some_and(|stored| stored.status == EvalStatus::Blocked);
+        let is_rival = |other: &Arc<Evaluation>| other.id != eval.id && is_blocked(&other.id) && is_blocked(&eval.id);
         if let Some(rival) = self.blocked.unblock_job(&eval.job_key()).filter(is_rival) {
             self.broker.supersede(rival);
         }
