@@ -102,8 +102,8 @@ impl Overlay {
 }
 
 impl InFlightPlacement {
-    /// The resources that it needs beyond those that it takes over. If those counted twice, another job would wait for
-    /// room whose release is never announced.
+    /// Its usage minus the usage of the allocations that it replaces. Counting both would block another job, and no
+    /// later change would unblock it.
     pub(crate) fn added_usage(&self, state: &State) -> Usage {
         let replaced = self.replaced.iter().filter_map(|id| state.alloc(id));
         let held = replaced.filter(|old| old.node_id == self.node && old.holds_resources());

@@ -37,7 +37,7 @@ pub(crate) fn check(state: &State, overlay: &Overlay, planned: &BTreeSet<JobKey>
         let mut with_plan = overlay.clone();
         with_plan.add(Lease(0), plan);
         let possible = plan_of(eval, overlay);
-        // It waits for room for all replacements together, also for those that are due a little later.
+        // With `all_at_once`, the job also needs room for its delayed replacements.
         if possible.all_at_once && !possible.follow_ups.is_empty() {
             continue;
         }

@@ -437,7 +437,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         decisions.in_place.sort_by_key(|alloc| (replacement_order(alloc), alloc.index));
         let silent = decisions.in_place.iter().filter(|alloc| !is_serving(alloc)).count();
         // Only new instances count here: migrations take nothing down, and failed allocations are in `down` already.
-        // Nor do those for a certain node: if it is full, it would take up a step for ever.
+        // Placements of system jobs do not count: a full node would take up a step for ever.
         let new =
             decisions.placements.iter().filter(|request| request.stop_previous.is_none() && request.node.is_none());
         let budget = canaries.unwrap_or_else(|| self.pace.budget(down + new.count(), has_failed));
