@@ -4,7 +4,7 @@
 //! - [`cgroup`] limits, measures and kills groups of processes.
 //! - [`limits`] has resource limits, [`oom`] the out-of-memory score.
 //! - [`signals`] and [`capabilities`] list names, [`users`] resolves users and groups.
-//! - [`mounts`] lists and unmounts file systems, and [`files`] replaces files atomically.
+//! - [`mounts`] lists and unmounts file systems, [`files`] replaces files atomically, and [`checksum`] hashes them.
 //! - [`tree`] removes and measures directory trees without leaving them.
 //! - [`udp`] replies from the address that was asked.
 //! - [`memory`] is the allocator of this process, and [`sampler`] finds where it spends CPU time.
@@ -18,6 +18,7 @@
 
 pub mod capabilities;
 pub mod cgroup;
+pub mod checksum;
 pub mod files;
 pub mod limits;
 pub mod logs;

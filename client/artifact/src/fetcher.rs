@@ -265,7 +265,7 @@ impl Fetcher {
 /// Names what is downloaded, and with which rights: a job must not get bytes that were sent to another.
 fn resume_key(spec: &FetchSpec) -> String {
     let named = serde_json::to_vec(&(&spec.source, &spec.headers, spec.insecure)).unwrap_or_default();
-    format!("{:.32x}", Sha256::digest(named))
+    hex::encode(&Sha256::digest(named)[..16])
 }
 
 /// Sends the request and reads the output until the child exits.

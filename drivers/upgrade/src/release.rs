@@ -8,7 +8,6 @@ use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublic
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use semver::Version;
-use sha2::{Digest as _, Sha256};
 
 pub(crate) const MAX_BINARY_BYTES: u64 = 1 << 30;
 
@@ -105,9 +104,7 @@ impl PublicKey {
 /// # Errors
 /// If it cannot be read, is no regular file, or has more than 1 GiB.
 pub fn digest_of(path: &Path) -> io::Result<String> {
-    let mut hasher = Sha256::new();
-    io::copy(&mut open_binary(path)?, &mut hasher)?;
-    Ok(hex::encode(hasher.finalize()))
+    orch_host::checksum::sha256(&mut open_binary(path)?)
 }
 
 pub(crate) fn open_binary(path: &Path) -> io::Result<io::Take<File>> {

@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use orch_driver::{Error, Progress};
+use orch_host::checksum;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use tokio::process::Command;
 use tokio::sync::{OnceCell, Semaphore};
 use tracing::{debug, warn};
@@ -114,7 +114,7 @@ impl ModuleCache {
         }
         let engine = self.engine_hash(codegen).await?;
         let mut reader = from_start(module)?;
-        let hash = blocking(move || hash_of(&mut reader))
+        let hash = blocking(move || checksum::sha256(&mut reader))
             .await?
             .map_err(|error| refused(format!("cannot read the module: {error}")))?;
         let key = key_of(engine, &hash);
@@ -231,13 +231,6 @@ pub(crate) fn key_of(engine: u64, content_hash: &str) -> String {
     format!("{engine:016x}-{content_hash}")
 }
 
-/// SHA-256 of the rest of `reader`, in hexadecimal.
-pub(crate) fn hash_of(reader: &mut impl Read) -> io::Result<String> {
-    let mut hash = Sha256::new();
-    io::copy(reader, &mut hash)?;
-    Ok(hex::encode(hash.finalize()))
-}
-
 /// The file with the machine code.
 pub(crate) fn code_file(dir: &Path, key: &str) -> PathBuf {
     dir.join(format!("{key}.cwasm"))
@@ -284,7 +277,7 @@ fn verify(dir: &Path, key: &str, verified: &VerifiedFiles) -> io::Result<ModuleK
     }
     let is_verified = verified.lock().get(key) == Some(&identity);
     if !is_verified {
-        if metadata.len() != entry.bytes || hash_of(&mut file)? != entry.sha256 {
+        if metadata.len() != entry.bytes || checksum::sha256(&mut file)? != entry.sha256 {
             return Err(io::Error::other("size or hash of the file differ from those of its entry"));
         }
         verified.lock().insert(key.to_owned(), identity);
@@ -367,7 +360,7 @@ mod tests {
 
     fn put(dir: &Path, key: &str, content: &str, used: u64) {
         std::fs::write(code_file(dir, key), content).unwrap();
-        let sha256 = hash_of(&mut content.as_bytes()).unwrap();
+        let sha256 = checksum::sha256(&mut content.as_bytes()).unwrap();
         let entry = CacheEntry { kind: ModuleKind::Module, bytes: content.len() as u64, sha256 };
         std::fs::write(entry_file(dir, key), serde_json::to_vec(&entry).unwrap()).unwrap();
         let file = File::options().write(true).open(entry_file(dir, key)).unwrap();

@@ -1,12 +1,11 @@
 //! Verifies the checksum of a downloaded file.
 
-use std::fmt::LowerHex;
 use std::fs::File;
-use std::io::{self, BufReader, Write};
+use std::io;
 
 use md5::Md5;
+use orch_host::checksum::hex_digest;
 use sha1::Sha1;
-use sha2::digest::Output;
 use sha2::{Sha256, Sha512};
 
 use super::retry::with_retries;
@@ -41,20 +40,11 @@ pub(super) async fn verify(spec: &FetchSpec, checksum: &Checksum) -> Result<(), 
 }
 
 fn download_digest(expected: &HexDigest) -> io::Result<String> {
-    let file = File::open(DOWNLOAD)?;
+    let mut file = File::open(DOWNLOAD)?;
     match expected.kind() {
-        "md5" => digest::<Md5>(file),
-        "sha1" => digest::<Sha1>(file),
-        "sha256" => digest::<Sha256>(file),
-        _ => digest::<Sha512>(file),
+        "md5" => hex_digest::<Md5>(&mut file),
+        "sha1" => hex_digest::<Sha1>(&mut file),
+        "sha256" => hex_digest::<Sha256>(&mut file),
+        _ => hex_digest::<Sha512>(&mut file),
     }
-}
-
-fn digest<D: sha2::Digest + Write>(file: File) -> io::Result<String>
-where
-    Output<D>: LowerHex,
-{
-    let mut digest = D::new();
-    io::copy(&mut BufReader::with_capacity(128 * 1024, file), &mut digest)?;
-    Ok(format!("{:x}", digest.finalize()))
 }

@@ -1,7 +1,5 @@
 //! Base64 and hash functions.
 
-use std::fmt::LowerHex;
-
 use base64::Engine;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD, URL_SAFE};
@@ -34,7 +32,7 @@ pub(super) const TABLE: FunctionTable = &[
     ("sprig_sha512sum", |_, args| digest::<Sha512>(args)),
     ("hmacSHA256Hex", |_, args| {
         let [message, secret] = exactly(args)?;
-        Ok(Value::text(format!("{:x}", hmac(bytes(secret)?, bytes(message)?))))
+        Ok(Value::text(hex::encode(hmac(bytes(secret)?, bytes(message)?))))
     }),
 ];
 
@@ -58,12 +56,9 @@ fn decode(args: &[Value], engine: &GeneralPurpose) -> Result<Value, EvalError> {
         .map_err(|error| EvalError(format!("invalid Base64: {}", error.to_string().to_lowercase())))
 }
 
-fn digest<D: Digest>(args: &[Value]) -> Result<Value, EvalError>
-where
-    Output<D>: LowerHex,
-{
+fn digest<D: Digest>(args: &[Value]) -> Result<Value, EvalError> {
     let [value] = exactly(args)?;
-    Ok(Value::text(format!("{:x}", D::digest(bytes(value)?))))
+    Ok(Value::text(hex::encode(D::digest(bytes(value)?))))
 }
 
 /// HMAC-SHA256 (RFC 2104).

@@ -48,7 +48,7 @@ fn compile_into_cache(request: &CompileRequest, bytes: &[u8]) -> Result<CompileR
     let failed = |error: io::Error| format!("cannot write to the cache {}: {error}", dir.display());
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed)?;
     let engine = request.codegen.engine_hash().map_err(|error| format!("cannot create the Wasm engine: {error:#}"))?;
-    let content = cache::hash_of(&mut &bytes[..]).map_err(failed)?;
+    let content = orch_host::checksum::sha256(&mut &bytes[..]).map_err(failed)?;
     let key = cache::key_of(engine, &content);
     let lock_file = cache::lock_file(dir, &key);
     let _lock = lock(&lock_file).map_err(failed)?;
@@ -63,7 +63,7 @@ fn compile_into_cache(request: &CompileRequest, bytes: &[u8]) -> Result<CompileR
     let entry = CacheEntry {
         kind,
         bytes: u64::try_from(code.len()).map_err(|error| error.to_string())?,
-        sha256: cache::hash_of(&mut &code[..]).map_err(failed)?,
+        sha256: orch_host::checksum::sha256(&mut &code[..]).map_err(failed)?,
     };
     let entry = serde_json::to_vec(&entry).map_err(|error| error.to_string())?;
     // The entry last: if it exists, the code is complete.

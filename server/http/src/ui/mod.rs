@@ -73,7 +73,7 @@ fn page(
     let page = String::from_utf8_lossy(&template)
         .replace("{{assets}}", &format!("{base}/ui/assets/{}", settings.files.hash))
         .replace("{{settings}}", &attribute(&for_scripts.to_string()));
-    let tag = format!("\"{:.16}\"", format!("{:x}", Sha256::digest(&page)));
+    let tag = format!("\"{:.16}\"", hex::encode(Sha256::digest(&page)));
     let is_known = request.headers().get(header::IF_NONE_MATCH).is_some_and(|known| *known == tag);
     let response = response.header(header::CACHE_CONTROL, "no-cache").header(header::ETAG, tag);
     let response = if is_known {

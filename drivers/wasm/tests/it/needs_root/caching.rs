@@ -80,8 +80,7 @@ async fn a_damaged_module_in_the_cache_is_compiled_again() {
 }
 
 fn sha256(bytes: &[u8]) -> String {
-    use sha2::Digest as _;
-    hex::encode(sha2::Sha256::digest(bytes))
+    orch_host::checksum::sha256(&mut &bytes[..]).unwrap()
 }
 
 #[tokio::test]
