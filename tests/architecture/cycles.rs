@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{WITHOUT_CYCLES, sources};
+use super::crates::WITHOUT_CYCLES;
+use super::sources;
 
 /// The names directly after `crate::`, including those of a group in braces.
 fn names_used(code: &str) -> BTreeSet<&str> {
