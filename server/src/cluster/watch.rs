@@ -69,7 +69,7 @@ fn lost_quorum(members: &[MemberStatus], replies: &[StatusReply], own_id: RaftId
     (2 * missing.len() >= voters.len() && !missing.is_empty()).then(|| {
         format!(
             "there is no leader: {} of {} servers do not respond ({}), and a majority must be up. Start them; if they are \
-             lost for good, recover the cluster with `peers.json` (docs/operations.md)",
+             lost for good, recover the cluster with `peers.json` (docs/recovery.md)",
             missing.len(),
             voters.len(),
             missing.join(", ")
