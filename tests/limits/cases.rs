@@ -1,4 +1,4 @@
-//! The rows of the table in `docs/limits.md`, each with its cases.
+//! The rows of the first table in `docs/limits.md`, each with its cases.
 
 use anyhow::Result;
 use base64::Engine as _;

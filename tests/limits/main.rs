@@ -1,4 +1,4 @@
-//! Puts each limit of `docs/limits.md` to an agent with 1 GiB of memory: at its value, just above, and at 100 times that.
+//! Puts each limit on input in `docs/limits.md` to an agent with 1 GiB: at its value, just above, and at 100 times that.
 //!
 //! `make test-limits` prints the time and memory of each attempt; `LIMIT=text` selects the cases whose name has that text.
 //! CI only checks that the cases and the table agree.
@@ -24,7 +24,8 @@ use self::target::{Outcome, Target};
 fn each_row_of_the_table_has_a_case() {
     let page = include_str!("../../docs/limits.md");
     let (mut input, mut documented) = ("", BTreeSet::new());
-    for line in page.lines().filter(|line| line.starts_with('|')).skip(2) {
+    let first_table = page.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));
+    for line in first_table.skip(2) {
         let cells: Vec<_> = line.split('|').map(str::trim).collect();
         input = cells[1].split("**").nth(1).unwrap_or(input);
         documented.insert((input, cells[2], cells[3]));
