@@ -1,4 +1,4 @@
-//! The figures of `docs/edge.md`. Arguments name the parts to run; by default all, which takes an hour. Needs root.
+//! The figures of edge fleets. Arguments name the parts to run; by default all, which takes an hour. Needs root.
 
 mod fleet;
 mod idle;
